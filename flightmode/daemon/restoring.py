@@ -2,13 +2,18 @@
 
 import json
 from collections.abc import Mapping
+from functools import partial
 
+from flightmode.agent.clock import SystemClock
 from flightmode.archive.pgbackrest import PgBackRest
+from flightmode.config import etcd_endpoints
 from flightmode.config.derive import login_at
 from flightmode.daemon.pooling import SETTINGS
 from flightmode.daemon.servers import archive_config, postgres_config
 from flightmode.errors import RequestWrong
 from flightmode.operations import staging as copies
+from flightmode.operations.ask import context_of
+from flightmode.operations.marking import have_marked
 from flightmode.operations.place import Place
 from flightmode.operations.progress import Report
 from flightmode.operations.restore import Restoring
@@ -19,6 +24,7 @@ from flightmode.postgres.staging import Ready, Staging
 from flightmode.provision.units import PROGRAM
 from flightmode.proxy.of_copy import USERS, settings_beside, users_text
 from flightmode.steward.staging import Book
+from flightmode.store.etcd import EtcdStore
 
 
 def restoring_on(here: Place, name: str, report: Report) -> Restoring:
@@ -26,11 +32,25 @@ def restoring_on(here: Place, name: str, report: Report) -> Restoring:
 
     Raises RequestOpen: another one is restoring there.
     """
-    server = postgres_config(here.config, name)
-    archive = PgBackRest(archive_config(here.config, name))
-    scratch = Scratch(server, here.locations(name).restored_dir)
+    scratch = Scratch(postgres_config(here.config, name), here.locations(name).restored_dir)
+    restoring = _into(scratch, here, name, report)
     scratch.claim()
-    return Restoring(archive, Archiving(server), scratch, report)
+    return restoring
+
+
+def _into(scratch: Scratch, here: Place, name: str, report: Report) -> Restoring:
+    archive = PgBackRest(archive_config(here.config, name))
+    server = Archiving(postgres_config(here.config, name))
+    return Restoring(archive, server, scratch, report, mark=partial(_mark, here, name))
+
+
+async def _mark(here: Place, name: str, within_s: float) -> None:
+    tls = context_of(here, here.tls(None, name))
+    store = EtcdStore(etcd_endpoints(here.config), tls, clock=SystemClock().now_s)
+    try:
+        await have_marked(store, here.config.cluster.name, within_s)
+    finally:
+        await store.close()
 
 
 def this_machine(here: Place, node: str | None) -> str:
@@ -50,11 +70,7 @@ def copies_on(here: Place, report: Report) -> copies.Here:
     def of(name: str) -> Copying:
         server, room = postgres_config(here.config, name), here.locations(name).staging_dir
         copy = Staging(server, room)
-
-        def restoring() -> Restoring:
-            archive = PgBackRest(archive_config(here.config, name))
-            return Restoring(archive, Archiving(server), copy.scratch, report)
-
+        restoring = partial(_into, copy.scratch, here, name, report)
         book = Book(room, (server.uid, server.gid))
 
         def proxy(ready: Ready, port: int, at: int) -> Mapping[str, str]:

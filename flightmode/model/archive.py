@@ -102,6 +102,18 @@ class Stored:
     with an earlier moment."""
     sought: tuple[Segment, ...] = ()
     """Neither stored nor on the leader: whoever has one of them stores it."""
+    wish: str | None = None
+    """The id of the last `MarkWish` whose commit is stored."""
+
+
+@dataclass(frozen=True, slots=True)
+class MarkWish:
+    """A restore on another node asks the leader to commit something, and to store it at once.
+
+    Recovery to a moment ends at the first commit after it, and a quiet database has none.
+    """
+
+    id: str
 
 
 @dataclass(frozen=True, slots=True)

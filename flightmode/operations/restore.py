@@ -2,7 +2,8 @@
 
 import asyncio
 import time
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
 from typing import Final
 
 from flightmode.archive.port import Archive
@@ -52,6 +53,8 @@ class Restoring:
     report: Report
     stored_s: float = _STORED_S
     """How long it waits until the last changes are stored."""
+    mark: Callable[[float], Awaitable[None]] | None = None
+    """`marking.have_marked`, within so many seconds; None: there is no cluster to ask."""
 
     async def bring_back(self, wanted: Wanted) -> list[Taken]:
         """Bring that moment up in a server of its own, and take the tables out of it.
@@ -77,7 +80,7 @@ class Restoring:
         Raises DataInTheWay.
         """
         self.scratch.check_empty()
-        await self.bring_up(wall_s)
+        await replace(self, mark=None).bring_up(wall_s)
         await self.scratch.become_database()
         await self.scratch.remove()
 
@@ -87,25 +90,39 @@ class Restoring:
         backup = fitting(along(await self.archive.history(), backups), wall_s)
         if backup is None:
             raise MomentUnreachable("there is no backup from before that moment")
-        if await _is_primary(self.server):
+        is_primary = await _is_primary(self.server)
+        if is_primary:
             self.report("the changes until now are being stored")
             await self._stored(await self.server.finish_segment(), wall_s)
         try:
             # First: what an earlier restore has left may take the room that this one needs.
             await self.scratch.make_room()
             self.scratch.check_room(backup.database_bytes)
-            await self.scratch.with_room(self._fill(wall_s, backup))
+            await self.scratch.with_room(self._fill(wall_s, backup, is_marked=is_primary))
         except BaseException:
             await self.scratch.remove()
             raise
 
-    async def _fill(self, wall_s: float | None, backup: Backup) -> None:
+    async def _fill(self, wall_s: float | None, backup: Backup, *, is_marked: bool) -> None:
         size = backup.database_bytes / 1e9
         self.report(f"restoring {size:.2f} GB from the backup {backup.label}")
         await self.archive.restore(self.scratch.data_dir, Moment(wall_s), backup.label)
         self.scratch.check_apart(wall_s)
         self.report("repeating all changes up to that moment")
-        await self.scratch.start()
+        try:
+            await self.scratch.start()
+        except MomentUnreachable as short:
+            if is_marked or self.mark is None:
+                raise
+            # Only now: most moments have a later commit in the storage, and need no primary.
+            self.report("no later commit is stored yet: the primary stores its last changes now")
+            try:
+                await self.mark(self.stored_s)
+            except MomentUnreachable as failure:
+                raise MomentUnreachable(
+                    f"{short.message}. {failure.message}", hint=failure.hint
+                ) from None
+            await self.scratch.start()
 
     async def _stored(self, segment: str, wall_s: float | None) -> None:
         """Wait for the steward.

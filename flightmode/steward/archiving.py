@@ -19,7 +19,7 @@ from flightmode.archive.port import Archive
 from flightmode.backup import gaps
 from flightmode.backup.reach import Sample, along, newest
 from flightmode.errors import ArchiveError
-from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, Gap, Kept, Segment, Stored
+from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, Gap, Kept, MarkWish, Segment, Stored
 from flightmode.model.lsn import Lsn
 from flightmode.postgres.archiving import Written
 from flightmode.steward.duty import Scene
@@ -45,6 +45,8 @@ class Server(Protocol):
 
     async def end_segment(self) -> None: ...
 
+    async def finish_segment(self) -> str: ...
+
 
 class KeepArchive:
     """Stores WAL, and says up to which moment everything can be restored."""
@@ -62,10 +64,15 @@ class KeepArchive:
         """In which term all that is stored was last compared, and when."""
         self._seeking: tuple[int, float] = (0, 0.0)
         """How many segments are sought, and since when it is so many."""
+        self._marked: tuple[int, str] | None = None
+        """In which term the last commit for a `MarkWish` was made, and for which."""
 
     async def work(self, scene: Scene) -> None:
         before = await scene.desk.report(Stored, ARCHIVE_DUTY)
         kept = await scene.desk.report(Kept, BACKUP_DUTY)
+        wish = await scene.desk.wish(MarkWish, ARCHIVE_DUTY)
+        if wish is not None and (before is None or before.wish != wish.id):
+            await self._mark(scene.state.term, wish)
         written = await self._server.written()
         if written is None:
             return
@@ -96,7 +103,15 @@ class KeepArchive:
             self._whole = (0, 0.0)
             await scene.desk.publish(replace(known, problem=str(failure)))
             raise
+        if wish is not None and self._marked == (scene.state.term, wish.id) and not known.sought:
+            known = replace(known, wish=wish.id)
         await scene.desk.publish(replace(known, term=scene.state.term))
+
+    async def _mark(self, term: int, wish: MarkWish) -> None:
+        """Once, also while the storage is away: each time ends a segment."""
+        if self._marked != (term, wish.id) and await self._server.written() is not None:
+            await self._server.finish_segment()
+            self._marked = (term, wish.id)
 
     def _sample(self, wall_s: float, written: Written) -> None:
         """A server at rest writes a little WAL that changes no data, and ends no segment for it.

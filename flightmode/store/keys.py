@@ -196,7 +196,8 @@ def archived(cluster: str, node: str) -> str:
 def wish(cluster: str, name: str) -> str:
     """What a person asks of whoever has the duty: a backup now.
 
-    Written by the operator's command.  Read by that steward, whose report says that it is done.
+    Written by the operator's command, also by a restore that needs the last changes stored.  Read
+    by that steward, whose report says that it is done.
     """
     return f"{steward(cluster)}wishes/{_name('duty', name)}"
 

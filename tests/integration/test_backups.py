@@ -19,7 +19,7 @@ import pytest_asyncio
 
 from flightmode.config import locations_of
 from flightmode.demo.cluster import NODES
-from flightmode.demo.command import run_beside
+from flightmode.demo.command import run, run_beside
 from flightmode.demo.loopback import LoopbackLab
 from flightmode.postgres import files
 from flightmode.postgres.settings import name_of
@@ -151,6 +151,18 @@ async def test_a_standby_proves_the_backups_when_a_person_asks(here: Live) -> No
     for node in ("ams", "fra"):
         room = locations_of(here.cluster.config, node).restored_dir
         assert not room.with_name(f"{room.name}.rehearsal").exists()
+
+
+async def test_a_standby_restores_a_moment_after_which_nothing_was_committed(here: Live) -> None:
+    await backed_up(here)
+    whole = await here.whole()
+    await by_superuser(here, whole.state.leader, "CREATE TABLE last AS SELECT 7 AS word")
+    ran = await restored(here, whole.standby, "--at", datetime.now(UTC).isoformat())
+    try:
+        said = await asyncio.to_thread(run, [*ran.json["psql"], "-XAtc", "TABLE last"])
+    finally:
+        await here.done("restore", "--node", whole.standby, "--remove")
+    assert said.strip() == "7"
 
 
 async def test_a_restored_copy_takes_nothing_from_the_cluster_that_goes_on(here: Live) -> None:

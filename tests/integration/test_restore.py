@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, replace
+from functools import partial
 
 import pytest
 from psycopg import sql
@@ -14,10 +15,12 @@ from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
 from flightmode.errors import MomentUnreachable, RequestWrong
 from flightmode.model.archive import BackupKind
+from flightmode.operations.marking import have_marked
 from flightmode.operations.progress import ignore
 from flightmode.operations.restore import Restoring, Wanted
 from flightmode.postgres.archiving import Archiving
 from flightmode.postgres.scratch import Scratch
+from flightmode.store.memory import MemoryCluster, MemoryStore
 from tests.integration.live_cluster import until
 from tests.integration.postgres_server import Machine, Node, need
 
@@ -175,6 +178,29 @@ async def test_a_storage_that_takes_nothing_more_still_gives_back_what_it_has(sc
     with pytest.raises(MomentUnreachable, match="ends before that moment"):
         await restoring.bring_back(Wanted(await scene.now_s(), ("customers",)))
     assert not restoring.scratch.room.exists()
+
+
+async def test_no_earlier_moment_is_given_while_the_last_commits_are_not_stored(
+    scene: Scene,
+) -> None:
+    """On a node that is not the primary, while no steward answers."""
+    server, config = scene.restoring.server, scene.primary.config
+    last = await server.finish_segment()
+
+    async def is_stored() -> bool:
+        return last in await scene.restoring.archive.segments(last[:16])
+
+    await until(is_stored, "the backup's changes to be stored")
+    await scene.primary.sql("CREATE TABLE orders AS SELECT 1 AS id")
+    elsewhere = replace(
+        scene.restoring,
+        server=Archiving(replace(config, socket_dir=config.data_dir)),
+        stored_s=0.0,
+        mark=partial(have_marked, MemoryStore(MemoryCluster()), "main"),
+    )
+    with pytest.raises(MomentUnreachable, match=r"last commit was at 2.*steward has not answered"):
+        await elsewhere.bring_back(Wanted(await scene.now_s()))
+    assert not elsewhere.scratch.room.exists()
 
 
 async def test_a_server_that_needs_huge_pages_is_restored_beside_itself(scene: Scene) -> None:

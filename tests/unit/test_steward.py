@@ -195,6 +195,10 @@ class Server:
     async def end_segment(self) -> None:
         self.ended += 1
 
+    async def finish_segment(self) -> str:
+        self.write(1)
+        return Segment(self.history.timeline, self.number - 1).name(SIZE)
+
     async def checkpoint(self) -> None: ...
 
 

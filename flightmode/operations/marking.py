@@ -1,0 +1,52 @@
+"""A commit after the moment of a restore, for a node that can't make one itself.
+
+Recovery to a moment ends at the first commit after it.  Only that commit proves that no earlier one
+is missing, so the end of the stored WAL is never taken for the moment.
+"""
+
+import asyncio
+import time
+import uuid
+from typing import Final, TypeVar
+
+from flightmode.errors import MomentUnreachable, StoreError
+from flightmode.model.archive import ARCHIVE_DUTY, MarkWish, Stored
+from flightmode.store import codec, keys
+from flightmode.store.port import Put, Snapshot, Store
+
+T = TypeVar("T")
+
+_POLL_S: Final = 0.5
+
+
+async def have_marked(store: Store, cluster: str, within_s: float) -> None:
+    """Have the leader's steward commit something, and wait until all WAL up to there is stored.
+
+    Raises MomentUnreachable, which says why that has not happened.
+    """
+    key, until_s = keys.wish(cluster, ARCHIVE_DUTY), time.monotonic() + within_s
+    asked = False
+    while True:
+        try:
+            if not asked:
+                await store.commit((), (Put(key, codec.dump(MarkWish(uuid.uuid4().hex))),))
+                asked = True
+            taken = await store.read(keys.steward(cluster))
+        except StoreError as silence:
+            why = f"etcd does not answer: {silence.message}"
+        else:
+            # Another restore may have replaced the wish.  Its commit is later, and serves as well.
+            wish = _found(MarkWish, taken, key)
+            stored = _found(Stored, taken, keys.report(cluster, ARCHIVE_DUTY))
+            if wish is not None and stored is not None and stored.wish == wish.id:
+                return
+            why = (stored and stored.problem) or "its steward has not answered"
+        if time.monotonic() >= until_s:
+            text = f"The primary has not stored its last changes within {within_s:g} s: {why}"
+            raise MomentUnreachable(text, hint="flightmode status")
+        await asyncio.sleep(_POLL_S)
+
+
+def _found(kind: type[T], taken: Snapshot, key: str) -> T | None:
+    entry = taken.entries.get(key)
+    return None if entry is None else codec.load_known(kind, entry.value)
