@@ -20,9 +20,10 @@ from flightmode.alert.alone import Spoken, joined
 from flightmode.alert.book import Alert, Book, Sent, noted, sent
 from flightmode.alert.due import Kind, Plan, due
 from flightmode.alert.signal import Level
-from flightmode.alert.signals import FAILOVER_S, PERHAPS, STALE_S, signals_of
+from flightmode.alert.signals import FAILOVER_S, PERHAPS, signals_of
 from flightmode.api.status import ClusterStatus, status_of
 from flightmode.model.cluster import RequestKind
+from flightmode.model.contact import STALE_S
 from flightmode.preflight.shortfalls import Unseen
 from simulator.fault import Fault
 from simulator.faults import Faults
