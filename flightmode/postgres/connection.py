@@ -51,6 +51,10 @@ only those fire then that are made to fire `ALWAYS` (manual, ALTER EVENT TRIGGER
 CONNECT_S: Final = 2.0
 _AGAIN_S: Final = 0.02
 
+THERE_ALREADY: Final = "42710"
+GONE_ALREADY: Final = "42704"
+"""duplicate_object and undefined_object (manual, appendix A)."""
+
 HOME: Final = "postgres"
 """The database that is there for administration.  People may drop it all the same."""
 _ELSEWHERE: Final = "template1"
@@ -155,6 +159,25 @@ async def fetch(
         if not asking.done():
             abort(connection)
             await _over(asking)
+
+
+async def bring_about(
+    connection: Connection,
+    query: LiteralString | sql.Composed,
+    values: tuple[Any, ...] = (),
+    *,
+    done: str,
+    within_s: float,
+) -> None:
+    """Make or drop something that another node may make or drop in the same moment.
+
+    `done`: the SQLSTATE that says that the other one was first.  Raises like `fetch`.
+    """
+    try:
+        await fetch(connection, query, values, within_s=within_s)
+    except ServerUnwilling as refusal:
+        if refusal.sqlstate != done:
+            raise
 
 
 async def _rows(

@@ -9,12 +9,13 @@ import asyncio
 import secrets
 import shutil
 import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, LiteralString
 
 import psycopg
 import structlog
-from psycopg import sql
 
 from flightmode.errors import (
     DataInTheWay,
@@ -34,7 +35,7 @@ from flightmode.postgres import (
     segments,
     spaces,
 )
-from flightmode.postgres.connection import fetch
+from flightmode.postgres.connection import Connection, fetch
 from flightmode.postgres.linking import linked
 from flightmode.postgres.settings import (
     MONITOR,
@@ -130,17 +131,25 @@ async def _look(config: PostgresConfig, member: str) -> list[str]:
 async def ask(
     config: PostgresConfig,
     member: str,
-    query: LiteralString | sql.Composed,
+    query: LiteralString,
     within_s: float,
     *,
     role: str = REWIND,
-    **more: str,
 ) -> list[tuple[Any, ...]]:
-    """What another node's server answers.  `more`: of the connection.  Raises SourceNotReady."""
+    """What another node's server answers.  Raises SourceNotReady."""
+    async with remote(config, member, role) as source:
+        return await fetch(source, query, within_s=within_s)
+
+
+@asynccontextmanager
+async def remote(
+    config: PostgresConfig, member: str, role: str, **more: str
+) -> AsyncIterator[Connection]:
+    """A connection to another node's server.  `more`: its options.  Raises SourceNotReady."""
     where = conninfo(config, member, role, dbname=SUPERUSER, **more)
     try:
         async with await linked(where) as source:
-            return await fetch(source, query, within_s=within_s)
+            yield source
     except (psycopg.OperationalError, PostgresError) as error:
         raise SourceNotReady(f"{member} can't be asked: {error}") from None
 
@@ -211,4 +220,4 @@ def _put_in_place(config: PostgresConfig, beside: Path) -> None:
     files.remove(marker)
 
 
-__all__ = ["PostgresCommandFailed", "ask", "clone", "initdb", "rewind"]
+__all__ = ["PostgresCommandFailed", "ask", "clone", "initdb", "remote", "rewind"]

@@ -169,10 +169,8 @@ SELECT coalesce(sum(pg_database_size(oid)), 0)::bigint FROM pg_database
 """
 """In bytes, without WAL.  Of a role that may read all statistics: others may not enter each."""
 
-RENEW_SLOT: Final = (
-    "DROP_REPLICATION_SLOT {}",
-    "CREATE_REPLICATION_SLOT {} PHYSICAL RESERVE_WAL",
-)
+DROP_OWN_SLOT: Final = "DROP_REPLICATION_SLOT {}"
+CREATE_OWN_SLOT: Final = "CREATE_REPLICATION_SLOT {} PHYSICAL RESERVE_WAL"
 """Of a connection for replication.  A slot that pg_receivewal makes holds no WAL yet."""
 RESERVED: Final = """
 SELECT slot_name::text, restart_lsn::text FROM pg_replication_slots

@@ -10,7 +10,14 @@ from psycopg import sql
 
 from flightmode.errors import ServerUnwilling
 from flightmode.postgres import queries, verifier
-from flightmode.postgres.connection import HOME, Connection, fetch
+from flightmode.postgres.connection import (
+    GONE_ALREADY,
+    HOME,
+    THERE_ALREADY,
+    Connection,
+    bring_about,
+    fetch,
+)
 from flightmode.postgres.passwords import OWN, password
 from flightmode.postgres.settings import (
     APPLICATION,
@@ -142,6 +149,11 @@ async def make_slots(connection: Connection, members: tuple[str, ...]) -> None:
     wanted = {name_of(member) for member in members}
     for name, active, _ in rows:
         if member_of(name) is not None and name not in wanted and not active:
-            await fetch(connection, queries.DROP_SLOT, (name,), within_s=_ACT_S)
+            await bring_about(
+                connection, queries.DROP_SLOT, (name,), done=GONE_ALREADY, within_s=_ACT_S
+            )
     for name in sorted(wanted - {row[0] for row in rows}):
-        await fetch(connection, queries.CREATE_SLOT, (name,), within_s=_ACT_S)
+        # A standby that comes back drops its slot, and makes it again.
+        await bring_about(
+            connection, queries.CREATE_SLOT, (name,), done=THERE_ALREADY, within_s=_ACT_S
+        )

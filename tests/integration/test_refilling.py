@@ -1,5 +1,6 @@
 """A standby that lacks nothing but WAL, with a real PostgreSQL and a real repository."""
 
+import asyncio
 import shutil
 from collections.abc import AsyncIterator
 
@@ -9,9 +10,13 @@ from flightmode.archive.pgbackrest import PgBackRest
 from flightmode.archive.settings import PASSPHRASE, ArchiveConfig
 from flightmode.config.backup import Backup, Kind
 from flightmode.errors import ArchiveError, PostgresError
+from flightmode.model.lsn import Lsn
 from flightmode.model.server import Role, Server
-from flightmode.postgres import segments
+from flightmode.postgres import roles, segments
+from flightmode.postgres.connection import local
 from flightmode.postgres.refilling import FromBackups
+from flightmode.postgres.settings import name_of
+from flightmode.postgres.source import Source
 from tests.integration.postgres_server import SMALL, Machine, Node, need
 
 pytestmark = [
@@ -102,6 +107,27 @@ async def test_it_goes_on_with_its_own_data(fifteen: Machine) -> None:
     await caught_up(fra, ams)
     assert await fra.sql("SELECT i FROM rows ORDER BY i") == [(0,), (1,), (2,), (3,)]
     assert (fra.config.data_dir / "mark").exists()
+
+
+async def test_the_leader_may_make_the_slot_in_the_same_moment(fifteen: Machine) -> None:
+    """Its agent makes each slot that it misses.  Neither of the two may fail for the other."""
+    ams = await fifteen.primary()
+    fra = await fifteen.standby("fra", ams)
+    await fra.stop()
+    await ams.until("the slot is free", lambda seen: not seen.slot("fra").active)
+    source = Source(fra.config, "ams")
+    # An earlier try was cut off after it had dropped the slot.
+    await ams.sql("SELECT pg_drop_replication_slot(%s)", name_of("fra"))
+    first = await source.new_slot()
+
+    async def renew() -> list[Lsn]:
+        return [await source.new_slot() for _ in range(20)]
+
+    async with local(ams.config) as connection, asyncio.TaskGroup() as tasks:
+        renewing = tasks.create_task(renew())
+        while not renewing.done():
+            await roles.make_slots(connection, ("fra",))
+    assert min(renewing.result()) >= first
 
 
 async def test_without_the_storage_it_says_so_and_can_be_copied(fifteen: Machine) -> None:
