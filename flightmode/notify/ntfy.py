@@ -76,6 +76,9 @@ class Ntfy:
                 return float(ends_s) if isinstance(ends_s, int) and ends_s > 0 else None
         raise NotDelivered(f"{self.label} does not say when its token ends")
 
+    async def hush(self, receipt: str) -> None:
+        """Its messages ring once."""
+
     async def close(self) -> None:
         await self._web.close()
 

@@ -53,5 +53,8 @@ class Others:
     async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
         return ()
 
+    async def hush(self, receipt: str) -> None:
+        """Its messages ring once."""
+
     async def close(self) -> None:
         """It keeps nothing open."""

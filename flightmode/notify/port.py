@@ -2,7 +2,10 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
+
+RINGS_S: Final = 10800
+"""How long a message may ring by itself: three hours, Pushover's longest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +40,9 @@ class Channel(Protocol):
 
         An id may be returned again and again.  Raises NotDelivered.  Without buttons: nothing.
         """
+
+    async def hush(self, receipt: str) -> None:
+        """Stop the message of that receipt from ringing.  Raises NotDelivered.  May be repeated."""
 
     async def close(self) -> None:
         """Give its connections back."""

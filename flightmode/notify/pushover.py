@@ -7,13 +7,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from flightmode.errors import NotDelivered
-from flightmode.notify.port import Note
+from flightmode.notify.port import RINGS_S, Note
 from flightmode.notify.web import Web
 
 SERVER: Final = "https://api.pushover.net"
 _EMERGENCY, _NORMAL = 2, 0
-_RETRY_S, _EXPIRE_S = 60, 10800
-"""Every minute, for three hours: their longest."""
+_RETRY_S: Final = 60
 
 
 class Pushover:
@@ -37,7 +36,7 @@ class Pushover:
             "priority": _EMERGENCY if urgent else _NORMAL,
         }
         if urgent:
-            message |= {"retry": _RETRY_S, "expire": _EXPIRE_S}
+            message |= {"retry": _RETRY_S, "expire": RINGS_S}
         answer = await self._web.json("POST", "/messages.json", data=message)
         if answer.get("status") != 1:
             raise NotDelivered("Pushover refused the message")
@@ -62,6 +61,9 @@ class Pushover:
         if failures and not found:
             raise failures[0]
         return found
+
+    async def hush(self, receipt: str) -> None:
+        await self._web.ask("POST", f"/receipts/{receipt}/cancel.json", data={"token": self._token})
 
     async def close(self) -> None:
         await self._web.close()

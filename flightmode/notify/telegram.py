@@ -116,5 +116,8 @@ class Telegram:
             raise NotDelivered(f"Telegram refused {method}")
         return answer.get("result")
 
+    async def hush(self, receipt: str) -> None:
+        """Its messages ring once."""
+
     async def close(self) -> None:
         await self._web.close()

@@ -15,6 +15,7 @@ from flightmode.alert.words import digest, text_of
 from flightmode.errors import NotDelivered
 from flightmode.notify.port import Channel, Note
 from flightmode.preflight.week import Week, told
+from flightmode.steward.hushing import Hushing
 
 _log = structlog.get_logger("steward.telling")
 
@@ -74,6 +75,7 @@ class Telling:
     it may take for the other."""
     _tried: dict[str, Trouble] = field(default_factory=dict)
     """How the last message to each person went, since somebody asked."""
+    _hushing: Hushing = field(default_factory=Hushing)
 
     def works(self, wall_s: float) -> bool:
         """Whether messages leave this node."""
@@ -87,7 +89,9 @@ class Telling:
         week: Week | None = None,
     ) -> Book:
         """Everything that is due.  The book is saved after each message: nothing is sent twice."""
+        self._hushing.note(book)
         book = await self._alerts(book, wall_s, save)
+        await self._hushing.hush(book, self.channels, wall_s())
         now_s = wall_s()
         if not 0 <= now_s - self._not_taken_s < _MAIL_AGAIN_S:
             book = await self._summaries(book, now_s, save, week)

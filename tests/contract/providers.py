@@ -141,10 +141,16 @@ class TelegramServer(Provider):
 @dataclass
 class PushoverServer(Provider):
     receipts: dict[str, bool] = field(default_factory=dict)
+    cancelled: set[str] = field(default_factory=set)
+
+    @property
+    def ringing(self) -> set[str]:
+        return {each for each, answered in self.receipts.items() if not answered} - self.cancelled
 
     def routes(self, router: web.UrlDispatcher) -> None:
         router.add_post("/1/messages.json", self._publish)
         router.add_get("/1/receipts/{receipt}", self._receipt)
+        router.add_post("/1/receipts/{receipt}/cancel.json", self._cancel)
 
     async def _publish(self, request: web.Request) -> web.Response:
         message = dict(await request.post())
@@ -162,6 +168,13 @@ class PushoverServer(Provider):
         if receipt not in self.receipts:
             return web.json_response({"status": 0, "errors": ["receipt not found"]}, status=404)
         return web.json_response({"status": 1, "acknowledged": int(self.receipts[receipt])})
+
+    async def _cancel(self, request: web.Request) -> web.Response:
+        receipt = request.match_info["receipt"]
+        if receipt not in self.receipts or "token" not in await request.post():
+            return web.json_response({"status": 0, "errors": ["receipt not found"]}, status=404)
+        self.cancelled.add(receipt)
+        return web.json_response({"status": 1, "request": "r"})
 
     def press(self, question: str) -> None:
         """The last emergency message: Pushover knows no ids of ours."""

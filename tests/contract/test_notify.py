@@ -251,6 +251,16 @@ async def test_two_people_with_one_bot_both_get_their_answers() -> None:
         await anna.close()
 
 
+async def test_pushover_stops_one_alarm_from_ringing_and_not_the_other() -> None:
+    provider = PushoverServer()
+    async with provider.serve() as url:
+        pushover = Pushover("user", SECRET, url)
+        first, second = await pushover.send(ALARM), await pushover.send(ALARM)
+        await pushover.hush(first)
+        await pushover.close()
+    assert provider.ringing == {second}
+
+
 async def test_pushover_forgets_old_receipts_and_the_new_ones_still_count() -> None:
     provider = PushoverServer()
     async with provider.serve() as url:

@@ -33,6 +33,9 @@ class Phone:
     refuses: bool = False
     notes: list[Note] = field(default_factory=list)
     pressed: set[str] = field(default_factory=set)
+    hushed: list[str] = field(default_factory=list)
+    deaf: bool = False
+    """The provider does not answer when it is asked to stop an alarm."""
     on_send: Callable[[], None] = lambda: None
     label: str = "phone"
 
@@ -41,7 +44,7 @@ class Phone:
         if self.refuses:
             raise NotDelivered("HTTP 401", refused=True)
         self.notes.append(note)
-        return f"r{len(self.notes)}" if self.by_receipt else ""
+        return f"r{len(self.notes)}" if self.by_receipt and note.question else ""
 
     def press(self) -> None:
         """The button of the newest message."""
@@ -49,6 +52,11 @@ class Phone:
 
     async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
         return [each[0] for each in receipts if each[self.by_receipt] in self.pressed]
+
+    async def hush(self, receipt: str) -> None:
+        if self.deaf:
+            raise NotDelivered("it can't be reached")
+        self.hushed.append(receipt)
 
     async def close(self) -> None:
         """It keeps nothing open."""
@@ -123,6 +131,34 @@ async def test_an_answer_from_a_phone_is_for_one_outage_and_not_for_the_next(
     night.jo.press()
     await night.looks(one)
     assert night.book.alerts[0].acknowledged_by == "Jo"
+
+
+async def test_a_phone_stops_ringing_when_somebody_else_has_answered(night: Night) -> None:
+    night.jo.by_receipt = True
+    one = night.steward()
+    await night.outage(one)
+    await night.looks(one)
+    assert night.jo.hushed == []
+    for _ in range(2):
+        await night.looks(one, after_s=301)
+    assert night.jo.hushed == ["r1", "r2"], "only the newest message rings"
+    night.anna.press()
+    for _ in range(2):
+        await night.looks(one)
+    assert night.book.alerts[0].acknowledged_by == "Anna"
+    assert night.jo.hushed == ["r1", "r2", "r3"]
+
+
+async def test_a_phone_stops_ringing_when_the_outage_is_over(night: Night) -> None:
+    """Also if another steward has called, and the provider does not answer at first."""
+    night.jo.by_receipt = night.jo.deaf = True
+    await night.outage(night.steward())
+    another = night.steward("ams")
+    await night.passes(another)
+    assert not night.book.alerts[0].open
+    night.jo.deaf = False
+    await night.looks(another, after_s=61)
+    assert night.jo.hushed == ["r1"]
 
 
 async def test_an_answer_by_a_command_is_for_one_outage_and_not_for_the_next(night: Night) -> None:

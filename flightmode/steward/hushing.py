@@ -1,0 +1,64 @@
+"""An alarm that rings on a phone by itself has to be stopped: when somebody has answered, when it
+is over, and when a newer message has taken its place."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+import structlog
+
+from flightmode.alert.book import Book, Sent
+from flightmode.errors import NotDelivered
+from flightmode.notify.port import RINGS_S, Channel
+
+_log = structlog.get_logger("steward.hushing")
+
+_AGAIN_S: Final = 60.0
+"""A provider that does not answer must not delay each look."""
+
+
+@dataclass(slots=True)
+class Hushing:
+    """Of one steward.  The next one stops them all once more, which does no harm."""
+
+    _loud: set[Sent] = field(default_factory=set)
+    """The book keeps only the newest message to each address."""
+    _quiet: set[Sent] = field(default_factory=set)
+    _failed_s: float = -1e18
+
+    def note(self, book: Book) -> None:
+        """Its messages may ring."""
+        self._loud |= {each for alert in book.alerts for each in alert.sent if each.receipt}
+
+    async def hush(
+        self, book: Book, channels: Mapping[str, Sequence[Channel]], wall_s: float
+    ) -> None:
+        """Stop all that were noted, except for those that still wait for an answer."""
+        self.note(book)
+        self._loud = {each for each in self._loud if wall_s - each.wall_s < RINGS_S}
+        self._quiet &= self._loud
+        if 0 <= wall_s - self._failed_s < _AGAIN_S:
+            return
+        for each in sorted(self._loud - self._quiet - _waiting(book), key=lambda one: one.wall_s):
+            theirs = channels.get(each.person, ())
+            try:
+                if each.address < len(theirs):
+                    await theirs[each.address].hush(each.receipt)
+            except NotDelivered as failure:
+                _log.warning("an alarm may ring on", person=each.person, why=failure.message)
+                if not failure.refused:
+                    self._failed_s = wall_s
+                    return
+            self._quiet.add(each)
+
+
+def _waiting(book: Book) -> set[Sent]:
+    """Of each alarm that nobody has answered, the newest message to each address."""
+    newest = {
+        (alert.id, each.person, each.address): each
+        for alert in book.alerts
+        if alert.open and alert.acknowledged_by is None
+        for each in alert.sent
+        if not each.cleared
+    }
+    return set(newest.values())
