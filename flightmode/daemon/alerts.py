@@ -69,7 +69,7 @@ def alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
             await one.hand_in(scene, put)
 
         duties.append(Duty("alerts-alone", Where.EVERYWHERE, 5.0, hand_in))
-        expected = Expected(telling.names, tuple(config.dependencies))
+        expected = Expected(telling.names, tuple(config.dependencies), deputies=telling.deputies)
 
         async def tokens() -> Sequence[Token]:
             known = {key: addresses_of(key, places.secrets_dir) for key in config.people}

@@ -31,7 +31,8 @@ async def preflight(here: Place, until_wall_s: float) -> tuple[Check, ...]:
     config, answers = here.config, Answers(status, *said)
     people = {key: each.name or key for key, each in config.people.items()}
     tokens = await tokens_of(config, {key: _addresses(here, key) for key in people})
-    expected = Expected(people, tuple(config.dependencies), tokens, _of_apps(here))
+    deputies = [key for key, each in config.people.items() if each.deputy]
+    expected = Expected(people, tuple(config.dependencies), tokens, _of_apps(here), deputies)
     return checks(facts_from(answers, expected, time.time(), until_wall_s))
 
 

@@ -3,7 +3,7 @@
 Each check says what it saw.  What could not be seen is a NO-GO with its reason, never a pass.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -110,6 +110,8 @@ class FlightFacts:
     """Of the machines of applications: without it a proxy does not learn who leads."""
     unreached: Mapping[str, str] = field(default_factory=dict)
     """People whom the last message did not reach, and why."""
+    deputies: Collection[str] = ()
+    """People who are called first during a flight."""
 
 
 def checks(facts: FlightFacts) -> tuple[Check, ...]:
@@ -281,6 +283,9 @@ def _people_answer(facts: FlightFacts) -> Iterator[Check]:
     if len(facts.answered) < 2:
         text = "there is no deputy: while you fly, nobody else is called"
         yield Check("people", False, text, "flightmode people add anna --deputy")
+    elif not any(person in facts.deputies for person in facts.answered):
+        text = "nobody is marked as deputy: while you fly, an alarm first waits for you"
+        yield Check("people", False, text, "flightmode people add WHO --deputy")
     for person, answered_s in facts.answered.items():
         if person in facts.unreached:
             text = f"{person} can't be reached: {facts.unreached[person]}"

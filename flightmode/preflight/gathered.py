@@ -1,6 +1,6 @@
 """From what the nodes' APIs answer to the facts that a flight depends on.  Pure."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import Any, Final
 
@@ -48,6 +48,8 @@ class Expected:
     tokens: Sequence[Token] = ()
     app_certificates: Mapping[str, float] = field(default_factory=dict)
     """When that of each application's machine ends, as far as is known here."""
+    deputies: Collection[str] = ()
+    """Keys of `people`."""
 
 
 def facts_from(
@@ -78,6 +80,7 @@ def facts_from(
         tokens=expected.tokens,
         app_certificates=expected.app_certificates,
         unreached={} if alerts is None else _unreached(expected.people, alerts),
+        deputies=[expected.people[key] for key in expected.deputies],
     )
 
 

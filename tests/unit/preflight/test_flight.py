@@ -49,6 +49,7 @@ GOOD = FlightFacts(
     certificates_end_wall_s=NOW + 400 * DAY_S,
     answered={"jo": NOW - DAY_S, "anna": NOW - DAY_S},
     dependencies=(PAYMENTS,),
+    deputies=("anna",),
 )
 
 
@@ -102,6 +103,7 @@ def test_a_token_that_lasts_or_never_ends_is_no_reason_to_stay() -> None:
         ({"tokens": (Token("the key", None, "nobody said"),)}, "tokens", "when the key ends: nobo"),
         ({"answered": {"jo": NOW, "anna": None}}, "people", "anna has never"),
         ({"answered": {"jo": NOW}}, "people", "no deputy"),
+        ({"deputies": ()}, "people", "nobody is marked as deputy"),
         ({"unreached": {"anna": "HTTP 401"}}, "people", "anna can't be reached: HTTP 401"),
         ({"answered": {}}, "people", "nobody gets alerts"),
         (

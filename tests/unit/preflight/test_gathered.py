@@ -100,7 +100,8 @@ def test_a_person_whom_the_last_message_did_not_reach_is_a_no_go() -> None:
     def against(**more: object) -> list[str]:
         alerts = {**ALERTS, "people": [{**who, **more}, {**who, "who": "anna"}]}
         answers = Answers(STATUS, alerts, None, None, None)
-        found = checks(facts_from(answers, Expected({"jo": "Jo"}, ()), NOW, NOW + 86400))
+        expected = Expected({"jo": "Jo", "anna": "Anna"}, (), deputies=["anna"])
+        found = checks(facts_from(answers, expected, NOW, NOW + 86400))
         return [each.evidence for each in found if each.name == "people" and not each.go]
 
     assert against(unreached="HTTP 401") == ["Jo can't be reached: HTTP 401"]
