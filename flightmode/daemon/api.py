@@ -52,8 +52,7 @@ def main() -> None:
 
 async def _serve(link: socket.socket, listening: socket.socket) -> None:
     listening.setblocking(False)
-    # Without its writer the connection would be closed.
-    reader, _writer = await asyncio.open_unix_connection(sock=link)
+    reader, writer = await asyncio.open_unix_connection(sock=link)
     with contextlib.suppress(EOFError):
         setup: Setup = await next_frame(reader)
         config, node = setup.config, setup.node
@@ -74,13 +73,22 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         tls = server_context(places.tls_dir, client_required=False)
         server = ApiServer(app, listening, tls, Door.of(known, config.provision.api_clients))
         serving = asyncio.create_task(server.run())
+        beating = asyncio.create_task(_beat(writer, serving, setup.beat_s))
         try:
             while True:
                 mirror.take(await next_frame(reader))
         finally:
+            beating.cancel()
             server.stop()
             await serving
             await store.close()
+
+
+async def _beat(link: asyncio.StreamWriter, serving: asyncio.Task[None], every_s: float) -> None:
+    """Without these signs of life the agent replaces this process."""
+    while not serving.done():
+        link.write(b".")
+        await asyncio.sleep(every_s)
 
 
 def _token(places: Locations) -> str | None:

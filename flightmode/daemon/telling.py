@@ -31,6 +31,10 @@ _AGAIN_S = 1.0
 """After a process of the API that has died: it may do so each time."""
 _ENDS_WITHIN_S = 1.5
 """Requests that are open when the agent ends have a second."""
+_BEAT_S = 5.0
+_BEATS_MISSED = 12
+"""A process of the API that gives no sign of life for a minute hangs.  On a slow and busy machine
+it may need half of that to load."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +43,8 @@ class Setup:
 
     config: Config
     node: str
+    beat_s: float = _BEAT_S
+    """How often it gives a sign of life."""
 
 
 class Telling:
@@ -97,7 +103,7 @@ def _shown(view: View, decision: Decision) -> tuple[object, ...]:
 
 
 class Answering:
-    """The process that answers, and the one after it when it dies."""
+    """The process that answers, and the one after it when it dies or hangs."""
 
     def __init__(self, setup: Setup) -> None:
         self._setup = setup
@@ -161,9 +167,10 @@ class _Process:
         """Until it has died: its status."""
         with contextlib.suppress(ConnectionError):
             socket.send_fds(self.link, [b"."], [listening.fileno()])
-        _, told = await asyncio.open_unix_connection(sock=self.link)
+        heard, told = await asyncio.open_unix_connection(sock=self.link)
         told.transport.set_write_buffer_limits(high=0)
         feeding = asyncio.create_task(_feed(told, setup, telling))
+        watching = asyncio.create_task(self._kill_if_silent(heard, setup.beat_s))
         try:
             return await self.process.wait()
         except asyncio.CancelledError:
@@ -172,8 +179,26 @@ class _Process:
             raise
         finally:
             feeding.cancel()
+            watching.cancel()
             told.close()
             await self.end()
+
+    async def _kill_if_silent(self, heard: asyncio.StreamReader, beat_s: float) -> None:
+        """Counts beats, and not seconds: while the agent itself stands still, it misses one."""
+        missed = 0
+        while missed < _BEATS_MISSED:
+            try:
+                async with asyncio.timeout(beat_s):
+                    if not await heard.read(_BEATS_MISSED):
+                        return
+                missed = 0
+            except TimeoutError:
+                missed += 1
+            except ConnectionError:
+                return
+        _log.warning("the API hangs, and is killed")
+        with contextlib.suppress(ProcessLookupError):
+            self.process.kill()
 
     async def end(self) -> None:
         """It ends when its link does."""

@@ -75,7 +75,9 @@ def nodes_at(port: int) -> dict[str, dict[str, object]]:
 
 
 @asynccontextmanager
-async def agent(directory: Path, *, loaded: bool = False) -> AsyncIterator[Node]:
+async def agent(
+    directory: Path, *, loaded: bool = False, beat_s: float = 5.0
+) -> AsyncIterator[Node]:
     listening = bind("127.0.0.1", 0)
     port = listening.getsockname()[1]
     authority = Authority.create("main")
@@ -86,7 +88,7 @@ async def agent(directory: Path, *, loaded: bool = False) -> AsyncIterator[Node]
     journal = FileJournal(directory / "state")
     telling, looked = Telling(journal), asyncio.Event()
     looked.set()
-    answering = Answering(Setup(config, "ams"))
+    answering = Answering(Setup(config, "ams", beat_s))
     if loaded:
         await answering.load()
     serving = asyncio.create_task(answering.serve(listening, telling, after=looked))
@@ -136,6 +138,18 @@ async def test_one_that_dies_is_started_again_and_knows_what_was_told_before(
         tales = await node.until("/why", lambda tales: bool(tales))
         assert [tale["rule"] for tale in tales] == ["one"]
         assert process.pid not in [each.pid for each in children()]
+
+
+async def test_one_that_hangs_is_killed_and_one_that_answers_is_not(tmp_path: Path) -> None:
+    async with agent(tmp_path, loaded=True, beat_s=0.5) as node:
+        (process,) = children()
+        node.look("one")
+        # Longer than the twelve beats that it may miss; the agent says nothing meanwhile.
+        await node.until("/status", lambda answer: answer.get("age_s", 0) > 7)
+        assert children() == [process]
+        process.suspend()
+        await _until(lambda: not process.is_running())
+        await _until(lambda: bool(children()))
 
 
 async def test_one_that_was_loaded_before_answers_at_once(tmp_path: Path) -> None:
