@@ -11,6 +11,7 @@ from typing import TypeVar
 from flightmode.config import Config
 from flightmode.errors import FlightmodeError, HostRefused, HostUnfit, StepFailed
 from flightmode.model.progress import Progress
+from flightmode.provision.clocks import SYNCHRONISED, Ahead, Clock, ours_is_wrong, right_ones
 from flightmode.provision.debian_cluster import obstacles
 from flightmode.provision.edits import ANOTHER_S, WHOSE
 from flightmode.provision.facts import Facts, read, script
@@ -34,17 +35,18 @@ Say = Callable[[Progress], None]
 T = TypeVar("T")
 
 
-async def look(remote: Remote, wanted: Wanted) -> tuple[Facts, float]:
-    """What the host has; and our wall clock when it looked at its own, as near to that as may be:
-    somewhere between the question and the answer.  Raises HostRefused, HostUnreachable.
-    """
+async def look(remote: Remote, wanted: Wanted) -> tuple[Facts, Clock]:
+    """What the host has, and how its clock stands to ours.  Raises HostRefused, HostUnreachable."""
     asked_s = time.time()
     answer = await remote.run(script(wanted), within_s=LOOK_WITHIN_S)
     answered_s = time.time()
     facts = read(answer.out)
     if facts is None:
         raise HostRefused(f"{wanted.name} did not say what it has: {answer.err.strip()[-_TAIL:]}")
-    return facts, min(max(facts.clock_s, asked_s), answered_s)
+    ahead = Ahead(facts.clock_s - answered_s, facts.clock_s - asked_s)
+    # Only where it matters: the question starts a service there.
+    said = (await remote.run(SYNCHRONISED, within_s=LOOK_WITHIN_S)).out if ahead.differs else ""
+    return facts, Clock(wanted.name, ahead, synchronised=said.strip() == "yes")
 
 
 async def plan_all(
@@ -62,19 +64,23 @@ async def plan_all(
     for another.
     """
     found = await asyncio.gather(*(look(remotes[each.name], each) for each in hosts))
+    right = right_ones([clock for _, clock in found])
+    # Where our own clock is wrong, a host is held against one that is right.
+    true = right[0].ahead if right else Ahead(0.0, 0.0)
     plans = [
         plan(
             config,
             each,
             facts,
             facts.release if release is None else release.name,
-            now_s,
+            facts.clock_s - clock.ahead.beyond(true).surely_s,
             fence_too=fence_too,
         )
-        for each, (facts, now_s) in zip(hosts, found, strict=True)
+        for each, (facts, clock) in zip(hosts, found, strict=True)
     ]
     looked = [(each, facts) for each, (facts, _) in zip(hosts, found, strict=True)]
-    problems = [f"{each.name} {problem}" for each in plans for problem in each.unfit]
+    problems = [ours_is_wrong(right)] if right else []
+    problems += [f"{each.name} {problem}" for each in plans for problem in each.unfit]
     problems += [f"{name} {problem}" for name, problem in obstacles(config, looked)]
     asked = (refusals(config, each, facts, remotes[each.name]) for each, facts in looked)
     for (each, _), refused in zip(looked, await asyncio.gather(*asked), strict=True):

@@ -4,6 +4,7 @@ import os.path
 from collections.abc import Iterator
 
 from flightmode.config import Config
+from flightmode.provision.clocks import CLOCK_OFF_S
 from flightmode.provision.debian_cluster import away, taken_over
 from flightmode.provision.edits import impossible
 from flightmode.provision.facts import Above, DebianCluster, Facts
@@ -16,8 +17,6 @@ FREE_MB = 2048
 ROOM_MB = 256
 """For another release of Flightmode, on a machine that has one."""
 POSTGRESQL = "postgresql.service"
-CLOCK_OFF_S = 2.0
-"""Certificates and people go by wall clocks; leases do not."""
 
 
 def reasons_against(config: Config, wanted: Wanted, facts: Facts, now_s: float) -> tuple[str, ...]:
@@ -55,8 +54,8 @@ def reasons_against(config: Config, wanted: Wanted, facts: Facts, now_s: float) 
     if abs(facts.clock_s - now_s) > CLOCK_OFF_S:
         off = facts.clock_s - now_s
         problems.append(
-            f"has a clock that is off by {off:+.1f} s, so certificates will not hold: "
-            "`timedatectl set-ntp true`"
+            f"has a clock that is off by {off:+.1f} s, so certificates will not hold: run "
+            "`timedatectl set-ntp true` there"
         )
     ours = {"etcd", "postgres", "flightmode", "python", "python3"}
     if facts.runs(PROXY_SOCKET):

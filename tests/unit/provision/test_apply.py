@@ -202,9 +202,9 @@ class Slow(Host):
 async def test_a_slow_answer_is_not_taken_for_a_clock_that_is_off(off_s: float) -> None:
     host = wanted(CONFIG, "web", BUNDLE)
     asked_s = time.time()
-    facts, now_s = await look(Slow(off_s), host)
+    _, clock = await look(Slow(off_s), host)
     took_s = time.time() - asked_s
-    assert facts.clock_s - now_s == pytest.approx(off_s, abs=took_s if off_s else 1e-5)
+    assert clock.ahead.surely_s == pytest.approx(off_s, abs=took_s if off_s else 1e-5)
 
 
 async def test_a_host_that_has_no_time_is_asked_again_and_says_why() -> None:

@@ -1,0 +1,68 @@
+"""Whose clock is wrong, where that of a host and ours differ.  Pure."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+CLOCK_OFF_S = 2.0
+"""Certificates and people go by wall clocks; leases do not."""
+SYNCHRONISED = "timedatectl show --property=NTPSynchronized --value"
+"""A shell command that prints `yes` where a time server keeps the clock right."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ahead:
+    """How far a host's clock is ahead of ours.
+
+    It was read some time between our question and its answer: so only two bounds are known.
+    """
+
+    least_s: float
+    most_s: float
+
+    @property
+    def surely_s(self) -> float:
+        """As near to nothing as may be."""
+        return min(max(0.0, self.least_s), self.most_s)
+
+    @property
+    def differs(self) -> bool:
+        return abs(self.surely_s) > CLOCK_OFF_S
+
+    def beyond(self, other: "Ahead") -> "Ahead":
+        """How far it is ahead of that clock."""
+        return Ahead(self.least_s - other.most_s, self.most_s - other.least_s)
+
+
+@dataclass(frozen=True, slots=True)
+class Clock:
+    """That of a host."""
+
+    name: str
+    ahead: Ahead
+    synchronised: bool = False
+
+
+def right_ones(clocks: Sequence[Clock]) -> Sequence[Clock]:
+    """The hosts that show our own clock to be wrong; none: nothing shows that.
+
+    No host agrees with us.  Those that are synchronised agree with each other; or, where none is,
+    all hosts do, and they are more than one.
+    """
+    if not all(each.ahead.differs for each in clocks):
+        return ()
+    right = [each for each in clocks if each.synchronised] or (clocks if len(clocks) > 1 else ())
+    differ = any(one.ahead.beyond(other.ahead).differs for one in right for other in right)
+    return () if differ else right
+
+
+def ours_is_wrong(right: Sequence[Clock]) -> str:
+    """In words, with what to type.  `right`: as `right_ones` has them."""
+    off_s, names = right[0].ahead.surely_s, ", ".join(each.name for each in right)
+    why = "They agree with each other"
+    if right[0].synchronised:
+        why = f"A time server keeps {'theirs' if len(right) > 1 else 'that one'} right"
+    return (
+        f"the clock of this machine, where you typed the command, is {abs(off_s):.1f} s "
+        f"{'behind' if off_s > 0 else 'ahead of'} the time on {names}. {why}, so set the clock "
+        "here: `sudo timedatectl set-ntp true`"
+    )
