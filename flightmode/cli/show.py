@@ -40,7 +40,13 @@ def status_view(status: dict[str, Any]) -> RenderableType:
     """
     status = all_printable(status)
     backups = backups_view(status["backups"]) if "backups" in status else []
-    return Group(_headline(status), *_findings(status), _nodes(status), *_notes(status), *backups)
+    notes = (*_notes(status), *backups, *map(_mute, status.get("mute", ())))
+    return Group(_headline(status), *_findings(status), _nodes(status), *notes)
+
+
+def _mute(node: str) -> Text:
+    text = f"alerts: the steward of {node} could call nobody; on {node}: flightmode logs --steward"
+    return Text(text, style="yellow")
 
 
 def _headline(status: dict[str, Any]) -> Text:

@@ -19,9 +19,10 @@ def silent_leader(status: dict[str, Any]) -> str | None:
 
 def concerns(status: dict[str, Any]) -> list[str]:
     """What keeps the cluster from being green, by name; nothing: all is well."""
-    backups = _of_backups(status["backups"]) if "backups" in status else []
+    stewards = _of_backups(status["backups"]) if "backups" in status else []
+    stewards += [f"the steward of {node} could call nobody" for node in status.get("mute", ())]
     if "findings" in status:
-        return [*(str(each["code"]) for each in status["findings"]), *backups]
+        return [*(str(each["code"]) for each in status["findings"]), *stewards]
     state = status["state"]
     if state is None:
         return ["there is no cluster yet"]
@@ -29,7 +30,7 @@ def concerns(status: dict[str, Any]) -> list[str]:
     found += [] if status["writes"] is not None else ["nobody accepts writes"]
     found += [] if state["mode"] == "sync" else ["the primary is alone"]
     found += [] if state["paused_until_wall_s"] is None else ["paused"]
-    found += backups
+    found += stewards
     for node in status["nodes"]:
         found += [] if node["heard"] else [f"{node['name']} is silent"]
         told = [node["problem"], *node["warnings"]] if node["problem"] else node["warnings"]

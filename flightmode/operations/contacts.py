@@ -42,12 +42,14 @@ class Glance:
                 name: _contact(node) for name, node in data["nodes"].items()
             }
             self.makes_backups = "kind" in data.get("backup", {})
+            self.calls_people = bool(data.get("people"))
             directory = Path(data.get("tls", {}).get("directory", TLS_DIRECTORY))
             self._tls = None if "{" in str(directory) else path.absolute().parent / directory
         except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
             whole = self._whole()
             self.contacts, self._tls = whole.contacts, None
             self.makes_backups = whole.config.backup.kind is not None
+            self.calls_people = bool(whole.config.people)
 
     def _whole(self) -> Any:
         """All that the file says.  Raises ConfigInvalid."""

@@ -18,6 +18,7 @@ import pytest
 import tomlkit
 
 from flightmode.api.app import Access, make_app
+from flightmode.api.beside import Beside
 from flightmode.api.face import Told, told
 from flightmode.api.listening import bind
 from flightmode.api.serve import ApiServer
@@ -89,7 +90,9 @@ class Nodes:
         self._loop = asyncio.get_running_loop()
         servers = []
         for name, face in self.faces.items():
-            app = make_app(face, MemoryStore(self.memory), "main", Access(TOKEN, NAMES))
+            beside = Beside(self.directory / name)
+            access = Access(TOKEN, NAMES)
+            app = make_app(face, MemoryStore(self.memory), "main", access, beside=beside)
             tls = server_context(self.directory / name, client_required=False)
             servers.append(ApiServer(app, self._sockets[name], tls))
         tasks = [asyncio.create_task(each.run()) for each in servers]

@@ -1,4 +1,4 @@
-"""`flightmode preflight`, `fly` and `land` against three nodes' APIs."""
+"""`flightmode preflight`, `fly`, `land` and the alerts in `status`, against three nodes' APIs."""
 
 import asyncio
 from collections.abc import Iterator, Sequence
@@ -9,7 +9,7 @@ import pytest
 from flightmode.alert.book import Alert, Book
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.signals import STOPPED
-from flightmode.alert.wishes import DUTY, FLIGHT, Flight
+from flightmode.alert.wishes import DUTY, FLIGHT, LOOKS, Flight
 from flightmode.errors import RequestWrong, StoreUnknown
 from flightmode.operations.place import place
 from flightmode.operations.provision import bring
@@ -18,9 +18,9 @@ from flightmode.provision.step import Plan, Step
 from flightmode.store import codec, keys
 from flightmode.store.memory import MemoryStore
 from flightmode.store.port import Put
-from tests.contract.test_cli_over_https import Nodes
+from tests.contract.test_cli_over_https import Nodes, Shell
 from tests.unit.commands import flightmode as run_command
-from tests.unit.sights import WALL_S
+from tests.unit.sights import STATE, WALL_S
 
 
 @pytest.fixture
@@ -172,3 +172,20 @@ def test_the_certificate_of_a_proxy_has_to_last_beyond_the_landing(
         ran = run_command(capsys, "preflight", "--until", until, "--json", "--config", nodes.toml)
         told = [each["evidence"] for each in ran.json["checks"] if each["name"] == "certificates"]
         assert ("web's proxy ends in" in str(told)) is not lasts
+
+
+def test_status_names_the_stewards_that_could_call_nobody(
+    nodes: Nodes, capsys: pytest.CaptureFixture[str]
+) -> None:
+    shell = Shell(nodes, capsys)
+    assert "mute" not in shell("status", "--json").json, "without people nobody is called"
+    nodes.toml.write_text(f"{nodes.toml.read_text()}\n[people.jo]\n")
+    for name in ("ams", "fra"):
+        (nodes.directory / name / LOOKS).touch()
+    ran = shell("status")
+    assert (ran.status, "the steward of wit could call nobody" in ran.out) == (0, True)
+    ran = shell("status", "--strict", "--json")
+    assert (ran.status, ran.json["mute"]) == (1, ["wit"])
+    (nodes.directory / "wit" / LOOKS).touch()
+    nodes.see(state=STATE)
+    assert shell("status", "--strict").status == 0

@@ -1,8 +1,7 @@
 """`flightmode status`: the cluster at a glance."""
 
 import asyncio
-from contextlib import suppress
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 from rich.console import RenderableType
@@ -13,11 +12,11 @@ from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
 from flightmode.cli.show import as_json, out, status_view
 from flightmode.errors import FlightmodeError
 from flightmode.model.printable import printable
-from flightmode.operations.ask import by_operator, freshness
-from flightmode.operations.backup import backups_of
+from flightmode.operations.ask import by_operator
 from flightmode.operations.client import Cluster
 from flightmode.operations.concerns import concerns, silent_leader
 from flightmode.operations.contacts import DEFAULT_CONFIG, Glance
+from flightmode.operations.status import status_of
 
 _EVERY_S = 0.5
 
@@ -49,7 +48,7 @@ def status(
         async with by_operator(here, cluster_tls, only) as cluster:
             if watch:
                 return await _keep_looking(here, cluster, json=json)
-            seen = await _seen(here, cluster)
+            seen = await status_of(here, cluster)
         if json:
             as_json(seen)
         else:
@@ -61,22 +60,13 @@ def status(
         raise typer.Exit(1)
 
 
-async def _seen(here: Glance, cluster: Cluster) -> dict[str, Any]:
-    """With the backups, if flightmode.toml wants some and somebody can tell of them."""
-    seen: dict[str, Any] = (await cluster.best("/status", freshness)).body
-    if here.makes_backups:
-        with suppress(FlightmodeError):
-            seen["backups"] = await backups_of(cluster)
-    return seen
-
-
 async def _keep_looking(here: Glance, cluster: Cluster, *, json: bool) -> bool:
     """Until interrupted; nodes that do not answer are waited for."""
     picture: RenderableType
     with Live(console=out, auto_refresh=False) as live:
         while True:
             try:
-                seen = await _seen(here, cluster)
+                seen = await status_of(here, cluster)
             except FlightmodeError as failure:
                 seen, picture = (
                     {"error": str(failure)},
