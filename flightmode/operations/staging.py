@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import shlex
 import sys
 import time
@@ -155,8 +156,8 @@ class Copying:
 def _url(host: str, port: int, password: str, database: str, owner: str) -> str:
     """`channel_binding`: the server proves that it knows the password, so nobody stands between."""
     where = f"[{host}]" if ":" in host else host
-    who = f"{quote(owner, safe='')}:{quote(password, safe='')}"
-    path = quote(database, safe="")
+    who = f"{quote(os.fsencode(owner), safe='')}:{quote(password, safe='')}"
+    path = quote(os.fsencode(database), safe="")
     return f"postgresql://{who}@{where}:{port}/{path}?sslmode=require&channel_binding=require"
 
 

@@ -32,6 +32,7 @@ from flightmode.postgres import files, segments, spaces
 from flightmode.postgres.archiving import Archiving, Written
 from flightmode.postgres.connection import HOME
 from flightmode.postgres.linking import UNREADABLE, linked
+from flightmode.postgres.names import databases, entering
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig, ident, quoted
 from flightmode.postgres.subprocesses import run
 
@@ -65,6 +66,12 @@ SELECT n.nspname, c.relname, pg_get_userbyid(c.relowner)
 FROM part JOIN pg_class AS c USING (oid) JOIN pg_namespace AS n ON n.oid = c.relnamespace
 """
 """A table, its partitions, and what inherits from it: pg_dump leaves out what is not named."""
+
+_SAME_OWNER: Final = """
+BEGIN EXECUTE format('ALTER TABLE %s OWNER TO %s', {}::regclass,
+  (SELECT relowner::regrole FROM pg_class WHERE oid = {}::regclass)); END
+"""
+"""The name of the owner stays in the server: it may be no text."""
 
 _BESIDE: Final = "restored"
 """The schema that we propose for old rows."""
@@ -221,9 +228,11 @@ class Scratch:
         where = ("-h", str(self.room), "-p", str(self._own.port), "-U", SUPERUSER)
         sound = ("--all", "--install-missing", "--heapallindexed")
         await run(self._config, (self._program("pg_amcheck"), *where, *sound))
-        await run(
-            self._config, (self._program("pg_dumpall"), *where, "--no-sync", "--file=/dev/null")
-        )
+        # Not pg_dumpall: it puts the names of roles and databases into its queries, and fails for
+        # one that is no UTF-8.  pg_amcheck has read the tables that all databases share.
+        for database in await databases(self._config, templates=True):
+            nowhere = (entering(self._config, database), "--no-sync", "--file=/dev/null")
+            await run(self._config, (self._program("pg_dump"), *nowhere))
         await self._stop()
         pages = ("--check", f"--pgdata={self.data_dir}")
         await run(self._config, (self._program("pg_checksums"), *pages))
@@ -324,8 +333,8 @@ class Scratch:
         # At that moment there may have been one of an earlier restore.
         await _ask(ours, database, sql.SQL("DROP TABLE IF EXISTS {} CASCADE").format(names[0]))
         await _ask(ours, database, sql.SQL("CREATE TABLE {} AS TABLE {}").format(*names))
-        owner = sql.SQL("ALTER TABLE {} OWNER TO {}")
-        await _ask(ours, database, owner.format(names[0], sql.Identifier(table.owner)))
+        owner = sql.SQL(_SAME_OWNER).format(copy.written, table.written)
+        await _ask(ours, database, sql.SQL("DO {}").format(owner.as_string()))
         return copy
 
     async def check_before(self, names: Sequence[str], database: str | None) -> None:

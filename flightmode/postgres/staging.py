@@ -5,20 +5,21 @@ nobody, and knows none of the cluster's passwords.
 """
 
 import asyncio
+import os
 import re
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final, LiteralString
-
-from psycopg import sql
+from typing import Final
 
 from flightmode.errors import PostgresCommandFailed, RequestWrong
 from flightmode.postgres import files, postmaster
 from flightmode.postgres.connection import HOME, fetch, local
 from flightmode.postgres.identity import change_identity
+from flightmode.postgres.linking import UNREADABLE
 from flightmode.postgres.listening import check_port_free
+from flightmode.postgres.names import databases, entering
 from flightmode.postgres.scratch import Scratch, overrule
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
 from flightmode.postgres.subprocesses import run
@@ -27,26 +28,30 @@ _STARTS_S: Final = 300
 _ACT_S: Final = 60.0
 _PASSWORD_BYTES: Final = 24
 
-_DATABASES: Final = """
-SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate ORDER BY datname
+_FORGET: Final = """
+DO $$ DECLARE one record; BEGIN
+  FOR one IN SELECT s.subname FROM pg_subscription AS s JOIN pg_database AS d ON d.oid = s.subdbid
+    WHERE d.datname = current_database()
+  LOOP
+    EXECUTE format('ALTER SUBSCRIPTION %I DISABLE', one.subname);
+    EXECUTE format('ALTER SUBSCRIPTION %I SET (slot_name = NONE)', one.subname);
+    EXECUTE format('DROP SUBSCRIPTION %I', one.subname);
+  END LOOP;
+  FOR one IN SELECT srvname, usename FROM pg_user_mappings LOOP
+    EXECUTE format('DROP USER MAPPING FOR %I SERVER %I', one.usename, one.srvname);
+  END LOOP;
+END $$
 """
-_SUBSCRIPTIONS: Final = """
-SELECT s.subname FROM pg_subscription AS s JOIN pg_database AS d ON d.oid = s.subdbid
-WHERE d.datname = current_database()
-"""
-_MAPPINGS: Final = "SELECT srvname, CASE WHEN umuser <> 0 THEN usename END FROM pg_user_mappings"
-_PASSWORDS: Final = "SELECT rolname FROM pg_authid WHERE rolpassword IS NOT NULL"
+"""No statement of ours names a role: its name may be no text (`names.py`)."""
+_NO_PASSWORDS: Final = "UPDATE pg_authid SET rolpassword = NULL WHERE rolpassword IS NOT NULL"
+_PASSWORD: Final = "UPDATE pg_authid SET rolpassword = %s WHERE oid = %s"
 _USERS: Final = """
-SELECT rolname FROM pg_authid
-WHERE rolcanlogin AND NOT rolsuper AND rolpassword IS NULL AND rolname !~ '^flightmode_'
-"""
-_SECRETS: Final = """
-SELECT rolname, rolpassword FROM pg_authid
-WHERE rolcanlogin AND NOT rolsuper AND rolpassword IS NOT NULL AND rolname !~ '^flightmode_'
+SELECT oid, rolname, rolpassword FROM pg_authid
+WHERE rolcanlogin AND NOT rolsuper AND NOT starts_with(rolname, 'flightmode_')
 """
 _SIZE: Final = "SELECT sum(pg_database_size(oid))::bigint FROM pg_database"
 _OWNED: Final = """
-SELECT datname, pg_get_userbyid(datdba) FROM pg_database
+SELECT namesend(datname), namesend(pg_get_userbyid(datdba)) FROM pg_database
 WHERE datallowconn AND NOT datistemplate AND datname <> 'postgres' ORDER BY datname
 """
 
@@ -57,7 +62,7 @@ class Ready:
 
     password: str
     databases: tuple[tuple[str, str], ...]
-    """Each with its owner."""
+    """Each with its owner, as `names.py` keeps names."""
     size: int
     secrets: dict[str, str]
     """Of each role that may log in: the password, or what PostgreSQL keeps of one that the
@@ -92,38 +97,22 @@ class Staging:
         await change_identity(self._config)
         await self.scratch.start()
         for database in await databases(self._config):
-            await self._forget(database)
+            ours = entering(self._config, database, as_ours=True)
+            await run(self._config, (*self._psql, ours, f"-c{_FORGET}"))
         async with local(self._config) as link:
-            for (role,) in await fetch(link, _PASSWORDS, within_s=_ACT_S):
-                gone = sql.SQL("ALTER ROLE {} PASSWORD NULL").format(sql.Identifier(role))
-                await fetch(link, gone, within_s=_ACT_S)
+            await fetch(link, _NO_PASSWORDS, within_s=_ACT_S)
 
-    async def _forget(self, database: str) -> None:
-        async with local(self._config, database=database) as link:
-
-            async def do(text: LiteralString, *names: str) -> None:
-                query = sql.SQL(text).format(*map(sql.Identifier, names))
-                await fetch(link, query, within_s=_ACT_S)
-
-            for (name,) in await fetch(link, _SUBSCRIPTIONS, within_s=_ACT_S):
-                await do("ALTER SUBSCRIPTION {} DISABLE", name)
-                await do("ALTER SUBSCRIPTION {} SET (slot_name = NONE)", name)
-                await do("DROP SUBSCRIPTION {}", name)
-            for server, role in await fetch(link, _MAPPINGS, within_s=_ACT_S):
-                if role is None:
-                    await do("DROP USER MAPPING FOR PUBLIC SERVER {}", server)
-                else:
-                    await do("DROP USER MAPPING FOR {} SERVER {}", role, server)
+    @property
+    def _psql(self) -> tuple[str, ...]:
+        return (str(self._own.bin_dir / "psql"), "-Xq", "-vON_ERROR_STOP=1")
 
     async def scrub(self, statements: str, database: str | None) -> None:
         """Run them as the superuser, as psql does a file.  Raises RequestWrong: one has failed."""
         name = chosen(await databases(self._config), database)
         path = self.room / "scrub.sql"
         await asyncio.to_thread(files.write, self._config, path, statements)
-        reach = ("-h", str(self.room), "-p", str(self._own.port), "-U", SUPERUSER)
-        psql = (str(self._own.bin_dir / "psql"), *reach, "-Xq", "-vON_ERROR_STOP=1", f"-f{path}")
         try:
-            await run(self._config, (*psql, name))
+            await run(self._config, (*self._psql, entering(self._config, name), f"-f{path}"))
         except PostgresCommandFailed as failure:
             said = re.sub(rf"psql:{re.escape(str(path))}:(\d+): ", r"line \1: ", failure.message)
             text = f"the file of --scrub has failed, and the copy was deleted: {said}"
@@ -137,20 +126,19 @@ class Staging:
         """
         password = secrets.token_urlsafe(_PASSWORD_BYTES)
         async with local(self._config) as link:
-            kept = await fetch(link, _SECRETS, within_s=_ACT_S)
-            known = {str(role): str(secret) for role, secret in kept}
-            for (role,) in await fetch(link, _USERS, within_s=_ACT_S):
-                known[role] = password
-                words = (password.encode(), role.encode(), b"scram-sha-256")
-                verifier = link.pgconn.encrypt_password(*words).decode()
-                names = (sql.Identifier(role), sql.Literal(verifier))
-                change = sql.SQL("ALTER ROLE {} PASSWORD {}").format(*names)
-                await fetch(link, change, within_s=_ACT_S)
+            known = dict[str, str]()
+            for oid, role, secret in await fetch(link, _USERS, within_s=_ACT_S):
+                if UNREADABLE not in role:
+                    known[role] = secret or password
+                if secret is None:
+                    # Only md5 puts the name into what it keeps.
+                    made = link.pgconn.encrypt_password(password.encode(), b"", b"scram-sha-256")
+                    await fetch(link, _PASSWORD, (made.decode(), oid), within_s=_ACT_S)
             owned = await fetch(link, _OWNED, within_s=_ACT_S)
             ((size,),) = await fetch(link, _SIZE, within_s=_ACT_S)
         await self.stop()
         await asyncio.to_thread(self._configure, port, certificate)
-        theirs = tuple((str(name), str(owner)) for name, owner in owned)
+        theirs = tuple((os.fsdecode(name), os.fsdecode(owner)) for name, owner in owned)
         return Ready(password, theirs, int(size), known)
 
     async def put(self, name: str, text: str) -> None:
@@ -219,12 +207,6 @@ def admitted(hba: Sequence[str]) -> list[str]:
             how = "reject" if method == "reject" else "scram-sha-256"
             found.append(f"{'host' if method == 'reject' else 'hostssl'} {who} {how}")
     return found
-
-
-async def databases(config: PostgresConfig) -> list[str]:
-    """Those that people make.  Raises PostgresError."""
-    async with local(config) as link:
-        return [str(row[0]) for row in await fetch(link, _DATABASES, within_s=_ACT_S)]
 
 
 def chosen(names: Sequence[str], wanted: str | None) -> str:

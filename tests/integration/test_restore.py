@@ -19,7 +19,10 @@ from flightmode.operations.marking import have_marked
 from flightmode.operations.progress import ignore
 from flightmode.operations.restore import Restoring, Wanted
 from flightmode.postgres.archiving import Archiving
+from flightmode.postgres.names import entering
 from flightmode.postgres.scratch import Scratch
+from flightmode.postgres.staging import Staging
+from flightmode.postgres.subprocesses import run
 from flightmode.store.memory import MemoryCluster, MemoryStore
 from tests.integration.live_cluster import until
 from tests.integration.postgres_server import Machine, Node, need
@@ -92,6 +95,7 @@ async def scene() -> AsyncIterator[Scene]:
 async def test_a_table_comes_back_as_it_was_or_beside_what_is_there_now(scene: Scene) -> None:
     await scene.primary.sql("CREATE TABLE orders (id int PRIMARY KEY, words text)")
     await scene.primary.sql("INSERT INTO orders SELECT i, 'x' FROM generate_series(1, 500) AS i")
+    await scene.primary.sql("ALTER TABLE orders OWNER TO app")
     moment_s = await scene.now_s()
     await scene.primary.sql("DELETE FROM orders WHERE id > 100")
     with pytest.raises(RequestWrong, match="there is a table"):
@@ -99,6 +103,7 @@ async def test_a_table_comes_back_as_it_was_or_beside_what_is_there_now(scene: S
     (taken,) = await scene.restoring.bring_back(Wanted(moment_s, ("orders",), into="restored"))
     assert taken.rows == await scene.count("restored.orders") == 500
     assert await scene.count("orders") == 100
+    assert await scene.count("pg_tables WHERE tablename = 'orders' AND tableowner = 'app'") == 2
     await scene.primary.sql("DROP TABLE orders")
     (taken,) = await scene.restoring.bring_back(Wanted(moment_s, ("orders",)))
     assert taken.rows == await scene.count("orders") == 500
@@ -114,10 +119,41 @@ async def test_a_moment_before_the_first_backup_is_refused(scene: Scene) -> None
         await scene.restoring.bring_back(Wanted(await scene.now_s() - 3600))
 
 
-async def test_a_restored_copy_is_looked_through(scene: Scene) -> None:
-    """What a rehearsal does with it."""
+ODD_NAMES = """
+DO $$ DECLARE odd name := (SELECT datname FROM pg_database WHERE datname::text > 'zz'); BEGIN
+  EXECUTE format('CREATE ROLE %I LOGIN PASSWORD %L', odd, 'of production');
+  EXECUTE format('ALTER ROLE %I SET work_mem = 5000', odd);
+  EXECUTE format('ALTER DATABASE %I OWNER TO %I', odd, odd);
+END $$
+"""
+ODD_THINGS = """
+CREATE FOREIGN DATA WRAPPER far; CREATE SERVER far FOREIGN DATA WRAPPER far;
+CREATE USER MAPPING FOR "zz\udce9" SERVER far; CREATE USER MAPPING FOR PUBLIC SERVER far
+"""
+
+
+async def test_a_copy_is_looked_through_and_staged_whatever_its_names_are(scene: Scene) -> None:
+    """What a rehearsal and `staging up` do with it.  A role and a database are named in LATIN1."""
+    config = scene.primary.config
+    psql, odd = (str(config.bin_dir / "psql"), "-XAt"), "zz\udce9"
+    latin = "l='1"
+    await scene.primary.sql(
+        "CREATE DATABASE \"l='1\" ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0"
+    )
+    make = f"-cCREATE DATABASE \"{odd}\" ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0"
+    await run(config, (*psql, entering(config, latin), make))
+    await scene.primary.sql(ODD_NAMES)
+    await run(config, (*psql, entering(config, odd), f"-c{ODD_THINGS}"))
+    copy = Staging(config, scene.restoring.scratch.room)
     await scene.restoring.bring_back(Wanted(None))
-    await scene.restoring.scratch.look_through()
+    await copy.scratch.look_through()
+    await copy.part()
+    there = entering(replace(config, socket_dir=copy.room), odd)
+    left = "-cSELECT srvname FROM pg_user_mappings UNION SELECT rolpassword FROM pg_authid"
+    assert (await run(config, (*psql, there, left))).strip() == ""
+    ready = await copy.make_ready(config.port, {})
+    assert (odd, odd) in ready.databases
+    assert ready.secrets == {"app": ready.password}
 
 
 async def test_partitions_and_tables_that_refer_to_each_other_come_back_together(
