@@ -63,6 +63,17 @@ class SpanStatus(Answer):
     to_wall_s: float
 
 
+class DutyStatus(Answer):
+    """The steward that makes backups, or the one that rehearses them."""
+
+    sign_of_life: int = Field(
+        description="Changes about every 10 s while a steward does this work; 0: none ever did."
+    )
+    asked: str | None = Field(
+        description="The id of the newest request. It replaces one that has not begun."
+    )
+
+
 class Backups(Answer):
     """The answer of GET /backups."""
 
@@ -90,6 +101,9 @@ class Backups(Answer):
     heard_wall_s: float | None = Field(
         description="When the leader's steward said so; null: never, or there is no [backup]."
     )
+    hindrance: str | None = Field(description="Why no backup can begin now.")
+    backup_duty: DutyStatus
+    rehearsal_duty: DutyStatus
 
 
 async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
@@ -99,7 +113,7 @@ async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
     kept = _report(Kept, taken, keys.report(cluster, BACKUP_DUTY))
     tried = _report(Rehearsed, taken, keys.report(cluster, REHEARSAL_DUTY))
     backups = () if kept is None else kept.backups
-    problems = [each.problem for each in (stored, kept) if each is not None and each.problem]
+    hindrance = (stored.problem if stored else None) or (kept.hindrance if kept else None)
     return Backups(
         wall_s=wall_s,
         newest_wall_s=None if stored is None else stored.newest_wall_s,
@@ -110,13 +124,25 @@ async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
         backups=tuple(map(_status, backups)),
         stored_bytes=None if kept is None else kept.stored_bytes,
         running=None if kept is None or kept.running is None else kept.running.value,
-        problem=problems[0] if problems else None,
+        problem=hindrance or (kept.problem if kept else None),
         wish=None if kept is None else kept.wish,
         rehearsed_wall_s=None if tried is None else tried.wall_s,
         rehearsal_took_s=None if tried is None else tried.took_s,
         rehearsal_problem=None if tried is None else tried.problem,
         rehearsal_wish=None if tried is None else tried.wish,
         heard_wall_s=None if stored is None else stored.wall_s,
+        hindrance=hindrance,
+        backup_duty=_duty(Wish, taken, cluster, BACKUP_DUTY),
+        rehearsal_duty=_duty(RehearsalWish, taken, cluster, REHEARSAL_DUTY),
+    )
+
+
+def _duty(kind: type[Wish | RehearsalWish], taken: Snapshot, cluster: str, name: str) -> DutyStatus:
+    held = taken.entries.get(keys.duty(cluster, name))
+    wish = _report(kind, taken, keys.wish(cluster, name))
+    return DutyStatus(
+        sign_of_life=0 if held is None else held.mod_revision,
+        asked=None if wish is None else wish.id,
     )
 
 

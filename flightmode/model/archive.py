@@ -154,6 +154,8 @@ class Kept:
     """The id of the last wish that was carried out, or has failed."""
     stored_bytes: int | None = None
     """What all of it took in the storage after the last backup, the WAL included."""
+    hindrance: str | None = None
+    """Why none can begin now: the storage does not say which backups it has."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ import structlog
 from flightmode.archive.port import Archive
 from flightmode.backup import gaps
 from flightmode.backup.reach import Sample, along, newest
-from flightmode.errors import ArchiveError
+from flightmode.errors import ArchiveError, ProgramMissing
 from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, Gap, Kept, MarkWish, Segment, Stored
 from flightmode.model.lsn import Lsn
 from flightmode.postgres.archiving import Written
@@ -98,7 +98,7 @@ class KeepArchive:
                 known = replace(known, until=at)
             else:
                 known = await self._go_on(scene, written, known, kept)
-        except ArchiveError as failure:
+        except (ArchiveError, ProgramMissing) as failure:
             # The next turn asks what is stored: some of it may be.
             self._whole = (0, 0.0)
             await scene.desk.publish(replace(known, problem=str(failure)))

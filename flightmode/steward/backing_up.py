@@ -8,8 +8,16 @@ import structlog
 from flightmode.archive.port import Archive
 from flightmode.backup.due import Plan, due
 from flightmode.backup.reach import along
-from flightmode.errors import ArchiveError, BackupCutShort
-from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupKind, Kept, Stored, Wish
+from flightmode.errors import ArchiveError, BackupCutShort, ProgramMissing
+from flightmode.model.archive import (
+    ARCHIVE_DUTY,
+    BACKUP_DUTY,
+    Backup,
+    BackupKind,
+    Kept,
+    Stored,
+    Wish,
+)
 from flightmode.model.timeline import History
 from flightmode.postgres.archiving import Written
 from flightmode.steward.duty import Scene
@@ -39,18 +47,24 @@ class BackUp:
 
     async def work(self, scene: Scene) -> None:
         stored = await scene.desk.report(Stored, ARCHIVE_DUTY)
-        if stored is None or stored.node != scene.me or stored.problem is not None:
-            # There is no room for a backup yet, or the storage is away.
+        if stored is None or stored.node != scene.me:
+            # There is no room for a backup yet.
+            return
+        before = await scene.desk.report(Kept, BACKUP_DUTY) or Kept(scene.me, scene.wall_s)
+        if stored.problem is not None:
+            if before.running is not None:
+                # That one has ended with its steward, and nobody is to wait for it.
+                await scene.desk.publish(replace(before, running=None))
             return
         wish = await scene.desk.wish(Wish, BACKUP_DUTY)
-        before = await scene.desk.report(Kept, BACKUP_DUTY) or Kept(scene.me, scene.wall_s)
         if wish is not None and wish.id == before.wish:
             wish = None
         written = await self._server.written()
         if written is None:
             return
-        backups = along(written.history, (await self._archive.contents()).backups)
-        now = replace(before, node=scene.me, wall_s=scene.wall_s, backups=backups, running=None)
+        backups = along(written.history, await self._backups(scene))
+        now = replace(before, node=scene.me, wall_s=scene.wall_s, backups=backups)
+        now = replace(now, running=None, hindrance=None)
         kind = due(self._plan, backups, stored.gaps, scene.wall_s)
         if wish is not None:
             asked = (kind, wish.kind)
@@ -68,6 +82,18 @@ class BackUp:
                 now = replace(now, wish=wish.id)
         if now != replace(before, wall_s=now.wall_s):
             await scene.desk.publish(now)
+
+    async def _backups(self, scene: Scene) -> tuple[Backup, ...]:
+        """A quiet database stores no WAL, so only this notices that the storage is away."""
+        try:
+            return (await self._archive.contents()).backups
+        except (ArchiveError, ProgramMissing) as failure:
+            before = await scene.desk.report(Kept, BACKUP_DUTY)
+            # A first report would say that there are no backups, and then no WAL is stored.
+            if before is not None:
+                now = replace(before, node=scene.me, wall_s=scene.wall_s, running=None)
+                await scene.desk.publish(replace(now, hindrance=str(failure)))
+            raise
 
     async def _back_up(self, scene: Scene, now: Kept, kind: BackupKind, history: History) -> Kept:
         _log.info("a backup begins", kind=str(kind))

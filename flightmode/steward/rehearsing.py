@@ -14,7 +14,7 @@ import structlog
 
 from flightmode.archive.port import Archive
 from flightmode.backup.reach import along, fitting
-from flightmode.errors import ArchiveError, MomentUnreachable, PostgresError
+from flightmode.errors import ArchiveError, MomentUnreachable, PostgresError, ProgramMissing
 from flightmode.model.archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
@@ -93,8 +93,8 @@ class Rehearse:
             await self._scratch.make_room()
             self._scratch.check_room(size)
             await self._scratch.with_room(self._rehearse(stored))
-        except (ArchiveError, PostgresError) as failure:
-            _log.error("the backups could not be restored", why=failure.message)
+        except (ArchiveError, PostgresError, ProgramMissing, OSError) as failure:
+            _log.error("the backups could not be restored", why=str(failure))
             await scene.desk.publish(replace(done, problem=str(failure)))
             return
         finally:
