@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
 from typing import Any, Final, Protocol
 
 from flightmode.operations.addresses import nobody_has_moved
@@ -11,7 +12,9 @@ from flightmode.operations.links import etcd_through, remotes_of
 from flightmode.operations.place import Place
 from flightmode.operations.progress import Report
 from flightmode.operations.provision import provision
+from flightmode.operations.rolling import Planner, Rolling
 from flightmode.provision.wanted import File, Wanted
+from flightmode.provision.wheels import NOTHING_NEW
 from flightmode.remote.port import Remote
 from flightmode.store.etcd_members import EtcdMembers
 
@@ -48,6 +51,19 @@ class Access(Protocol):
     ) -> None:
         """`names`: all machines but those that are lost, or off.  `extra`: the file for etcd of who
         comes, and gets its vote.  Raises what `provision` documents."""
+
+    async def roll(
+        self,
+        here: Place,
+        planner: Planner,
+        *,
+        lost: Collection[str],
+        goes_on: Sequence[Path],
+        wait_s: float,
+        report: Report,
+    ) -> int:
+        """Every machine but the `lost` ones has its turn, and keeps its Flightmode; how many steps
+        that took.  Raises what `Rolling` and its `all` document."""
 
 
 class _OverTheNetwork:
@@ -92,6 +108,21 @@ class _OverTheNetwork:
             wait_s=wait_s,
             report=report,
         )
+
+    async def roll(
+        self,
+        here: Place,
+        planner: Planner,
+        *,
+        lost: Collection[str],
+        goes_on: Sequence[Path],
+        wait_s: float,
+        report: Report,
+    ) -> int:
+        rolling = Rolling(
+            here, planner, NOTHING_NEW, wait_s=wait_s, report=report, goes_on=goes_on, lost=lost
+        )
+        return await rolling.all(primary_last=False)
 
 
 NETWORK: Final[Access] = _OverTheNetwork()

@@ -4,35 +4,41 @@ import asyncio
 import shlex
 import ssl
 import time
-from collections.abc import Mapping
-from dataclasses import replace
-from pathlib import Path
+from collections.abc import Collection
+from functools import partial
 from typing import Final
 
-from flightmode.errors import BundleMissing, CertificateInvalid, FlightmodeError
+from flightmode.errors import (
+    BundleMissing,
+    CertificateInvalid,
+    FlightmodeError,
+    RequestWrong,
+    typed,
+)
 from flightmode.model.contact import Contact
 from flightmode.model.member import OPERATOR
 from flightmode.operations.access import NETWORK, Access
 from flightmode.operations.addresses import nobody_has_moved
+from flightmode.operations.authority import learn_to_trust, tell_what_is_left
 from flightmode.operations.place import Place
 from flightmode.operations.progress import Report
 from flightmode.operations.reinstall import apps_that_answer, nodes_that_answer, tell_later
-from flightmode.operations.rolling import Rolling
 from flightmode.operations.settings import files_only, reload_all
-from flightmode.operations.unfinished import authority_before
+from flightmode.operations.unfinished import authority_before, leave_out
 from flightmode.pki import BEFORE, RENEWAL, Authority, applications
-from flightmode.pki.standing import APPS, is_over
+from flightmode.pki.standing import is_over
 from flightmode.provision.apply import plan_all
-from flightmode.provision.plan import Plan
-from flightmode.provision.wanted import ETC, Wanted
-from flightmode.provision.wheels import NOTHING_NEW
-from flightmode.remote.port import Remote
 
 _SHOWS_WITHIN_S: Final = 3.0
 
 
 async def renew_certificates(
-    here: Place, *, wait_s: float, report: Report, access: Access = NETWORK
+    here: Place,
+    *,
+    wait_s: float,
+    report: Report,
+    without: Collection[str] = (),
+    access: Access = NETWORK,
 ) -> int | None:
     """How many steps it took.  May be repeated after any failure: old and new certificates are
     valid at the same time.
@@ -40,11 +46,15 @@ async def renew_certificates(
     None: ours was no longer valid, or that of a node, which nobody could ask then.  So all machines
     get theirs at once, and `provision` has reported what that took.
 
-    Raises BundleMissing, RequestWrong, RequestRefused, RequestUnfinished, StepFailed.
+    `without`: nodes that were lost with the directory.  The other machines only learn to trust the
+    new authority.
+
+    Raises BundleMissing, NodeUnnamed, RequestWrong, RequestRefused, RequestUnfinished, StepFailed.
     """
-    before = authority_before(here.path)
-    if before.exists():
-        await _replace_authority(here, before, wait_s=wait_s, report=report)
+    if without:
+        return await _go_on_without(here, without, access, wait_s=wait_s, report=report)
+    if authority_before(here.path).exists():
+        await _replace_authority(here, access, wait_s=wait_s, report=report)
     rolling = files_only(here, wait_s=wait_s, report=report)
     try:
         ended = await _have_ended(here)
@@ -78,36 +88,38 @@ def _shows_one_that_is_over(node: Contact) -> bool:
     return is_over(shown.encode(), time.time())
 
 
-async def _replace_authority(here: Place, before: Path, *, wait_s: float, report: Report) -> None:
-    """First every machine trusts both, then each shows a certificate of the new one.
-
-    In one step, machines that have it already and those that do not would refuse each other.
-    """
-
-    async def trust(hosts: list[Wanted], remotes: Mapping[str, Remote]) -> list[Plan]:
-        return await plan_all(here.config, list(map(_trusting, hosts)), remotes, None)
-
-    report("every machine learns to trust the new authority")
-    learning = Rolling(here, trust, NOTHING_NEW, wait_s=wait_s, report=report, goes_on=(before,))
-    await learning.all(primary_last=False)
+async def _replace_authority(here: Place, access: Access, *, wait_s: float, report: Report) -> None:
+    """As authority.py has it, with all machines."""
+    before = authority_before(here.path)
+    await learn_to_trust(here, access, lost=(), wait_s=wait_s, report=report)
+    leave_out(here.path, ())
     issue(here)
     report("every machine gets a certificate of the new authority")
-    rolling = files_only(here, wait_s=wait_s, report=report, goes_on=(before,))
-    await rolling.all(primary_last=False)
+    planner = partial(plan_all, here.config, release=None)
+    await access.roll(here, planner, lost=(), goes_on=(before,), wait_s=wait_s, report=report)
     for each in (before.parent / "apps" / BEFORE, before):
         await asyncio.to_thread(each.unlink, missing_ok=True)
     report("no machine trusts the lost authority any more, once it has its last certificate")
 
 
-def _trusting(host: Wanted) -> Wanted:
-    """Of its certificates only those of authorities: what it shows itself stays."""
-    rooms = (f"{ETC}/tls/", f"{ETC}/etcd-tls/")
-    files = (
-        file
-        for file in host.files
-        if not file.path.startswith(rooms) or file.path.endswith(("/ca.crt", f"/{APPS}"))
-    )
-    return replace(host, files=tuple(files))
+async def _go_on_without(
+    here: Place, names: Collection[str], access: Access, *, wait_s: float, report: Report
+) -> int:
+    """As far as it takes for `node replace` to bring other machines for these nodes."""
+    lost = sorted({here.known(name) for name in names})
+    if not authority_before(here.path).exists():
+        text = (
+            "--without is only for a directory that `flightmode regain` has made, until its "
+            f"authority is the only one. Replace {lost[0]} first, and renew the certificates then"
+        )
+        hint = f"flightmode node replace {lost[0]} --config {typed(here.path)}"
+        raise RequestWrong(text, hint=hint)
+    steps = await learn_to_trust(here, access, lost=lost, wait_s=wait_s, report=report)
+    # The operator has spoken as a node until now.
+    issue(here)
+    leave_out(here.path, lost)
+    tell_what_is_left(here, report)
+    return steps
 
 
 async def _renew_at_once(here: Place, access: Access, *, wait_s: float, report: Report) -> None:

@@ -24,10 +24,11 @@ from flightmode.errors import (
 )
 from flightmode.operations.access import Access
 from flightmode.operations.addresses import refuse_moved
+from flightmode.operations.authority import tell_what_is_left
 from flightmode.operations.links import login_of
 from flightmode.operations.place import Place
 from flightmode.operations.progress import Caution, Report
-from flightmode.operations.unfinished import reinstall_record, write_down
+from flightmode.operations.unfinished import is_replaced, reinstall_record, write_down
 from flightmode.provision.apply import carry_out, plan_all
 from flightmode.provision.bundle import bundle_of, end_soon
 from flightmode.provision.rejoin import (
@@ -123,6 +124,7 @@ async def finish_reinstall(
     names = [each for each in here.config.nodes if each in {name, *there} - lost]
     extra = {name: (existing(member, known, here.config),)}
     await access.provision(here, [*names, *apps], extra=extra, wait_s=wait_s, report=report)
+    is_replaced(here.path, name)
     record.unlink()
     tell_of_lost(here, lost, report)
 
@@ -132,6 +134,7 @@ def tell_of_lost(here: Place, lost: Collection[str], report: Report) -> None:
     for name in sorted(lost):
         next_ = f"flightmode node replace {name} --config {typed(here.path)}"
         report(Caution(f"{name} is still lost. Once it has a new machine: {next_}"))
+    tell_what_is_left(here, report)
 
 
 async def held_by(access: Access, here: Place, name: str) -> int | None:

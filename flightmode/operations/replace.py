@@ -31,6 +31,7 @@ from flightmode.errors import (
 from flightmode.model.member import NodeKind
 from flightmode.operations.access import NETWORK, Access
 from flightmode.operations.ask import Asking
+from flightmode.operations.authority import trusting
 from flightmode.operations.links import login_of
 from flightmode.operations.place import Place, place, text_of
 from flightmode.operations.progress import Report
@@ -46,8 +47,11 @@ from flightmode.operations.reinstall import (
 )
 from flightmode.operations.rolling import SWITCHOVER_WITHIN_S
 from flightmode.operations.unfinished import (
+    authority_before,
     being_reinstalled,
     being_replaced,
+    excused,
+    is_replaced,
     nothing_is_unfinished,
     reinstall_record,
     replace_record,
@@ -142,7 +146,9 @@ class Replacing:
         here = self.here
         if self._is_coming(name):
             return await self._anew(name)
-        nothing_is_unfinished(here, [reinstall_record(self._path, name)])
+        nothing_is_unfinished(
+            here, [reinstall_record(self._path, name), *excused(self._path, name)]
+        )
         await begin_reinstall(
             here, name, self._access, force=force, wait_s=self._wait_s, report=self._report
         )
@@ -175,9 +181,8 @@ class Replacing:
         comes is not another machine."""
         out = exchange.out
         mine = (replace_record(self._path, out), reinstall_record(self._path, out))
-        nothing_is_unfinished(
-            here, but=(*mine, *(replace_record(self._path, name) for name in begun))
-        )
+        theirs = [replace_record(self._path, name) for name in begun]
+        nothing_is_unfinished(here, but=(*mine, *theirs, *excused(self._path, out, *begun)))
         before = self._with_all(here, begun).config.nodes if begun else {}
         if out in before:
             nothing_is_unfinished(here)
@@ -234,6 +239,7 @@ class Replacing:
             here, [*nodes, *apps], extra=extra, wait_s=self._wait_s, report=self._report
         )
         for name in gone:
+            is_replaced(self._path, name)
             # In this order: without what is in its directory nobody could go on.
             replace_record(self._path, name).unlink()
             shutil.rmtree(self._path.parent / "nodes" / name, ignore_errors=True)
@@ -325,6 +331,9 @@ class Replacing:
     async def _tells(self, here: Place, name: str, stayers: list[str]) -> None:
         """One of those that stay hears of the change: its agent or proxy goes by the new file."""
         host = host_of(here, name)
+        if authority_before(self._path).exists():
+            # A new certificate restarts etcd: that waits until the newcomer has its vote.
+            host = trusting(host)
         async with self._access.remotes(here, [host]) as remotes:
             plans = await plan_all(here.config, [host], remotes, None)
             await carry_out(plans, remotes, NOTHING_NEW, self._report)
@@ -455,8 +464,8 @@ def _alike(here: Place, gone: str, kind: NodeKind) -> NodeSettings:
 
 def third_database(here: Place, text: str) -> Exchange:
     """The new machine, NAME=HOST, comes in the witness's place.  Raises RequestWrong."""
-    nothing_is_unfinished(here)
     witness = _witness(here)
+    nothing_is_unfinished(here, () if witness is None else excused(here.path, witness))
     if witness is None:
         text = "there are three database nodes already, and a cluster has three nodes"
         raise RequestWrong(text, hint="flightmode node replace --help")
@@ -465,7 +474,7 @@ def third_database(here: Place, text: str) -> Exchange:
 
 def witness_for(here: Place, gone: str, text: str) -> Exchange:
     """The new machine, NAME=HOST, comes as witness for a database node.  Raises RequestWrong."""
-    nothing_is_unfinished(here)
+    nothing_is_unfinished(here, excused(here.path, gone))
     if _witness(here) is not None:
         text = "there are two database nodes: with one, nobody could take over"
         raise RequestWrong(text, hint="flightmode node replace --help")

@@ -3,7 +3,8 @@
 import asyncio
 import shlex
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -55,19 +56,22 @@ class Rolling:
         report: Report,
         rounds: int = 1,
         goes_on: Sequence[Path] = (),
+        lost: Collection[str] = (),
     ) -> None:
         """`rounds`: so often a machine is looked at again, as long as that finds something.
         `goes_on`: the records of what was cut off before, and is brought to its end by this.
+        `lost`: nodes that have no turn, and that nobody waits for.
 
         Raises RequestWrong: something else was cut off.
         """
         nothing_is_unfinished(here, goes_on)
         self._here, self._planner, self._release = here, planner, release
         self._wait_s, self._report, self._rounds = wait_s, report, rounds
+        self._lost = lost
 
     async def primary(self) -> str:
         """Who accepts writes.  Raises RequestWrong: the cluster is not healthy."""
-        return await primary_of(self._here)
+        return await primary_of(self._here, self._lost)
 
     async def all(self, *, primary_last: bool) -> int:
         """Every machine's turn; how many steps that took.  May be repeated after any failure.
@@ -75,7 +79,7 @@ class Rolling:
         `primary_last`: what is done there disturbs Postgres, so another one leads by then.
         Raises RequestWrong, RequestRefused, RequestUnfinished, and what `carry_out` does.
         """
-        await nobody_has_moved(self._here)
+        await nobody_has_moved(self._here, self._lost)
         steps = 0
         for name in self.order(await self.primary()):
             # Asked each time: a failover in between has made another one the primary.
@@ -88,11 +92,12 @@ class Rolling:
     def order(self, primary: str) -> list[str]:
         """Witnesses, standbys, the primary, and then the applications' machines."""
         config = self._here.config
-        return [*turns.order(config, primary), *config.provision.apps]
+        nodes = [name for name in turns.order(config, primary) if name not in self._lost]
+        return [*nodes, *config.provision.apps]
 
     async def plans(self, names: list[str]) -> list[Plan]:
         """What is left to be done there.  Changes nothing."""
-        await nobody_has_moved(self._here)
+        await nobody_has_moved(self._here, self._lost)
         hosts = [self.wanted(name) for name in names]
         async with remotes_of(self._here, hosts) as remotes:
             return await self._planner(hosts, remotes)
@@ -166,7 +171,7 @@ class Rolling:
 
     async def quiet(self) -> None:
         """Until the cluster has been whole for a while.  Raises RequestUnfinished."""
-        await quiet(self._here, self._wait_s)
+        await quiet(self._here, self._wait_s, partial(lacks, lost=self._lost))
 
     async def switch_over(self, primary: str) -> None:
         """Let another one lead.  Raises RequestRefused, RequestUnfinished."""
@@ -197,10 +202,10 @@ class Rolling:
         self._report(words)
 
 
-async def primary_of(here: Place) -> str:
+async def primary_of(here: Place, lost: Collection[str] = ()) -> str:
     """Who accepts writes.  Raises RequestWrong: the cluster is not healthy; NodeUnreachable."""
     status = await status_of(here)
-    lacking = lacks(status)
+    lacking = lacks(status, lost)
     if lacking:
         text = f"the cluster is not healthy: {'; '.join(lacking)}"
         raise RequestWrong(text, hint=f"flightmode status --config {typed(here.path)}")

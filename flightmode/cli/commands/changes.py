@@ -20,6 +20,7 @@ from flightmode.operations.settings import apply_settings, files_only
 WaitWhole = Annotated[
     float, typer.Option("--wait", help="Seconds to wait until the cluster is healthy again.")
 ]
+_WITHOUT = "After `regain`: go on without this lost node, so that `node replace` can replace it."
 
 config = typer.Typer(name="config", help="Change the settings.", no_args_is_help=True)
 certs = typer.Typer(name="certs", help="Change the certificates.", no_args_is_help=True)
@@ -69,6 +70,7 @@ def apply(
 @certs.command()
 def renew(
     config: ConfigPath = DEFAULT_CONFIG,
+    without: Annotated[list[str] | None, typer.Option(metavar="NODE", help=_WITHOUT)] = None,
     wait_s: WaitWhole = 300.0,
     json: AsJson = False,
 ) -> None:
@@ -80,7 +82,14 @@ def renew(
     When certificates have expired already, no node can be asked: then all machines get new ones at
     once.
     """
-    asyncio.run(_renew(place(config), wait_s=wait_s, json=json))
+    here, report, began_s = place(config), reporter(json=json, words=err), time.monotonic()
+    renewal = renew_certificates(here, wait_s=wait_s, report=report, without=without or ())
+    steps, took_s = asyncio.run(renewal), time.monotonic() - began_s
+    if steps is not None and json:
+        as_json({"steps": steps, "took_s": round(took_s, 1)})
+    elif steps is not None:
+        done = "the others trust the new ca/" if without else "all machines have new certificates"
+        out.print(f"{done}; this took {took_s:.0f} s")
 
 
 @passwords.command(name="renew")
@@ -117,15 +126,3 @@ async def _apply(here: Place, *, wait_s: float, only_plan: bool, json: bool) -> 
         return
     how = f"{len(done.restarts)} restarts" if done.restarts else "nothing had to restart"
     out.print(f"all machines have {here.path}; {how}; this took {took_s:.0f} s")
-
-
-async def _renew(here: Place, *, wait_s: float, json: bool) -> None:
-    began_s = time.monotonic()
-    steps = await renew_certificates(here, wait_s=wait_s, report=reporter(json=json, words=err))
-    if steps is None:
-        return
-    took_s = time.monotonic() - began_s
-    if json:
-        as_json({"steps": steps, "took_s": round(took_s, 1)})
-        return
-    out.print(f"all machines have new certificates; this took {took_s:.0f} s")

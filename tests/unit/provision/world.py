@@ -4,6 +4,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import Any
 
 from flightmode.errors import HostUnreachable, RequestRefused, RequestWrong
@@ -11,8 +12,12 @@ from flightmode.model.member import NodeKind
 from flightmode.operations.ask import Asking
 from flightmode.operations.place import Place
 from flightmode.operations.progress import Report
+from flightmode.operations.reinstall import host_of
+from flightmode.operations.rolling import Planner, Rolling
+from flightmode.provision.apply import carry_out
 from flightmode.provision.rejoin import HELD, OFFERED, memberless, moved
 from flightmode.provision.wanted import AUTHORITY, File, Wanted
+from flightmode.provision.wheels import NOTHING_NEW
 from flightmode.remote.port import Ran, Remote
 from flightmode.store.etcd_members import EtcdMembers
 from tests.unit.provision.test_rejoin import Members, three
@@ -40,6 +45,8 @@ class World:
     """They answer, and their disks can only be read."""
     reloaded: list[tuple[str, int]] = field(default_factory=list)
     """Each node that was asked to, and how much had been told by then."""
+    written: dict[str, dict[str, bytes]] = field(default_factory=dict)
+    """The files that each machine has got, by their paths."""
     told: list[str] = field(default_factory=list)
     when: Callable[[str], None] = lambda _: None
 
@@ -140,6 +147,28 @@ class World:
                     await self.members.promote(each.id)
         self.alive |= here.config.nodes.keys() & {*names}
 
+    async def roll(
+        self,
+        here: Place,
+        planner: Planner,
+        *,
+        lost: Collection[str],
+        goes_on: Sequence[Path],
+        wait_s: float,
+        report: Report,
+    ) -> int:
+        rolling = Rolling(
+            here, planner, NOTHING_NEW, wait_s=wait_s, report=report, goes_on=goes_on, lost=lost
+        )
+        steps = 0
+        for name in rolling.order(str(self.writes)):
+            hosts = [host_of(here, name)]
+            async with self.remotes(here, hosts) as remotes:
+                (plan,) = await planner(hosts, remotes)
+                await carry_out([plan], remotes, NOTHING_NEW, report)
+            steps += len(plan.steps)
+        return steps
+
 
 @dataclass
 class Machine:
@@ -174,6 +203,8 @@ class Machine:
         return Ran(0, "", "")
 
     async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
+        files = self.world.written.setdefault(self.host.name, {})
+        files[path.removesuffix(".flightmode-draft")] = content
         if path.endswith("/flightmode.toml"):
             self.world.note(f"{self.host.name} hears of it")
 
