@@ -8,6 +8,8 @@ from flightmode.model.archive import BackupKind, Moment
 
 _LOWEST = ("nice", "-n", "19", "ionice", "-c", "3")
 """Clients come first: a backup may take as long as it takes."""
+_QUERY_S = 1800
+"""What pgBackRest gives each query by default (`db-timeout`)."""
 
 
 def _command(config: ArchiveConfig, *words: str) -> tuple[str, ...]:
@@ -55,10 +57,18 @@ def fetch(config: ArchiveConfig, name: str, into: Path) -> tuple[str, ...]:
     return _command(config, "archive-get", name, str(into))
 
 
-def back_up(config: ArchiveConfig, kind: BackupKind) -> tuple[str, ...]:
+def back_up(config: ArchiveConfig, kind: BackupKind, spread_s: float | None) -> tuple[str, ...]:
     """It does not look for the WAL that it needs, nor for an archive_command: we store WAL."""
-    words = (f"--type={kind}", "--no-expire-auto", "--no-archive-check", "backup")
-    return (*_LOWEST, *_command(config, *words))
+    words = [f"--type={kind}", "--no-expire-auto", "--no-archive-check"]
+    if spread_s is not None:
+        # One query waits for the checkpoint, and the protocol must be more patient than a query.
+        query_s = int(spread_s) + _QUERY_S
+        words += [
+            "--no-start-fast",
+            f"--db-timeout={query_s}",
+            f"--protocol-timeout={query_s + 30}",
+        ]
+    return (*_LOWEST, *_command(config, *words, "backup"))
 
 
 def expire(config: ArchiveConfig) -> tuple[str, ...]:

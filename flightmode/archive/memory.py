@@ -44,6 +44,8 @@ class MemoryRepository:
     """False: the storage is away."""
     cut_short: int = 0
     """How many of the next backups are not completed."""
+    spreads_s: list[float | None] = field(default_factory=list)
+    """Of each backup that was begun, how long its checkpoint might take."""
     stored: dict[str, tuple[bytes, float]] = field(default_factory=dict)
     copies: list[_Copy] = field(default_factory=list)
 
@@ -110,8 +112,9 @@ class MemoryArchive:
             raise ArchiveError(f"{name} is not stored")
         await asyncio.to_thread(into.write_bytes, stored[name][0])
 
-    async def back_up(self, kind: BackupKind) -> None:
+    async def back_up(self, kind: BackupKind, spread_s: float | None = None) -> None:
         shared, now_s = self._reach(), self._wall_s()
+        shared.spreads_s.append(spread_s)
         if shared.cut_short:
             shared.cut_short -= 1
             raise BackupCutShort("the server has ended the connection")

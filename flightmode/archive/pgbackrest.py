@@ -126,8 +126,8 @@ class PgBackRest:
     async def fetch(self, name: str, into: Path) -> None:
         await self._ask(commands.fetch(self._config, name, into))
 
-    async def back_up(self, kind: BackupKind) -> None:
-        await self._run(commands.back_up(self._config, kind), None)
+    async def back_up(self, kind: BackupKind, spread_s: float | None = None) -> None:
+        await self._run(commands.back_up(self._config, kind, spread_s), None)
 
     async def expire(self) -> None:
         await self._run(commands.expire(self._config), _EXPIRE_S)

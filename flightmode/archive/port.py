@@ -52,10 +52,13 @@ class Archive(Protocol):
         stored.
         """
 
-    async def back_up(self, kind: BackupKind) -> None:
+    async def back_up(self, kind: BackupKind, spread_s: float | None = None) -> None:
         """Back up the running primary.  Lasts as long as it lasts, at the lowest priority.
 
         The WAL that was written meanwhile has to be pushed as well, or it can't be restored.
+
+        It begins with a checkpoint.  `spread_s`: PostgreSQL spreads the writes of that checkpoint,
+        which may take so long; None: it writes everything at once.
 
         Raises BackupCutShort when it could not be completed: the next one has to be a full one.
         """

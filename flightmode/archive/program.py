@@ -17,7 +17,13 @@ from flightmode.errors import (
 )
 
 _SHOWN: Final = 1000
-_ENVIRONMENT: Final = {"LC_ALL": "C.UTF-8", "PATH": os.environ.get("PATH", "/usr/bin:/bin")}
+_ENVIRONMENT: Final = {
+    "LC_ALL": "C.UTF-8",
+    "PATH": os.environ.get("PATH", "/usr/bin:/bin"),
+    # Limits that a user has set for everybody: a backup's session waits for a checkpoint, and then
+    # is idle while the files are copied.
+    "PGOPTIONS": "-c statement_timeout=0 -c idle_session_timeout=0",
+}
 
 _KINDS: Final[tuple[tuple[str, type[ArchiveError]], ...]] = (
     (r"ArchiveMismatchError|do not match", ArchiveTaken),

@@ -29,6 +29,20 @@ def due(
     return None
 
 
+def spread(
+    plan: Plan, backups: Sequence[Backup], gaps: Sequence[Gap], checkpoint_s: float | None
+) -> float | None:
+    """How long a planned backup may wait for a spread checkpoint; None: it takes a fast one.
+
+    Without a backup, or behind a gap, the present can't be restored, so that one is urgent.  A
+    checkpoint that is under way ends first, so it waits for two.  That must fit into the plan.
+    """
+    if checkpoint_s is None or not backups or not covered(gaps, backups):
+        return None
+    longest_s = 2 * checkpoint_s
+    return longest_s if longest_s <= plan.every_s / 2 else None
+
+
 def covered(gaps: Sequence[Gap], backups: Sequence[Backup]) -> bool:
     """Whether a backup was begun after the last gap."""
     if not gaps:

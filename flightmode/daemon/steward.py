@@ -147,6 +147,7 @@ def _of_backups(config: "Config", node: str) -> tuple[Duty, ...]:
         rehearse,
         Duty(ARCHIVE_DUTY, Where.LEADER, 5.0, keep.work),
         Duty(BACKUP_DUTY, Where.LEADER, 15.0, back_up.work),
+        Duty(backing_up.HURRY, Where.EVERYWHERE, 5.0, back_up.hurry),
         Duty(holding.NAME, Where.EVERYWHERE, 10.0, hold.work),
         Duty(lending.NAME, Where.EVERYWHERE, lending.EVERY_S, lend.work),
     )

@@ -20,8 +20,15 @@ SELECT (SELECT system_identifier::text FROM pg_control_system()),
   pg_current_wal_flush_lsn()::text,
   ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int,
   pg_size_bytes(current_setting('wal_segment_size'))::bigint,
-  CASE WHEN pg_snapshot_xmin(now) = pg_snapshot_xmax(now) THEN pg_snapshot_xmax(now)::text END
+  CASE WHEN pg_snapshot_xmin(now) = pg_snapshot_xmax(now) THEN pg_snapshot_xmax(now)::text END,
+  (SELECT timeline_id FROM pg_control_checkpoint()),
+  extract(epoch FROM current_setting('checkpoint_timeout')::interval)::float8
 FROM pg_current_snapshot() AS now
+"""
+_BACKUP_WAITS: Final = """
+SELECT 1 FROM pg_stat_activity
+WHERE starts_with(application_name, 'pgBackRest')
+  AND wait_event IN ('CheckpointStart', 'CheckpointDone')
 """
 _REPLAYED: Final = """
 SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()::text END,
@@ -46,6 +53,9 @@ class Written:
     segment_bytes: int
     settled: str | None = None
     """All transactions before this one have ended, and it has not begun; None: some are open."""
+    checkpoint_s: float | None = None
+    """How long a spread checkpoint takes at most.  None: it was just promoted, and needs a
+    checkpoint at once, for its control file still names the timeline of before."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,13 +83,13 @@ class Archiving:
         async with local(self._config) as link:
             if (await fetch(link, _IS_STANDBY, within_s=_ANSWER_S))[0][0]:
                 return None
-            ((system, position, timeline, size, settled),) = await fetch(
-                link, _LOOK, within_s=_ANSWER_S
-            )
+            (row,) = await fetch(link, _LOOK, within_s=_ANSWER_S)
+        system, position, timeline, size, settled, controlled, checkpoint_s = row
         known = history.read(self._config.data_dir, timeline)
         if known is None:
             raise PostgresError(f"the history of timeline {timeline} is not there")
-        return Written(system, Lsn.parse(position), known, size, settled)
+        checkpoint_s = checkpoint_s if controlled == timeline else None
+        return Written(system, Lsn.parse(position), known, size, settled, checkpoint_s)
 
     async def replayed(self) -> Replayed | None:
         """None on a primary, and on a standby that has just begun."""
@@ -122,6 +132,12 @@ class Archiving:
         async with local(self._config) as link:
             await fetch(link, _SWITCH, within_s=_ANSWER_S)
 
+    async def backup_waits(self) -> bool:
+        """Whether a backup waits for its checkpoint."""
+        async with local(self._config) as link:
+            return bool(await fetch(link, _BACKUP_WAITS, within_s=_ANSWER_S))
+
     async def checkpoint(self) -> None:
+        """A fast one.  It also makes a spread one that is under way write the rest at once."""
         async with local(self._config) as link:
             await fetch(link, "CHECKPOINT", within_s=None)

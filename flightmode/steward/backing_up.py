@@ -6,7 +6,7 @@ from typing import Final, Protocol
 import structlog
 
 from flightmode.archive.port import Archive
-from flightmode.backup.due import Plan, due
+from flightmode.backup.due import Plan, covered, due, spread
 from flightmode.backup.reach import along
 from flightmode.errors import ArchiveError, BackupCutShort, ProgramMissing
 from flightmode.model.archive import (
@@ -24,6 +24,7 @@ from flightmode.steward.duty import Scene
 
 _log = structlog.get_logger("steward.backing_up")
 
+HURRY: Final = "hurry"
 _AGAIN_S: Final = 60.0
 
 
@@ -33,6 +34,8 @@ class Server(Protocol):
     async def written(self) -> Written | None: ...
 
     async def checkpoint(self) -> None: ...
+
+    async def backup_waits(self) -> bool: ...
 
 
 class BackUp:
@@ -44,6 +47,21 @@ class BackUp:
         self._plan = plan
         self._cut_short = False
         self._failed_s = 0.0
+        self._spreads = False
+        """A backup with a spread checkpoint is under way."""
+
+    async def hurry(self, scene: Scene) -> None:
+        """The duty `hurry`: a spread checkpoint ends at once when a backup has become urgent."""
+        if not self._spreads:
+            return
+        wish = await scene.desk.wish(Wish, BACKUP_DUTY)
+        kept = await scene.desk.report(Kept, BACKUP_DUTY)
+        stored = await scene.desk.report(Stored, ARCHIVE_DUTY)
+        if kept is None or stored is None:
+            return
+        asked = wish is not None and wish.id != kept.wish
+        if (asked or not covered(stored.gaps, kept.backups)) and await self._server.backup_waits():
+            await self._server.checkpoint()
 
     async def work(self, scene: Scene) -> None:
         stored = await scene.desk.report(Stored, ARCHIVE_DUTY)
@@ -76,7 +94,11 @@ class BackUp:
             kind = BackupKind.FULL if self._cut_short else kind
             await scene.desk.publish(replace(now, running=kind))
             was_cut_short = self._cut_short
-            now = await self._back_up(scene, now, kind, written.history)
+            spread_s = spread(self._plan, backups, stored.gaps, written.checkpoint_s)
+            if wish is not None or was_cut_short:
+                # A person waits; or the last one has failed, maybe because it waited.
+                spread_s = None
+            now = await self._back_up(scene, now, kind, spread_s, written.history)
             # A server that died meanwhile is no answer to a person, unless it happens again.
             if wish is not None and (was_cut_short or not self._cut_short):
                 now = replace(now, wish=wish.id)
@@ -95,17 +117,23 @@ class BackUp:
                 await scene.desk.publish(replace(now, hindrance=str(failure)))
             raise
 
-    async def _back_up(self, scene: Scene, now: Kept, kind: BackupKind, history: History) -> Kept:
-        _log.info("a backup begins", kind=str(kind))
+    async def _back_up(
+        self, scene: Scene, now: Kept, kind: BackupKind, spread_s: float | None, history: History
+    ) -> Kept:
+        _log.info("a backup begins", kind=str(kind), spread=spread_s is not None)
+        self._spreads = spread_s is not None
         try:
-            # A server that was just promoted has to write its timeline into its control file.
-            await self._server.checkpoint()
-            await self._archive.back_up(kind)
+            if spread_s is None:
+                # A server that was just promoted has to write its timeline into its control file.
+                await self._server.checkpoint()
+            await self._archive.back_up(kind, spread_s)
         except ArchiveError as failure:
             self._cut_short = isinstance(failure, BackupCutShort)
             self._failed_s = scene.wall_s
             _log.warning("a backup has failed", kind=str(kind), why=failure.message)
             return replace(now, problem=str(failure))
+        finally:
+            self._spreads = False
         self._cut_short = False
         _log.info("a backup is complete", kind=str(kind))
         return await self._counted(replace(now, problem=await self._removed()), history)

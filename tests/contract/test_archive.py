@@ -4,6 +4,7 @@ over SFTP where it knows that.
 Every test runs beside a real PostgreSQL.
 """
 
+import asyncio
 import shutil
 import time
 from collections.abc import AsyncIterator, Iterator
@@ -28,6 +29,8 @@ from flightmode.model.archive import LATEST, BackupKind, Moment
 from flightmode.model.lsn import Lsn
 from flightmode.model.server import Role
 from flightmode.model.timeline import History, Switch
+from flightmode.postgres.archiving import Archiving
+from tests.integration.live_cluster import until
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, Node, need
 from tests.integration.sftp_storage import SftpServer, knows_sftp, missing_for_sftp
@@ -219,6 +222,26 @@ async def test_a_backup_is_restored_into_an_empty_directory(scene: Scene) -> Non
         await scene.archive.restore(into, Moment(wall_s=before_s - 60))
     await scene.archive.restore(into, LATEST, first.label)
     assert (into / "PG_VERSION").read_text().strip() == "15"
+
+
+@pytest.mark.parametrize("scene", ["directory"], indirect=True)
+async def test_a_backup_waits_for_a_spread_checkpoint_until_it_is_hurried(scene: Scene) -> None:
+    """Also where the user allows no statement to wait.  Each changed page takes a tenth of a
+    second: these would take minutes."""
+    server = Archiving(scene.primary.config)
+    await scene.archive.prepare()
+    await scene.primary.sql("CREATE TABLE changed (id int) WITH (fillfactor = 10)")
+    await scene.primary.sql("INSERT INTO changed SELECT generate_series(1, 30000)")
+    await scene.primary.sql("ALTER ROLE postgres SET statement_timeout = 1")
+    written = await server.written()
+    assert written is not None
+    assert written.checkpoint_s == 300
+    async with asyncio.TaskGroup() as group:
+        group.create_task(scene.archive.back_up(BackupKind.FULL, 600))
+        await until(server.backup_waits, "the backup to wait", 60)
+        await server.checkpoint()
+    assert "checkpoint starting: force wait" in scene.primary.log.read_text()
+    assert len((await scene.archive.contents()).backups) == 1
 
 
 async def test_another_cluster_of_the_same_name_is_refused(scene: Scene) -> None:
