@@ -17,12 +17,15 @@ import psycopg
 import pytest
 import pytest_asyncio
 
-from flightmode.config import locations_of
+from flightmode.config import etcd_endpoints, locations_of
 from flightmode.demo.cluster import NODES
 from flightmode.demo.command import run, run_beside
 from flightmode.demo.loopback import LoopbackLab
+from flightmode.pki import client_context
 from flightmode.postgres import files
 from flightmode.postgres.settings import name_of
+from flightmode.store import keys
+from flightmode.store.etcd import EtcdStore
 from tests.integration.live_cluster import Live, Ran, Shared, live, needs_servers, until
 
 pytestmark = [
@@ -153,15 +156,29 @@ async def test_a_standby_proves_the_backups_when_a_person_asks(here: Live) -> No
         assert not room.with_name(f"{room.name}.rehearsal").exists()
 
 
-async def test_a_standby_restores_a_moment_after_which_nothing_was_committed(here: Live) -> None:
+async def test_a_standby_restores_a_moment_after_which_no_commit_is_stored(here: Live) -> None:
+    """The steward stands still until it is asked: else it might store a commit of the probe."""
     await backed_up(here)
     whole = await here.whole()
-    await by_superuser(here, whole.state.leader, "CREATE TABLE last AS SELECT 7 AS word")
-    ran = await restored(here, whole.standby, "--at", datetime.now(UTC).isoformat())
+    steward, key = here.cluster.process(whole.state.leader, "steward"), keys.wish("demo", "archive")
+    tls = client_context(here.cluster.directory / "operator", "client")
+    store = EtcdStore(etcd_endpoints(here.cluster.config), tls, clock=time.monotonic)
+    steward.send_signal(signal.SIGSTOP)
     try:
-        said = await asyncio.to_thread(run, [*ran.json["psql"], "-XAtc", "TABLE last"])
+        before = (await store.read(key)).entries
+        await by_superuser(here, whole.state.leader, "CREATE TABLE last AS SELECT 7 AS word")
+        now = datetime.now(UTC).isoformat()
+        restoring = asyncio.create_task(restored(here, whole.standby, "--at", now))
+
+        async def has_asked() -> bool:
+            return restoring.done() or (await store.read(key)).entries != before
+
+        await until(has_asked, "the restore to ask the primary", 130)
     finally:
-        await here.done("restore", "--node", whole.standby, "--remove")
+        steward.send_signal(signal.SIGCONT)
+        await store.close()
+    said = await asyncio.to_thread(run, [*(await restoring).json["psql"], "-XAtc", "TABLE last"])
+    await here.done("restore", "--node", whole.standby, "--remove")
     assert said.strip() == "7"
 
 

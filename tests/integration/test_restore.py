@@ -216,18 +216,23 @@ async def test_a_storage_that_takes_nothing_more_still_gives_back_what_it_has(sc
     assert not restoring.scratch.room.exists()
 
 
-async def test_no_earlier_moment_is_given_while_the_last_commits_are_not_stored(
+async def test_a_quiet_moment_is_reached_once_the_primary_has_stored_a_commit_and_not_before(
     scene: Scene,
 ) -> None:
-    """On a node that is not the primary, while no steward answers."""
+    """On a node that is not the primary.  At first no steward answers."""
     server, config = scene.restoring.server, scene.primary.config
-    last = await server.finish_segment()
 
-    async def is_stored() -> bool:
-        return last in await scene.restoring.archive.segments(last[:16])
+    async def marks(_: float) -> None:
+        last = await server.finish_segment()
 
-    await until(is_stored, "the backup's changes to be stored")
+        async def is_stored() -> bool:
+            return last in await scene.restoring.archive.segments(last[:16])
+
+        await until(is_stored, "the last changes to be stored")
+
+    await marks(0)
     await scene.primary.sql("CREATE TABLE orders AS SELECT 1 AS id")
+    wanted = Wanted(await scene.now_s())
     elsewhere = replace(
         scene.restoring,
         server=Archiving(replace(config, socket_dir=config.data_dir)),
@@ -235,8 +240,10 @@ async def test_no_earlier_moment_is_given_while_the_last_commits_are_not_stored(
         mark=partial(have_marked, MemoryStore(MemoryCluster()), "main"),
     )
     with pytest.raises(MomentUnreachable, match=r"last commit was at 2.*steward has not answered"):
-        await elsewhere.bring_back(Wanted(await scene.now_s()))
+        await elsewhere.bring_back(wanted)
     assert not elsewhere.scratch.room.exists()
+    await replace(elsewhere, mark=marks).bring_back(wanted)
+    assert await elsewhere.scratch.find("orders", None)
 
 
 async def test_a_server_that_needs_huge_pages_is_restored_beside_itself(scene: Scene) -> None:
