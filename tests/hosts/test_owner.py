@@ -6,17 +6,19 @@ import io
 import shutil
 import tarfile
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
 from flightmode.demo.proxied import Application
+from flightmode.operations.health import lacks
 from flightmode.pki import keys_of
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 
 pytestmark = [
     pytest.mark.hosts,
     pytest.mark.story,
-    pytest.mark.timeout(1200),
+    pytest.mark.timeout(1800),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 
@@ -41,13 +43,18 @@ async def another_laptop_takes_nothing(me: Founder, application: Application) ->
     await acknowledged(application, 20)
 
 
+def regains(me: Founder, node: str) -> None:
+    """The directory is gone, and that node makes another one."""
+    shutil.rmtree(me.home)
+    made = me.hosts.ssh(node, "cd && flightmode regain cluster >&2 && tar -c cluster | base64")
+    with tarfile.open(fileobj=io.BytesIO(base64.b64decode(made))) as archive:
+        archive.extractall(me.home.parent, filter="data")
+
+
 async def who_lost_the_directory_comes_back_in(me: Founder, application: Application) -> None:
     """As docs/how-to/lost-directory.md has it."""
     first, lost = me.primary, trusted(me, "ams")
-    shutil.rmtree(me.home)
-    made = me.hosts.ssh("ams", "cd && flightmode regain cluster >&2 && tar -c cluster | base64")
-    with tarfile.open(fileobj=io.BytesIO(base64.b64decode(made))) as archive:
-        archive.extractall(me.home.parent, filter="data")
+    regains(me, "ams")
     refused = me.types("provision", "--config", str(me.toml))
     assert "certs renew" in refused.out
     await asyncio.to_thread(me.does, "certs", "renew")
@@ -73,3 +80,85 @@ async def test_a_cluster_belongs_to_its_owner() -> None:
                 found = await told(application)
         print(found)
         found.undisturbed(PAUSE_S)
+
+
+@pytest.mark.parametrize(("lost", "comes"), [("ams", "ams"), ("wit", "par")])
+async def test_the_directory_is_lost_with_a_node(lost: str, comes: str) -> None:
+    """As docs/how-to/lost-directory.md has it: the primary's machine comes anew at its address, and
+    another machine takes the place of the witness."""
+    with founder(more=() if comes == lost else (comes,)) as me:
+        me.begins()
+        me.does("provision")
+        me.make_database()
+        before = trusted(me, "fra")
+        with me.tunnel() as conninfo:
+            async with writing(conninfo, writers=2) as application:
+                await acknowledged(application, 50)
+                await asyncio.to_thread(me.hosts.machines[lost].kill)
+                await asyncio.to_thread(until_lost, me, lost)
+                await asyncio.to_thread(regains, me, "fra")
+                refused = await asyncio.to_thread(
+                    me.types, "certs", "renew", "--config", str(me.toml)
+                )
+                assert f"flightmode certs renew --without {lost}" in refused.out
+                assert trusted(me, "fra") == before
+                await asyncio.to_thread(me.does, "certs", "renew", "--without", lost)
+                assert trusted(me, "fra") > before
+                await acknowledged(application, 20)
+                replaced = await asyncio.to_thread(replaces, me, lost, comes)
+                assert "flightmode certs renew" in replaced
+                await acknowledged(application, 20)
+                await asyncio.to_thread(me.does, "certs", "renew")
+                await acknowledged(application, 20)
+                found = await told(application)
+        print(found)
+        found.as_promised()
+        me.until_whole()
+        (now,) = {trusted(me, name) for name in {*NODES, APP} - {lost} | {comes}}
+        assert not now & before
+        assert "nothing to do" in me.does("config", "apply", "--plan").out
+
+
+def until_lost(me: Founder, name: str) -> None:
+    """Until the others go on without that node."""
+
+    def is_so(status: dict[str, Any]) -> bool:
+        heard = {node["name"] for node in status["nodes"] if node["heard"]}
+        return name not in heard and not lacks(status, [name])
+
+    me.until(is_so, f"the others to go on without {name}", 60.0)
+
+
+def replaces(me: Founder, lost: str, comes: str) -> str:
+    """What `node replace` printed."""
+    if comes != lost:
+        by = f"{comes}={me.hosts.machines[comes].address}"
+        return me.does("node", "replace", lost, "--by", by).out
+    me.hosts.replace(lost)
+    me.hosts.boot(lost)
+    return me.does("node", "replace", lost).out
+
+
+async def test_a_node_that_was_left_out_comes_back_after_all() -> None:
+    """It trusts only the lost authority, and the operator has a certificate of the new one."""
+    with founder() as me:
+        me.begins()
+        me.does("provision")
+        me.make_database()
+        before = trusted(me, "ams")
+        with me.tunnel() as conninfo:
+            async with writing(conninfo, writers=2) as application:
+                await acknowledged(application, 50)
+                await asyncio.to_thread(me.hosts.machines["fra"].kill)
+                await asyncio.to_thread(until_lost, me, "fra")
+                await asyncio.to_thread(regains, me, "ams")
+                await asyncio.to_thread(me.does, "certs", "renew", "--without", "fra")
+                await asyncio.to_thread(me.hosts.boot, "fra")
+                await asyncio.to_thread(me.until_whole)
+                await asyncio.to_thread(me.does, "certs", "renew")
+                await acknowledged(application, 20)
+                found = await told(application)
+        print(found)
+        found.as_promised()
+        (now,) = {trusted(me, name) for name in (*NODES, APP)}
+        assert not now & before
