@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from flightmode.demo.proxied import Application
-from tests.hosts.machines import NODES, Founder, acknowledged, founder, missing, told, writing
+from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 
 pytestmark = [
     pytest.mark.hosts,
@@ -18,6 +18,9 @@ PAUSE_S = 10.0
 """Longest, of all writes: a primary restarts in its place for a setting that shrinks."""
 DATABASES = ("ams", "fra")
 PSQL = "runuser -u postgres -- psql -h /run/flightmode/postgres -qAtc"
+
+# Whatever updates Debian has today stay away: those of libc or dbus would ask for a reboot.
+HOLD = "dpkg-query -W -f '${binary:Package} hold\\n' | dpkg --set-selections"
 
 # A package at version 1 here, and version 2 where apt finds it.
 TRIFLE = """
@@ -133,7 +136,11 @@ async def debian_is_upgraded(me: Founder, application: Application) -> None:
     first = me.primary
     standby = next(name for name in DATABASES if name != first)
     started = postmaster(me, first)
+    for name in (*NODES, APP):
+        me.hosts.ssh(name, HOLD)
     for name in NODES:
+        # `provision` may have brought a newer library along, which has asked for a reboot.
+        me.hosts.ssh(name, "rm -f /run/reboot-required")
         me.hosts.ssh(name, TRIFLE)
     binary = "/usr/lib/postgresql/15/bin/postgres"
     me.hosts.ssh(first, f"cp -a {binary} {binary}.new && mv {binary}.new {binary}")
