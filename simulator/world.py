@@ -396,7 +396,7 @@ class World:
             primary,
             self.state,
             node.agent_well,
-            node.fence_well,
+            node.fence_well and not self.servers[node.name].answers.lost,
             node.host.clock.wall_s(),
             self._calm_s(node.name),
             hung=primary and self.servers[node.name].hung,
