@@ -4,7 +4,7 @@
 
 lag    how old the newest moment is that can be restored, under 1,000 small commits a second
 load   commits a second and their 99th percentile, by turns without and with a full backup under
-       way: at 1,000 a second, and at as many as the machine can do
+       way: at 1,000 a second, and at as many as the machine can do.  Needs root
 speed  a restore of the whole database and pg_restore of the same, by turns
 loss   both database hosts and etcd are lost in the same instant: which acknowledged rows a new
        cluster lacks that begins with the backups, and when it serves
@@ -33,9 +33,11 @@ from flightmode.demo.cluster import NODES, DemoCluster
 from flightmode.demo.command import run
 from flightmode.demo.ledger import Attempt, Outcome, check
 from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.slow import Slow
 from flightmode.demo.workload import Workload
 from flightmode.pki import client_context
 from flightmode.postgres.user import system_user
+from flightmode.provision.units import STEWARD_WEIGHT
 from flightmode.store.etcd import EtcdStore
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
@@ -215,8 +217,16 @@ async def lag(bed: Bed) -> None:
 
 
 async def load(bed: Bed) -> None:
-    await _beside_backups(bed, f"at {RATE} commits/s", f"--rate={RATE}")
-    await _beside_backups(bed, "at full speed")
+    """The stewards get the share of the processors that their unit gives them on a real node.
+
+    Without it `nice` does nothing for a backup: the kernel shares by sessions (sched(7)).
+    """
+    assert Slow.missing() is None, Slow.missing()
+    with Slow(f"flightmode-bench-{os.getpid()}", os.cpu_count() or 1, STEWARD_WEIGHT) as group:
+        for name in bed.cluster.policy.databases:
+            group.hold(bed.cluster.process(name, "steward").pid)
+        await _beside_backups(bed, f"at {RATE} commits/s", f"--rate={RATE}")
+        await _beside_backups(bed, "at full speed")
 
 
 async def _beside_backups(bed: Bed, pace: str, *words: str) -> None:

@@ -16,6 +16,8 @@ import psutil
 from flightmode.demo.cgroup import remove_tree
 
 _PERIOD_US: Final = 100_000
+_USUAL_WEIGHT: Final = 100
+_USUAL_SHARES: Final = 1024
 
 
 def _controller() -> Path | None:
@@ -34,12 +36,15 @@ def _controller() -> Path | None:
 class Slow:
     """Made by `begin` or `with`; its end gives its processes their time back."""
 
-    def __init__(self, name: str, cores: float) -> None:
-        """`name`: of the group, on this machine.  `cores`: for all of them together."""
+    def __init__(self, name: str, cores: float, weight: int = _USUAL_WEIGHT) -> None:
+        """`name`: of the group, on this machine.  `cores`: for all of them together.
+
+        `weight`: their share while others want the processors too, as systemd's `CPUWeight=`.
+        """
         home = _controller()
         assert home is not None, "this machine shares out no processor time"
         self._home, self._group = home, home / name
-        self._cores = cores
+        self._cores, self._weight = cores, weight
 
     @staticmethod
     def missing() -> str | None:
@@ -55,9 +60,12 @@ class Slow:
         quota_us = int(self._cores * _PERIOD_US)
         if (self._group / "cpu.max").exists():
             (self._group / "cpu.max").write_text(f"{quota_us} {_PERIOD_US}")
+            (self._group / "cpu.weight").write_text(str(self._weight))
         else:
             (self._group / "cpu.cfs_period_us").write_text(str(_PERIOD_US))
             (self._group / "cpu.cfs_quota_us").write_text(str(quota_us))
+            shares = self._weight * _USUAL_SHARES // _USUAL_WEIGHT
+            (self._group / "cpu.shares").write_text(str(shares))
 
     def end(self) -> None:
         """Undo it all; may be repeated, also by somebody else who knows the name."""

@@ -200,6 +200,10 @@ WantedBy=multi-user.target
 """
 
 
+STEWARD_WEIGHT = 10
+"""A tenth of what PostgreSQL gets: clients come before backups."""
+
+
 def steward_unit(config: Config, node: str, user: str) -> str:
     """All that no failover needs: so it gives way to everything else.  So does a copy for staging,
     which it runs, and ends itself (KillMode)."""
@@ -217,8 +221,8 @@ RestartSec=5
 TimeoutStopSec=20
 OOMScoreAdjust=500
 Nice=10
-CPUWeight=10
-IOWeight=10
+CPUWeight={STEWARD_WEIGHT}
+IOWeight={STEWARD_WEIGHT}
 {of_node(config, node)}
 [Install]
 WantedBy=multi-user.target
