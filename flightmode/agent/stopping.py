@@ -12,11 +12,12 @@ without the last of the WAL it can't.
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 
 import structlog
 
 from flightmode.agent.clock import Clock
-from flightmode.errors import AgentError, PostgresError
+from flightmode.errors import AgentError, FenceUnreachable, PostgresError
 from flightmode.fence.port import Fence
 from flightmode.model.action import Sending, StopPostgres
 from flightmode.model.lsn import NOWHERE, Lsn
@@ -113,12 +114,17 @@ async def _stop_within(fence: Fence, clock: Clock, mode: str, patience_s: float)
 
 
 async def _gone(fence: Fence, clock: Clock, patience_s: float) -> bool:
-    """Whether everything has ended within the time.  Only a positive sign counts."""
+    """Whether everything has ended within the time.  Only a positive sign counts.
+
+    A missed answer is no sign, and no reason to give up: the stop goes on, and nobody else would
+    bring it to its end.  If the fence stays away, the next step fails.
+    """
     until_s = clock.now_s() + patience_s
     while True:
-        status = await fence.status()
-        if not status.running and status.tree_empty:
-            return True
+        with suppress(FenceUnreachable):
+            status = await fence.status()
+            if not status.running and status.tree_empty:
+                return True
         if clock.now_s() >= until_s:
             return False
         await asyncio.sleep(_POLL_S)
