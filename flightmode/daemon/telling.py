@@ -128,7 +128,10 @@ class Answering:
             await after.wait()
             while True:
                 process, self._loaded = self._loaded or await _Process.start(), None
-                status = await process.answer(listening, self._setup, telling)
+                try:
+                    status = await process.answer(listening, self._setup, telling)
+                finally:
+                    await process.end()
                 _log.warning("the API has ended, and is started again", status=status)
                 await asyncio.sleep(_AGAIN_S)
         finally:
@@ -151,11 +154,14 @@ class _Process:
     async def start(cls) -> Self:
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
-        with theirs:
+        with theirs, contextlib.ExitStack() as unless_started:
+            # The agent may end in this very moment.
+            unless_started.callback(ours.close)
             number = theirs.fileno()
             process = await asyncio.create_subprocess_exec(
                 sys.executable, "-m", PROGRAM, str(number), pass_fds=(number,)
             )
+            unless_started.pop_all()
         return cls(process, ours)
 
     async def has_loaded(self) -> None:
@@ -181,7 +187,6 @@ class _Process:
             feeding.cancel()
             watching.cancel()
             told.close()
-            await self.end()
 
     async def _kill_if_silent(self, heard: asyncio.StreamReader, beat_s: float) -> None:
         """Counts beats, and not seconds: while the agent itself stands still, it misses one."""

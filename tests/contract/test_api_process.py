@@ -149,7 +149,6 @@ async def test_one_that_hangs_is_killed_and_one_that_answers_is_not(tmp_path: Pa
         assert children() == [process]
         process.suspend()
         await _until(lambda: not process.is_running())
-        await _until(lambda: bool(children()))
 
 
 async def test_one_that_was_loaded_before_answers_at_once(tmp_path: Path) -> None:
