@@ -17,6 +17,7 @@ from flightmode.demo.cgroup import remove_tree
 
 _PERIOD_US: Final = 100_000
 _USUAL_WEIGHT: Final = 100
+_MOST_WEIGHT: Final = 10_000
 _USUAL_SHARES: Final = 1024
 
 
@@ -36,10 +37,11 @@ def _controller() -> Path | None:
 class Slow:
     """Made by `begin` or `with`; its end gives its processes their time back."""
 
-    def __init__(self, name: str, cores: float, weight: int = _USUAL_WEIGHT) -> None:
+    def __init__(self, name: str, cores: float, weight: int = _MOST_WEIGHT) -> None:
         """`name`: of the group, on this machine.  `cores`: for all of them together.
 
         `weight`: their share while others want the processors too, as systemd's `CPUWeight=`.
+        By default they come first: a slow machine has its `cores` whatever its neighbours do.
         """
         home = _controller()
         assert home is not None, "this machine shares out no processor time"

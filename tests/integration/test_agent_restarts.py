@@ -18,14 +18,16 @@ from flightmode.fence.client import FenceClient
 from tests.integration.live_cluster import Live, Shared, needs_servers
 
 CORES = 0.35
-"""For everything on the primary's machine: half a slow core."""
+"""For everything on the primary's machine: half a slow core, as part of a usual one."""
+USUAL_S = 0.15
+"""The processor time that a usual core needs for the sum in `cores_here`."""
 RESTARTS = 6
 """At most.  Whatever else this machine does can only make one longer, so the quickest counts."""
 
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.slow,
-    pytest.mark.timeout(300),
+    pytest.mark.timeout(900),
     pytest.mark.asyncio(loop_scope="module"),
     pytest.mark.skipif(Slow.missing() is not None, reason=str(Slow.missing())),
     needs_servers,
@@ -37,6 +39,14 @@ async def shared() -> AsyncIterator[Shared]:
     made = Shared(LoopbackLab)
     yield made
     await made.close()
+
+
+def cores_here() -> float:
+    """The same speed on every machine: of a core that is slow itself, it takes a larger part."""
+    began_s, total = time.thread_time(), 0
+    for number in range(3_000_000):
+        total += number
+    return min(1.0, CORES * max(1.0, (time.thread_time() - began_s) / USUAL_S))
 
 
 @dataclass
@@ -72,8 +82,8 @@ async def test_a_restart_takes_a_third_of_the_permission_at_most(here: Live) -> 
     full_s = policy.ttl_s * (1 - policy.margin)
     fence = FenceClient(locations_of(here.cluster.config, leader).fence_socket)
     postmaster, term = here.cluster.postmaster(leader), (await here.picture()).state.term
-    used_s = []
-    with Slow(f"flightmode-slow-{os.getpid()}", CORES) as slow:
+    used_s, cores = [], cores_here()
+    with Slow(f"flightmode-slow-{os.getpid()}", cores) as slow:
         for what in ("etcd", "fence", "agent"):
             slow.hold(here.pid(leader, what))
         for _ in range(RESTARTS):
@@ -81,10 +91,11 @@ async def test_a_restart_takes_a_third_of_the_permission_at_most(here: Live) -> 
             async with permission.watched(fence):
                 await here.cluster.restart_agent(leader, slow.hold)
                 await here.whole()
+            assert (await here.picture()).state.term == term, here.log(leader)
             used_s.append(full_s - min(permission.left_s))
             if used_s[-1] <= full_s / 3:
                 break
-    print(f"of {full_s:.1f} s the restarts used {[round(each, 2) for each in used_s]}")
+    seconds = [round(each, 2) for each in used_s]
+    print(f"with {cores:.2f} cores, of {full_s:.1f} s the restarts used {seconds}")
     assert here.cluster.postmaster(leader) == postmaster
-    assert (await here.picture()).state.term == term
     assert min(used_s) <= full_s / 3
