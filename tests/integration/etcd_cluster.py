@@ -26,6 +26,8 @@ import aiohttp
 import trustme
 from ports import free_port
 
+from flightmode.demo.preference import prefer
+
 ETCD = os.environ.get("FLIGHTMODE_TEST_ETCD") or shutil.which("etcd")
 """The program under test: set the variable to try another version of etcd."""
 
@@ -161,8 +163,15 @@ class EtcdCluster:
                 argv += [f"--{flags[0]}trusted-ca-file", str(ca), flags[1]]
         with (self._home / f"m{i}.log").open("ab") as log:
             self._processes[i] = subprocess.Popen(
-                argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self._home
+                argv,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=self._home,
+                start_new_session=True,
             )
+        # As the members of the clusters that other tests run beside this one.
+        prefer(self._processes[i].pid)
 
     def data_dir(self, i: int) -> Path:
         return self._home / f"m{i}"

@@ -263,9 +263,14 @@ async def until(
 
 
 async def command(*argv: str, within_s: float = 60.0) -> Ran:
-    """`flightmode …`, as whoever runs the tests."""
+    """`flightmode …`, as whoever runs the tests.
+
+    In a session of its own, as a person's is.  The kernel shares processors by sessions, and beside
+    all other tests in ours it would miss its own deadlines.
+    """
+    program = (sys.executable, "-m", "flightmode.cli.main")
     process = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "flightmode.cli.main", *argv, stdout=-1, stderr=-1
+        *program, *argv, stdout=-1, stderr=-1, start_new_session=True
     )
     try:
         async with asyncio.timeout(within_s):

@@ -1,17 +1,14 @@
 """A person's commands on a real cluster: etcd, PostgreSQL, fences and agents on loopback."""
 
-import asyncio
 import json
 import os
 import pwd
 import re
 import shutil
 import subprocess
-import sys
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import asyncssh
 import pytest
@@ -21,7 +18,7 @@ from flightmode.demo.cluster import NODES, DemoCluster
 from flightmode.demo.loopback import LoopbackLab
 from flightmode.operations.place import place
 from flightmode.postgres.adopt import inspect
-from tests.integration.live_cluster import until
+from tests.integration.live_cluster import Ran, command, until
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 
@@ -37,17 +34,6 @@ pytestmark = [
 
 
 @dataclass(frozen=True)
-class Ran:
-    status: int
-    out: str
-    err: str
-
-    @property
-    def json(self) -> Any:
-        return json.loads(self.out)
-
-
-@dataclass(frozen=True)
 class Person:
     """Somebody with the operator's certificate and a shell."""
 
@@ -59,11 +45,7 @@ class Person:
         argv = [verb, *map(str, words)]
         if "replay" not in argv:
             argv += ["--config", str(self.toml)]
-        process = await asyncio.create_subprocess_exec(
-            sys.executable, "-m", "flightmode.cli.main", *argv, stdout=-1, stderr=-1
-        )
-        out, err = await process.communicate()
-        return Ran(process.returncode or 0, out.decode(), err.decode())
+        return await command(*argv, within_s=240)
 
     async def done(self, verb: str, *words: object) -> Ran:
         """The same, and it went well."""
