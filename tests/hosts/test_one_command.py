@@ -9,7 +9,7 @@ from tests.hosts.machines import acknowledged, founder, missing, told, writing
 pytestmark = [
     pytest.mark.hosts,
     pytest.mark.slow,
-    pytest.mark.timeout(900),
+    pytest.mark.timeout(1800),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 
@@ -17,7 +17,8 @@ pytestmark = [
 async def test_one_command_makes_a_cluster_that_gets_over_the_death_of_its_primary() -> None:
     with founder() as me:
         me.begins()
-        assert "the cluster is healthy" in me.does("provision").out
+        # Four hosts install their packages, on processors that three other parts of the tests use.
+        assert "the cluster is healthy" in me.does("provision", within_s=1500).out
         me.make_database()
         with me.tunnel() as conninfo:
             async with writing(conninfo) as application:
