@@ -1,7 +1,6 @@
 """The backups, as the stewards report them; and the request for one more."""
 
 import uuid
-from typing import TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -21,8 +20,6 @@ from flightmode.model.archive import (
 )
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Snapshot, Store
-
-T = TypeVar("T")
 
 
 class BackupWish(BaseModel):
@@ -109,9 +106,9 @@ class Backups(Answer):
 async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
     """What the reports say.  Raises StoreUnknown."""
     taken = await store.read(keys.steward(cluster))
-    stored = _report(Stored, taken, keys.report(cluster, ARCHIVE_DUTY))
-    kept = _report(Kept, taken, keys.report(cluster, BACKUP_DUTY))
-    tried = _report(Rehearsed, taken, keys.report(cluster, REHEARSAL_DUTY))
+    stored = codec.load_at(Stored, taken, keys.report(cluster, ARCHIVE_DUTY))
+    kept = codec.load_at(Kept, taken, keys.report(cluster, BACKUP_DUTY))
+    tried = codec.load_at(Rehearsed, taken, keys.report(cluster, REHEARSAL_DUTY))
     backups = () if kept is None else kept.backups
     hindrance = (stored.problem if stored else None) or (kept.hindrance if kept else None)
     return Backups(
@@ -139,16 +136,11 @@ async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
 
 def _duty(kind: type[Wish | RehearsalWish], taken: Snapshot, cluster: str, name: str) -> DutyStatus:
     held = taken.entries.get(keys.duty(cluster, name))
-    wish = _report(kind, taken, keys.wish(cluster, name))
+    wish = codec.load_at(kind, taken, keys.wish(cluster, name))
     return DutyStatus(
         sign_of_life=0 if held is None else held.mod_revision,
         asked=None if wish is None else wish.id,
     )
-
-
-def _report(kind: type[T], taken: Snapshot, key: str) -> T | None:
-    entry = taken.entries.get(key)
-    return None if entry is None else codec.load_known(kind, entry.value)
 
 
 def _status(backup: Backup) -> BackupStatus:

@@ -7,14 +7,12 @@ is missing, so the end of the stored WAL is never taken for the moment.
 import asyncio
 import time
 import uuid
-from typing import Final, TypeVar
+from typing import Final
 
 from flightmode.errors import MomentUnreachable, StoreError
 from flightmode.model.archive import ARCHIVE_DUTY, MarkWish, Stored
 from flightmode.store import codec, keys
-from flightmode.store.port import Put, Snapshot, Store
-
-T = TypeVar("T")
+from flightmode.store.port import Put, Store
 
 _POLL_S: Final = 0.5
 
@@ -36,8 +34,8 @@ async def have_marked(store: Store, cluster: str, within_s: float) -> None:
             why = f"etcd does not answer: {silence.message}"
         else:
             # Another restore may have replaced the wish.  Its commit is later, and serves as well.
-            wish = _found(MarkWish, taken, key)
-            stored = _found(Stored, taken, keys.report(cluster, ARCHIVE_DUTY))
+            wish = codec.load_at(MarkWish, taken, key)
+            stored = codec.load_at(Stored, taken, keys.report(cluster, ARCHIVE_DUTY))
             if wish is not None and stored is not None and stored.wish == wish.id:
                 return
             why = (stored and stored.problem) or "its steward has not answered"
@@ -45,8 +43,3 @@ async def have_marked(store: Store, cluster: str, within_s: float) -> None:
             text = f"The primary has not stored its last changes within {within_s:g} s: {why}"
             raise MomentUnreachable(text, hint="flightmode status")
         await asyncio.sleep(_POLL_S)
-
-
-def _found(kind: type[T], taken: Snapshot, key: str) -> T | None:
-    entry = taken.entries.get(key)
-    return None if entry is None else codec.load_known(kind, entry.value)

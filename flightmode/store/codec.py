@@ -21,6 +21,7 @@ from cattrs.strategies import configure_tagged_union
 from flightmode.errors import PostgresError, RecordUnreadable
 from flightmode.model.action import Action
 from flightmode.model.lsn import Lsn
+from flightmode.store.port import Snapshot
 
 VERSION: Final = 1
 """Raised when the meaning of a field changes; a new field with a default does not need it."""
@@ -70,6 +71,12 @@ def load_known(kind: type[T], record: bytes | str) -> T | None:
         return load(kind, record)
     except RecordUnreadable:
         return None
+
+
+def load_at(kind: type[T], taken: Snapshot, key: str) -> T | None:
+    """The same for the record under that key; None also if there is none."""
+    entry = taken.entries.get(key)
+    return None if entry is None else load_known(kind, entry.value)
 
 
 # A key that is read by several readers, or again and again, is put together once: values are
