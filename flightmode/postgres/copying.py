@@ -25,6 +25,7 @@ from flightmode.errors import (
     SourceNotReady,
     typed,
 )
+from flightmode.model.lsn import Lsn
 from flightmode.postgres import (
     commands,
     controldata,
@@ -170,19 +171,27 @@ async def rewind(config: PostgresConfig, member: str) -> None:
         # It found nothing to undo, and has first recovered: into the middle of a history that is
         # longer elsewhere.  So it is with an earlier image of the machine.
         raise PostgresCommandFailed(f"pg_rewind finds no place where these data left {member}'s")
-    await in_thread(_put_back, config, control)
+    await in_thread(_put_back, config, member, control)
     await in_thread(files.write, config, config.data_dir / SIGNAL, "")
     await in_thread(files.remove, marker)
 
 
-def _put_back(config: PostgresConfig, control: dict[str, str]) -> None:
-    """The WAL from which it is to recover."""
+def _put_back(config: PostgresConfig, member: str, control: dict[str, str]) -> None:
+    """The WAL from which it is to recover.  Raises PostgresCommandFailed if some of it is gone.
+
+    The server would wait for it for ever, and refuse every connection meanwhile.
+    """
     timeline = int(control["Min recovery ending loc's timeline"])
     found = history.read(config.data_dir, timeline)
-    if found is not None:
-        size = int(control["Bytes per WAL segment"])
-        count = segments.put_back(config.data_dir, found, size)
-        _log.info("rewound", timeline=timeline, segments_put_back=count)
+    if found is None:
+        return
+    size = int(control["Bytes per WAL segment"])
+    count = segments.put_back(config.data_dir, found, size)
+    until = Lsn.parse(control["Minimum recovery ending location"])
+    gap = segments.first_gap(config.data_dir, found, until, size)
+    if gap is not None:
+        raise PostgresCommandFailed(f"{member} no longer has {gap}, which the rewound data need")
+    _log.info("rewound", timeline=timeline, segments_put_back=count)
 
 
 async def _source_ready(config: PostgresConfig, member: str) -> None:

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import structlog
 
+from flightmode.model.archive import Segment
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History
 from flightmode.postgres import files
@@ -22,6 +23,7 @@ from flightmode.postgres import files
 _log = structlog.get_logger("postgres.segments")
 
 _NAME = re.compile("[0-9A-F]{24}")
+_BEGIN = re.compile(r"^START WAL LOCATION: (\S+)", re.MULTILINE)
 
 
 def _home(data_dir: Path) -> Path:
@@ -63,6 +65,28 @@ def put_back(data_dir: Path, history: History, segment_bytes: int) -> int:
         files.sync_directory(_home(data_dir))
     forget(data_dir)
     return count
+
+
+def first_gap(data_dir: Path, history: History, until: Lsn, segment_bytes: int) -> str | None:
+    """A segment that recovery needs on its way to `until`, and that the source has removed.
+
+    pg_rewind copies all WAL of its source.  Segments after the last one that is here were written
+    meanwhile, and will be streamed.
+    """
+    label = data_dir / "backup_label"
+    begin = _BEGIN.search(label.read_text()) if label.exists() else None
+    if begin is None:
+        return None
+    missing = None
+    for number in range(Lsn.parse(begin[1]) // segment_bytes, until // segment_bytes + 1):
+        end = (number + 1) * segment_bytes
+        left_later = (each.timeline for each in history.ancestors if end <= each.end)
+        name = Segment(next(left_later, history.timeline), number).name(segment_bytes)
+        if not (_home(data_dir) / name).exists():
+            missing = missing or name
+        elif missing is not None:
+            return missing
+    return None
 
 
 def forget(data_dir: Path) -> None:

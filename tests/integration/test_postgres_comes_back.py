@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from flightmode.errors import NoRoomForCopy
+from flightmode.errors import NoRoomForCopy, PostgresCommandFailed
 from flightmode.model.server import Role, Run, Server
 from flightmode.postgres import copying, files
 from flightmode.postgres.server import PostgresServer
@@ -138,3 +138,28 @@ async def test_a_rewound_primary_finds_the_wal_that_its_successor_has_removed(
     await ams.start(Role.STANDBY, fra)
     await ams.until("it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming))
     assert await ams.sql("SELECT count(*) FROM rows WHERE i = 0") == [(1,)]
+
+
+async def test_a_rewind_fails_if_nobody_has_the_wal_that_leads_on(machine: Machine) -> None:
+    """An older image of a machine meets a slot that has moved on.  pg_rewind ends well, and the
+    server would wait for that WAL for ever, without letting anybody in to ask."""
+    parameters = (*SMALL, ("wal_keep_size", "0"))
+    ams = await machine.primary(parameters=parameters)
+    fra = await machine.standby("fra", ams, parameters=parameters)
+    await ams.stop(signal.SIGKILL)
+    await fra.server.detach()
+    await fra.until("no receiver is left", lambda seen: seen.receiver is None)
+    await fra.server.promote()
+    await fra.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
+    for _ in range(3):
+        await fra.sql("SELECT pg_logical_emit_message(false, 'test', 'a segment is not empty')")
+        await fra.sql("SELECT pg_switch_wal()")
+        await fra.sql("CHECKPOINT")
+    await fra.server.prepare(("ams",))
+    with pytest.raises(PostgresCommandFailed, match=r"fra no longer has 00000002\w{16}"):
+        await ams.server.rewind("fra")
+    data = (await ams.observe()).data
+    assert data is not None
+    assert data.unfinished == "rewind"
+    await ams.server.clone("fra")
+    await ams.start(Role.STANDBY, fra)
