@@ -196,7 +196,8 @@ async def _stored(backups: Backups, names: Sequence[str], within_s: float) -> di
         if not missing:
             return found
         later = sum(name > missing[0] for name in found)
-        if later >= _AT_ONCE or time.monotonic() >= until_s:
+        # The first ones are old.  Where nothing is stored, they are not on their way either.
+        if not found or later >= _AT_ONCE or time.monotonic() >= until_s:
             raise ArchiveError(f"{missing[0]} is not stored")
         await asyncio.sleep(_POLL_S)
 
