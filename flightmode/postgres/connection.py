@@ -24,7 +24,7 @@ from flightmode.postgres.threads import until_over
 
 Connection = AsyncConnection[tuple[Any, ...]]
 
-OPTIONS: Final = (
+_OPTIONS: Final = (
     "-c search_path=pg_catalog -c statement_timeout=0 -c lock_timeout=0 "
     "-c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0 "
     "-c default_transaction_read_only=off -c synchronous_commit=local "
@@ -79,6 +79,11 @@ async def open_local(
     return await _open(config, within_s, _ELSEWHERE)
 
 
+def options_of(config: PostgresConfig) -> str:
+    """What makes a session independent of the user's settings and event triggers."""
+    return f"{_OPTIONS} {_BEFORE_17 if config.pg_major < 17 else _SINCE_17}"
+
+
 def is_at_home(connection: Connection) -> bool:
     """Whether it may be kept."""
     return connection.info.dbname == HOME
@@ -91,7 +96,7 @@ async def _open(config: PostgresConfig, within_s: float, database: str) -> Conne
         user=SUPERUSER,
         dbname=database,
         application_name="flightmode",
-        options=f"{OPTIONS} {_BEFORE_17 if config.pg_major < 17 else _SINCE_17}",
+        options=options_of(config),
     )
     try:
         async with asyncio.timeout(within_s):

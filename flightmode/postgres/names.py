@@ -7,7 +7,7 @@ statement can hold it: PostgreSQL has to put it there itself.
 import os
 from typing import Final
 
-from flightmode.postgres.connection import OPTIONS, fetch, local
+from flightmode.postgres.connection import fetch, local, options_of
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
 
 _ANSWER_S: Final = 60.0
@@ -33,8 +33,7 @@ def entering(config: PostgresConfig, database: str, *, as_ours: bool = False) ->
     words = {"host": str(config.socket_dir), "port": str(config.port), "user": SUPERUSER}
     words["dbname"] = database
     if as_ours:
-        calm = "session_replication_role=replica" if config.pg_major < 17 else "event_triggers=off"
-        words["options"] = f"{OPTIONS} -c {calm}"
+        words["options"] = options_of(config)
     return "--dbname=" + " ".join(f"{key}='{_escaped(value)}'" for key, value in words.items())
 
 
