@@ -184,14 +184,19 @@ class Agent:
 
     async def _listen_to_fence(self) -> None:
         """An exit of the postmaster wakes the loop at once."""
+        told = ""
         while self._hands.fence is not None:
             try:
                 async for event in self._hands.fence.events():
+                    told = ""
                     _log.info("the fence says", news=str(event))
                     if not self._stop_will_tell(event):
                         self.bell.ring()
             except FenceError as failure:
-                _log.info("the fence does not answer", why=str(failure))
+                # Once: five lines a second would push all others out of sight.
+                if str(failure) != told:
+                    told = str(failure)
+                    _log.info("the fence does not answer", why=told)
             await asyncio.sleep(_RELISTEN_S)
 
     def _stop_will_tell(self, event: FenceEvent) -> bool:
