@@ -44,6 +44,8 @@ needs_servers = pytest.mark.skipif(
 )
 
 _TABLES = "DROP TABLE IF EXISTS ledger, account"
+_WHOLE_S = 120.0
+"""A node may have to be rewound and then copied, while other clusters use the processors."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +82,8 @@ class Live:
     toml: Path
 
     async def whole(self) -> Picture:
-        return await self.cluster.until(lambda picture: picture.whole, "the cluster to be whole")
+        what = "the cluster to be whole"
+        return await self.cluster.until(lambda picture: picture.whole, what, _WHOLE_S)
 
     async def picture(self) -> Picture:
         return await self.cluster.until(lambda _: True, "the store to answer")
