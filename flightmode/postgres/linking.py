@@ -9,7 +9,7 @@ import json
 from functools import partial
 from typing import Any
 
-from psycopg import AsyncConnection
+from psycopg import AsyncConnection, BaseConnection
 from psycopg.abc import Buffer
 from psycopg.adapt import Loader
 from psycopg.types.json import set_json_loads
@@ -22,13 +22,17 @@ class _Forgiving(Loader):
     """Text, with `UNREADABLE` for what is none."""
 
     def load(self, data: Buffer) -> str:
-        encoding = "ascii" if self.connection is None else self.connection.info.encoding
-        return _text(encoding, data)
+        return _text("utf-8" if self.connection is None else encoding_of(self.connection), data)
+
+
+def encoding_of(connection: BaseConnection[Any]) -> str:
+    """psycopg says ascii of a database without an encoding; people type UTF-8 there."""
+    encoding = connection.info.encoding
+    return "utf-8" if encoding == "ascii" else encoding
 
 
 def _text(encoding: str, data: Buffer) -> str:
-    """`encoding`: ascii is what psycopg says of a server without one; people type UTF-8 there."""
-    return bytes(data).decode("utf-8" if encoding == "ascii" else encoding, errors="replace")
+    return bytes(data).decode(encoding, errors="replace")
 
 
 def _json(encoding: str, document: str | bytes) -> Any:
@@ -44,5 +48,5 @@ async def linked(where: str = "", **words: Any) -> AsyncConnection[tuple[Any, ..
     connection = await AsyncConnection.connect(where, autocommit=True, **words)
     for name in ("text", "name", "varchar", "bpchar"):
         connection.adapters.register_loader(name, _Forgiving)
-    set_json_loads(partial(_json, connection.info.encoding), connection)
+    set_json_loads(partial(_json, encoding_of(connection)), connection)
     return connection

@@ -8,7 +8,7 @@ import fcntl
 import os
 import re
 import shutil
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, LiteralString, TypeVar
@@ -30,8 +30,8 @@ from flightmode.errors import (
 from flightmode.model.lsn import NOWHERE
 from flightmode.postgres import files, segments, spaces
 from flightmode.postgres.archiving import Archiving, Written
-from flightmode.postgres.connection import HOME
-from flightmode.postgres.linking import UNREADABLE, linked
+from flightmode.postgres.connection import HOME, Connection
+from flightmode.postgres.linking import UNREADABLE, encoding_of, linked
 from flightmode.postgres.names import databases, entering
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig, ident, quoted
 from flightmode.postgres.subprocesses import run
@@ -369,13 +369,14 @@ class Scratch:
             for each in tables
             for row in await _ask(self._config, database, _PARTS, each.written)
         ]
-        reach = ("-p", str(own.port), "-U", SUPERUSER, "-d", database)
-        wanted = (f"--table={each.written}" for each in dict.fromkeys(parts))
-        dumping = ("-h", str(self.room), *reach, *wanted, f"--file={dump}")
+        spelled = await _spelling(self._config, database)
+        wanted = (f"--table={spelled(each.written)}" for each in dict.fromkeys(parts))
+        dumping = (entering(self._config, database), *wanted, f"--file={dump}")
         await run(self._config, (self._program("pg_dump"), *dumping))
         schemas = dict.fromkeys(_written(each.schema) for each in parts)
-        made = (f"-cCREATE SCHEMA IF NOT EXISTS {each}" for each in schemas)
-        into = ("-h", str(own.socket_dir), *reach, "-Xq", "-vON_ERROR_STOP=1", "-1")
+        spelled = await _spelling(own, database)
+        made = (f"-cCREATE SCHEMA IF NOT EXISTS {spelled(each)}" for each in schemas)
+        into = (entering(own, database), "-Xq", "-vON_ERROR_STOP=1", "-1")
         try:
             await run(self._config, (self._program("psql"), *into, *made, f"-f{dump}"))
         except PostgresCommandFailed as refusal:
@@ -411,8 +412,8 @@ async def _named(config: PostgresConfig, database: str, name: str) -> list[Table
     for each in (_written(*name.split(".")), name):
         try:
             found = await _ask(config, database, _FOUND, each)
-        except (psycopg.ProgrammingError, psycopg.NotSupportedError):
-            # SQL reads no name in it.
+        except (psycopg.ProgrammingError, psycopg.NotSupportedError, RequestWrong):
+            # SQL reads no name in it, or this database can have no such name.
             continue
         if found:
             return [Table(database, *row) for row in found]
@@ -431,13 +432,31 @@ def overrule(config: PostgresConfig, settings: Mapping[str, str]) -> None:
     files.write(config, path, "\n".join([path.read_text(), *lines, ""]))
 
 
-async def _ask(
-    config: PostgresConfig, database: str, query: LiteralString | sql.Composed, *values: object
-) -> list[tuple[Any, ...]]:
+async def _enter(config: PostgresConfig, database: str) -> Connection:
     """As the superuser, over the socket."""
     where = make_conninfo(
         host=str(config.socket_dir), port=config.port, user=SUPERUSER, dbname=database
     )
-    async with await linked(where) as link:
-        cursor = await link.execute(query, values or None)
+    return await linked(where)
+
+
+async def _spelling(config: PostgresConfig, database: str) -> Callable[[str], str]:
+    """For arguments of pg_dump and psql: they pass the bytes on, in the database's encoding."""
+    async with await _enter(config, database) as link:
+        encoding = encoding_of(link)
+    return lambda text: os.fsdecode(text.encode(encoding))
+
+
+async def _ask(
+    config: PostgresConfig, database: str, query: LiteralString | sql.Composed, *values: object
+) -> list[tuple[Any, ...]]:
+    """Raises RequestWrong: a name has a letter that the database's encoding lacks."""
+    async with await _enter(config, database) as link:
+        text = query if isinstance(query, str) else query.as_string()
+        try:
+            cursor = await link.execute(text.encode(encoding_of(link)), values or None)
+        except UnicodeEncodeError as wrong:
+            letters = wrong.object[wrong.start : wrong.end]
+            told = f"the encoding of the database {database} has no {letters!r}: use another name"
+            raise RequestWrong(told, hint="flightmode restore --help") from None
         return await cursor.fetchall() if cursor.description else []

@@ -156,6 +156,25 @@ async def test_a_copy_is_looked_through_and_staged_whatever_its_names_are(scene:
     assert ready.secrets == {"app": ready.password}
 
 
+@pytest.mark.parametrize("encoding", ["LATIN1", "SQL_ASCII"])
+async def test_a_table_comes_back_whatever_the_encoding_of_its_name(
+    scene: Scene, encoding: str
+) -> None:
+    config, database = scene.primary.config, "l='1"
+    make = sql.SQL("CREATE DATABASE {} ENCODING {} LOCALE 'C' TEMPLATE template0")
+    await scene.primary.sql(make.format(sql.Identifier(database), encoding))
+    psql = (str(config.bin_dir / "psql"), entering(config, database), "-cSET NAMES 'UTF8'")
+    await run(config, (*psql, "-cCREATE SCHEMA büro CREATE TABLE größen (word text)"))
+    await run(config, (*psql, "-cINSERT INTO büro.größen VALUES ('süß')"))
+    moment_s = await scene.now_s()
+    await run(config, (*psql, "-cDROP SCHEMA büro CASCADE"))
+    (taken,) = await scene.restoring.bring_back(Wanted(moment_s, ("büro.größen",), into="später"))
+    assert taken.rows == 1
+    assert await run(config, (*psql, "-XqAt", "-cTABLE später.größen")) == "süß\n"
+    with pytest.raises(RequestWrong, match="there was no table"):
+        await scene.restoring.bring_back(Wanted(moment_s, ("заказы",)))
+
+
 async def test_partitions_and_tables_that_refer_to_each_other_come_back_together(
     scene: Scene,
 ) -> None:
