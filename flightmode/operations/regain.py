@@ -9,7 +9,7 @@ import shutil
 import time
 from pathlib import Path
 
-from flightmode.errors import AlreadyThere, PlaceUnusable, RequestWrong, typed
+from flightmode.errors import AlreadyThere, CertificateInvalid, PlaceUnusable, RequestWrong, typed
 from flightmode.model.member import NodeKind
 from flightmode.operations.certificates import issue
 from flightmode.operations.place import Place, place
@@ -21,8 +21,8 @@ from flightmode.pki import (
     read_secret,
     write_private,
 )
-from flightmode.pki.files import make_directory, write_public
-from flightmode.pki.standing import APPS
+from flightmode.pki.files import CLIENTS, make_directory, write_public
+from flightmode.pki.standing import APPS, besides
 
 _TOML = "flightmode.toml"
 
@@ -50,6 +50,7 @@ def regain(here: Place, node: str, directory: Path) -> Place:
             make_directory(directory / "secrets")
             write_private(directory / "secrets" / secret.name, secret.read_bytes())
         _authority(here, places.tls_dir, directory / "ca")
+        _of_clients(places.tls_dir, directory)
         write_public(directory / _TOML, here.path.read_bytes())
         made = place(directory / _TOML)
         issue(made)
@@ -71,6 +72,19 @@ def _authority(here: Place, tls_dir: Path, home: Path) -> None:
     Authority(made.certificate, made.key, before).save(home)
     apps = tls_dir / APPS
     applications.authority_of_apps(home.parent, apps.read_bytes() if apps.exists() else b"")
+
+
+def _of_clients(tls_dir: Path, directory: Path) -> None:
+    """The authority that an adopted server's clients have.  The lost one must not stay with it."""
+    both = tls_dir / CLIENTS
+    if not both.exists():
+        return
+    try:
+        theirs = besides(both.read_bytes(), (tls_dir / "ca.crt").read_bytes())
+    except ValueError:
+        text = f"{both} holds no certificates that can be read"
+        raise CertificateInvalid(text, hint=f"ls -l {typed(both)}") from None
+    write_public(directory / CLIENTS, theirs)
 
 
 def _speak_as_the_node(tls_dir: Path, operator: Path) -> None:

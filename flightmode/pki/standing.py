@@ -109,6 +109,13 @@ def keys_of(pem: bytes) -> frozenset[bytes]:
     )
 
 
+def besides(pem: bytes, ours: bytes) -> bytes:
+    """The certificates in `pem` that are not in `ours`.  Raises ValueError: one is no PEM."""
+    known = x509.load_pem_x509_certificates(ours)
+    others = (each for each in x509.load_pem_x509_certificates(pem) if each not in known)
+    return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in others)
+
+
 def _in_time(certificate: x509.Certificate, path: Path, now_s: float) -> None:
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if now_s > ends.timestamp():

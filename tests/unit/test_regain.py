@@ -11,7 +11,8 @@ from flightmode.operations.certificates import issue
 from flightmode.operations.place import Place, place
 from flightmode.operations.regain import regain
 from flightmode.operations.unfinished import authority_before, nothing_is_unfinished
-from flightmode.pki import SECRETS, check_certificate, keys_of
+from flightmode.pki import SECRETS, Authority, check_certificate, keys_of
+from flightmode.provision.bundle import bundle_of
 from tests.unit.commands import flightmode
 from tests.unit.test_cli import local
 
@@ -63,6 +64,18 @@ def test_both_authorities_are_trusted_until_every_machine_has_a_new_certificate(
     issue(here)
     nothing_is_unfinished(here)
     assert not old & keys_of(ours.read_bytes())
+
+
+def test_clients_of_an_adopted_server_stay_trusted(node: Path, tmp_path: Path) -> None:
+    tls, theirs = node.parent / "nodes" / "ams" / "tls", tmp_path / "theirs"
+    Authority.create("of the old server").save(theirs)
+    theirs_pem = (theirs / "ca.crt").read_bytes()
+    (tls / "clients.crt").write_bytes((tls / "ca.crt").read_bytes() + theirs_pem)
+    here = regain(place(node), "ams", tmp_path / "found")
+    authority_before(here.path).unlink()
+    issue(here)
+    files = bundle_of(here.config, here.path, "fra").files
+    assert keys_of(files["tls/clients.crt"]) == keys_of(files["tls/ca.crt"]) | keys_of(theirs_pem)
 
 
 def test_old_and_new_certificates_trust_each_other_meanwhile(node: Path, tmp_path: Path) -> None:
