@@ -52,7 +52,11 @@ class Founder:
     def types(
         self, *words: str, within_s: float = 480.0, environment: Mapping[str, str] | None = None
     ) -> Ran:
-        """`flightmode …`; the output is also printed, for who reads the test's."""
+        """`flightmode …`; the output is also printed, for who reads the test's.
+
+        In a session of its own, as a person's is.  The kernel shares processors by sessions, and
+        beside all other tests in ours it would miss its own deadlines.
+        """
         began_s = time.monotonic()
         argv = [sys.executable, "-m", "flightmode.cli.main", *words]
         try:
@@ -65,6 +69,7 @@ class Founder:
                 timeout=within_s,
                 env=environment,
                 cwd="/",
+                start_new_session=True,
             )
         except subprocess.TimeoutExpired as late:
             print(f"$ flightmode {' '.join(words)}\n{(late.stdout or b'').decode()}-> not ended")
@@ -108,10 +113,19 @@ class Founder:
 
     def status(self) -> dict[str, Any] | None:
         """`flightmode status --json`; None: no node answers."""
-        argv = [sys.executable, "-m", "flightmode.cli.main", "status", "--json"]
+        return self.asks("status")
+
+    def asks(self, *words: str) -> dict[str, Any] | None:
+        """`flightmode … --json`, in a session of its own; None: it failed, and why is printed."""
+        argv = [sys.executable, "-m", "flightmode.cli.main", *words, "--json"]
         argv += ["--config", str(self.toml)]
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=60)
-        return json.loads(done.stdout) if done.stdout else None
+        done = subprocess.run(
+            argv, capture_output=True, text=True, timeout=60, start_new_session=True
+        )
+        if not done.stdout:
+            print(f"$ flightmode {' '.join(words)}\n{done.stderr}-> {done.returncode}")
+            return None
+        return json.loads(done.stdout)
 
     def until(self, holds: Callable[[dict[str, Any]], bool], what: str, within_s: float) -> float:
         """Wait until the status is so; how long that took."""

@@ -1,8 +1,5 @@
 """All machines are destroyed: the cluster comes back from the storage of its backups alone."""
 
-import json
-import subprocess
-import sys
 import time
 
 import pytest
@@ -46,14 +43,12 @@ def backs_up(me: Founder, storage: ObjectStorage) -> None:
 
 def stored(me: Founder, since_s: float) -> None:
     """Wait until a restore brings back all that was written up to then."""
-    until_s, words = time.monotonic() + _STORED_S, ("backup", "list", "--json")
-    argv = [sys.executable, "-m", "flightmode.cli.main", *words, "--config", str(me.toml)]
+    until_s = time.monotonic() + _STORED_S
     while True:
-        ran = subprocess.run(argv, capture_output=True, text=True, timeout=60)
-        found = json.loads(ran.stdout) if ran.stdout else {}
+        found = me.asks("backup", "list") or {}
         if (found.get("newest_wall_s") or 0) > since_s:
             return
-        assert time.monotonic() < until_s, ran
+        assert time.monotonic() < until_s, found
         time.sleep(1)
 
 

@@ -138,6 +138,7 @@ async def test_the_check_of_the_proxy_says_what_it_would_do(here: Live) -> None:
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "flightmode.cli.main", "proxy", "check", "--config", toml),
         stdout=asyncio.subprocess.PIPE,
+        start_new_session=True,
     )
     out, _ = await process.communicate()
     assert process.returncode == 0
