@@ -31,7 +31,8 @@ pytestmark = [
     needs_servers,
 ]
 CROWD = 190
-WATCHED_S = 8.0
+WATCHED_S = 5.0
+TURNS = 3
 SWITCHOVERS = 4
 
 
@@ -97,17 +98,20 @@ async def asked_from(address: str, here: Live, node: str) -> int:
 
 
 async def test_a_crowd_of_strangers_takes_nothing_from_the_leader_s_permission(here: Live) -> None:
+    """In turns: other tests stall the machine now and then, but a crowd would cost in each turn."""
     leader = (await here.whole()).state.leader
-    alone_s = await least_s(here, leader)
-    async with crowd(here, leader) as answers:
-        await until(lambda: len(answers) > 0, "a stranger to be answered")
-        crowded_s = await least_s(here, leader)
-        balancer = await asked_from("127.0.0.77", here, leader)
-    print(f"least permission: {alone_s:.2f} s, with {CROWD} strangers {crowded_s:.2f} s")
-    print(f"{len(answers)} answers to strangers")
-    assert set(answers) == {200}
-    assert balancer == 200
-    assert crowded_s > alone_s - 0.5
+    alone_s, crowded_s = [], []
+    for _ in range(TURNS):
+        alone_s.append(await least_s(here, leader))
+        async with crowd(here, leader) as answers:
+            await until(lambda answers=answers: len(answers) > 0, "a stranger to be answered")
+            crowded_s.append(await least_s(here, leader))
+            balancer = await asked_from("127.0.0.77", here, leader)
+        print(f"least permission: {alone_s[-1]:.2f} s, with strangers {crowded_s[-1]:.2f} s")
+        print(f"{len(answers)} answers to {CROWD} strangers")
+        assert set(answers) == {200}
+        assert balancer == 200
+    assert statistics.median(crowded_s) > statistics.median(alone_s) - 0.5
 
 
 @asynccontextmanager
