@@ -5,6 +5,7 @@ changed since the view was taken.  When one action of a decision fails, the ones
 it are left out; the next look decides anew.
 """
 
+import asyncio
 from dataclasses import dataclass
 from typing import assert_never
 
@@ -83,6 +84,7 @@ class Executor:
         self._tracker = tracker
         self._jobs = jobs
         self._leases = leases
+        self._parting_told = asyncio.Event()
 
     async def act(self, decision: Decision, counted_s: float) -> tuple[Done, ...]:
         """Each action in order, up to the first that fails.
@@ -114,8 +116,7 @@ class Executor:
             case verbs.SwapState():
                 await self._swap(action)
             case verbs.Publish():
-                put = Put(self._member_key, codec.dump(action.member))
-                await self._hands.store.commit((), (put,))
+                await self._publish(action)
             case verbs.Ask():
                 request = action.request
                 key = keys.request(self._hands.cluster, request.kind, request.node)
@@ -161,8 +162,8 @@ class Executor:
                 work = self._start(action, counted_s)
                 self._jobs.begin(JobKind.START, action.term, work)
             case verbs.StopPostgres():
-                clock = self._hands.clock
-                work = stop_postgres(action, postgres, self._fence, clock, self._position_of)
+                clock, told = self._hands.clock, self._parting_told
+                work = stop_postgres(action, postgres, self._fence, clock, self._position_of, told)
                 self._jobs.begin(JobKind.STOP, action.term, work)
             case verbs.SetSyncNames():
                 self._leading(action.term)
@@ -236,6 +237,13 @@ class Executor:
         return NOWHERE if member is None else member.position
 
     # -------------------------------------------------------------- the store
+
+    async def _publish(self, action: verbs.Publish) -> None:
+        await self._hands.store.commit((), (Put(self._member_key, codec.dump(action.member)),))
+        if action.member.parting:
+            self._parting_told.set()
+        else:
+            self._parting_told.clear()
 
     async def _claim(self, action: verbs.SwapState) -> None:
         """A promise to the leader of before may have been given since the view was taken (S6)."""

@@ -1,8 +1,7 @@
 """A planned stop of Postgres that cannot hang (S5).
 
-Where clients are not to notice, the proxies have been told: they begin nothing more, and what is
-under way gets a moment to end.  The time for that is short, for one open transaction of a client
-that sleeps would hold up all others.
+Where clients are not to notice, the proxies are told first: they begin nothing more, and open
+transactions get a moment to end.  That moment begins when etcd has the news.
 
 Fast shutdown waits for walsenders that never confirm and for an archiver that never
 ends; after `patience_s` the former are ended, and after as long again Postgres is
@@ -27,6 +26,8 @@ _log = structlog.get_logger("agent.stopping")
 
 _POLL_S = 0.003
 _KILLED_AFTER_S = 5.0
+_TELLS_S = 2.0
+"""How long etcd may take to store the news of a stop.  Without etcd it goes on all the same."""
 _SENDS_S = 0.1
 """Between two looks at how far the node is that takes over."""
 
@@ -44,15 +45,19 @@ async def stop_postgres(
     fence: Fence,
     clock: Clock,
     position_of: Callable[[str], Lsn] = lambda _: NOWHERE,
+    told: asyncio.Event | None = None,
 ) -> None:
     """Until nothing of Postgres runs.  Raises NotStopped.
 
     `position_of`: how far a node's WAL goes, as it last said; only a switchover asks.
+    `told`: set once the proxies can read that this primary is about to stop.
     """
     if not action.fast:
         await _stop(fence, clock, "immediate", _KILLED_AFTER_S)
         return
     if action.settle_s > 0:
+        if told is not None:
+            await _until_told(told)
         await _settled(postgres, action.settle_s)
     if await _stop_within(fence, clock, "fast", action.patience_s):
         return
@@ -88,6 +93,14 @@ class _Target:
             if now_s - moved_s >= self._patience_s or now_s - began_s >= sending.most_s:
                 return False
         return False
+
+
+async def _until_told(told: asyncio.Event) -> None:
+    try:
+        async with asyncio.timeout(_TELLS_S):
+            await told.wait()
+    except TimeoutError:
+        _log.info("the proxies may not know of this stop: etcd has not answered")
 
 
 async def _settled(postgres: Postgres, within_s: float) -> None:

@@ -182,6 +182,17 @@ def a_hang_takes_its_time(config: Config) -> Iterator[Problem]:
         yield Problem("timing.hang_after_s", f"found {found_s:g}, must be 0 (never) or at least 2")
 
 
+def a_switchover_has_time_to_stop(config: Config) -> Iterator[Problem]:
+    """The wait for open transactions counts towards the patience of a switchover."""
+    timing = config.timing
+    if 2 * timing.settle_s > timing.switchover_patience_s:
+        yield Problem(
+            "timing.settle_s",
+            f"found {timing.settle_s:g}, must be at most half of switchover_patience_s "
+            f"({timing.switchover_patience_s:g})",
+        )
+
+
 def parameters_are_free(config: Config) -> Iterator[Problem]:
     """What Flightmode promises rests on settings that it makes itself."""
     for name, value in config.postgres.parameters.items():
@@ -362,6 +373,7 @@ RULES: Final[tuple[Rule, ...]] = (
     members_speak_before_they_are_stale,
     a_suspicion_takes_its_time,
     a_hang_takes_its_time,
+    a_switchover_has_time_to_stop,
     parameters_are_free,
     values_are_one_line,
     rules_of_access_are_whole,

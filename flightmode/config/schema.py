@@ -237,6 +237,13 @@ class Timing(Section):
         600,
         "A switchover that takes longer is taken back once PostgreSQL is being stopped.",
     )
+    settle_s: float = seconds(
+        _POLICY.settle_s,
+        0.1,
+        60,
+        "How long a switchover or a restart of the primary waits for open transactions. The "
+        "proxies hold new ones meanwhile. Commits that are under way then get up to 3 s more.",
+    )
     stop_patience_s: float = seconds(
         _POLICY.stop_patience_s,
         0.2,

@@ -126,6 +126,7 @@ class Postgres(Protocol):
     async def settle(self, within_s: float) -> None:
         """Wait until no client has been in a transaction for `QUIET_S`; at most `within_s`.
 
+        Commits that are under way then get a few seconds more.
         Raises ServerSilent, ServerUnwilling."""
 
     async def end_walsenders(self, keep: tuple[int, ...]) -> bool:

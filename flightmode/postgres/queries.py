@@ -238,15 +238,6 @@ WHERE probin IS NOT NULL AND prolang = (SELECT oid FROM pg_language WHERE lannam
 """
 """What functions in C are loaded from, as CREATE FUNCTION was told (pg_proc.probin)."""
 
-AT_WORK: Final = """
-SELECT EXISTS (
-  SELECT FROM pg_stat_activity
-  WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
-    AND state <> 'idle' AND application_name <> 'flightmode'
-)
-"""
-"""Whether a client has a statement under way, or a transaction open."""
-
 STATEMENTS_END: Final = "SET statement_timeout = '4s'"
 STATEMENTS_LAST: Final = "SET statement_timeout = 0"
 """Somebody's open transaction may hold the row of one of our roles (pg_authid)."""

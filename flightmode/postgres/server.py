@@ -33,6 +33,7 @@ from flightmode.postgres import (
     roles,
     segments,
     settings,
+    settling,
     status,
 )
 from flightmode.postgres.access import Access
@@ -46,7 +47,7 @@ from flightmode.postgres.environment import environment_of
 from flightmode.postgres.listening import check_port_free
 from flightmode.postgres.mending import Mending
 from flightmode.postgres.opening import Opening
-from flightmode.postgres.port import AT_ONCE_S, QUIET_S, StartCommand
+from flightmode.postgres.port import AT_ONCE_S, StartCommand
 from flightmode.postgres.probe import DeepProbe
 from flightmode.postgres.readers import Readers
 from flightmode.postgres.refusal import is_full
@@ -461,14 +462,8 @@ class PostgresServer:
         self._prepared = f"{started} {Run.PRIMARY}"
 
     async def settle(self, within_s: float) -> None:
-        now_s = asyncio.get_running_loop().time
-        until_s = now_s() + within_s
         async with local(self._config) as connection:
-            busy_s = now_s()
-            while now_s() < until_s and now_s() - busy_s < QUIET_S:
-                await asyncio.sleep(_POLL_S)
-                if (await fetch(connection, queries.AT_WORK, within_s=_ACT_S))[0][0]:
-                    busy_s = now_s()
+            await settling.settle(connection, within_s)
 
     async def end_walsenders(self, keep: tuple[int, ...]) -> bool:
         return await in_thread(postmaster.end_walsenders, self._config, keep)

@@ -19,7 +19,7 @@ from flightmode.errors import (
 from flightmode.model.lsn import NOWHERE
 from flightmode.model.server import Role, Run
 from flightmode.postgres import connection as connections
-from flightmode.postgres import files, settings
+from flightmode.postgres import files, settings, settling
 from flightmode.postgres.port import QUIET_S
 from flightmode.postgres.server import PostgresServer
 from flightmode.provision.restarts import DIRECTIONS
@@ -106,6 +106,34 @@ async def test_a_transaction_that_does_not_end_is_not_waited_for_longer(machine:
     async with asyncio.timeout(15.0):
         await ams.server.settle(0.3)
     await user.close()
+
+
+@pytest.mark.parametrize("autocommit", [False, True])
+async def test_a_commit_that_waits_for_the_standby_is_waited_for_longer(
+    machine: Machine, autocommit: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A stop would leave its client in doubt, and a slow disk is not the client's fault."""
+    monkeypatch.setattr(settling, "COMMITS_S", 60.0)
+    ams = await machine.primary()
+    await ams.server.set_sync_names(("fra",))
+    async with await psycopg.AsyncConnection.connect(ams.client(), autocommit=autocommit) as user:
+
+        async def writes() -> None:
+            await user.execute("SELECT lo_create(0)")
+            await user.commit()
+
+        async def waits() -> bool:
+            return bool(
+                await ams.sql("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+            )
+
+        writing = asyncio.create_task(writes())
+        await eventually("the commit waits", waits)
+        stop = asyncio.create_task(ams.server.settle(0.1))
+        done, _ = await asyncio.wait({stop}, timeout=1.0)
+        await ams.server.set_sync_names(())
+        await asyncio.wait_for(asyncio.gather(writing, stop), 15.0)
+    assert not done, "a commit was under way"
 
 
 async def test_prepared_is_void_after_a_restart(machine: Machine) -> None:

@@ -37,6 +37,15 @@ def test_a_switchover_takes_less_than_a_second() -> None:
     assert waited == [], "a look before the stop was over made the one that matters late"
 
 
+def test_a_primary_stops_only_after_a_slow_etcd_has_the_news_for_the_proxies() -> None:
+    faults = Fault(AT_S, "ask", other="switchover"), Fault(AT_S, "store slow", "", 12.0, amount=0.8)
+    results = [run(Plan(seed, fair(), faults, lasts_s=AT_S + 20.0)) for seed in range(1, 9)]
+    assert not [broken for result in results for broken in result.violations]
+    said = [each.said for result in results for each in result.history.of(Parted)]
+    assert len(said) >= len(results) // 2, "too few switchovers came as far as the stop"
+    assert all(said)
+
+
 @pytest.mark.parametrize("later_s", [0.72, 0.8, 0.9, 1.0])
 def test_who_leads_since_a_moment_is_not_restarted_for_the_standby_that_it_was(
     later_s: float,

@@ -35,11 +35,14 @@ pytestmark = [
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def here() -> AsyncIterator[Live]:
-    """A cluster with an application's host, and the proxy on it."""
+    """A cluster with an application's host, and the proxy on it.
+
+    Its clients share two processors with other tests, so their transactions get more time.
+    """
     make_lab = LoopbackLab if NamespaceLab.missing() else NamespaceLab
     async with (
         make_lab((*NODES, APP)) as lab,
-        DemoCluster(lab, BIN, timing=TIMING) as cluster,
+        DemoCluster(lab, BIN, timing={**TIMING, "settle_s": 5.0}) as cluster,
     ):
         await cluster.start()
         await cluster.make_database()
@@ -91,7 +94,7 @@ async def test_an_application_notices_nothing_of_a_failover(here: Live, tmp_path
         await all_live()
         assert killed.errors is not None
         assert killed.errors.as_promised
-        assert switched.errors == Seen(0, 0, 0, ()), "who is in a transaction may end it"
+        assert switched.errors == Seen(0, 0, 0, ()), others.faults
         for each in running.values():
             each.send_signal(signal.SIGTERM)
         said = {name: await each.communicate() for name, each in running.items()}
