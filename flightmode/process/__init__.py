@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+from asyncio.subprocess import Process
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -42,7 +43,7 @@ async def run(
     Raises OSError: it can't be started.
     """
     drops = user if os.geteuid() == 0 else None
-    process = await asyncio.create_subprocess_exec(
+    start = asyncio.create_subprocess_exec(
         *argv,
         stdin=asyncio.subprocess.DEVNULL if given is None else asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
@@ -54,15 +55,31 @@ async def run(
         group=None if drops is None else drops.gid,
         extra_groups=None if drops is None else [],
     )
+    process = await _started(asyncio.create_task(start))
     try:
         async with asyncio.timeout(within_s):
             output, complaint = await process.communicate(given)
     finally:
-        if process.returncode is None:
-            with suppress(ProcessLookupError):
-                # It may have ended in the very moment.
-                os.killpg(process.pid, signal.SIGKILL)
-            await process.wait()
+        await _end(process)
     assert process.returncode is not None
     told = (each.decode(errors="replace") for each in (output, complaint))
     return Ended(process.returncode, *told)
+
+
+async def _started(starting: asyncio.Task[Process]) -> Process:
+    """A start is never cancelled: asyncio would kill the program, and leave its children."""
+    try:
+        return await asyncio.shield(starting)
+    except asyncio.CancelledError:
+        # A program that could not be started has left nothing.
+        with suppress(OSError):
+            await _end(await starting)
+        raise
+
+
+async def _end(process: Process) -> None:
+    if process.returncode is None:
+        with suppress(ProcessLookupError):
+            # It may have ended in the very moment.
+            os.killpg(process.pid, signal.SIGKILL)
+        await process.wait()

@@ -45,6 +45,19 @@ async def test_who_is_cancelled_leaves_no_program_behind(tmp_path: Path) -> None
     until(lambda: not alive(child))
 
 
+async def test_a_cancel_during_the_start_leaves_no_program_behind(tmp_path: Path) -> None:
+    """On a busy machine the program has children before asyncio has connected its pipes."""
+    note = tmp_path / "child"
+    running = asyncio.create_task(process.run(leaving_a_child(note), ENVIRONMENT))
+    while not note.exists():
+        await asyncio.sleep(0)
+        time.sleep(0.2)  # noqa: ASYNC251 - the busy machine
+    running.cancel()
+    await asyncio.wait({running}, timeout=20)
+    assert running.cancelled(), "it waits for a child that has its pipes"
+    until(lambda: not alive(child_in(note)))
+
+
 async def test_a_deadline_ends_the_program_and_its_children(tmp_path: Path) -> None:
     note = tmp_path / "child"
     with pytest.raises(TimeoutError):
