@@ -444,7 +444,20 @@ async def _spelling(config: PostgresConfig, database: str) -> Callable[[str], st
     """For arguments of pg_dump and psql: they pass the bytes on, in the database's encoding."""
     async with await _enter(config, database) as link:
         encoding = encoding_of(link)
-    return lambda text: os.fsdecode(text.encode(encoding))
+
+    def spelled(text: str) -> str:
+        try:
+            return os.fsdecode(text.encode(encoding))
+        except UnicodeEncodeError as wrong:
+            raise _unspellable(database, wrong) from None
+
+    return spelled
+
+
+def _unspellable(database: str, wrong: UnicodeEncodeError) -> RequestWrong:
+    letters = wrong.object[wrong.start : wrong.end]
+    told = f"the encoding of the database {database} has no {letters!r}: use another name"
+    return RequestWrong(told, hint="flightmode restore --help")
 
 
 async def _ask(
@@ -456,7 +469,5 @@ async def _ask(
         try:
             cursor = await link.execute(text.encode(encoding_of(link)), values or None)
         except UnicodeEncodeError as wrong:
-            letters = wrong.object[wrong.start : wrong.end]
-            told = f"the encoding of the database {database} has no {letters!r}: use another name"
-            raise RequestWrong(told, hint="flightmode restore --help") from None
+            raise _unspellable(database, wrong) from None
         return await cursor.fetchall() if cursor.description else []
