@@ -4,25 +4,10 @@ A standby that is promoted never stores what the old primary had not: its receiv
 segments as done.  So whoever leads compares names, and stores what is missing itself.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 
-from flightmode.model.archive import Segment
+from flightmode.model.archive import Segment, expected
 from flightmode.model.timeline import History
-
-
-def expected(history: History, since: int, until: int, size: int) -> Iterator[Segment]:
-    """The segments with the numbers from `since` up to `until`, without it.
-
-    Each on the newest timeline that had begun by then: the first segment of a timeline begins with
-    a copy of what its ancestor had (XLogInitNewTimeline of xlog.c).
-    """
-    begins = [(history.timeline, 0)]
-    if history.ancestors:
-        names = [*(each.timeline for each in history.ancestors), history.timeline]
-        places = [0, *(each.end // size for each in history.ancestors)]
-        begins = list(zip(names, places, strict=True))
-    for number in range(since, until):
-        yield Segment(max(name for name, begin in begins if begin <= number), number)
 
 
 def history_files(history: History) -> tuple[str, ...]:

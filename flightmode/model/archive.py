@@ -1,10 +1,12 @@
 """What a repository holds: segments of the write-ahead log (WAL), and backups of the database."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
 from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import History
 
 ARCHIVE_DUTY: Final = "archive"
 BACKUP_DUTY: Final = "backups"
@@ -27,6 +29,21 @@ class Segment:
     def end(self, size: int) -> Lsn:
         """The position after its last byte."""
         return Lsn((self.number + 1) * size)
+
+
+def expected(history: History, since: int, until: int, size: int) -> Iterator[Segment]:
+    """The segments with the numbers from `since` up to `until`, without it.
+
+    Each on the newest timeline that had begun by then: the first segment of a timeline begins with
+    a copy of what its ancestor had (XLogInitNewTimeline of xlog.c).
+    """
+    begins = [(history.timeline, 0)]
+    if history.ancestors:
+        names = [*(each.timeline for each in history.ancestors), history.timeline]
+        places = [0, *(each.end // size for each in history.ancestors)]
+        begins = list(zip(names, places, strict=True))
+    for number in range(since, until):
+        yield Segment(max(name for name, begin in begins if begin <= number), number)
 
 
 class BackupKind(StrEnum):

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import structlog
 
-from flightmode.model.archive import Segment
+from flightmode.model.archive import expected
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History
 from flightmode.postgres import files
@@ -78,10 +78,9 @@ def first_gap(data_dir: Path, history: History, until: Lsn, segment_bytes: int) 
     if begin is None:
         return None
     missing = None
-    for number in range(Lsn.parse(begin[1]) // segment_bytes, until // segment_bytes + 1):
-        end = (number + 1) * segment_bytes
-        left_later = (each.timeline for each in history.ancestors if end <= each.end)
-        name = Segment(next(left_later, history.timeline), number).name(segment_bytes)
+    first, last = Lsn.parse(begin[1]) // segment_bytes, until // segment_bytes
+    for segment in expected(history, first, last + 1, segment_bytes):
+        name = segment.name(segment_bytes)
         if not (_home(data_dir) / name).exists():
             missing = missing or name
         elif missing is not None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from flightmode.backup.gaps import expected
+from flightmode.model.archive import expected
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History
 from flightmode.postgres import files, history

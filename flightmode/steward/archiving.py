@@ -19,7 +19,16 @@ from flightmode.archive.port import Archive
 from flightmode.backup import gaps
 from flightmode.backup.reach import Sample, along, newest
 from flightmode.errors import ArchiveError, ProgramMissing
-from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, Gap, Kept, MarkWish, Segment, Stored
+from flightmode.model.archive import (
+    ARCHIVE_DUTY,
+    BACKUP_DUTY,
+    Gap,
+    Kept,
+    MarkWish,
+    Segment,
+    Stored,
+    expected,
+)
 from flightmode.model.lsn import Lsn
 from flightmode.postgres.archiving import Written
 from flightmode.steward.duty import Scene
@@ -136,7 +145,7 @@ class KeepArchive:
             self._whole = (scene.state.term, scene.wall_s)
         else:
             stored = {}
-            missing = tuple(gaps.expected(written.history, known.until // size, last, size))
+            missing = tuple(expected(written.history, known.until // size, last, size))
         lost = await self._store(missing, size)
         new = tuple(each for each in lost if not _given_up(each, size, known))
         sought = self._sought(new, scene)

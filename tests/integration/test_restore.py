@@ -10,11 +10,10 @@ from psycopg import sql
 
 from flightmode.archive.pgbackrest import PgBackRest
 from flightmode.archive.settings import PASSPHRASE, ArchiveConfig
-from flightmode.backup.gaps import expected
 from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
 from flightmode.errors import MomentUnreachable, RequestWrong
-from flightmode.model.archive import BackupKind
+from flightmode.model.archive import BackupKind, expected
 from flightmode.operations.marking import have_marked
 from flightmode.operations.progress import ignore
 from flightmode.operations.restore import Restoring, Wanted

@@ -1,7 +1,7 @@
 """Which segments have to be stored."""
 
-from flightmode.backup.gaps import expected, history_files, missing
-from flightmode.model.archive import Segment
+from flightmode.backup.gaps import history_files, missing
+from flightmode.model.archive import Segment, expected
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History, Switch
 
