@@ -25,6 +25,8 @@ VOTES_EVERY_S: Final = 5.0
 READINESS_EVERY_S: Final = 25.0
 """Two in a row may fail before what is known is too old."""
 _SOON_S: Final = 1.0
+_CONNECTS_S: Final = 3.0
+"""A standby that has just started looks before the proxies have come, and so once more."""
 _ELECTION_S: Final = 2.0
 """While etcd elects a leader no member has one: who is ill is so at two looks."""
 
@@ -66,13 +68,18 @@ class Surveyor:
             await asyncio.sleep(VOTES_EVERY_S)
 
     async def _test_itself(self, last_view: Callable[[], View | None]) -> None:
+        missed: set[str] = set()
         while True:
             view = last_view()
             found = None if view is None else await self._readiness(view)
-            if found is not None:
-                now_s = self._clock.now_s()
-                self.seen = replace(self.seen, readiness=found, readiness_s=now_s)
-            await asyncio.sleep(_SOON_S if found is None else READINESS_EVERY_S)
+            if view is None or found is None:
+                missed = set()
+                await asyncio.sleep(_SOON_S)
+                continue
+            self.seen = replace(self.seen, readiness=found, readiness_s=self._clock.now_s())
+            awaited = view.policy.proxies if view.server.run is Run.STANDBY else ()
+            before, missed = missed, set(awaited) - set(found.clients)
+            await asyncio.sleep(_CONNECTS_S if missed - before else READINESS_EVERY_S)
 
     async def _readiness(self, view: View) -> Readiness | None:
         """None: it can't be told now."""
