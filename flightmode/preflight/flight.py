@@ -17,6 +17,8 @@ DISK_SPARE_S: Final = 3 * DAY_S
 ANSWERED_S: Final = 30 * DAY_S
 """A person who could be reached last month can probably be reached now."""
 _STEWARD: Final = "systemctl status flightmode-steward"
+_LATER: Final = "flightmode preflight"
+"""Where only time helps."""
 HEADROOM: Final = 0.85
 """Part of a smaller machine that the measured peak may take."""
 _SAME: Final = 0.95
@@ -153,9 +155,13 @@ def _calm(facts: FlightFacts) -> Iterator[Check]:
 
 def _standby_carries_the_peak(facts: FlightFacts) -> Iterator[Check]:
     primary = facts.readings.get(facts.primary or "")
-    if primary is None or primary.measured_s < DAY_S:
-        text = "the load of a whole day has not been measured yet"
-        yield Check("capacity", False, text, _STEWARD)
+    unmeasured = "the load of a whole day has not been measured yet"
+    if primary is None:
+        yield Check("capacity", False, unmeasured, _STEWARD)
+        return
+    if primary.measured_s < DAY_S:
+        text = f"{unmeasured}: wait {ago(DAY_S - primary.measured_s)}"
+        yield Check("capacity", False, text, _LATER)
         return
     for name in facts.standbys:
         standby = facts.readings.get(name)
@@ -232,8 +238,8 @@ def _disks_last(facts: FlightFacts) -> Iterator[Check]:
             yield Check("disk", False, text, _STEWARD)
             continue
         if not readings.has_trend:
-            text = f"the disk of {name} has been measured for {ago(readings.measured_s)} only"
-            yield Check("disk", False, text, _STEWARD)
+            text = f"it is too early to tell how fast the disk of {name} fills"
+            yield Check("disk", False, f"{text}: wait {readings.hours_to_trend} h", _LATER)
             continue
         full_s = readings.disk_full_wall_s()
         if full_s is None:

@@ -71,9 +71,14 @@ class Readings:
         return self.wall_s - self.hours[0].began_wall_s if self.hours else 0.0
 
     @property
+    def hours_to_trend(self) -> int:
+        """How many more hours have to be measured, at most."""
+        return max(0, _TREND_HOURS - len(self.hours))
+
+    @property
     def has_trend(self) -> bool:
         """Whether it can be told how the disk fills."""
-        return len(self.hours) >= _TREND_HOURS
+        return self.hours_to_trend == 0
 
     def disk_full_wall_s(self) -> float | None:
         """When the disk is full if it goes on like that; None: it does not, or there is no trend.

@@ -167,7 +167,15 @@ def test_a_disk_that_was_measured_for_an_hour_is_no_pass() -> None:
     """Nobody can tell yet whether it fills up."""
     new = replace(busy("fra"), hours=busy("fra").hours[-1:])
     (found,) = against(replace(GOOD, readings=measured(fra=new)))
-    assert (found.name, "60 min only" in found.evidence) == ("disk", True)
+    assert (found.name, found.remedy) == ("disk", "flightmode preflight")
+    assert found.evidence.endswith("wait 5 h")
+
+
+def test_a_new_cluster_is_told_how_long_to_wait() -> None:
+    new = replace(busy("ams"), hours=busy("ams").hours[-10:])
+    (found,) = against(replace(GOOD, readings=measured(ams=new)))
+    assert (found.name, found.remedy) == ("capacity", "flightmode preflight")
+    assert found.evidence.endswith("wait 14 h")
 
 
 def test_a_disk_that_stays_as_it_is_lasts() -> None:
