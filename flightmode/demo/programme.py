@@ -43,6 +43,9 @@ _PAPER = 150
 """Columns, when the output is not a terminal."""
 _DEBIANS = Path("/usr/lib/postgresql")
 
+_TIMING = {"settle_s": 5.0}
+"""All nodes and clients share one machine: if it is busy, half a second is too short."""
+
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
@@ -133,7 +136,7 @@ async def in_time(longest_s: float, playing: Awaitable[bool]) -> bool:
 async def _demo(lab: Lab, console: Console, wanted: Wanted) -> bool:
     clock = SystemClock()
     async with (
-        DemoCluster(lab, wanted.bin_dir, backups=True) as cluster,
+        DemoCluster(lab, wanted.bin_dir, backups=True, timing=_TIMING) as cluster,
         LivePicture(console, clock) as picture,
     ):
         cluster.operator_toml()
