@@ -26,7 +26,7 @@ def in_words(action: Action) -> str:
             ended = "done" if action.ok else "refused"
             return f"end the {action.request.kind} request ({ended}): {action.why}"
         case verbs.ExtendFence():
-            return f"let Postgres lead until {action.deadline_s:.1f} s of uptime"
+            return f"renew the deadline of the fence (at {action.deadline_s:.1f} s of uptime)"
         case verbs.LiftFence():
             return "let Postgres lead without a deadline: nobody else could"
         case verbs.FencePostgres():

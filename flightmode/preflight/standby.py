@@ -50,7 +50,8 @@ def every_standby_follows(facts: Facts) -> Iterator[Finding]:
             yield lacks.StandbyBusy.found(text, member.name)
         elif not (member.run is Run.STANDBY and member.streaming):
             doing = "" if member.job is None else f", {_busy(member.job)}"
-            text = f"{member.name} does not follow {state.leader}: its PostgreSQL is {member.run}"
+            how = "gets no changes" if member.run is Run.STANDBY else f"is {member.run}"
+            text = f"{member.name} does not follow {state.leader}: its PostgreSQL {how}"
             yield lacks.StandbyAstray.found(text + doing, member.name)
 
 
