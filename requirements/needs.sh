@@ -93,6 +93,24 @@ need() { # need WHAT…: one visit to apt for all that is missing
     [ -z "$missing" ] || install_packages $missing
 }
 
+# Debian's driver can't be installed beside a Node.js that is not Debian's, but it runs there.
+need_node_driver() {
+    local room=$ROOT/.flightmode/node
+    if [ -d /usr/share/nodejs/pg ] || [ -d "$room" ]; then return; fi
+    step "unpack Debian's node-pg into .flightmode/node" "apt-get update, and try again" \
+        unpack_node_driver "$room"
+}
+
+unpack_node_driver() { # unpack_node_driver DIRECTORY
+    local each packages
+    packages=$(apt-cache depends --recurse --important node-pg | grep '^node-') || return
+    as_owner rm -rf "$1.new" && as_owner mkdir -p "$1.new" || return
+    # shellcheck disable=SC2086
+    (cd "$1.new" && as_owner apt-get download -q $packages) || return
+    for each in "$1.new"/*.deb; do as_owner dpkg -x "$each" "$1.new" || return; done
+    as_owner mv "$1.new" "$1"
+}
+
 need_python() {
     need python
     if [ ! -x "$VENV/bin/python" ]; then

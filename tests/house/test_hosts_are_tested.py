@@ -42,6 +42,7 @@ need() {{ printf 'need %s\\n' "$@"; }}
 need_all() {{ :; }}
 need_image() {{ echo image; }}
 need_bare_proxy() {{ :; }}
+need_node_driver() {{ :; }}
 say() {{ :; }}
 die() {{ echo "die $1"; exit 1; }}
 sudo() {{ echo "sudo $*"; }}

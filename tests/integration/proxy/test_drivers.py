@@ -45,7 +45,8 @@ NEEDED = {
     "php.php": ["php", "-r", "exit(extension_loaded('pdo_pgsql') ? 0 : 1);"],
     "Jdbc.java": ["java", "--list-modules"],
 }
-NODE_PATH = os.environ.get("NODE_PATH", "/usr/share/nodejs")
+UNPACKED = Path(__file__).parents[3] / ".flightmode" / "node" / "usr"
+NODE_PATH = f"/usr/share/nodejs:{UNPACKED}/share/nodejs:{UNPACKED}/lib/nodejs"
 
 
 @pytest.fixture(scope="module")
