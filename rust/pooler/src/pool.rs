@@ -165,6 +165,8 @@ pub struct Pool {
     retry_at_s: BTreeMap<NodeId, f64>,
     /// Standbys that take no more logins, or none: see `reached`.
     cut_off: BTreeSet<NodeId>,
+    /// Nodes where another pool needed a server's place: see `give_up`.
+    gave_way: BTreeSet<NodeId>,
     /// The primary will have none of our user or database: see `denied`.
     unwelcome: bool,
     absence: Absence,
@@ -187,6 +189,7 @@ impl Pool {
             queue: VecDeque::new(),
             retry_at_s: BTreeMap::new(),
             cut_off: BTreeSet::new(),
+            gave_way: BTreeSet::new(),
             unwelcome: false,
             absence: Absence::default(),
             suspect: None,
@@ -216,6 +219,7 @@ impl Pool {
     pub fn wait(&mut self, client: ClientId, wish: Wish, now_s: f64, deadline_s: f64) -> Vec<Act> {
         let mut acts = Vec::new();
         self.used_at_s = Some(now_s);
+        self.gave_way.clear();
         if self.queue.len() >= self.limits.waiting {
             acts.push(Act::Refuse { client });
             return acts;
@@ -256,6 +260,7 @@ impl Pool {
         }
         found.state = State::Shielded;
         self.used_at_s = Some(now_s);
+        self.gave_way.clear();
         self.rest(server, now_s, &mut acts);
         acts
     }

@@ -89,5 +89,6 @@ def test_a_role_at_its_limit_gets_the_place_of_its_own_idle_server():
             stage.server.sql(f"CREATE DATABASE d{each}")
             with stage.connect(dbname=f"d{each}", user="two", connect_timeout=5) as client:
                 assert client.execute("SELECT 1").fetchone() == (1,)
+        assert sessions(stage.server, "d0") == 0, "the longest idle has not come back"
         with pytest.raises(psycopg.OperationalError, match="does not exist"):
             stage.connect(dbname="none", user="two")

@@ -26,6 +26,11 @@ impl Pool {
             let logins = self.connecting(node);
             let needed = needed.get(&node).copied().unwrap_or(0);
             let wanted = needed.saturating_sub(logins).max(self.asks_again(node));
+            let warm = if self.gave_way.contains(&node) {
+                0
+            } else {
+                warm
+            };
             let warm = warm.saturating_sub(self.count(node));
             self.connect(node, warm.max(wanted), logins, now_s, acts);
         }

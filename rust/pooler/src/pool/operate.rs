@@ -118,6 +118,14 @@ impl Pool {
         acts
     }
 
+    /// Another pool needs this server's place.  None is kept warm at its node until the next client
+    /// comes: it would take that place back before the other pool tries again.
+    pub fn give_up(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
+        let node = self.servers.get(&server).map(|found| found.node);
+        self.gave_way.extend(node);
+        self.retire(server, now_s)
+    }
+
     /// Close every server at once, used or not; who waits goes on waiting.
     pub fn kill(&mut self, now_s: f64) -> Vec<Act> {
         let mut acts = Vec::new();

@@ -108,3 +108,20 @@ fn who_is_never_to_be_held_waits_for_a_login_and_nothing_is_looked_at_all_the_ti
     };
     assert!(pool.tick(12.0).contains(&expired), "{acts:?} {held:?}");
 }
+
+#[test]
+fn a_place_that_was_given_up_is_not_taken_back_before_a_client_comes() {
+    let mut pool = Pool::new(limits(4, 1), topology(1, Some(1), &[]));
+    let acts = pool.tick(0.0);
+    log_in(&mut pool, &acts, 0.0);
+    let server = pool.seen()[0].server;
+    assert_eq!(pool.give_up(server, 1.0), [Act::Close { server }]);
+    assert_eq!(pool.tick(5.0), []);
+
+    let acts = checkout(&mut pool, 7, 6.0);
+    let (_, next) = log_in_all(&mut pool, &acts, 6.0)[0];
+    pool.checkin(next, 6.0);
+    let acts = pool.retire(next, 7.0);
+    let is_login = |act: &Act| matches!(act, Act::Connect { .. });
+    assert!(acts.iter().any(is_login), "it is kept warm again");
+}

@@ -96,7 +96,7 @@ impl Hub {
         let acts = pool
             .machine
             .borrow_mut()
-            .retire(longest.server, self.now_s());
+            .give_up(longest.server, self.now_s());
         pool.carry_out(self, acts);
         true
     }
