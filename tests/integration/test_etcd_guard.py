@@ -85,7 +85,9 @@ class Place:
         return client_context(self.tls / who, "node" if who == "ams" else "client")
 
     def store(self, who: str, *urls: str) -> EtcdStore:
-        return EtcdStore(urls or (self.client_url,), self.context(who), clock=time.monotonic)
+        """Patient: these tests ask who may do something, and not how soon."""
+        endpoints = urls or (self.client_url,)
+        return EtcdStore(endpoints, self.context(who), clock=time.monotonic, deadline_s=10.0)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

@@ -19,7 +19,7 @@ from flightmode.errors import (
 from flightmode.model.lsn import NOWHERE
 from flightmode.model.server import Role, Run
 from flightmode.postgres import connection as connections
-from flightmode.postgres import files, settings, settling
+from flightmode.postgres import files, roles, settings, settling
 from flightmode.postgres.port import QUIET_S
 from flightmode.postgres.server import PostgresServer
 from flightmode.provision.restarts import DIRECTIONS
@@ -453,8 +453,12 @@ async def test_a_function_of_a_user_is_never_called_by_our_queries(machine: Mach
     assert (await ams.observe()).run is Run.PRIMARY
 
 
-async def test_a_reload_beside_the_setting_of_names_undoes_nothing(machine: Machine) -> None:
+async def test_a_reload_beside_the_setting_of_names_undoes_nothing(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Both read flightmode.conf and write it anew; one is a job, the other is not."""
+    # An agent reloads once at a time.  These four wait for each other's commits.
+    monkeypatch.setattr(roles, "_ACT_S", 60.0)
     ams = await machine.primary()
     for names in (("fra",), (), ("lhr",), (), ("fra", "lhr"), ()) * 3:
         reloads = (ams.server.apply_settings() for _ in range(4))
