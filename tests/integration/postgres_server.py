@@ -28,7 +28,7 @@ from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
 from flightmode.demo.killing import remove
-from flightmode.model.server import FenceView, Role, Server
+from flightmode.model.server import FenceView, Role, Run, Server
 from flightmode.pki import Authority, make_secrets
 from flightmode.postgres.port import StartCommand
 from flightmode.postgres.server import PostgresServer
@@ -260,8 +260,21 @@ class Node:
         running = self.process is not None and self.process.poll() is None
         return FenceView(True, running=running, tree_empty=not running and not self.living())
 
-    async def observe(self) -> Server:
+    async def look(self) -> Server:
+        """One look, as an agent takes in a turn.  A server on a busy machine may miss it."""
         return await self.server.observe(self.view())
+
+    async def observe(self, hand: PostgresServer | None = None) -> Server:
+        """The first look that the server answers or refuses.  `hand`: another one than its own."""
+
+        async def answered() -> Server | None:
+            seen = await (hand or self.server).observe(self.view())
+            missed = seen.run in (Run.STARTING, Run.SILENT) and not seen.last_words
+            return None if missed else seen
+
+        found = await eventually(f"{self.config.name} answers", answered, 20.0)
+        assert isinstance(found, Server)
+        return found
 
     async def left(self) -> Server:
         """The same, but for the room on its disk: whatever else runs here takes some."""
@@ -269,16 +282,14 @@ class Node:
 
     async def until(self, what: str, holds: Any, within_s: float = 20.0) -> Server:
         async def look() -> Server | None:
-            seen = await self.observe()
+            seen = await self.look()
             return seen if holds(seen) else None
 
         try:
             found = await eventually(f"{self.config.name}: {what}", look, within_s)
         except AssertionError as late:
             said = self.log.read_text()[-1500:] if self.log.exists() else "nothing"
-            raise AssertionError(
-                f"{late}\n{await self.observe()}\nthe server said:\n{said}"
-            ) from None
+            raise AssertionError(f"{late}\n{await self.look()}\nthe server said:\n{said}") from None
         assert isinstance(found, Server)
         return found
 

@@ -35,7 +35,7 @@ async def test_a_rule_that_postgres_does_not_take_is_told_and_shuts_nobody_out(
     with pytest.raises(SettingsRefused, match="invalid CIDR mask"):
         await again.apply_settings()
     await _enters(ams)
-    seen = await again.observe(ams.view())
+    seen = await ams.observe(again)
     assert seen.admits_clients
     assert any(BAD in each for each in seen.refused_settings)
     await again.close()

@@ -54,7 +54,7 @@ async def test_a_standby_whose_wal_is_gone_tells_that_it_starves(machine: Machin
 
     starved = await fra.until("it starves", starves)
     anew = PostgresServer(ams.config)
-    assert starved.position < (await anew.observe(ams.view())).oldest_wal
+    assert starved.position < (await ams.observe(anew)).oldest_wal
     await anew.close()
 
 

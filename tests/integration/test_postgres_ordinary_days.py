@@ -30,7 +30,7 @@ async def outgrown(node: Node) -> bool:
     """As a new agent finds it: the one before asks only now and then."""
     anew = PostgresServer(node.config)
     try:
-        return (await anew.observe(node.view())).outgrown
+        return (await node.observe(anew)).outgrown
     finally:
         await anew.close()
 
@@ -221,9 +221,9 @@ async def test_a_database_postgres_that_takes_no_logins_is_opened(machine: Machi
         await connections.fetch(strict, closes, within_s=5)
     anew = PostgresServer(ams.config)
     try:
-        assert (await anew.observe(ams.view())).run is Run.PRIMARY
+        assert (await ams.observe(anew)).run is Run.PRIMARY
         await anew.prepare(("fra", "lhr"))
-        assert (await anew.observe(ams.view())).prepared
+        assert (await ams.observe(anew)).prepared
     finally:
         await anew.close()
 
@@ -246,7 +246,7 @@ async def test_a_database_that_hands_each_session_to_a_role_is_looked_at(machine
     for node, run in ((ams, Run.PRIMARY), (fra, Run.STANDBY)):
         anew = PostgresServer(node.config)
         try:
-            assert (await anew.observe(node.view())).run is run
+            assert (await node.observe(anew)).run is run
         finally:
             await anew.close()
     await ams.server.prepare(("fra", "lhr"))

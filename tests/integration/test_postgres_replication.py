@@ -128,7 +128,7 @@ async def test_a_copy_keeps_what_stood_there(machine: Machine) -> None:
     kept = list(fra.config.data_dir.parent.glob("data.old-*/mark"))
     assert [path.read_text() for path in kept] == ["old"]
     again = PostgresServer(fra.config)
-    assert (await again.observe(fra.view())).replaced == (kept[0].parent.name,)
+    assert (await fra.observe(again)).replaced == (kept[0].parent.name,)
     await again.close()
     await follows_again(fra, ams)
 
@@ -314,7 +314,7 @@ async def test_a_third_node_follows_the_new_primary(machine: Machine) -> None:
     assert alone.data is not None
     assert alone.data.timeline == 2
     again = PostgresServer(lhr.config)
-    renewed = await again.observe(lhr.view())
+    renewed = await lhr.observe(again)
     await again.close()
     assert renewed.data is not None
     assert renewed.data.timeline == 2, "also to an agent that has just come up"
@@ -550,7 +550,7 @@ async def test_a_full_disk_of_a_standby_does_not_stop_the_primary(machine: Machi
             )
             await add(ams, 2)
             again = PostgresServer(fra.config)
-            assert (await again.observe(fra.view())).disk_free < 0.05
+            assert (await fra.observe(again)).disk_free < 0.05
             await again.close()
             (disk / "ballast").unlink()
             target = (await ams.observe()).position

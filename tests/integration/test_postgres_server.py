@@ -348,7 +348,7 @@ async def test_a_role_that_lowers_synchronous_commit_is_told(machine: Machine) -
     ams = await machine.primary()
     await ams.sql("ALTER ROLE app SET synchronous_commit = off")
     again = PostgresServer(ams.config)
-    seen = await again.observe(ams.view())
+    seen = await ams.observe(again)
     await again.close()
     assert seen.lowered_commit == ("*/app",)
 
@@ -360,7 +360,7 @@ async def test_alter_system_that_lowers_synchronous_commit_is_told_then_undone(
     await ams.sql("ALTER SYSTEM SET synchronous_commit = off")
     await ams.sql("SELECT pg_reload_conf()")
     again = PostgresServer(ams.config)
-    seen = await again.observe(ams.view())
+    seen = await ams.observe(again)
     await again.close()
     assert seen.lowered_commit == ("postgresql.auto.conf",)
     await ams.stop()
@@ -387,7 +387,7 @@ async def test_alter_system_against_what_safety_rests_on_is_told_then_undone(
     async def told() -> bool:
         # A new hand: one that has looked does so again in 30 s only.
         again = PostgresServer(ams.config)
-        seen = await again.observe(ams.view())
+        seen = await ams.observe(again)
         await again.close()
         return set(seen.stray_settings) == {f"{name} = {value}" for name, value in wrong.items()}
 
@@ -407,7 +407,7 @@ async def test_locales_that_are_other_than_the_databases_are_told(machine: Machi
         await ams.sql("UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'far'")
         expected.append("far may not find all rows here: sorted by version 1.0")
     again = PostgresServer(ams.config)  # One that has looked does so again in 30 s only.
-    told = (await again.observe(ams.view())).unfit_locales
+    told = (await ams.observe(again)).unfit_locales
     await again.close()
     assert len(told) == len(expected)
     assert all(words in each for words, each in zip(expected, told, strict=True))
@@ -485,7 +485,7 @@ async def test_a_setting_that_postgres_does_not_take_is_told_and_keeps_nothing_e
     again = with_parameters(ams, *wrong)
     with pytest.raises(SettingsRefused, match=word):
         await again.apply_settings()
-    (told,) = (await again.observe(ams.view())).refused_settings
+    (told,) = (await ams.observe(again)).refused_settings
     assert word in told
     assert await ams.sql("SHOW work_mem") == [before]
     await again.set_sync_names(("fra",))
@@ -511,7 +511,7 @@ async def test_settings_that_postgres_takes_are_in_force_after_a_reload(machine:
         ams, ("work_mem", "9MB"), ("some.name", "it's = \\ ours"), ("max_connections", "31")
     )
     await again.apply_settings()
-    seen = await again.observe(ams.view())
+    seen = await ams.observe(again)
     await again.close()
     assert (seen.refused_settings, seen.pending_restart) == ((), ("max_connections",))
     assert await ams.sql("SELECT current_setting('work_mem'), current_setting('some.name')") == [
@@ -528,7 +528,7 @@ async def test_a_setting_that_was_taken_out_and_waits_for_a_restart_is_no_error(
     await ams.start(Role.PRIMARY)
     again = with_parameters(ams)
     await again.apply_settings()
-    seen = await again.observe(ams.view())
+    seen = await ams.observe(again)
     await again.close()
     assert (seen.refused_settings, seen.pending_restart) == ((), ("max_files_per_process",))
 

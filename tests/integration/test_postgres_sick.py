@@ -38,7 +38,7 @@ async def test_a_stopped_postmaster_does_not_hold_up_a_look(machine: Machine) ->
         assert time.monotonic() - began_s < LOOK_S
         assert seen.run is Run.STARTING, "this hand never had an answer"
         began_s = time.monotonic()
-        await ams.observe()
+        await ams.look()
         assert time.monotonic() - began_s < LOOK_S
         await other.close()
     finally:
@@ -108,7 +108,7 @@ async def test_a_server_without_a_connection_left_is_not_one_that_starts(machine
         kept.terminate()
         kept.wait(5)
         assert await take_all(ams, taken) == 1
-        assert (await ams.observe()).run is Run.SILENT
+        assert (await ams.look()).run is Run.SILENT
     await ams.until("it answers again", lambda seen: seen.run is Run.PRIMARY)
 
 
@@ -186,7 +186,7 @@ async def test_a_stopped_backend_does_not_hold_up_a_look(machine: Machine) -> No
     try:
         for expected in (Run.SILENT, Run.SILENT):
             began_s = time.monotonic()
-            seen = await ams.observe()
+            seen = await ams.look()
             assert seen.run is expected
             assert time.monotonic() - began_s < LOOK_S
     finally:

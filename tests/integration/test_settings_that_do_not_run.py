@@ -124,7 +124,7 @@ async def test_corrected_settings_reach_a_server_that_lets_nobody_in(machine: Ma
     with pytest.raises(psycopg.OperationalError, match="auto_explian"):
         await ams.sql("SELECT 1")
     again = besides(ams, NOTHING)
-    assert "auto_explian" in (await again.observe(ams.view())).last_words
+    assert "auto_explian" in (await ams.observe(again)).last_words
     ams.server = again
     await ams.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
     assert await ams.sql("SHOW session_preload_libraries") == [("",)]
