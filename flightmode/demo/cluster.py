@@ -24,7 +24,7 @@ from flightmode.demo.lab import Lab
 from flightmode.demo.preference import prefer
 from flightmode.errors import RehearsalFailed, StoreError
 from flightmode.model.cluster import ClusterState, Mode
-from flightmode.model.member import OPERATOR, Member, NodeKind
+from flightmode.model.member import OPERATOR, Member
 from flightmode.model.policy import Policy
 from flightmode.model.server import Run
 from flightmode.notify.addresses import people_secret
@@ -154,7 +154,8 @@ class DemoCluster:
         lines = [
             f'[cluster]\nname = "demo"\npostgres_major = {major_in(bin_dir)}\n',
             *(
-                f'[nodes.{name}]\nkind = "{_kind(name)}"\nhost = "{hosts[name].address}"\n'
+                f'[nodes.{name}]\nkind = "{"witness" if name == WITNESS else "database"}"\n'
+                f'host = "{hosts[name].address}"\n'
                 for name in NODES
             ),
             f'[postgres]\ndata_dir = "{{node}}/data"\nsocket_dir = "{{node}}/run"\n'
@@ -244,19 +245,22 @@ class DemoCluster:
 
     async def start(self) -> None:
         """Everything on every host; returns when the cluster is whole."""
-        await asyncio.gather(*(self.start_host(name) for name in NODES))
+        await asyncio.gather(*(self.start_host(name, first=False) for name in NODES))
         if APP in self.lab.hosts:
             await self.start_proxy()
+        # Three preferred agents would stall all other processes while they load.
+        await self.until(lambda _: True, "the agents to begin", 3 * _SETTLE_S)
+        for name in NODES:
+            prefer(self.process(name, "agent").pid)
         await self.until(lambda picture: picture.whole, "the cluster to come up", 3 * _SETTLE_S)
 
-    async def start_host(self, name: str) -> None:
+    async def start_host(self, name: str, *, first: bool = True) -> None:
         """What systemd would start at boot: etcd, the fence, the agent."""
         await self.start_etcd(name)
-        if self.config.nodes[name].kind is NodeKind.DATABASE:
+        if name in DATABASES:
             await self.start_fence(name)
-        await self.start_agent(name)
-        is_database = self.config.nodes[name].kind is NodeKind.DATABASE
-        if self._people or (self._backups and is_database):
+        await self.start_agent(name, first=first)
+        if self._people or (self._backups and name in DATABASES):
             await self.start_steward(name)
 
     async def start_etcd(self, name: str) -> asyncio.subprocess.Process:
@@ -270,10 +274,10 @@ class DemoCluster:
         """The fence alone; it holds nothing until the agent asks it to."""
         return await self._spawn(name, "fence", self._flightmode("fence", name))
 
-    async def start_agent(self, name: str) -> asyncio.subprocess.Process:
-        """The agent alone, as after an upgrade of it."""
+    async def start_agent(self, name: str, *, first: bool = True) -> asyncio.subprocess.Process:
+        """The agent alone, as after an upgrade of it.  `first`: it gets a processor first."""
         argv = [*self._as_user(reads_all=True), *self._flightmode("agent", name)]
-        return await self._spawn(name, "agent", argv, first=True)
+        return await self._spawn(name, "agent", argv, first=first)
 
     async def start_steward(self, name: str) -> asyncio.subprocess.Process:
         """What makes backups, and calls people."""
@@ -481,10 +485,6 @@ class DemoCluster:
     async def close(self) -> None:
         """Let go of the store; the lab ends the processes."""
         await self._store.close()
-
-
-def _kind(name: str) -> str:
-    return "witness" if name == WITNESS else "database"
 
 
 def _told(picture: Picture | None) -> str:
