@@ -13,6 +13,10 @@ BACKUP_DUTY: Final = "backups"
 REHEARSAL_DUTY: Final = "rehearsal"
 """Duties of the steward, whose reports are a `Stored`, a `Kept` and a `Rehearsed`."""
 
+AT_ONCE: Final = 4
+"""Segments that are stored side by side: most of the time goes into waiting for the storage.
+The next ones begin only when all of these are stored."""
+
 
 @dataclass(frozen=True, slots=True, order=True)
 class Segment:

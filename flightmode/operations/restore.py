@@ -9,7 +9,7 @@ from typing import Final
 from flightmode.archive.port import Archive
 from flightmode.backup.reach import along, fitting
 from flightmode.errors import ArchiveUnreachable, MomentUnreachable, PostgresError, RequestWrong
-from flightmode.model.archive import Backup, Moment
+from flightmode.model.archive import AT_ONCE, Backup, Moment, expected
 from flightmode.operations.progress import Report
 from flightmode.postgres.archiving import Archiving
 from flightmode.postgres.scratch import Scratch, Table
@@ -93,7 +93,7 @@ class Restoring:
         is_primary = await _is_primary(self.server)
         if is_primary:
             self.report("the changes until now are being stored")
-            await self._stored(await self.server.finish_segment(), wall_s)
+            await self._stored(await self._last_segments(backup), wall_s)
         try:
             # First: what an earlier restore has left may take the room that this one needs.
             await self.scratch.make_room()
@@ -124,14 +124,28 @@ class Restoring:
                 ) from None
             await self.scratch.start()
 
-    async def _stored(self, segment: str, wall_s: float | None) -> None:
+    async def _last_segments(self, backup: Backup) -> set[str]:
+        """End the segment of now, and name it with those that may be stored after it.
+
+        Recovery ends at the first missing one, and without a moment it takes that for the end.
+        """
+        names = {await self.server.finish_segment()}
+        if (written := await self.server.written()) is None:
+            return names
+        size = written.segment_bytes
+        end = written.position // size
+        last = expected(written.history, max(end - AT_ONCE, backup.start // size), end, size)
+        beside = (self.server.wal / each.name(size) for each in last)
+        return names | {each.name for each in beside if each.exists()}
+
+    async def _stored(self, segments: set[str], wall_s: float | None) -> None:
         """Wait for the steward.
 
         An earlier moment may need less, and a storage that is full can still be read: whether
         that moment is reached, recovery tells.  Raises ArchiveUnreachable.
         """
         until_s = time.monotonic() + self.stored_s
-        while segment not in await self.archive.segments(segment[:16]):
+        while segments := segments - await self._stored_beside(segments):
             if time.monotonic() > until_s:
                 text = f"the last changes were not stored within {self.stored_s:g} s"
                 if wall_s is None:
@@ -139,6 +153,11 @@ class Restoring:
                 self.report(f"{text}: going on with what is stored")
                 return
             await asyncio.sleep(_POLL_S)
+
+    async def _stored_beside(self, segments: set[str]) -> set[str]:
+        """The names in the folders that these belong into."""
+        folders = {each[:16] for each in segments}
+        return {name for folder in folders for name in await self.archive.segments(folder)}
 
 
 async def _is_primary(server: Archiving) -> bool:

@@ -21,6 +21,7 @@ from flightmode.backup.reach import Sample, along, newest
 from flightmode.errors import ArchiveError, ProgramMissing
 from flightmode.model.archive import (
     ARCHIVE_DUTY,
+    AT_ONCE,
     BACKUP_DUTY,
     Gap,
     Kept,
@@ -36,8 +37,6 @@ from flightmode.steward.duty import Scene
 _log = structlog.get_logger("steward.archiving")
 
 _WHOLE_EVERY_S: Final = 86400.0
-_AT_ONCE: Final = 4
-"""Segments that are stored side by side: most of the time goes into waiting for the storage."""
 _SOUGHT: Final = 100
 """Of so many at a time the others are told."""
 _GIVES_UP_S: Final = 60.0
@@ -168,8 +167,8 @@ class KeepArchive:
     async def _store(self, missing: Sequence[Segment], size: int) -> list[Segment]:
         """Store them; those that are not here, oldest first."""
         here = [each for each in missing if (self._server.wal / each.name(size)).exists()]
-        for begin in range(0, len(here), _AT_ONCE):
-            some = [self._server.wal / each.name(size) for each in here[begin : begin + _AT_ONCE]]
+        for begin in range(0, len(here), AT_ONCE):
+            some = [self._server.wal / each.name(size) for each in here[begin : begin + AT_ONCE]]
             await asyncio.gather(*map(self._archive.push, some))
         return sorted(set(missing) - set(here), key=lambda each: each.number)
 

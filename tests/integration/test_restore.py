@@ -12,7 +12,7 @@ from flightmode.archive.pgbackrest import PgBackRest
 from flightmode.archive.settings import PASSPHRASE, ArchiveConfig
 from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
-from flightmode.errors import MomentUnreachable, RequestWrong
+from flightmode.errors import ArchiveUnreachable, MomentUnreachable, RequestWrong
 from flightmode.model.archive import BackupKind, expected
 from flightmode.operations.marking import have_marked
 from flightmode.operations.progress import ignore
@@ -46,9 +46,9 @@ class Scene:
         return int(found)
 
 
-async def stores(archive: PgBackRest, server: Archiving) -> None:
-    """As the steward does, all the while."""
-    stored = set[str]()
+async def stores(archive: PgBackRest, server: Archiving, *but: str) -> None:
+    """As the steward does, all the while.  `but`: segments that do not arrive."""
+    stored = set(but)
     while True:
         written = await server.written()
         assert written is not None
@@ -232,6 +232,25 @@ async def test_a_storage_that_takes_nothing_more_still_gives_back_what_it_has(sc
     with pytest.raises(MomentUnreachable, match="ends before that moment"):
         await restoring.bring_back(Wanted(await scene.now_s(), ("customers",)))
     assert not restoring.scratch.room.exists()
+
+
+async def test_the_newest_moment_waits_for_a_segment_that_a_later_one_has_overtaken(
+    scene: Scene,
+) -> None:
+    """Recovery would end before it, and the restore would look complete."""
+    restoring = scene.restoring
+    scene.steward.cancel()
+    await scene.primary.sql("CREATE TABLE orders AS SELECT 1 AS id")
+    late = await restoring.server.finish_segment()
+    steward = asyncio.create_task(stores(restoring.archive, restoring.server, late))
+    try:
+        with pytest.raises(ArchiveUnreachable, match="were not stored within"):
+            await replace(restoring, stored_s=5.0).bring_back(Wanted(None))
+        await restoring.archive.push(restoring.server.wal / late)
+        await restoring.bring_back(Wanted(None))
+    finally:
+        steward.cancel()
+    assert await restoring.scratch.find("orders", None)
 
 
 async def test_a_quiet_moment_is_reached_once_the_primary_has_stored_a_commit_and_not_before(
