@@ -1,9 +1,11 @@
 """Every verb as a sentence for people: in `flightmode why`, in a replay, in the API."""
 
-from typing import assert_never
+from typing import Final, assert_never
 
 from flightmode.model import action as verbs
 from flightmode.model.action import Action
+
+PUBLISHED: Final = "write this node's state to etcd"
 
 
 def is_routine(action: Action) -> bool:
@@ -19,7 +21,7 @@ def in_words(action: Action) -> str:
         case verbs.SwapState():
             return _of_swap(action)
         case verbs.Publish():
-            return "write this node's state to etcd"
+            return PUBLISHED
         case verbs.Ask():
             return f"ask for a {action.request.kind}"
         case verbs.FinishRequest():

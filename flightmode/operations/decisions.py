@@ -10,7 +10,7 @@ from typing import Any
 from flightmode.agent.replay import Replayed, records, replay
 from flightmode.api.face import told
 from flightmode.api.mirror import TALES
-from flightmode.decide.words import in_words
+from flightmode.decide.words import PUBLISHED, in_words
 from flightmode.errors import FileMissing, FlightmodeError
 from flightmode.operations.ask import by_operator
 from flightmode.operations.place import Place
@@ -56,7 +56,8 @@ def recorded(journal: Path, node: str) -> Iterator[dict[str, Any]]:
 def that_matter(tales: Iterable[dict[str, Any]], count: int) -> list[dict[str, Any]]:
     """The last ones that did something, or with which a node came into another situation.
 
-    If there is none, the very last one: it says how things stand.
+    If there is none, the very last one: it says how things stand.  Nearly each of them
+    also writes the node's state to etcd: that is left out, unless it failed.
     """
     kept: deque[dict[str, Any]] = deque(maxlen=count)
     rules: dict[str, str] = {}
@@ -67,7 +68,8 @@ def that_matter(tales: Iterable[dict[str, Any]], count: int) -> list[dict[str, A
         # An agent of an earlier release does not say what is routine.
         if not tale.get("routine", False) or before not in (None, tale["rule"]):
             kept.append(tale)
-    return list(kept) or ([] if tale is None else [tale])
+    shown = list(kept) or ([] if tale is None else [tale])
+    return [each | {"did": [one for one in each["did"] if one != PUBLISHED]} for each in shown]
 
 
 def decided_otherwise(journal: Path) -> tuple[int, list[dict[str, Any]]]:

@@ -15,8 +15,10 @@ import pytest
 from flightmode.agent.journal import FileJournal, Record
 from flightmode.agent.replay import records
 from flightmode.decide import decide
+from flightmode.decide.words import PUBLISHED
 from flightmode.model.action import Admit
 from flightmode.model.lsn import NOWHERE
+from flightmode.operations.decisions import that_matter
 from flightmode.operations.logs import log_file
 from flightmode.operations.place import place
 from flightmode.store import codec
@@ -117,6 +119,12 @@ def test_why_leaves_out_what_a_healthy_node_does_all_the_time(
     assert rules("--all") == [each.rule for each in story]
     journal.write_bytes(b"".join(lines[:2]))
     assert rules() == [serves.rule]
+
+
+def test_why_tells_of_writing_the_node_s_state_only_where_that_failed() -> None:
+    did = [PUBLISHED, "let clients in", f"{PUBLISHED}: FAILED: FM101"]
+    (shown,) = that_matter([{"node": "ams", "rule": "leading: admit", "did": did}], 1)
+    assert shown["did"] == did[1:]
 
 
 def test_logs_shows_the_last_lines_of_the_newest_file(made: Path, capsys: Capsys) -> None:

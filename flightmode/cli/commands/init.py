@@ -71,10 +71,10 @@ def _next_steps(made: Made) -> list[str]:
     path, directory = made.path, made.path.parent
     nodes = ", ".join(made.config.nodes)
     return [
-        f"look at {path}, then: flightmode check --file-only --config {path}",
-        f"if you change a node's name or host before its first provision: flightmode init "
-        f"{directory} --renew; from then on only flightmode node replace does that",
-        f"bring {nodes} to it, as bare Debian hosts: flightmode provision --config {path} "
+        f"Read {path}, and check it: flightmode check --file-only --config {path}",
+        "Only if you have changed a node's name or host in that file, make new certificates: "
+        f"flightmode init {directory} --renew",
+        f"Install {nodes} on bare Debian hosts: flightmode provision --config {path} "
         f"(or by hand: each host gets its part of {directory}/nodes/ as /etc/flightmode/)",
-        f"look at it at any time: flightmode status --config {path}",
+        f"Look at the cluster: flightmode status --config {path}",
     ]
