@@ -97,6 +97,10 @@ need() { # need WHAT…: one visit to apt for all that is missing
 need_node_driver() {
     local room=$ROOT/.flightmode/node
     if [ -d /usr/share/nodejs/pg ] || [ -d "$room" ]; then return; fi
+    if ! apt-cache show node-pg >/dev/null 2>&1; then
+        say "apt does not know node-pg, so its test is skipped (apt-get update may help)"
+        return
+    fi
     step "unpack Debian's node-pg into .flightmode/node" "apt-get update, and try again" \
         unpack_node_driver "$room"
 }
