@@ -13,6 +13,7 @@ from aiohttp import web
 from flightmode.errors import StoreUnknown
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Change, Compare, Put
+from tests.stopwatch import Stopwatch
 
 HEADER = {"cluster_id": "7", "member_id": "8", "revision": "42", "raft_term": "3"}
 COMPARES, OPS = (Compare("k", 5),), (Put("k", b"v"),)
@@ -133,10 +134,10 @@ async def test_whatever_is_not_an_answer_leaves_a_write_unknown_and_sent_once(
 ) -> None:
     for liar in liars:
         liar.will(NONSENSE[what])
-    started_s = time.monotonic()
+    watch = Stopwatch()
     with pytest.raises(StoreUnknown):
         await store.commit(COMPARES, OPS)
-    assert time.monotonic() - started_s < DEADLINE_S + 0.2
+    assert watch.ours_s < DEADLINE_S + 0.2
     assert sum(liar.asked for liar in liars) == 1
 
 

@@ -5,7 +5,6 @@ import os
 import shutil
 import signal
 import socket
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from functools import partial
@@ -21,6 +20,7 @@ from flightmode.postgres import connection as connections
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S
 from flightmode.postgres.server import PostgresServer
 from tests.integration.postgres_server import Machine, Node
+from tests.stopwatch import Stopwatch
 
 LOOK_S = 1.0
 Test = Callable[..., Awaitable[None]]
@@ -33,13 +33,13 @@ async def test_a_stopped_postmaster_does_not_hold_up_a_look(machine: Machine) ->
     try:
         # The kept connection goes on; a new one is not accepted by anybody.
         other = PostgresServer(ams.config)
-        began_s = time.monotonic()
+        watch = Stopwatch()
         seen = await other.observe(ams.view())
-        assert time.monotonic() - began_s < LOOK_S
+        assert watch.ours_s < LOOK_S
         assert seen.run is Run.STARTING, "this hand never had an answer"
-        began_s = time.monotonic()
+        watch = Stopwatch()
         await ams.look()
-        assert time.monotonic() - began_s < LOOK_S
+        assert watch.ours_s < LOOK_S
         await other.close()
     finally:
         os.kill(ams.pid, signal.SIGCONT)
@@ -55,10 +55,10 @@ async def test_a_probe_finds_a_stopped_postmaster_and_leaves_nothing_behind(
     assert (await ams.observe()).position > before.position, "it has to reach the disk"
     os.kill(ams.pid, signal.SIGSTOP)
     try:
-        began_s = time.monotonic()
+        watch = Stopwatch()
         with pytest.raises(ServerDeaf):
             await ams.server.probe()
-        assert time.monotonic() - began_s < PROBE_S + LOOK_S
+        assert watch.ours_s < PROBE_S + LOOK_S
         assert (await ams.observe()).run is Run.PRIMARY, "sessions that stand go on"
     finally:
         os.kill(ams.pid, signal.SIGCONT)
@@ -185,10 +185,10 @@ async def test_a_stopped_backend_does_not_hold_up_a_look(machine: Machine) -> No
     asyncio.get_running_loop().set_exception_handler(lambda _, told: loop_said.append(told))
     try:
         for expected in (Run.SILENT, Run.SILENT):
-            began_s = time.monotonic()
+            watch = Stopwatch()
             seen = await ams.look()
             assert seen.run is expected
-            assert time.monotonic() - began_s < LOOK_S
+            assert watch.ours_s < LOOK_S
     finally:
         backend.resume()
         os.kill(ams.pid, signal.SIGCONT)
@@ -242,10 +242,10 @@ async def test_the_loop_waits_for_no_disk_to_take_its_settings(machine: Machine)
         await ams.server.set_sync_names(("fra",))
         made.freeze("ams")
         for act in (partial(ams.server.set_sync_names, ()), ams.server.admit, ams.server.detach):
-            began_s = time.monotonic()
+            watch = Stopwatch()
             with pytest.raises(DiskSilent):
                 await act()
-            assert time.monotonic() - began_s < AT_ONCE_S + LOOK_S
+            assert watch.ours_s < AT_ONCE_S + LOOK_S
         made.thaw("ams")
         await ams.server.set_sync_names(("fra",))
         assert await ams.sql("SHOW synchronous_standby_names") == [('ANY 1 ("flightmode_fra")',)]

@@ -91,7 +91,7 @@ def test_statement_mode_refuses_a_transaction_block_and_says_what_to_do():
                     client.execute(text.encode(), prepare=text == "BEGIN")
                 assert "pool_mode" in str(caught.value.diag.message_hint)
         begun = "SELECT count(*) FROM pg_stat_activity WHERE state ~ 'transaction'"
-        assert stage.sql(begun) == 0
+        eventually("no transaction is left open", lambda: stage.sql(begun) == 0)
 
 
 @pytest.mark.parametrize("mode", ["statement", "transaction"])

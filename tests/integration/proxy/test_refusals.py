@@ -105,7 +105,8 @@ def test_a_query_that_somebody_has_ended_is_ended_once(stage: Stage, begins: boo
         thread.join(AT_ONCE_S)
         assert [type(error) for error in raised] == [errors.AdminShutdown]
         assert client.closed
-    assert running(stage, mark) == 0
+    # A backend says farewell before it cleans up.  A second run of the query would never end.
+    eventually("it runs no more", lambda: running(stage, mark) == 0)
 
 
 def test_who_idles_in_a_transaction_for_too_long_is_not_told_of_a_failover(stage: Stage):

@@ -10,6 +10,7 @@ import pytest
 
 from flightmode.errors import DataUnreadable
 from flightmode.postgres.disk import WITHIN_S, Disk
+from tests.stopwatch import Stopwatch
 
 
 @pytest.fixture
@@ -35,11 +36,11 @@ async def test_what_hangs_is_left_and_not_asked_again_before_it_has_answered(
         asked.append(1)
         return hanging.read_text()
 
-    began_s = time.monotonic()
+    watch = Stopwatch()
     for _ in range(3):
         with pytest.raises(DataUnreadable):
             await disk.ask("a file", read)
-    assert time.monotonic() - began_s < 2 * WITHIN_S
+    assert watch.ours_s < 2 * WITHIN_S
     assert len(asked) == 1
     assert await disk.ask("another", lambda: "there") == "there"
 

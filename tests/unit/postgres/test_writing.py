@@ -1,12 +1,12 @@
 """The loop waits for no disk, and what is late is not written over what came after it."""
 
 import asyncio
-import time
 
 import pytest
 
 from flightmode.errors import DiskSilent
 from flightmode.postgres.writing import Writing
+from tests.stopwatch import Stopwatch
 
 SOON_S = 0.05
 
@@ -38,11 +38,11 @@ async def test_what_is_written_in_time_is_done_and_its_errors_are_told() -> None
 
 async def test_what_is_late_holds_up_the_loop_no_longer_and_is_done_before_a_job_writes() -> None:
     writing, file = Writing(), File()
-    began_s = time.monotonic()
+    watch = Stopwatch()
     for _ in range(3):
         with pytest.raises(DiskSilent):
             await writing.at_once("a file", file.late, SOON_S)
-    assert time.monotonic() - began_s < 1.0
+    assert watch.ours_s < 1.0
     job = asyncio.create_task(writing.over())
     await asyncio.sleep(0)
     assert not job.done()
