@@ -11,7 +11,7 @@ from flightmode.errors import RehearsalFailed
 from flightmode.pki import client_context
 
 _DEADLINE = aiohttp.ClientTimeout(total=5.0)
-_WELL_S = 20.0
+_WELL_S = 60.0
 _POLL_S = 0.02
 
 
@@ -41,7 +41,7 @@ async def until_well(cluster: DemoCluster, node: str) -> None:
                 async with session.get(url) as answer:
                     if answer.status == 200:
                         return
-            except aiohttp.ClientError:
-                """It does not listen yet."""
+            except (aiohttp.ClientError, TimeoutError):
+                """It does not listen yet, or its API still loads."""
             await asyncio.sleep(_POLL_S)
     raise RehearsalFailed(f"the agent of {node} is not well after {_WELL_S:.0f} s")

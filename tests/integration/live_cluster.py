@@ -145,7 +145,8 @@ class Live:
         if not certificate:
             tls = ssl.create_default_context(cafile=str(operator / "ca.crt"))
         url = api_url(self.cluster.config, node) + path
-        timeout = aiohttp.ClientTimeout(total=10.0)
+        # The port of a new agent is open while its API still loads.
+        timeout = aiohttp.ClientTimeout(total=30.0)
         async with (
             aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(ssl=tls), timeout=timeout

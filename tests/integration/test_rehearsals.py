@@ -3,10 +3,13 @@
 Clients write all the while, and at the end of each test their ledger must be sound.
 """
 
+import asyncio
 import signal
 from collections.abc import AsyncIterator
 from typing import Any
 
+import aiohttp
+import psutil
 import pytest
 import pytest_asyncio
 
@@ -134,6 +137,20 @@ async def test_no_client_notices_that_an_agent_died(
         assert await backends_of(here, before.state.leader) == backends, "nobody reconnected"
     assert after.state.term == before.state.term
     assert {name: here.cluster.postmaster(name) for name in DATABASES} == servers
+
+
+async def test_a_new_agent_is_waited_for_while_its_api_loads(
+    here: Live, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its port is open before that, so a question gets neither an answer nor a refusal."""
+    monkeypatch.setattr("flightmode.demo.asking._DEADLINE", aiohttp.ClientTimeout(total=0.5))
+    (api,) = psutil.Process(here.cluster.process("wit", "agent").pid).children()
+    api.suspend()
+    waiting = asyncio.create_task(until_well(here.cluster, "wit"))
+    await asyncio.wait({waiting}, timeout=1.0)
+    if api.is_running():  # Else the agent has replaced it.
+        api.resume()
+    await waiting
 
 
 async def test_a_primary_whose_agent_stays_away_is_fenced_and_replaced(here: Live) -> None:
