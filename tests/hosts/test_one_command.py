@@ -17,7 +17,7 @@ pytestmark = [
 async def test_one_command_makes_a_cluster_that_gets_over_the_death_of_its_primary() -> None:
     with founder() as me:
         me.begins()
-        # Four hosts install their packages, on processors that three other parts of the tests use.
+        # Four hosts install their packages, on processors that two other parts of the tests use.
         assert "the cluster is healthy" in me.does("provision", within_s=1500).out
         me.make_database()
         with me.tunnel() as conninfo:
