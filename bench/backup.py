@@ -29,10 +29,11 @@ import typer
 
 from flightmode.api.backups import Backups, backups_of
 from flightmode.config import etcd_endpoints
-from flightmode.demo.cluster import NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
 from flightmode.demo.command import run
 from flightmode.demo.ledger import Attempt, Outcome, check
 from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.names import NODES
 from flightmode.demo.slow import Slow
 from flightmode.demo.workload import Workload
 from flightmode.pki import client_context

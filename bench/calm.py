@@ -18,10 +18,11 @@ import ended
 import typer
 
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster import NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
 from flightmode.demo.lab import Lab
 from flightmode.demo.ledger import Outcome, Verdict, check, write_gap
 from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.names import NODES
 from flightmode.demo.namespaces import NamespaceLab
 from flightmode.demo.workload import Workload
 from flightmode.model.cluster import ClusterState, Mode

@@ -25,10 +25,11 @@ from rich.table import Table
 
 from chaos.lab import ChaosLab
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster import NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
 from flightmode.demo.lab import Lab
 from flightmode.demo.ledger import Verdict, check
 from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.names import NODES
 from flightmode.demo.rehearsals import (
     AGENT_LOST,
     ETCD_LOST,

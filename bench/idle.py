@@ -19,8 +19,9 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
-from flightmode.demo.cluster import DATABASES, NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
 from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.names import DATABASES, NODES
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
 GOALS = {"agent": "1.5 %, 60 MB", "steward": "60 MB"}

@@ -22,8 +22,9 @@ import typer
 
 from chaos.lab import ChaosLab
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster import APP, NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
 from flightmode.demo.ledger import Verdict, check, write_gap
+from flightmode.demo.names import APP, NODES
 from flightmode.demo.proxied import Application
 from flightmode.demo.rehearsals import POWER, Stage, rehearse
 

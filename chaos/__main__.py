@@ -31,7 +31,8 @@ from chaos.run import TIMING, Run, Stage
 from chaos.schedule import rounds
 from chaos.updates import none_to_look_for
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster import APP, NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
+from flightmode.demo.names import APP, NODES
 from flightmode.demo.namespaces import NamespaceLab
 from flightmode.demo.sweep import sweep
 from flightmode.errors import FlightmodeError

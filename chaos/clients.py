@@ -32,9 +32,10 @@ from chaos.work import (
     transfer,
 )
 from flightmode.agent.clock import Clock
-from flightmode.demo.cluster import DATABASES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
 from flightmode.demo.finder import Finder, dropped
 from flightmode.demo.link import Link
+from flightmode.demo.names import DATABASES
 from flightmode.errors import RehearsalFailed
 
 _CONNECT_S = 1.0

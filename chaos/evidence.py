@@ -5,7 +5,8 @@ import shutil
 import sys
 from pathlib import Path
 
-from flightmode.demo.cluster import NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
+from flightmode.demo.names import NODES
 
 _ASK_S = 15.0
 

@@ -19,7 +19,8 @@ from chaos.schedule import Plan, Strike, commits_go_on, takes_hosts
 from chaos.storage import Storage
 from flightmode.agent.clock import Clock
 from flightmode.config.derive import api_url
-from flightmode.demo.cluster import DATABASES, NODES, DemoCluster, Picture
+from flightmode.demo.cluster import DemoCluster, Picture
+from flightmode.demo.names import DATABASES, NODES
 from flightmode.errors import FlightmodeError
 from flightmode.pki import client_context
 from flightmode.provision.rejoin import get_votes

@@ -24,7 +24,8 @@ from chaos.defects.ward import Ward
 from chaos.lab import KIND, ChaosLab, tear_down
 from chaos.reviving import start_what_died
 from chaos.updates import none_to_look_for
-from flightmode.demo.cluster import APP, NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
+from flightmode.demo.names import APP, NODES
 from flightmode.demo.namespaces import NamespaceLab
 from flightmode.demo.sweep import sweep
 from flightmode.demo.workload import Workload

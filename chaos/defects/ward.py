@@ -15,8 +15,9 @@ import psycopg
 from chaos.disks import FILLER
 from chaos.lab import ChaosLab
 from flightmode.config.derive import contacts_of, locations_of
-from flightmode.demo.cluster import WITNESS, DemoCluster
+from flightmode.demo.cluster import DemoCluster
 from flightmode.demo.command import run_beside
+from flightmode.demo.names import WITNESS
 from flightmode.errors import FlightmodeError
 from flightmode.operations.ask import freshness
 from flightmode.operations.client import Cluster

@@ -7,8 +7,8 @@ import signal
 import psutil
 
 from chaos.nemeses.scene import ANY, DATABASE, PRIMARY, STANDBY, Nemesis, Scene, nothing
-from flightmode.demo.cluster import APP
 from flightmode.demo.killing import send, started_ticks
+from flightmode.demo.names import APP
 
 OURS = ("agent", "fence", "etcd")
 # How long systemd would wait for an agent, or less.

@@ -10,8 +10,9 @@ import aiohttp
 
 from chaos.nemeses.scene import ALL, ANY, Nemesis, Scene, nothing
 from flightmode.config import etcd_endpoints
-from flightmode.demo.cluster import NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
 from flightmode.demo.killing import send
+from flightmode.demo.names import NODES
 from flightmode.errors import FlightmodeError, StoreError
 from flightmode.pki import client_context
 from flightmode.provision.rejoin import announce

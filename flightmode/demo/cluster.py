@@ -1,10 +1,7 @@
-"""A whole cluster in a lab: its files, its processes, and what it says of itself."""
+"""A cluster in a lab: its processes, its state in etcd, and how clients connect."""
 
 import asyncio
-import json
 import os
-import pwd
-import shutil
 import sys
 import time
 from collections.abc import Callable, Mapping
@@ -14,41 +11,27 @@ from types import MappingProxyType, TracebackType
 from typing import Self
 from urllib.parse import quote, urlencode
 
-from flightmode.archive.settings import KEY, KEY_ID, PASSPHRASE
 from flightmode.config import Config, etcd_endpoints, parse, policy_of
 from flightmode.config.derive import locations_of
 from flightmode.config.etcd import etcd_argv, initial_cluster
 from flightmode.demo.command import run_beside
+from flightmode.demo.files import Setup, give_away, node_user, write_files
 from flightmode.demo.hearing import Hearing
 from flightmode.demo.lab import Lab
+from flightmode.demo.names import APP, DATABASES, NODES
 from flightmode.demo.preference import prefer
 from flightmode.errors import RehearsalFailed, StoreError
 from flightmode.model.cluster import ClusterState, Mode
-from flightmode.model.member import OPERATOR, Member
+from flightmode.model.member import Member
 from flightmode.model.policy import Policy
 from flightmode.model.server import Run
-from flightmode.notify.addresses import people_secret
 from flightmode.pki import (
-    SECRETS,
-    Authority,
-    applications,
     client_context,
-    make_secrets,
     read_secret,
 )
-from flightmode.pki.files import write_private, write_public
-from flightmode.pki.standing import APPS
-from flightmode.postgres.programs import major_in
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.etcd_members import EtcdMembers
-
-DATABASES = ("ams", "fra")
-WITNESS = "wit"
-NODES = (*DATABASES, WITNESS)
-DEPUTY = "deputy"
-APP = "app"
-"""The host of the application and its proxy, in labs that have one."""
 
 _SETTLE_S = 60.0
 _POLL_S = 0.05
@@ -102,27 +85,13 @@ class DemoCluster:
         alerts: Mapping[str, float | str] = MappingProxyType({}),
         more: str = "",
     ) -> None:
-        """`timing` and `guards`: settings of flightmode.toml other than the defaults.
-
-        `parameters`: of PostgreSQL, besides ours.
-
-        `backups`: by a steward on each database node, into a directory that all hosts share, or
-        where this text of [backup] says.
-
-        `tls`: of PostgreSQL, whose programs may be built without; all else has it always.
-
-        `people`: who gets alerts, and at which address; `alerts`: how patiently.
-
-        `more`: tables of flightmode.toml.
-        """
+        """Write the cluster's files; `Setup` explains the arguments."""
         self.lab = lab
         self.directory = lab.scratch / "cluster"
-        self._user = pwd.getpwnam("postgres") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
         self._toml = self.directory / "flightmode.toml"
-        self._tls = tls
-        self._parameters = parameters
-        self._backups, self._people, self._alerts, self._more = backups, people, alerts, more
-        self._write_files(bin_dir, timing, guards)
+        self._setup = Setup(bin_dir, timing, guards, parameters, tls, backups, people, alerts, more)
+        addresses = {name: host.address for name, host in lab.hosts.items()}
+        write_files(self.directory, addresses, self._setup)
         self.config: Config = parse(self._toml.read_text(), base=self.directory)
         self.policy: Policy = policy_of(self.config)
         self._store = self._new_store()
@@ -143,96 +112,10 @@ class DemoCluster:
 
     # ---------------------------------------------------------------- files
 
-    def _write_files(
-        self, bin_dir: Path, timing: Mapping[str, float], guards: Mapping[str, float]
-    ) -> None:
-        self.directory.mkdir(parents=True)
-        self.directory.chmod(0o755)
-        hosts = self.lab.hosts
-        settings = {"shared_buffers": "64MB", "max_connections": 60, **self._parameters}
-        parameters = ", ".join(f"{name} = {json.dumps(each)}" for name, each in settings.items())
-        lines = [
-            f'[cluster]\nname = "demo"\npostgres_major = {major_in(bin_dir)}\n',
-            *(
-                f'[nodes.{name}]\nkind = "{"witness" if name == WITNESS else "database"}"\n'
-                f'host = "{hosts[name].address}"\n'
-                for name in NODES
-            ),
-            f'[postgres]\ndata_dir = "{{node}}/data"\nsocket_dir = "{{node}}/run"\n'
-            f'bin_dir = "{bin_dir}"\nuser = "{self._user.pw_name}"\n'
-            f"tls = {str(self._tls).lower()}\n"
-            f"parameters = {{ {parameters} }}\n"
-            f'[[postgres.hba]]\ntype = "{"hostssl" if self._tls else "host"}"\n'
-            'address = "0.0.0.0/0"\n',
-            '[[postgres.hba]]\ntype = "local"\n',
-            '[tls]\ndirectory = "{node}/tls"\n[secrets]\ndirectory = "{node}/secrets"\n'
-            '[paths]\nrun_dir = "{node}/run"\nstate_dir = "{node}/state"\n',
-            "[timing]\n" + "".join(f"{key} = {value}\n" for key, value in timing.items()),
-            "[fence]\ncgroup = false\n[guards]\n"
-            + "".join(f"{key} = {value}\n" for key, value in guards.items()),
-        ]
-        if APP in hosts:
-            lines.append(f'[provision.apps.{APP}]\nhost = "{hosts[APP].address}"\n')
-        if self._backups:
-            lines.append(self._repository())
-        lines += [
-            f"[people.{who}]\ndeputy = {str(who == DEPUTY).lower()}\n" for who in self._people
-        ]
-        told = "".join(f"{k} = {json.dumps(v)}\n" for k, v in self._alerts.items())
-        lines += [f"[alerts]\n{told}", self._more]
-        self._toml.write_text("\n".join(lines))
-        authority, apps = Authority.create("demo"), Authority.create("demo applications")
-        shared = self.directory / "secrets"
-        make_secrets(shared, (*SECRETS, PASSPHRASE, KEY_ID, KEY) if self._backups else SECRETS)
-        for who, address in self._people.items():
-            write_private(shared / people_secret(who), f"{address}\n")
-        for name in NODES:
-            home = self.directory / name
-            for room in ("", "run", "state", "etcd"):
-                (home / room).mkdir(mode=0o700)
-            authority.issue_node(name, [hosts[name].address]).save(home / "tls", "node")
-            write_public(home / "tls" / APPS, apps.pem)
-            shutil.copytree(shared, home / "secrets")
-            self._give_away(home)
-        authority.save(self.directory / "ca")
-        apps.save(self.directory / "ca" / "apps")
-        authority.issue_client(OPERATOR).save(self.directory / "operator", "client")
-        shutil.copytree(shared, self.directory / "operator" / "secrets")
-        if APP in hosts:
-            self._write_app(shared)
-            applications.save(apps, authority, APP, self.directory / APP / "tls")
-            self._give_away(self.directory / APP)
-
-    def _repository(self) -> str:
-        """Room for backups, and what flightmode.toml says of it."""
-        if isinstance(self._backups, str):
-            return self._backups
-        room = self.directory / "repository"
-        room.mkdir(mode=0o700)
-        self._give_away(room)
-        return f'[backup]\nkind = "directory"\npath = "{room}"\narchive_every_s = 10\n'
-
     def make_room(self, name: str, room: str) -> None:
         """An empty directory for the node's `etcd` or `state`, when it has lost that."""
         (self.directory / name / room).mkdir(mode=0o700, exist_ok=True)
-        self._give_away(self.directory / name / room)
-
-    def _write_app(self, shared: Path) -> None:
-        """What a host of the application has besides its certificate: one password."""
-        home = self.directory / APP
-        for room in ("run", "secrets"):
-            (home / room).mkdir(mode=0o700, parents=True)
-        shutil.copy(shared / "app", home / "secrets")
-        text = self._toml.read_text().replace("{node}", APP)
-        text += f'[proxy]\nsocket_dir = "{APP}/run"\n'
-        (self.directory / "app.toml").write_text(text)
-
-    def _give_away(self, home: Path) -> None:
-        """The node's own files belong to the user that its agent and Postgres run as."""
-        if os.geteuid() != 0:
-            return
-        for path in (home, *home.rglob("*")):
-            os.chown(path, self._user.pw_uid, self._user.pw_gid)
+        give_away(self.directory / name / room)
 
     def operator_toml(self) -> Path:
         """A flightmode.toml for commands of a person, with the operator's certificate."""
@@ -260,7 +143,7 @@ class DemoCluster:
         if name in DATABASES:
             await self.start_fence(name)
         await self.start_agent(name, first=first)
-        if self._people or (self._backups and name in DATABASES):
+        if self._setup.people or (self._setup.backups and name in DATABASES):
             await self.start_steward(name)
 
     async def start_etcd(self, name: str) -> asyncio.subprocess.Process:
@@ -307,7 +190,7 @@ class DemoCluster:
             async with asyncio.timeout(_SETTLE_S):
                 await stand_in.wait()
         except TimeoutError:
-            raise RehearsalFailed(f"the new agent of {name} does not come") from None
+            raise RehearsalFailed(f"the new agent of {name} did not start") from None
         return new
 
     async def start_proxy(self, *, take_over: bool = False) -> asyncio.subprocess.Process:
@@ -350,8 +233,8 @@ class DemoCluster:
         """Argv that gives up root.  An agent may read all files: the checkout may be root's own."""
         if os.geteuid() != 0:
             return []
-        argv = ["setpriv", f"--reuid={self._user.pw_uid}", f"--regid={self._user.pw_gid}"]
-        argv.append("--clear-groups")
+        user = node_user()
+        argv = ["setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups"]
         if reads_all:
             argv += ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
         return argv
@@ -402,7 +285,7 @@ class DemoCluster:
 
     async def make_database(self) -> None:
         """The application's own database, made as a person would: locally, as the superuser."""
-        picture = await self.until(lambda picture: picture.whole, "the cluster to be whole")
+        picture = await self.until(lambda picture: picture.whole, "a healthy cluster")
         await self.as_superuser(picture.state.leader, "CREATE DATABASE ledger OWNER app")
 
     async def as_superuser(self, name: str, *statements: str) -> None:
@@ -417,10 +300,10 @@ class DemoCluster:
         """How a client reaches the Postgres of one node, as the application's user."""
         settings = self.config.nodes[host]
         ca = self.directory / "operator" / "ca.crt"
-        encryption = f"sslmode=verify-full sslrootcert={ca}" if self._tls else "sslmode=disable"
+        ssl = f"verify-full sslrootcert={ca}" if self._setup.tls else "disable"
         return (
             f"host={settings.host} port={settings.postgres_port} dbname=ledger user=app "
-            f"password={self._app_password} {encryption}"
+            f"password={self._app_password} sslmode={ssl}"
         )
 
     def local(self, host: str) -> str:

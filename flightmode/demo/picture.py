@@ -11,7 +11,8 @@ from rich.table import Table
 from rich.text import Text
 
 from flightmode.agent.clock import Clock
-from flightmode.demo.cluster import NODES, DemoCluster, Picture
+from flightmode.demo.cluster import DemoCluster, Picture
+from flightmode.demo.names import NODES
 from flightmode.model.member import Member
 from flightmode.model.server import Run
 

@@ -12,11 +12,12 @@ from pathlib import Path
 from rich.console import Console
 
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster import APP, NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
 from flightmode.demo.lab import Lab
 from flightmode.demo.ledger import check
 from flightmode.demo.loopback import LoopbackLab
 from flightmode.demo.mistake import drop_and_restore
+from flightmode.demo.names import APP, NODES
 from flightmode.demo.namespaces import NamespaceLab
 from flightmode.demo.picture import LivePicture, tell
 from flightmode.demo.proxied import Application

@@ -9,9 +9,10 @@ from typing import Protocol
 
 from flightmode.agent.clock import Clock
 from flightmode.demo.asking import ask_for_switchover, until_well
-from flightmode.demo.cluster import NODES, WITNESS, DemoCluster, Picture
+from flightmode.demo.cluster import DemoCluster, Picture
 from flightmode.demo.killing import alive
 from flightmode.demo.ledger import Attempt, Outcome, write_gap
+from flightmode.demo.names import NODES, WITNESS
 from flightmode.demo.proxied import Application, Seen, seen
 from flightmode.errors import RehearsalFailed
 from flightmode.model.server import Run

@@ -5,8 +5,8 @@ import time
 import pytest
 
 from flightmode.archive.settings import PASSPHRASE
-from flightmode.demo.cluster import DATABASES
 from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.names import DATABASES
 from tests.integration.live_cluster import live, needs_servers, unborn
 from tests.integration.test_backup_bad_days import (
     NO_DISKS,

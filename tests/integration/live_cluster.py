@@ -23,9 +23,10 @@ import psycopg
 import pytest
 
 from flightmode.config.derive import api_url
-from flightmode.demo.cluster import NODES, DemoCluster, Picture
+from flightmode.demo.cluster import DemoCluster, Picture
 from flightmode.demo.lab import Lab
 from flightmode.demo.ledger import Outcome, Verdict, check
+from flightmode.demo.names import NODES
 from flightmode.demo.workload import Workload
 from flightmode.pki import client_context
 from tests.integration.postgres_server import FLAVOURS, Flavour

@@ -18,9 +18,9 @@ import pytest
 import pytest_asyncio
 
 from flightmode.config import etcd_endpoints, locations_of
-from flightmode.demo.cluster import NODES
 from flightmode.demo.command import run, run_beside
 from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.names import NODES
 from flightmode.pki import client_context
 from flightmode.postgres import files
 from flightmode.postgres.settings import name_of

@@ -14,8 +14,9 @@ import asyncssh
 import pytest
 import pytest_asyncio
 
-from flightmode.demo.cluster import NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
 from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.names import NODES
 from flightmode.operations.place import place
 from flightmode.postgres.adopt import inspect
 from tests.integration.live_cluster import Ran, command, until

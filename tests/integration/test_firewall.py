@@ -13,8 +13,8 @@ import pytest_asyncio
 
 from flightmode.config import Config, parse
 from flightmode.config.reference import sample
-from flightmode.demo.cluster import APP, NODES
 from flightmode.demo.command import run
+from flightmode.demo.names import APP, NODES
 from flightmode.demo.namespaces import NamespaceLab
 from flightmode.provision.wanted import firewall
 from tests.integration.fence_process import eventually

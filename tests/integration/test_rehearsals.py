@@ -15,9 +15,9 @@ import pytest_asyncio
 
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.asking import until_well
-from flightmode.demo.cluster import DATABASES
 from flightmode.demo.killing import alive
 from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.names import DATABASES
 from flightmode.demo.namespaces import NamespaceLab
 from flightmode.demo.rehearsals import (
     HUNG,

@@ -14,8 +14,9 @@ import pytest
 import pytest_asyncio
 
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster import APP, NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
 from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.names import APP, NODES
 from flightmode.demo.namespaces import NamespaceLab
 from flightmode.demo.proxied import Application, Seen
 from flightmode.demo.rehearsals import KILL, SWITCHOVER, Stage, rehearse

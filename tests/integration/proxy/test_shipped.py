@@ -17,8 +17,9 @@ import pytest_asyncio
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flightmode.config.derive import locations_of
-from flightmode.demo.cluster import APP, DATABASES, NODES, DemoCluster
+from flightmode.demo.cluster import DemoCluster
 from flightmode.demo.command import run_beside
+from flightmode.demo.names import APP, DATABASES, NODES
 from flightmode.demo.namespaces import NamespaceLab
 from tests.integration.live_cluster import BIN, TIMING, Live, Ran, needs_servers, until
 
