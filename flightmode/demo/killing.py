@@ -1,6 +1,7 @@
 """Ending processes that do not want to end, and knowing that they did."""
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -13,6 +14,7 @@ import psutil
 from flightmode.errors import RehearsalFailed
 
 _MEMORY_LINE = 6
+_SEGMENT = re.compile(r" (\d+) +(/dev/shm/PostgreSQL\.\d+)$", re.MULTILINE)
 
 
 def kill_until_none(find: Callable[[], Iterable[int]], *, within_s: float = 30.0) -> None:
@@ -21,15 +23,41 @@ def kill_until_none(find: Callable[[], Iterable[int]], *, within_s: float = 30.0
     All are stopped before the first is killed, so that no parent sees its child die first and
     does something about it.  Raises RehearsalFailed when some are left after `within_s`: one that
     waits for a disk ends only when that has answered.
+
+    `find` must name all processes of a PostgreSQL or none: their memory in /dev/shm is freed too.
     """
     deadline_s = time.monotonic() + within_s
     while pids := set(find()):
-        for number in (signal.SIGSTOP, signal.SIGKILL):
-            for pid in pids:
-                send(pid, number)
+        for pid in pids:
+            send(pid, signal.SIGSTOP)
+        segments = {path for pid in pids for path in segments_of(pid)}
+        for pid in pids:
+            send(pid, signal.SIGKILL)
+        for path in segments:
+            path.unlink(missing_ok=True)
         if time.monotonic() > deadline_s:
             raise RehearsalFailed(f"these processes survive SIGKILL: {sorted(pids)}")
         time.sleep(0.005)
+
+
+def segments_of(pid: int) -> set[Path]:
+    """The files in /dev/shm that a process of PostgreSQL has mapped (proc(5), `maps`).
+
+    A killed server leaves them behind, a megabyte or more, until the machine reboots.
+    """
+    try:
+        mapped = _SEGMENT.findall(Path(f"/proc/{pid}/maps").read_text(errors="replace"))
+    except (PermissionError, FileNotFoundError, ProcessLookupError):
+        return set()
+    # A host of tests has its own /dev/shm, where the same name means another file.
+    return {Path(name) for inode, name in mapped if _inode(name) == int(inode)}
+
+
+def _inode(name: str) -> int | None:
+    try:
+        return os.stat(name).st_ino
+    except FileNotFoundError:
+        return None
 
 
 def remove(directory: Path) -> None:
