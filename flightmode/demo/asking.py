@@ -44,4 +44,4 @@ async def until_well(cluster: DemoCluster, node: str) -> None:
             except (aiohttp.ClientError, TimeoutError):
                 """It does not listen yet, or its API still loads."""
             await asyncio.sleep(_POLL_S)
-    raise RehearsalFailed(f"the agent of {node} is not well after {_WELL_S:.0f} s")
+    raise RehearsalFailed(f"the agent of {node} is not healthy after {_WELL_S:.0f} s")

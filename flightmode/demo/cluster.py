@@ -333,7 +333,7 @@ class DemoCluster:
         path = locations_of(self.config, name).data_dir / "postmaster.pid"
         pid = int(path.read_text().splitlines()[0])
         if not os.path.samefile(f"/proc/{pid}/exe", self.postgres_binary):
-            raise RehearsalFailed(f"process {pid} of {path} is not a Postgres")
+            raise RehearsalFailed(f"process {pid} of {path} is not PostgreSQL")
         return pid
 
     def postmaster_or_none(self, name: str) -> int | None:
@@ -373,7 +373,7 @@ class DemoCluster:
 def _told(picture: Picture | None) -> str:
     """What the cluster says of itself, for a message."""
     if picture is None:
-        return "the store has no state to show"
+        return "etcd shows no state"
     state = picture.state
     members = "; ".join(
         f"{m.name}: {m.run}{' streaming' if m.streaming else ''}"

@@ -85,7 +85,7 @@ def _nodes(picture: Picture | None, rate: float) -> Table:
     title = "no answer from etcd"
     if picture is not None:
         state = picture.state
-        held = f"also held by {', '.join(state.sync)}" if state.sync else "held by it alone"
+        held = f"also stored on {', '.join(state.sync)}" if state.sync else "on one disk only"
         title = f"term {state.term}, led by {state.leader}; commits {held}; {rate:.0f} a second"
     table = Table(title=title, title_justify="left", width=90)
     for heading in ("node", "is", "at", "behind", "doing"):

@@ -97,9 +97,9 @@ async def rehearse(rehearsal: Rehearsal, stage: Stage) -> Result:
         healed_s = clock.now_s()
     whole = await cluster.until(lambda p: p.whole, "a healthy cluster again", _BACK_S)
     if not rehearsal.fails_over and (whole.state.leader, whole.state.term) != (before, term):
-        raise RehearsalFailed(f"{rehearsal.title}: {whole.state.reason}, and nobody had to")
+        raise RehearsalFailed(f"{rehearsal.title}: needless failover: {whole.state.reason}")
     ended_s = clock.now_s()
-    stage.say(f"there is a promotable standby again after {ended_s - healed_s:.1f} s")
+    stage.say(f"a standby can take over again after {ended_s - healed_s:.1f} s")
     window = [a for a in stage.workload.history if a.ended_s >= fault_s]
     gap = write_gap(stage.workload.history, fault_s=fault_s, until_s=ended_s)
     note = "; ".join(note for note in notes if note)

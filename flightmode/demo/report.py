@@ -21,7 +21,7 @@ def show(console: Console, results: list[Result], verdict: Verdict, brought: Bro
     )
     console.print(
         f"ledger: {verdict.acknowledged} acknowledged, [bold]{len(verdict.lost)} lost[/bold], "
-        f"{verdict.unknown} unknown ({verdict.unknown_present} of them there), "
+        f"{verdict.unknown} unknown ({verdict.unknown_present} of them committed), "
         f"{verdict.rejected} refused"
     )
     for line in _unpromised(results):
@@ -32,8 +32,8 @@ def show(console: Console, results: list[Result], verdict: Verdict, brought: Bro
     for what, rows in (
         ("LOST", verdict.lost),
         ("TWICE", verdict.duplicates),
-        ("NOBODY WROTE", verdict.phantoms),
-        ("ROLLED BACK, AND THERE", verdict.resurrected),
+        ("NEVER WRITTEN", verdict.phantoms),
+        ("ROLLED BACK, BUT PRESENT", verdict.resurrected),
     ):
         if rows:
             console.print(f"[red]{what}: {len(rows)} rows: {_some(rows)}[/red]")
@@ -52,7 +52,7 @@ def _table(results: list[Result]) -> Table:
         "writes stopped for": [f"{each.gap_s:.2f} s" for each in results],
         "standby again after": [f"{each.back_s:.1f} s" for each in results],
         "commits acknowledged": [str(each.acknowledged) for each in results],
-        "commits not known": [str(each.unknown) for each in results],
+        "commits unknown": [str(each.unknown) for each in results],
         "commits refused": [str(each.rejected) for each in results],
     }
     seen = [each.errors for each in results if each.errors is not None]
@@ -68,7 +68,7 @@ def _errors(seen: list[Seen]) -> dict[str, list[str]]:
     return {
         "errors of idle clients": [_none(each.between) for each in seen],
         "rolled back (40001)": [str(each.rolled_back) for each in seen],
-        "not known (08007)": [str(each.not_known) for each in seen],
+        "unknown (08007)": [str(each.not_known) for each in seen],
         "other errors": [_none(len(each.others)) for each in seen],
     }
 

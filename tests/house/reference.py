@@ -26,10 +26,10 @@ _MADE: Final = "<!-- Made by `python -m tests.house.reference`; not edited by ha
 
 _EXITS: Final = {
     0: "Done; or yes.",
-    1: "No: the cluster could not, or would not, do it; nobody accepts writes; "
-    "with `status --strict`: something is not well; rules differ.",
-    2: "The command line makes no sense: an unknown verb, option or value.",
-    130: "Interrupted by Ctrl-C. What was asked for stays asked for.",
+    1: "No: the cluster failed or refused to do it, or no node accepts writes. "
+    "With `status --strict`: the cluster is not healthy. With `replay`: the decisions differ.",
+    2: "The command line has an unknown verb, option or value.",
+    130: "Interrupted by Ctrl-C. A request that was already sent stays open.",
 }
 """Those that no error has."""
 
@@ -74,11 +74,11 @@ def errors() -> str:
             "Every error has a code that does not change. "
             "The first digit tells where to look: 1 etcd, 2 PostgreSQL, "
             "3 the fence, 4 flightmode.toml and its files, 5 the command line and the API, "
-            "6 what a node decided, 7 the proxy, 8 other machines over ssh, 9 backups. "
+            "6 a node's decisions, 7 the proxy, 8 other machines over ssh, 9 backups. "
             "Nodes show the codes from FM601 to FM699 in `flightmode status` when a person is "
             "needed. Exit status: [exit-codes.md](exit-codes.md).",
             "",
-            "*Again*: trying again may help. At the end stands what to type next.",
+            "*Again*: trying again may help. Each line ends with the command to type next.",
             "",
             *rows,
             "",
@@ -107,9 +107,9 @@ def exit_codes() -> str:
             "",
             _MADE,
             "",
-            "From 64 on they mean what `sysexits.h` says. With `--json` an error is one JSON "
+            "Statuses from 64 up follow `sysexits.h`. With `--json` an error is one JSON "
             'object on standard error: `{"error": {"code", "message", "retry", "hint"}}`; '
-            "a mistake of ours, FM599, also has a `trace`. Status 2 is told in words all the same.",
+            "a bug in Flightmode, FM599, also has a `trace`. Status 2 always prints plain text.",
             "",
             "| status | meaning | errors |",
             "|---|---|---|",
@@ -121,16 +121,16 @@ def exit_codes() -> str:
 
 _SYSEXITS: Final = {
     64: "The command is used wrongly.",
-    65: "Data are not what they should be.",
-    66: "A file that is needed is not there or can't be read.",
-    69: "Something that is needed does not answer or is not there.",
+    65: "The data are invalid.",
+    66: "A required file is missing or can't be read.",
+    69: "A required service or program is missing or does not answer.",
     70: "A fault inside Flightmode.",
     71: "The operating system refused something.",
-    72: "A file of the system is missing.",
-    73: "Something can't be created: it is already there, or may not be.",
+    72: "A system file is missing.",
+    73: "A file or directory can't be created: it exists, or permission is denied.",
     74: "Reading or writing failed.",
     75: "Not now: try again later.",
-    76: "The other side speaks something else.",
+    76: "The other side uses another protocol.",
     77: "Not allowed.",
     78: "The configuration is wrong.",
 }
@@ -151,7 +151,7 @@ def commands() -> str:
     parts = [
         "# flightmode",
         _MADE,
-        "Every verb takes `--help`. Many share these options; each verb names those that it takes:",
+        "Every verb takes `--help`. Each verb lists which of these shared options it takes:",
         "\n".join(f"- {_spelt(each)}: {each.help}{_also(each)}" for each in _shared(group)),
         "Exit status: [exit-codes.md](exit-codes.md).",
     ]
@@ -168,7 +168,7 @@ def _command(name: str, command: Any) -> Iterator[str]:
     own = [
         f"- {_spelt(each)}{_default(each)}: {each.help}"
         for each in command.params
-        if not _is_shared(each)
+        if not _is_shared(each) and not getattr(each, "hidden", False)
     ]
     if own:
         yield "\n".join(own)
@@ -210,7 +210,7 @@ def _shared(group: Any) -> list[Any]:
 
 def _also(parameter: Any) -> str:
     """Where else it may come from."""
-    named = "" if parameter.envvar is None else f" Also as `{parameter.envvar}`."
+    named = "" if parameter.envvar is None else f" Or set `{parameter.envvar}`."
     return f"{named}{_default(parameter)}"
 
 
