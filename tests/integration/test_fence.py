@@ -578,6 +578,6 @@ async def test_a_second_fence_at_the_same_socket_ends(node: Node) -> None:
     argv += ["--postgres-uid", str(node.fence.user.pw_uid)]
     second = await asyncio.create_subprocess_exec(*argv, stderr=asyncio.subprocess.PIPE)
     _, words = await second.communicate()
-    assert b"another fence has this socket" in words
+    assert b"another fence is using this socket" in words
     assert second.returncode == 71
     assert (await node.client.status()).reachable

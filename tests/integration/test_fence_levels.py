@@ -229,7 +229,7 @@ async def test_a_port_whose_rules_are_gone_is_not_called_cut(table: str, freezer
         await fence.client.extend(1, boottime_s() + 0.1)
 
         async def told() -> bool:
-            return "the port could not be cut" in fence.words()
+            return "could not block the port" in fence.words()
 
         await eventually("the fence tries to cut", told)
         assert not (await fence.client.report()).port_cut
@@ -409,7 +409,7 @@ async def test_a_key_that_others_can_read_stops_the_fence(tmp_path: Path) -> Non
     key = tmp_path / "key"
     key.write_bytes(KEY)
     key.chmod(0o644)
-    with pytest.raises(AssertionError, match="others than its owner can read it"):
+    with pytest.raises(AssertionError, match="the file can be read by others"):
         async with FenceProcess("--heartbeat-key", str(key)):
             pass
 

@@ -215,7 +215,7 @@ def as_they_say(line: bytes) -> bytes:
         case "limit_of_time":
             said = f"closing because: {event['reason']} (age=0s)"
         case "server_refused":
-            said = f"server login failed: FATAL {event['reason'].removeprefix('it refused: ')}"
+            said = f"server login failed: FATAL {event['reason'].removeprefix('login refused: ')}"
         case _:
             return b""
     return f"LOG {said}\n".encode()

@@ -18,9 +18,9 @@ WITH_WORDS = "words of ours for: "
 """As `suite.py` notes it of a test that passed."""
 HEAD = """# PgBouncer's tests against Flightmode
 
-PgBouncer's own test suite, run against our proxy. A stand-in (`tests/parity/bouncer.py`) takes the
-place of the `pgbouncer` command: it translates the configuration and keeps the console. Where a
-test wants PgBouncer's words, ours will do (`words.toml`). The tests come from its checkout:
+PgBouncer's own test suite, run against our proxy. A stand-in (`tests/parity/bouncer.py`) replaces
+the `pgbouncer` command: it translates the configuration and keeps the console. Where a test expects
+a PgBouncer message, our equivalent counts (`words.toml`). The tests come from a PgBouncer checkout:
 
 ```
 .venv/bin/python tests/parity/suite.py CHECKOUT --python VENV/bin/python --save ours.json
@@ -49,7 +49,7 @@ def main(
 
 def _counts(found: Outcomes, reference: Outcomes) -> str:
     lines = [
-        "| tests of | passed by PgBouncer here | of these by Flightmode | in words of ours |",
+        "| tests of | passed by PgBouncer here | of these by Flightmode | with our wording |",
         "|---|---:|---:|---:|",
     ]
     passes, ours, reworded = Counter[str](), Counter[str](), Counter[str]()

@@ -14,8 +14,9 @@ impl Supervisor {
             let known = [0, own, self.fittings.user.uid].contains(&uid);
             let token = self.next_client;
             if !known || self.clients.len() >= CLIENTS_MAX || self.watch(&fd, token).is_err() {
-                log::warning(format_args!("refused a caller of uid {uid}"));
-                let message = format!("uid {uid} may not speak to this fence, or too many do");
+                log::warning(format_args!("refused a caller with uid {uid}"));
+                let message =
+                    format!("uid {uid} may not use this fence, or it has too many clients");
                 let error = json!({"code": "peer_refused", "message": message});
                 say(&fd, &json!({"id": null, "error": error}));
                 continue;

@@ -27,7 +27,7 @@ impl Supervisor {
     /// A fence before us may have left something in the cgroup: nobody guards it, so it ends.
     pub fn inherit(&mut self) {
         if self.fittings.cgroup.as_ref().is_some_and(Cgroup::populated) {
-            log::warning("Postgres of an earlier fence still lives in the cgroup: killing it");
+            log::warning("an earlier fence left PostgreSQL running in the cgroup: killing it");
             self.remnants = Some(Role::Primary);
             // Kills it at the first look; what outlives that loses its port, and nobody pets.
             self.escalation = Some(Escalation::fencing(kernel::now_s()));
@@ -49,7 +49,7 @@ impl Supervisor {
             return;
         }
         self.leaving = true;
-        log::info("asked to end: Postgres is stopped first");
+        log::info("asked to exit: stopping PostgreSQL first");
         if !self.tree_empty() && self.escalation.is_none() {
             self.escalation = Some(Escalation::leaving(kernel::now_s()));
             self.look();
@@ -99,7 +99,7 @@ impl Supervisor {
         }
         let boottime_s = kernel::now_s();
         self.last_exit = Some(Exit { pid, code, signal, boottime_s });
-        log::info(format_args!("postmaster {pid} ended: code {code:?}, signal {signal:?}"));
+        log::info(format_args!("postmaster {pid} exited: code {code:?}, signal {signal:?}"));
         self.tell(&json!({
             "event": "exited", "pid": pid.as_raw(), "exit_code": code, "signal": signal,
             "boottime_s": boottime_s,
@@ -114,10 +114,10 @@ impl Supervisor {
         self.permission.stopped();
         if let Some(netcut) = self.fittings.netcut.as_mut().filter(|netcut| netcut.is_cut()) {
             if let Err(error) = netcut.restore() {
-                log::error(format_args!("the port stays cut: {error}"));
+                log::error(format_args!("could not unblock the port: {error}"));
             }
         }
-        log::info("nothing of Postgres is left");
+        log::info("all PostgreSQL processes have exited");
         self.tell(&json!({"event": "tree_empty"}));
     }
 
@@ -139,7 +139,7 @@ impl Supervisor {
         } else {
             running.failed = true;
             let words = spawn::failure(&report);
-            log::error(format_args!("Postgres did not start: {words}"));
+            log::error(format_args!("PostgreSQL did not start: {words}"));
             Err(Refused::new("start_failed", words))
         };
         let reply = protocol::reply(starting.id, answer);
@@ -159,7 +159,7 @@ impl Supervisor {
     /// SIGKILL for everything, again and again until nothing is left.
     pub fn kill_tree(&mut self) {
         self.killing = true;
-        log::warning("SIGKILL for all of Postgres");
+        log::warning("sending SIGKILL to all PostgreSQL processes");
         if let Some(Err(error)) = self.fittings.cgroup.as_ref().map(Cgroup::kill) {
             log::warning(format_args!("cgroup.kill: {error}"));
         }

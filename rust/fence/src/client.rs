@@ -73,7 +73,7 @@ fn lock_beside(path: &Path) -> io::Result<Flock<File>> {
         .custom_flags(libc::O_NOFOLLOW | libc::O_CLOEXEC)
         .open(name)?;
     Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| match errno {
-        nix::Error::EWOULDBLOCK => io::Error::other("another fence has this socket"),
+        nix::Error::EWOULDBLOCK => io::Error::other("another fence is using this socket"),
         errno => errno.into(),
     })
 }

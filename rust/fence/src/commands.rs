@@ -50,7 +50,7 @@ impl Supervisor {
             Command::SetRole { role, term } => self.set_role(role, term)?,
             Command::Stop { mode } => {
                 if self.postmaster.is_none() {
-                    return Err(Refused::new("not_running", "no postmaster runs"));
+                    return Err(Refused::new("not_running", "no postmaster is running"));
                 }
                 self.signal_postmaster(mode.signal());
             }
@@ -99,10 +99,13 @@ impl Supervisor {
         let allowed = self.permission.allows(term, kernel::now_s());
         let known = self.permission.term();
         let Some(running) = &mut self.postmaster else {
-            return Err(Refused::new("not_running", "no postmaster runs"));
+            return Err(Refused::new("not_running", "no postmaster is running"));
         };
         if term < known {
-            return Err(Refused::new("older_term", format!("term {known} is known here")));
+            return Err(Refused::new(
+                "older_term",
+                format!("the fence is already in term {known}"),
+            ));
         }
         match (running.role, role) {
             (Role::Primary, Role::Standby) => {
@@ -112,7 +115,7 @@ impl Supervisor {
             (_, Role::Primary) if !allowed => Err(no_permission(term)),
             _ => {
                 running.role = role;
-                log::info(format_args!("term {term}: the running Postgres is {role:?}"));
+                log::info(format_args!("term {term}: PostgreSQL now runs as {role:?}"));
                 Ok(())
             }
         }
@@ -122,7 +125,7 @@ impl Supervisor {
         self.startable(start)?;
         self.permit(start)?;
         if let Some(Err(error)) = self.fittings.netcut.as_mut().map(NetCut::stand_again) {
-            log::warning(format_args!("the port can't be cut: {error}"));
+            log::warning(format_args!("the fence will be unable to block the port: {error}"));
         }
         let user = self.fittings.change_user.then_some(&self.fittings.user);
         let procs = self.fittings.cgroup.as_ref().map(tree::Cgroup::procs);
@@ -157,25 +160,25 @@ impl Supervisor {
     /// Whether the request makes sense and nothing is in its way.
     fn startable(&mut self, start: &Start) -> Result<(), Refused> {
         if self.leaving {
-            return Err(Refused::new("leaving", "this fence was asked to end"));
+            return Err(Refused::new("leaving", "this fence is shutting down"));
         }
         let user = &self.fittings.user;
         if start.uid != user.uid || !user.groups.contains(&start.gid) {
-            let words = format!("this fence starts processes of uid {} alone", user.uid);
+            let words = format!("this fence starts processes only as uid {}", user.uid);
             return Err(Refused::new("wrong_user", words));
         }
         if !start.argv.first().is_some_and(|program| program.starts_with('/')) {
             return Err(Refused::new("bad_request", "the program's path is not absolute"));
         }
         if let Some(running) = &self.postmaster {
-            let words = format!("postmaster {} runs already", running.pid);
+            let words = format!("postmaster {} is already running", running.pid);
             return Err(Refused::new("already_running", words));
         }
         if self.remnants.is_none() {
             self.find_strangers(start);
         }
         if self.remnants.is_some() {
-            let words = "something of an earlier Postgres still lives; `kill` ends it";
+            let words = "processes of an earlier PostgreSQL are still running; `kill` ends them";
             return Err(Refused::new("remnants", words));
         }
         Ok(())
@@ -187,7 +190,7 @@ impl Supervisor {
         let places: Vec<&Path> = arguments.chain([start.directory.as_path()]).collect();
         self.strangers = tree::strangers(&places);
         for (pid, _) in &self.strangers {
-            log::warning(format_args!("process {pid} is a Postgres in this directory, not ours"));
+            log::warning(format_args!("another PostgreSQL (process {pid}) uses this directory"));
             self.remnants = Some(Role::Primary);
         }
     }
@@ -201,7 +204,7 @@ impl Supervisor {
                 self.extend(start.term, deadline_s, start.counted_s)?;
             }
             (Role::Primary, None) if start.term < self.permission.term() => {
-                let words = format!("term {} is known here", self.permission.term());
+                let words = format!("the fence is already in term {}", self.permission.term());
                 return Err(Refused::new("older_term", words));
             }
             (Role::Primary, None) => {}
@@ -280,6 +283,6 @@ impl Supervisor {
 }
 
 fn no_permission(term: u64) -> Refused {
-    let words = format!("no permission to run a primary in term {term} is in force");
+    let words = format!("no valid permission to run a primary in term {term}");
     Refused::new("no_permission", words)
 }

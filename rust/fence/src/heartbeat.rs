@@ -42,13 +42,13 @@ impl Heartbeat {
     /// Reads the key and opens the sockets; sends to nobody yet.
     pub fn open(node: &str, key_file: &Path, started_s: f64) -> io::Result<Self> {
         if fs::metadata(key_file)?.permissions().mode() & 0o077 != 0 {
-            let words = "others than its owner can read it: chmod 600";
+            let words = "the file can be read by others: chmod 600";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, words));
         }
         let text = fs::read(key_file)?;
         let key = text.trim_ascii();
         if key.len() < KEY_MIN {
-            let words = format!("a key has at least {KEY_MIN} bytes");
+            let words = format!("the key must have at least {KEY_MIN} bytes");
             return Err(io::Error::new(io::ErrorKind::InvalidData, words));
         }
         let key = Hmac::new_from_slice(key).map_err(io::Error::other)?;

@@ -166,7 +166,7 @@ fn lock_memory() -> Result<(), String> {
     // With a limit on locked memory, MCL_FUTURE makes allocations fail once it is reached.
     if !nix::unistd::geteuid().is_root() {
         let _ = mlockall(MlockAllFlags::MCL_CURRENT);
-        return Err("needs root for future pages; present ones at most".into());
+        return Err("needs root to lock future pages; at most the current pages are locked".into());
     }
     mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE).map_err(|e| e.to_string())
 }

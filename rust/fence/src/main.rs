@@ -95,7 +95,7 @@ fn fit(options: &Options) -> io::Result<Fittings> {
     let dog = options.watchdog.as_ref();
     let watchdog = wanted(&mut missing, "watchdog", dog.map(|(path, s)| Watchdog::open(path, *s)));
     for words in protection.refused.iter().chain(&missing) {
-        log::warning(format_args!("not had: {words}"));
+        log::warning(format_args!("not available: {words}"));
     }
     Ok(Fittings {
         node: options.node.clone(),
@@ -122,10 +122,10 @@ fn user(asked: Option<u32>) -> io::Result<User> {
     let own = geteuid();
     let uid = asked.map_or(own, Uid::from_raw);
     if uid.is_root() {
-        return Err(io::Error::other("Postgres never runs as root: give --postgres-uid"));
+        return Err(io::Error::other("PostgreSQL must not run as root: pass --postgres-uid"));
     }
     if !own.is_root() && uid != own {
-        return Err(io::Error::other("only root can run Postgres as somebody else"));
+        return Err(io::Error::other("only root can run PostgreSQL as another user"));
     }
     let found = nix::unistd::User::from_uid(uid)?;
     let found =

@@ -8,19 +8,19 @@ use lexopt::prelude::*;
 use crate::log::Level;
 
 pub const USAGE: &str = "\
-flightmode-fence: the parent of Postgres; it stops it when its permission to run ends.
+flightmode-fence: the parent process of PostgreSQL. It stops PostgreSQL when the permission ends.
 
 usage: flightmode-fence --socket PATH --node NAME [OPTION…]
 
-  --socket PATH         where it listens (Unix, SOCK_SEQPACKET, mode 0600)
+  --socket PATH         the socket to listen on (Unix, SOCK_SEQPACKET, mode 0600)
   --node NAME           this node's name, for heartbeats
-  --postgres-uid UID    whom Postgres runs as; needed as root, else it is our own
-  --cgroup PATH         a directory of cgroup2 for Postgres alone; made if need be
-  --nft-table NAME      cut Postgres' port by a table of nftables when SIGKILL is not enough
-  --nft-port PORT       the port to cut
-  --watchdog PATH       a watchdog device, left to bite when all else fails
-  --watchdog-timeout S  after how many seconds it bites (5)
-  --heartbeat-key PATH  a file with the key that heartbeats are signed with
+  --postgres-uid UID    the uid that PostgreSQL runs as (the fence's own); required as root
+  --cgroup PATH         a cgroup2 directory only for PostgreSQL; created if missing
+  --nft-table NAME      the nftables table that blocks the port if SIGKILL is not enough
+  --nft-port PORT       PostgreSQL's port, for --nft-table
+  --watchdog PATH       a watchdog device; it resets the machine if all else fails
+  --watchdog-timeout S  the watchdog's timeout in seconds (5)
+  --heartbeat-key PATH  a file with the key that signs heartbeats
   --log-level LEVEL     debug, info, warning or error (info)
   --version, --help
 ";
@@ -87,7 +87,7 @@ impl Given {
         let nft = match (self.nft_table, self.nft_port) {
             (None, None) => None,
             (Some(table), Some(port)) => Some((table, port)),
-            _ => return Err("--nft-table and --nft-port go together".into()),
+            _ => return Err("--nft-table and --nft-port must be used together".into()),
         };
         let timeout_s = self.watchdog_timeout_s.unwrap_or(5).max(2);
         Ok(Options {
@@ -104,12 +104,12 @@ impl Given {
 }
 
 fn level(text: &str) -> Result<Level, String> {
-    Level::parse(text).ok_or_else(|| "it is debug, info, warning or error".into())
+    Level::parse(text).ok_or_else(|| "must be debug, info, warning or error".into())
 }
 
 fn node(text: &str) -> Result<String, String> {
     let fits = (1..=63).contains(&text.len());
-    fits.then(|| text.to_owned()).ok_or_else(|| "a name has 1 to 63 bytes".into())
+    fits.then(|| text.to_owned()).ok_or_else(|| "the name must have 1 to 63 bytes".into())
 }
 
 /// A name that can stand in a ruleset as it is.
@@ -119,7 +119,7 @@ fn word(text: &str) -> Result<String, String> {
     let fits =
         letters && text.len() <= 31 && text.starts_with(|first: char| first.is_ascii_alphabetic());
     fits.then(|| text.to_owned())
-        .ok_or_else(|| "a table has up to 31 letters, digits, - and _".into())
+        .ok_or_else(|| "must be a letter, then up to 30 letters, digits, - or _".into())
 }
 
 #[cfg(test)]

@@ -111,20 +111,21 @@ impl From<Refusal> for Refused {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::OlderTerm { known } => {
-                Self::new("older_term", format!("term {known} is known here"))
+                Self::new("older_term", format!("the fence is already in term {known}"))
             }
             Refusal::NotStopped => Self::new(
                 "not_stopped",
-                "the last permission has ended, and what ran under it is not gone yet",
+                "the last permission has ended, but its PostgreSQL has not stopped yet",
             ),
             Refusal::Past { late_s } => Self::new(
                 "past_deadline",
-                format!("that deadline was {late_s:.3} s ago, and nothing else is in force"),
+                format!("the deadline passed {late_s:.3} s ago, and no other permission is valid"),
             ),
-            Refusal::StoodStill => {
-                Self::new("stood_still", "this machine may have stood still since that counted")
-            }
-            Refusal::NotATime => Self::new("bad_request", "the deadline is no finite number"),
+            Refusal::StoodStill => Self::new(
+                "stood_still",
+                "this machine may have been frozen since the deadline was computed",
+            ),
+            Refusal::NotATime => Self::new("bad_request", "the deadline is not a finite number"),
         }
     }
 }

@@ -47,9 +47,9 @@ const STEPS: [&str; 9] = [
 /// What the child said before it gave up.
 pub fn failure(report: &[u8]) -> String {
     let [step, rest @ ..] = report else {
-        return "the child ended without a word".into();
+        return "the child process exited without a report".into();
     };
-    let what = STEPS.get(usize::from(*step)).unwrap_or(&"go on");
+    let what = STEPS.get(usize::from(*step)).unwrap_or(&"continue");
     let errno = rest.try_into().map_or(0, i32::from_ne_bytes);
     format!("could not {what}: {}", std::io::Error::from_raw_os_error(errno))
 }
@@ -224,6 +224,6 @@ mod tests {
 
     #[test]
     fn a_silent_end_is_told_too() {
-        assert_eq!(failure(&[]), "the child ended without a word");
+        assert_eq!(failure(&[]), "the child process exited without a report");
     }
 }

@@ -176,7 +176,7 @@ impl Supervisor {
             PULSES => self.pulse(),
             CLOCK_SET => {
                 if let Err(errno) = kernel::watch_clock_set(&self.clock_set) {
-                    log::warning(format_args!("the wall clock is not watched any more: {errno}"));
+                    log::warning(format_args!("can no longer watch the wall clock: {errno}"));
                 }
             }
             DOOR => self.admit(),
@@ -261,8 +261,8 @@ impl Supervisor {
             return;
         };
         match netcut.cut() {
-            Ok(()) => log::error("Postgres outlives SIGKILL: its port is cut"),
-            Err(error) => log::error(format_args!("the port could not be cut: {error}")),
+            Ok(()) => log::error("PostgreSQL survived SIGKILL: its port is now blocked"),
+            Err(error) => log::error(format_args!("could not block the port: {error}")),
         }
     }
 
@@ -291,7 +291,7 @@ impl Supervisor {
             return;
         }
         if let Some(Err(error)) = self.fittings.watchdog.as_mut().map(Watchdog::pet) {
-            log::warning(format_args!("the watchdog was not petted: {error}"));
+            log::warning(format_args!("could not pet the watchdog: {error}"));
         }
     }
 
@@ -301,7 +301,7 @@ impl Supervisor {
             cgroup.remove();
         }
         if let Some(Err(error)) = self.fittings.netcut.as_mut().map(NetCut::remove) {
-            log::warning(format_args!("the nftables table stays: {error}"));
+            log::warning(format_args!("could not remove the nftables table: {error}"));
         }
         if let Some(Err(error)) = self.fittings.watchdog.take().map(Watchdog::disarm) {
             log::error(format_args!("the watchdog is still armed: {error}"));

@@ -111,7 +111,7 @@ impl Cgroup {
     pub fn open(directory: &Path) -> io::Result<Self> {
         let parent = directory.parent().unwrap_or(directory);
         if !parent.join("cgroup.procs").exists() {
-            let words = format!("{} is no directory of cgroup2", parent.display());
+            let words = format!("{} is not a cgroup2 directory", parent.display());
             return Err(io::Error::new(io::ErrorKind::NotFound, words));
         }
         match fs::create_dir(directory) {

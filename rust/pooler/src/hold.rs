@@ -87,7 +87,7 @@ pub fn on_server_lost(moment: Moment) -> Verdict {
 pub fn on_ended_idle(moment: Moment) -> Verdict {
     match on_server_lost(moment) {
         Verdict::Tell(failure) if failure.sqlstate == "40001" => Verdict::Tell(Failure {
-            message: "rolled back: the session was ended at the server, idle in its transaction"
+            message: "rolled back: the server ended the session while it was idle in a transaction"
                 .into(),
             ..failure
         }),
@@ -123,7 +123,7 @@ pub fn on_budget_over(asked: bool, held_s: f64) -> Failure {
     Failure {
         sqlstate: if asked { "08006" } else { "57P03" },
         message: message.into(),
-        hint: "Try again; run `flightmode status` to see what the cluster waits for.",
+        hint: "Try again; run `flightmode status` to see what the cluster is waiting for.",
         after: TxStatus::Idle,
     }
 }
@@ -141,7 +141,7 @@ fn rolled_back(after: TxStatus) -> Failure {
 fn half_read() -> Failure {
     Failure {
         message: "the server was lost in the middle of the answer".into(),
-        hint: "If it only reads, try again; else check first whether the change is there.",
+        hint: "Retry if the statement only reads; else first check whether the change was applied.",
         ..unknown("the statement")
     }
 }
@@ -153,7 +153,7 @@ fn unknown(what: &str) -> Failure {
             "the server was lost before it answered {what}: it may or may not have committed"
         )
         .into(),
-        hint: "Check whether the change is there before you retry.",
+        hint: "Check if the change was applied before you retry.",
         after: TxStatus::Idle,
     }
 }

@@ -257,7 +257,7 @@ impl Asked {
     /// Who can be asked now.  Raises why nobody can.
     fn askable(&self) -> Result<(NodeId, Target), Failure> {
         let found = (self.place.now)();
-        let found = found.ok_or_else(|| Failure::Passing("no server can be asked".to_owned()))?;
+        let found = found.ok_or_else(|| Failure::Passing("no server is available".to_owned()))?;
         match &*self.failed.borrow() {
             // Those who waited for their turn do not each wait for a host that is gone.
             Some((node, at, wrong)) if *node == found.0 && at.elapsed() < AGAIN => {
@@ -282,7 +282,7 @@ impl Asked {
                 Err(Failure::Passing("no answer in time".to_owned()))
             }),
             () = self.left(node) => {
-                return Err(Failure::Passing("another server is to be asked".to_owned()));
+                return Err(Failure::Passing("the server to query has changed".to_owned()));
             }
         };
         if let Err(wrong) = &said {
@@ -403,7 +403,7 @@ async fn run(server: &mut Server, sql: &str, user: &str) -> Result<Answered, Str
                 .map_err(broken)?
                 == 0
             {
-                return Err("its session was closed".to_owned());
+                return Err("the auth_query connection was closed".to_owned());
             }
             continue;
         };
@@ -412,7 +412,7 @@ async fn run(server: &mut Server, sql: &str, user: &str) -> Result<Answered, Str
         match read.map_err(|wrong| wrong.to_string())? {
             FromServer::DataRow(body) => answer = Ok(last_of(body)),
             FromServer::Error(report) if report.is_fatal() => {
-                return Err("its session was ended".to_owned());
+                return Err("the server ended the auth_query session".to_owned());
             }
             FromServer::Error(report) => {
                 let words = report.field(b'M').unwrap_or_default();

@@ -76,7 +76,7 @@ pub async fn strike(
     let target = pool.node_of(server).and_then(|node| hub.target_of(node));
     if let Some(target) = target {
         if let Err(wrong) = server::cancel(&target, key, CANCEL_WITHIN).await {
-            tracing::warn!("a cancel did not get through: {wrong}");
+            tracing::warn!("a cancel request failed: {wrong}");
             // It may strike yet, and must not strike the next client.
             pool.machine.borrow_mut().close_after(server);
         }

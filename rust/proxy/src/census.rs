@@ -103,14 +103,22 @@ impl Counts {
         };
         if most > 0 && of(&self.databases, who.database) >= most {
             let name = who.database;
-            return Some(format!("database \"{name}\" has its {most} connections"));
+            return Some(format!(
+                "database \"{name}\" is at its limit of {most} connections"
+            ));
         }
         if user > 0 && of(&self.users, who.user) >= user {
-            return Some(format!("user \"{}\" has its {user} connections", who.user));
+            return Some(format!(
+                "user \"{}\" is at its limit of {user} connections",
+                who.user
+            ));
         }
         let most = limits.per_ip;
         if most > 0 && !who.address.is_empty() && of(&self.addresses, who.address) >= most {
-            return Some(format!("{} has its {most} connections", who.address));
+            return Some(format!(
+                "{} is at its limit of {most} connections",
+                who.address
+            ));
         }
         None
     }
@@ -157,7 +165,7 @@ mod tests {
         );
         assert!(census.enter(who("ada", "::1"), &config).is_ok());
         let refused = census.enter(who("ada", "::1"), &config).unwrap_err();
-        assert_eq!(refused, "user \"ada\" has its 1 connections");
+        assert_eq!(refused, "user \"ada\" is at its limit of 1 connections");
         assert!(census.enter(who("bob", "::1"), &config).is_ok());
         assert!(census.enter(who("eve", "::1"), &config).is_err());
         census.leave(who("ada", "::1"));

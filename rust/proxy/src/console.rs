@@ -40,14 +40,14 @@ const HELP: &str = "
   SHOW HELP|POOLS|CLIENTS|SERVERS|STATS|DATABASES|USERS|CONFIG|TOPOLOGY
   SHOW STATS_TOTALS|STATS_AVERAGES|TOTALS
   SHOW LISTENERS|LISTS|MEM|STATE|VERSION
-  PAUSE [db]      let what runs end, then keep no server; clients wait
+  PAUSE [db]      wait for running work, then close the servers; clients wait
   RESUME [db]
-  RECONNECT [db]  replace each server when nobody uses it
+  RECONNECT [db]  replace each server once it is idle
   KILL [db]       close clients and servers at once; new clients wait for RESUME
-  KILL_CLIENT id  close one client, by its number in SHOW CLIENTS
-  DRAIN [seconds] let nobody in; send each client away between two transactions
+  KILL_CLIENT id  close one client, by its id in SHOW CLIENTS
+  DRAIN [seconds] refuse new clients; close each client between transactions
   RELOAD          read the settings again
-  SHUTDOWN        end";
+  SHUTDOWN        stop the proxy";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rights {
@@ -120,7 +120,7 @@ pub async fn serve(
     let who = peer(address);
     let Some(rights) = rights(&config.admin, &guest.user, kind) else {
         let words = format!(
-            "user \"{}\" is neither in admin.users nor in admin.stats_users",
+            "user \"{}\" is in neither proxy.admin_users nor proxy.stats_users",
             guest.user
         );
         return refuse(guest.stream, hub, "42501", &words, &who).await;
@@ -195,7 +195,7 @@ impl Console {
                     ready(&mut out);
                 }
                 _ if !std::mem::replace(&mut self.skipping, true) => {
-                    let words = "the console speaks the simple protocol only";
+                    let words = "the console supports only the simple query protocol";
                     Report::new("ERROR", "0A000", words).write_error(&mut out);
                 }
                 _ => (),
@@ -238,7 +238,7 @@ impl Console {
     async fn query(&mut self, text: &str, out: &mut Vec<u8>) -> Result<(), Wrong> {
         let asked = read(text)?;
         if self.rights == Rights::Stats && !matches!(asked, Asked::Show(_) | Asked::Nothing) {
-            return Err(wrong("42501", "a user of admin.stats_users may only SHOW"));
+            return Err(wrong("42501", "a user in proxy.stats_users may only SHOW"));
         }
         let tag = match asked {
             Asked::Nothing => {
@@ -251,8 +251,8 @@ impl Console {
             }
             Asked::Show(what) => {
                 let table = show::table(&self.hub, &what).await;
-                let table = table
-                    .ok_or_else(|| wrong("42601", format!("nothing is known of SHOW {what}")))?;
+                let table =
+                    table.ok_or_else(|| wrong("42601", format!("unknown command: SHOW {what}")))?;
                 table.write(out);
                 "SHOW"
             }
@@ -276,7 +276,7 @@ impl Console {
     }
 
     async fn carry_out(&mut self, command: &Command) -> Result<(), Wrong> {
-        tracing::info!(user = self.user, ?command, "an operator's command");
+        tracing::info!(user = self.user, ?command, "console command");
         let shards = self.hub.shards.clone();
         let answers = shards.ask(shards.prepared(command)).await;
         let outcome = Outcome::sum(answers);
@@ -284,7 +284,7 @@ impl Console {
             return Err(wrong(sqlstate, words));
         }
         if let (Command::KillClient { id }, 0) = (command, outcome.clients) {
-            return Err(wrong("42704", format!("no client has the number {id}")));
+            return Err(wrong("42704", format!("no client has the id {id}")));
         }
         if let Command::Pause { database } = command {
             self.wait_for_end(database.as_deref()).await?;
@@ -318,7 +318,7 @@ impl Console {
         };
         tokio::select! {
             () = ended => Ok(()),
-            () = gone => Err(wrong("57014", "it is paused; something still runs")),
+            () = gone => Err(wrong("57014", "paused, but some clients are still active")),
         }
     }
 }
@@ -348,20 +348,20 @@ fn read(text: &str) -> Result<Asked, Wrong> {
                     .parse()
                     .ok()
                     .filter(|s: &f64| s.is_finite() && *s >= 0.0)
-                    .ok_or_else(|| wrong("22023", format!("{rest} is no number of seconds")))?,
+                    .ok_or_else(|| wrong("22023", format!("{rest} is not a number of seconds")))?,
             };
             Asked::Do("DRAIN", Command::Drain { within_s })
         }
         "kill_client" => {
             let id = rest
                 .parse()
-                .map_err(|_| wrong("22023", format!("{rest} is no number of SHOW CLIENTS")))?;
+                .map_err(|_| wrong("22023", format!("{rest} is not an id from SHOW CLIENTS")))?;
             Asked::Do("KILL_CLIENT", Command::KillClient { id })
         }
         "reload" => Asked::Reload,
         "shutdown" => Asked::Shutdown,
         "set" => {
-            let words = "settings are changed in flightmode.toml, and then with RELOAD";
+            let words = "to change a setting, edit flightmode.toml and then run RELOAD";
             return Err(wrong("0A000", words));
         }
         _ => return Err(wrong("42601", format!("the console has no command {verb}"))),

@@ -265,7 +265,7 @@ impl Proxy {
                 hub.keep();
                 for socket in opened {
                     if let Err(wrong) = listen::begin(socket, hub) {
-                        tracing::error!("it does not listen again: {wrong}");
+                        tracing::error!("could not resume listening: {wrong}");
                     }
                 }
             });

@@ -53,11 +53,11 @@ pub fn open_all(config: &Config, handed: Vec<OwnedFd>) -> Result<Vec<Vec<Opened>
     let mut all: Vec<Vec<Opened>> = (0..shards).map(|_| Vec::new()).collect();
     let mut known = Vec::new();
     for socket in handed.into_iter().map(Socket::from) {
-        let place = place_of(&socket).map_err(|wrong| not_open("a socket handed over", wrong))?;
+        let place = place_of(&socket).map_err(|wrong| not_open("an inherited socket", wrong))?;
         let kind = kind_of(config, &place);
         socket
             .set_nonblocking(true)
-            .map_err(|wrong| not_open("a socket handed over", wrong))?;
+            .map_err(|wrong| not_open("an inherited socket", wrong))?;
         share(&Opened { socket, kind }, &mut all)?;
         known.push(place);
     }
@@ -116,7 +116,7 @@ fn place_of(socket: &Socket) -> io::Result<Place> {
         (None, Some(path)) => Ok(Place::File(path.to_owned())),
         (None, None) => Err(io::Error::new(
             io::ErrorKind::InvalidInput,
-            "neither TCP nor a file",
+            "neither a TCP nor a Unix socket",
         )),
     }
 }
@@ -148,7 +148,7 @@ fn kind_of(config: &Config, place: &Place) -> Kind {
 fn share(opened: &Opened, all: &mut [Vec<Opened>]) -> Result<(), StartError> {
     for of_shard in all {
         let copy = opened.share();
-        of_shard.push(copy.map_err(|wrong| not_open("a socket of all shards", wrong))?);
+        of_shard.push(copy.map_err(|wrong| not_open("a socket shared by all shards", wrong))?);
     }
     Ok(())
 }
@@ -250,7 +250,7 @@ pub fn begin(opened: Opened, hub: &Rc<Hub>) -> io::Result<()> {
                 Ok((stream, address)) => let_in(stream, address, &hub, kind),
                 Err(wrong) => {
                     // Out of descriptors, mostly: those who are in go on, and some will leave.
-                    tracing::error!("no client can be let in: {wrong}");
+                    tracing::error!("could not accept a client: {wrong}");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             }

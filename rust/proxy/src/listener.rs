@@ -97,7 +97,7 @@ async fn keep(hub: Rc<Hub>, pool: Rc<PoolOf>) {
         pool.audience.on_lost();
         if pool.audience.is_wanted() {
             let (database, user) = (&pool.key.database, &pool.key.user);
-            tracing::warn!(database, user, "what listens for clients has ended: {why}");
+            tracing::warn!(database, user, "the LISTEN connection has ended: {why}");
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -161,7 +161,7 @@ async fn log_in(
                 node = hub.name_of(node),
                 database = pool.key.database,
                 user = pool.key.user,
-                "no session that listens: {wrong}"
+                "could not open the LISTEN connection: {wrong}"
             );
             pool.audience.refuse_waiting();
             tokio::time::sleep(patience.pause).await;
@@ -205,13 +205,13 @@ impl<'a> Session<'a> {
         loop {
             self.say_all();
             if !pool.audience.is_wanted() {
-                return self.part("nobody listens any more").await;
+                return self.part("no client is listening").await;
             }
             if pool.machine.borrow().is_paused() {
                 return self.part("paused").await;
             }
             if pool.audience.renews.take() {
-                return self.part("other settings").await;
+                return self.part("the settings have changed").await;
             }
             let is_asked = self.is_new || pool.audience.channels.borrow().is_asked();
             if !was_asked {
@@ -228,7 +228,7 @@ impl<'a> Session<'a> {
                 () = pool.audience.changed.notified() => (),
                 _ = terms.changed() => return self.part("the term has ended").await,
                 () = tokio::time::sleep_until(heard + WITHIN), if is_asked => {
-                    return "it does not answer".to_owned();
+                    return "the server does not answer".to_owned();
                 }
             }
             if let Some(why) = self.take_all() {
@@ -247,7 +247,7 @@ impl<'a> Session<'a> {
         }
         match read(&mut server.stream, &mut server.unread, cx) {
             Poll::Pending => Poll::Pending,
-            Poll::Ready(Ok(0)) => Poll::Ready(Some("its server has closed it".to_owned())),
+            Poll::Ready(Ok(0)) => Poll::Ready(Some("the server closed it".to_owned())),
             Poll::Ready(Ok(_)) => Poll::Ready(None),
             Poll::Ready(Err(wrong)) => Poll::Ready(Some(wrong.to_string())),
         }
@@ -283,7 +283,9 @@ impl<'a> Session<'a> {
         let ended = loop {
             let frame = match rules.peek(&unread) {
                 Ok(Some(frame)) if frame.len <= unread.len() => frame,
-                Ok(Some(frame)) if frame.len > LONGEST => break Some("too long".to_owned()),
+                Ok(Some(frame)) if frame.len > LONGEST => {
+                    break Some("a message is too long".to_owned())
+                }
                 Ok(_) => break None,
                 Err(wrong) => break Some(wrong.to_string()),
             };

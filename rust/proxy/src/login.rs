@@ -144,7 +144,7 @@ async fn greet(
         let Ok(Some((opening, _))) = Opening::read(&packet) else {
             return Err(told(
                 "08P01",
-                "a start-up packet that changed while it was read",
+                "the startup packet changed while it was read",
             ));
         };
         let step = greeting
@@ -177,7 +177,7 @@ async fn more(
 ) -> Result<(), Refused> {
     while unread.len() < wanted {
         if unread.len() >= config.limits.preauth_bytes {
-            return Err(told("08P01", "too much was sent before the login"));
+            return Err(told("08P01", "too much data was sent before the login"));
         }
         if stream.read_buf(unread).await? == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
@@ -303,7 +303,7 @@ async fn prove(
         tracing::warn!(user = guest.user, "auth_query: {wrong}");
         told(
             "57P03",
-            "the database can't be asked for this user's secret",
+            "could not look up this user's secret in the database",
         )
     })?;
     let mut early = std::mem::take(&mut guest.negotiation);

@@ -80,7 +80,7 @@ impl PendingLogins {
         if counts.all + in_already >= room {
             let files = self.files;
             return Err(format!(
-                "no descriptor is left for one more client (RLIMIT_NOFILE is {files})"
+                "no file descriptor is left for another client (RLIMIT_NOFILE is {files})"
             ));
         }
         let most = room / 2;
@@ -95,7 +95,7 @@ impl PendingLogins {
             };
             if *of_address >= most {
                 return Err(format!(
-                    "{most} connections of {address} have not logged in yet"
+                    "{most} connections from {address} have not logged in yet"
                 ));
             }
             *of_address += 1;

@@ -26,7 +26,7 @@ pub async fn receive(
     stream.read_exact(&mut head).await?;
     let length = usize::from(u16::from_be_bytes([head[14], head[15]]));
     if head[..12] != *SIGNATURE || head[12] >> 4 != 2 || length > LONGEST {
-        return Err(wrong("no header of the PROXY protocol, version 2"));
+        return Err(wrong("no PROXY protocol version 2 header"));
     }
     let mut rest = vec![0; length];
     stream.read_exact(&mut rest).await?;
@@ -34,7 +34,7 @@ pub async fn receive(
         // LOCAL: the balancer looks whether we live.
         0 => Ok(address),
         1 => from(head[13], &rest),
-        _ => Err(wrong("an unknown command of the PROXY protocol")),
+        _ => Err(wrong("unknown PROXY protocol command")),
     }
 }
 
@@ -44,7 +44,7 @@ fn wrong(words: &str) -> io::Error {
 
 /// `family`: of the address and of the transport, a half byte each.
 fn from(family: u8, rest: &[u8]) -> io::Result<Option<SocketAddr>> {
-    let short = || wrong("a header of the PROXY protocol without its addresses");
+    let short = || wrong("the PROXY protocol header lacks its addresses");
     let port = |at: usize| {
         let bytes = rest.get(at..at + 2).ok_or_else(short)?;
         Ok::<_, io::Error>(u16::from_be_bytes([bytes[0], bytes[1]]))
@@ -60,7 +60,7 @@ fn from(family: u8, rest: &[u8]) -> io::Result<Option<SocketAddr>> {
             let ip = IpAddr::V6(Ipv6Addr::from(*ip));
             Ok(Some(SocketAddr::new(ip, port(32)?)))
         }
-        _ => Err(wrong("a header of the PROXY protocol that is not of TCP")),
+        _ => Err(wrong("the PROXY protocol header is not for TCP")),
     }
 }
 

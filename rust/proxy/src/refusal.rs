@@ -7,18 +7,18 @@ use flightmode_wire::report::Report;
 /// Why there is no session.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    #[error("it can't be reached: {0}")]
+    #[error("the server can't be reached: {0}")]
     Unreachable(#[from] io::Error),
-    #[error("it did not answer in time")]
+    #[error("the server did not answer in time")]
     Timeout,
-    #[error("it refused: {message}")]
+    #[error("login refused: {message}")]
     Refused {
         sqlstate: String,
         message: String,
         /// The name of what refused, which no translation changes.
         routine: String,
     },
-    #[error("it speaks something else: {0}")]
+    #[error("protocol error: {0}")]
     Protocol(String),
 }
 

@@ -349,7 +349,7 @@ impl Relay {
                 let words = format!("waiting for a server, behind {ahead} others");
                 Report::new("NOTICE", "01000", &words).write_notice(&mut self.out());
             }
-            Event::Refused => self.fail("53300", "too many clients wait for a server"),
+            Event::Refused => self.fail("53300", "too many clients are waiting for a server"),
             // It goes when it has taken its turn, and is in already.
             Event::Move => (),
             Event::Denied(sqlstate, words) => self.on_denied(&sqlstate, &words),

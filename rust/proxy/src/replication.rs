@@ -102,7 +102,7 @@ impl Replica {
                     return;
                 }
                 _ = terms.changed() => {
-                    tracing::info!(client = who, "replication ends with the term");
+                    tracing::info!(client = who, "replication ends because the term has ended");
                     return;
                 }
                 event = self.events.recv() => match event {
@@ -168,7 +168,7 @@ fn strike(target: Target, key: Option<Rc<CancelKey>>) {
     let Some(key) = key else { return };
     tokio::task::spawn_local(async move {
         if let Err(wrong) = server::cancel(&target, &key, CANCEL_WITHIN).await {
-            tracing::warn!("a cancel did not get through: {wrong}");
+            tracing::warn!("a cancel request failed: {wrong}");
         }
     });
 }

@@ -35,9 +35,9 @@ pub struct Users {
 pub enum UsersError {
     #[error("{path}: {wrong}")]
     Unreadable { path: String, wrong: std::io::Error },
-    #[error("{path}, line {line}: not `\"name\" \"secret\"`")]
+    #[error("{path}, line {line}: expected `\"name\" \"secret\"`")]
     Line { path: String, line: usize },
-    #[error("{path} can be read by others than its owner: chmod 600 {path}")]
+    #[error("{path} can be read by others: chmod 600 {path}")]
     Modes { path: String },
 }
 
@@ -62,10 +62,7 @@ impl Users {
             let (secret, _) = quoted(rest.trim_start()).ok_or_else(wrong)?;
             let Some(known) = known_of(secret, name.as_bytes(), process_key) else {
                 let line = number + 1;
-                tracing::warn!(
-                    user = name,
-                    "{shown}, line {line}: no secret that can be used"
-                );
+                tracing::warn!(user = name, "{shown}, line {line}: no usable secret");
                 continue;
             };
             by_name.insert(name.into_bytes(), known);

@@ -215,14 +215,18 @@ async fn secure(way: Stream, target: &Target) -> Result<Stream, ConnectError> {
     match stream.read_u8().await? {
         b'S' => (),
         b'N' if target.tls_optional => return Ok(Stream::Tcp(stream)),
-        b'N' => return Err(ConnectError::Protocol("it has no TLS".to_owned())),
+        b'N' => {
+            return Err(ConnectError::Protocol(
+                "the server does not support TLS".to_owned(),
+            ))
+        }
         other => {
-            let words = format!("0x{other:02x} as answer to a request for TLS");
+            let words = format!("unexpected reply 0x{other:02x} to the TLS request");
             return Err(ConnectError::Protocol(words));
         }
     }
     let name = ServerName::try_from(target.host.clone())
-        .map_err(|_| ConnectError::Protocol(format!("{} is no name of a host", target.host)))?;
+        .map_err(|_| ConnectError::Protocol(format!("{} is not a valid host name", target.host)))?;
     let secured = TlsConnector::from(tls).connect(name, stream).await?;
     Ok(Stream::Tls(Box::new(secured)))
 }
@@ -297,7 +301,7 @@ async fn log_in(
             FromServer::Notice(_) | FromServer::NegotiateProtocolVersion { .. } => (),
             other => {
                 return Err(ConnectError::Protocol(format!(
-                    "{other:?} during the login"
+                    "unexpected {other:?} during the login"
                 )))
             }
         }
@@ -325,15 +329,16 @@ fn authenticate(
     answer: &mut Vec<u8>,
 ) -> Result<(), ConnectError> {
     let lacking = || {
-        let words = "it wants a password, and there is none for this user";
+        let words = "the server requires a password, and the proxy has none for this user";
         ConnectError::refused("28P01", words)
     };
     match request {
         Authentication::Ok => (),
         Authentication::Sasl(offer) => {
             let credential = identity.credential.clone().ok_or_else(lacking)?;
-            let mechanism = Scram::choose(offer, binding)
-                .ok_or_else(|| ConnectError::Protocol("it offers no SCRAM-SHA-256".to_owned()))?;
+            let mechanism = Scram::choose(offer, binding).ok_or_else(|| {
+                ConnectError::Protocol("the server does not offer SCRAM-SHA-256".to_owned())
+            })?;
             let started = Scram::new(mechanism, credential, binding.clone(), &nonce())
                 .map_err(|wrong| protocol(&wrong))?;
             let first = started.first();
@@ -357,12 +362,13 @@ fn authenticate(
         }
         Authentication::CleartextPassword | Authentication::Md5Password(_) => {
             // It will say so each time: nobody waits for another answer.
-            let words = "it wants a password in a form that is not safe; use scram-sha-256";
+            let words =
+                "the server asks for a password in a form that is not safe; use scram-sha-256";
             return Err(ConnectError::refused("28P01", words));
         }
         Authentication::Other { number, .. } => {
             return Err(ConnectError::Protocol(format!(
-                "authentication method {number}"
+                "unsupported authentication method {number}"
             )));
         }
     }

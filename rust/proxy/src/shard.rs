@@ -61,7 +61,7 @@ pub async fn serve(
             hub.on_refused(&who, "08P01", &wrong.to_string());
         }
         Ok(Err(Refused::Broken(wrong))) => {
-            tracing::debug!(client = who, "left before it was in: {wrong}");
+            tracing::debug!(client = who, "the client left during the login: {wrong}");
         }
         Err(_) => hub.on_refused(&who, "57014", "too slow to log in"),
     }
@@ -85,7 +85,7 @@ async fn welcome(
     }
     if hub.is_short_of_memory() {
         let words = format!(
-            "no memory for one more client (memory_mb is {})",
+            "no memory for another client (memory_mb is {})",
             config.limits.memory_mb
         );
         return refuse(guest.stream, hub, "53200", &words, &who).await;

@@ -13,6 +13,6 @@ pub enum StartError {
     Users(#[from] UsersError),
     #[error("{0}")]
     Tls(io::Error),
-    #[error("its thread ended: {0}")]
+    #[error("a proxy thread ended: {0}")]
     Thread(String),
 }

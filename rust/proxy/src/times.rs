@@ -84,7 +84,11 @@ fn look(hub: &Rc<Hub>) {
                 let key = entry.at.key.borrow().clone();
                 if let (Some(server), Some(key)) = (entry.at.server.get(), key) {
                     let (hub, id, pool) = (Rc::clone(hub), *id, Rc::clone(&entry.pool));
-                    tell(id, entry, "cancelled: it runs for query_s");
+                    tell(
+                        id,
+                        entry,
+                        "cancelled: the statement ran longer than query_s",
+                    );
                     tokio::task::spawn_local(async move {
                         strike(&hub, id, &pool, server, &key).await;
                     });

@@ -48,7 +48,7 @@ pub fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
         .collect();
     let found = found.map_err(|why| wrong(path, why))?;
     if found.is_empty() {
-        return Err(wrong(path, "holds no certificate"));
+        return Err(wrong(path, "contains no certificate"));
     }
     Ok(found)
 }

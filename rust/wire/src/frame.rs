@@ -78,7 +78,7 @@ pub enum FrameError {
         tag: u8,
     },
     /// A length that this type can't have.
-    #[error("message type 0x{tag:02x} with {len} bytes, of which {least} to {most} are allowed")]
+    #[error("message type 0x{tag:02x} has {len} bytes, but must have {least} to {most}")]
     Length {
         /// The first byte.
         tag: u8,

@@ -36,7 +36,7 @@ pub enum Step<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// A second request of a kind, or one after TLS began.
-    #[error("encryption was asked for again")]
+    #[error("encryption was requested twice")]
     AskedAgain,
     /// Bytes between the request and the handshake.
     #[error("received unencrypted data after SSL request")]

@@ -120,7 +120,7 @@ def test_pitfall_37_who_may_do_what(stage: Stage):
             console("PAUSE")
     with stage.console(host="127.0.0.1", port=stage.proxy.port, user="ops") as console:
         console("RECONNECT")
-    with pytest.raises(psycopg.OperationalError, match=r"neither in admin\.users"):
+    with pytest.raises(psycopg.OperationalError, match=r"neither proxy\.admin_users"):
         stage.connect(dbname="flightmode", user="app")
 
 
@@ -175,9 +175,9 @@ def test_who_waits_in_vain_for_a_paused_database_hears_what_to_say():
     with staged(times=times) as stage, stage.console() as console, stage.connect() as client:
         client.execute("SELECT 1")
         console("PAUSE postgres")
-        with pytest.raises(errors.CannotConnectNow, match='"postgres" is paused: RESUME'):
+        with pytest.raises(errors.CannotConnectNow, match='"postgres" is paused: run RESUME'):
             client.execute("SELECT 1")
-        with pytest.raises(psycopg.OperationalError, match="is paused: RESUME"):
+        with pytest.raises(psycopg.OperationalError, match="is paused: run RESUME"):
             stage.connect(user="newcomer")
         console("RESUME postgres")
         assert client.execute("SELECT 1").fetchone() == (1,)
@@ -324,7 +324,7 @@ def test_one_client_is_sent_away_by_its_number():
                 assert other.execute("SELECT 1").fetchone() == (1,)
             other.close()
         assert client.execute("SELECT 1").fetchone() == (1,)
-        with pytest.raises(psycopg.errors.UndefinedObject, match="no client has the number 77777"):
+        with pytest.raises(psycopg.errors.UndefinedObject, match="no client has the id 77777"):
             console("KILL_CLIENT 77777")
 
 

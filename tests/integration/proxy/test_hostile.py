@@ -431,7 +431,7 @@ def test_a_read_that_kills_every_server_is_not_run_for_ever():
             wire.send(query("SELECT * FROM a_view"))
             error, ready = wire.until_ready()
             assert words([error, ready]) == ["08006", "I"]
-            assert "check first whether the change is there" in fields(error[1])["H"]
+            assert "first check whether the change was applied" in fields(error[1])["H"]
             assert len(runs) == 4
             runs.clear()
 

@@ -390,7 +390,7 @@ def test_who_is_known_comes_in_while_the_database_can_not_be_asked():
         stage.connect(user="bob", password="first").close()
         with pytest.raises(psycopg.OperationalError, match="password authentication failed"):
             stage.connect(user="bob", password="wrong")
-        with pytest.raises(psycopg.OperationalError, match="can't be asked"):
+        with pytest.raises(psycopg.OperationalError, match="could not look up"):
             stage.connect(user="nobody", password="any")
 
 
@@ -418,7 +418,7 @@ def test_who_replicates_is_counted_listed_cancelled_and_sent_away():
         with stage.connect(replication="database") as replica, stage.console() as console:
             row = console.one("SHOW CLIENTS", database="postgres")
             assert row["user"] == "postgres"
-            with pytest.raises(psycopg.OperationalError, match="has its 1 connections"):
+            with pytest.raises(psycopg.OperationalError, match="limit of 1 connections"):
                 stage.connect()
             sleeps = "SELECT count(*) FROM pg_stat_activity WHERE query ~ '^SELECT pg_sleep'"
             stops = threading.Thread(target=lambda: stop(replica, stage, sleeps))
@@ -507,7 +507,7 @@ def test_limits_are_those_of_the_whole_proxy_however_many_threads_it_has(shards:
         stage = stack.enter_context(staged(shards=shards, databases=of_all, limits=limits))
         stage.server.sql("CREATE ROLE app LOGIN")
         clients = [stack.enter_context(stage.connect()) for _ in range(10)]
-        with pytest.raises(psycopg.OperationalError, match="has its 10 connections"):
+        with pytest.raises(psycopg.OperationalError, match="limit of 10 connections"):
             stage.connect()
         others = [stack.enter_context(stage.connect(user="app")) for _ in range(2)]
         with pytest.raises(psycopg.OperationalError, match="max_clients is 12"):

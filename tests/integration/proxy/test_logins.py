@@ -34,7 +34,7 @@ from tests.unit.provision.test_plan import TEXT
 pytestmark = pytest.mark.integration
 
 LINE = "SCRAM-SHA-256$4096:{0}${0}:{0}".format(base64.b64encode(bytes(32)).decode())
-CAN_NOT = "the database can't be asked for this user's secret"
+CAN_NOT = "could not look up this user's secret in the database"
 
 
 class Comer(Wire):

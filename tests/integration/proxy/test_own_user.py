@@ -215,7 +215,7 @@ def test_a_user_has_limits_of_time_of_its_own_and_the_log_tells_whom_they_end():
             other.execute("BEGIN")
             with pytest.raises(errors.QueryCanceled):
                 client.execute("SELECT pg_sleep(30)")
-            eventually("it is told", lambda: "runs for query_s" in stage.proxy.log_tail())
+            eventually("it is told", lambda: "longer than query_s" in stage.proxy.log_tail())
             client.execute("BEGIN")
             ended = "idle in a transaction for idle_in_transaction_s"
             eventually("it is ended", lambda: ended in stage.proxy.log_tail())

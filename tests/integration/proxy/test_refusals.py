@@ -114,7 +114,7 @@ def test_who_idles_in_a_transaction_for_too_long_is_not_told_of_a_failover(stage
         client.execute("SET idle_in_transaction_session_timeout = '100ms'")
         client.execute("BEGIN")
         time.sleep(0.5)
-        with pytest.raises(errors.SerializationFailure, match="idle in its transaction"):
+        with pytest.raises(errors.SerializationFailure, match="was idle in a transaction"):
             client.execute("SELECT 1")
         client.execute("ROLLBACK")
         client.execute("RESET idle_in_transaction_session_timeout")

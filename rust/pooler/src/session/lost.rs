@@ -202,13 +202,13 @@ impl Session {
         let (code, message) = if in_doubt {
             (
                 "08007",
-                "the server of this session was lost: what was under way may have committed",
+                "the server of this session was lost: the work in progress may have committed",
             )
         } else {
             ("57P01", "the server of this session was lost")
         };
         let pins: Vec<_> = self.pins.iter().map(|pin| format!("{pin:?}")).collect();
-        let detail = format!("It had what only that server knew: {}.", pins.join(", "));
+        let detail = format!("Session state that was lost: {}.", pins.join(", "));
         let mut out = Vec::new();
         Report::new("FATAL", code, message)
             .with(b'D', &detail)

@@ -84,7 +84,7 @@ impl Hub {
         tracing::warn!(
             node,
             term,
-            "the supposed primary is in recovery: writers are held"
+            "the expected primary is in recovery: writers are held"
         );
         self.sink.tell(Happened::FoundInRecovery { node, term });
     }

@@ -127,7 +127,7 @@ impl Hub {
         }
         let of_all = self.paused.borrow().contains(&None);
         if let (Command::Resume { database: Some(_) }, true) = (command, of_all) {
-            let words = "every database is paused, and only RESUME without a name ends that";
+            let words = "all databases are paused: use RESUME without a name";
             return Outcome::refused("55000", words.to_owned());
         }
         let pools = self.pools_of(database);

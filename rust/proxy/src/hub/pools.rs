@@ -293,7 +293,7 @@ async fn open(hub: Rc<Hub>, pool: Rc<PoolOf>, id: ServerId, node: NodeId) {
                     node = name,
                     user = pool.key.user,
                     database = pool.key.database,
-                    "no session at the server: {words}"
+                    "could not connect to the server: {words}"
                 );
                 hub.sink.tell(Happened::ServerRefused {
                     node: name,

@@ -74,7 +74,7 @@ impl PoolOf {
         for events in self.waiting.borrow().values() {
             let _ = events.send(Event::Leave {
                 sqlstate: "57P01",
-                words: "the server takes the password of this login no more: log in again",
+                words: "the server no longer accepts the password of this login: log in again",
                 at_once: true,
             });
         }

@@ -165,7 +165,10 @@ impl PoolOf {
         if hub.give_up_one(&pools, limit.node, Some(server)) {
             return true;
         }
-        let words = format!("{} leaves it no server: it is {}", limit.name, limit.most);
+        let words = format!(
+            "{} is {}, which leaves no server for this pool",
+            limit.name, limit.most
+        );
         *self.failure.borrow_mut() = Some(words);
         false
     }

@@ -227,7 +227,7 @@ impl Relay {
                 Some(Event::Leave { words, .. }) => return told(words.to_owned()),
                 Some(Event::Denied(sqlstate, words)) => return Err((sqlstate, words)),
                 Some(Event::Refused | Event::Cancelled) | None => {
-                    return told("too many clients wait for a server".to_owned());
+                    return told("too many clients are waiting for a server".to_owned());
                 }
             }
         }

@@ -331,7 +331,7 @@ impl Relay {
             } else if let (true, Some(long)) = (frame.len > WHOLE, long(frame.tag)) {
                 self.on_long_reply(&long, frame.len);
             } else if frame.len > WHOLE && self.hub.is_short_of_memory() {
-                self.on_nonsense("a message with no room for its rest (memory_mb)");
+                self.on_nonsense("no memory for the rest of a message (memory_mb)");
                 break;
             } else {
                 break;
@@ -401,7 +401,7 @@ impl Relay {
             .session
             .on_reply(&message, &mut self.hub.ledger.borrow_mut());
         let Ok(heard) = heard else {
-            return self.on_nonsense("an answer that nobody asked for");
+            return self.on_nonsense("unexpected reply");
         };
         let is_settling = self.phase.is_settling() && !self.session.is_asking();
         if let (FromServer::Error(report), false, true) =
@@ -460,9 +460,9 @@ impl Relay {
             Report::new(
                 "ERROR",
                 "08007",
-                "it is committed here, and no standby has confirmed it: it may or may not last",
+                "committed locally, but no standby has confirmed it: the commit may be lost",
             )
-            .with(b'H', "Check whether the change is there before you retry.")
+            .with(b'H', "Check if the change was applied before you retry.")
             .write_error(&mut told);
             self.to_client.extend_from_slice(&told);
         } else if !is_ready {
@@ -581,7 +581,7 @@ impl Relay {
             .phase
             .held()
             .and_then(|held| self.pool.node_of(held.id));
-        tracing::error!(?node, "a server is given up: {wrong}");
+        tracing::error!(?node, "dropping a server connection: {wrong}");
         self.on_server_gone(true);
     }
 }

@@ -28,8 +28,8 @@ use flightmode_wire::report::Report;
 use super::{Phase, Relay};
 use crate::mail::{Gap, Mail};
 
-const LOST: &str = "the connection that listened for this one was lost, and notifications with it";
-const UNREAD: &str = "more notifications than are kept for a client that does not take them";
+const LOST: &str = "the proxy's LISTEN connection was lost: notifications may be missing";
+const UNREAD: &str = "too many unread notifications for this client";
 
 /// Whether the client's own server listens too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -349,7 +349,7 @@ impl Relay {
             hearing.mail.gap.set(Gap::No);
             let mut bytes = Vec::new();
             Report::new("WARNING", "01000", LOST)
-                .with(b'H', "Look at what they would have told.")
+                .with(b'H', "Check the data for changes that you may have missed.")
                 .write_notice(&mut bytes);
             self.to_client.extend_from_slice(&bytes);
         }

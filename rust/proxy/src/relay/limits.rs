@@ -14,7 +14,7 @@ use crate::memory::FREE;
 
 /// Above the cap of memory a client may have so many bytes of them.
 const MOST_NAMES: usize = 8 << 20;
-const NO_BLOCKS: &str = "no transaction blocks with pool_mode = statement";
+const NO_BLOCKS: &str = "transaction blocks are not allowed with pool_mode = statement";
 
 impl Relay {
     /// After each turn: what it keeps is counted, and whether it is time to go.
@@ -35,7 +35,7 @@ impl Relay {
         let of_names = self.statements.bytes_of_names() + self.session.settings().bytes();
         if of_names > MOST_NAMES && !self.phase.is_ending() && self.hub.is_short_of_memory() {
             let words =
-                "the settings and names of this client take the memory that is left (memory_mb)";
+                "this client's settings and statement names fill the remaining memory (memory_mb)";
             self.end_with("53200", words);
         }
         self.leave_if_free();

@@ -39,7 +39,7 @@ impl Relay {
                 if is_enough {
                     self.fail(
                         "08006",
-                        "each server that ran it was lost before its answer",
+                        "every server that ran the statement was lost before it answered",
                     );
                 }
             }

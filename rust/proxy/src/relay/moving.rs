@@ -236,7 +236,7 @@ async fn shovel(mut client: Stream, mut heir: UnixStream, _bound: Bound) {
         copy_bidirectional(&mut client, &mut heir).await
     };
     if let Err(wrong) = relayed.await {
-        tracing::debug!("a client of TLS that was handed over has left: {wrong}");
+        tracing::debug!("a TLS client that was handed over has left: {wrong}");
     }
 }
 
@@ -255,12 +255,15 @@ pub fn check(state: &[u8]) -> Result<(), String> {
 
 fn read(state: &[u8]) -> Result<State, String> {
     let state: State =
-        serde_json::from_slice(state).map_err(|wrong| format!("not a client: {wrong}"))?;
+        serde_json::from_slice(state).map_err(|wrong| format!("invalid client state: {wrong}"))?;
     if state.version != VERSION {
-        return Err(format!("a client of version {}", state.version));
+        return Err(format!(
+            "unsupported client state version {}",
+            state.version
+        ));
     }
     if state.user.is_empty() || CancelKey::new(state.id, &state.secret).is_none() {
-        return Err("not a client: it has no name or no key".to_owned());
+        return Err("invalid client state: no user name or no cancel key".to_owned());
     }
     Ok(state)
 }
@@ -298,7 +301,7 @@ impl Unpacked {
         let (address, stream) = (self.address(), self.stream());
         let stream = match stream {
             Ok(stream) => stream,
-            Err(wrong) => return tracing::error!("a client was handed over in vain: {wrong}"),
+            Err(wrong) => return tracing::error!("could not take over a client: {wrong}"),
         };
         let config = hub.config();
         let state = &mut self.state;
@@ -312,7 +315,7 @@ impl Unpacked {
         });
         let credential = credential.filter(|_| !hub.can_log_in(&key));
         let Some(pool) = hub.pool(&key, credential) else {
-            let words = format!("database \"{}\" is not served here any more", key.database);
+            let words = format!("database \"{}\" is no longer served here", key.database);
             let (hub, who) = (Rc::clone(hub), crate::server::peer(address));
             tokio::task::spawn_local(async move {
                 refuse(stream, &hub, "57P01", &words, &who).await;

@@ -35,8 +35,7 @@ impl Relay {
     /// That an operator lets nobody to the database, if it is so.
     pub(super) fn pause(&self) -> Option<String> {
         let name = &self.pool.key.database;
-        let words =
-            || format!("database \"{name}\" is paused: RESUME at the proxy's console ends it");
+        let words = || format!("database \"{name}\" is paused: run RESUME at the proxy's console");
         self.hub.is_paused(name).then(words)
     }
 
@@ -54,9 +53,9 @@ impl Relay {
     /// The statement (or group) that waits for a server fails; the connection stays.
     pub fn fail(&mut self, sqlstate: &str, message: &str) {
         let hint = if self.source.is_to_be_read() {
-            "If it only reads, try again; else check first whether the change is there."
+            "Retry if the statement only reads; else first check whether the change was applied."
         } else {
-            "Try again; `flightmode status` says what the cluster waits for."
+            "Try again; run `flightmode status` to see what the cluster is waiting for."
         };
         self.fail_by(Report::new("ERROR", sqlstate, message).with(b'H', hint));
     }
@@ -161,7 +160,7 @@ impl Relay {
             if !has_ended {
                 // It is closed in any case.
                 if let Err(wrong) = server::cancel(&target, &key, CANCEL_ABANDONED).await {
-                    tracing::debug!("what a lost client ran was not cancelled: {wrong}");
+                    tracing::debug!("could not cancel the statement of a lost client: {wrong}");
                 }
             }
             pool.lost(&hub, held.id);

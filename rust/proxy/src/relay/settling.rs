@@ -204,7 +204,7 @@ impl Relay {
             // and this client asks for one that has no such settings.
             tracing::warn!(
                 code,
-                "a server is given up, its settings can't be changed: {words}"
+                "dropping a server connection whose settings can't be changed: {words}"
             );
         } else {
             self.end_with(&code, &words);

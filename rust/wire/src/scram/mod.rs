@@ -31,7 +31,7 @@ pub enum ScramError {
     #[error("client selected an invalid SASL authentication mechanism")]
     Mechanism,
     /// Somebody between us took PLUS out of the offer.
-    #[error("the client believes that this side can't bind channels: the offer was changed")]
+    #[error("the client saw no offer of channel binding: the offer was changed in transit")]
     Downgrade,
     /// The two ends see different certificates.
     #[error("SCRAM channel binding check failed")]

@@ -38,7 +38,7 @@ impl Relay {
             .on_reply(message, &mut self.hub.ledger.borrow_mut());
         match (heard, self.phase.held_mut()) {
             (Ok(heard), Some(held)) => held.passing = Some((length, heard.reply.forward)),
-            _ => self.on_nonsense("an answer that nobody asked for"),
+            _ => self.on_nonsense("unexpected reply"),
         }
     }
 }

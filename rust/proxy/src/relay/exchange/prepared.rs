@@ -72,7 +72,7 @@ impl Relay {
         }
         if self.hub.is_short_of_memory() && self.statements.bytes_of_texts(&self.hub) > MOST_TEXTS {
             // It goes on and on, and closes none.
-            let words = "what this client has prepared takes the memory that is left (memory_mb)";
+            let words = "this client's prepared statements use up the remaining memory (memory_mb)";
             return self.end_with("53200", words);
         }
         let louder = self.session.with_warnings(parse.sql);

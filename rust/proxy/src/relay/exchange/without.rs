@@ -37,7 +37,10 @@ impl Relay {
             self.phase = Phase::Idle;
             self.tell_session(&message, raw, Whose::Local);
             let Some(status) = self.session.on_unserved_over(self.waits()) else {
-                return self.end_with("57P03", "no transaction was begun by what was refused");
+                return self.end_with(
+                    "57P03",
+                    "the statement was refused, so no transaction was started",
+                );
             };
             FromServer::ReadyForQuery(status).write(&mut bytes);
         } else {
