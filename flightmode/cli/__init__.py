@@ -1,1 +1,1 @@
-"""The command line: one verb a file in `commands/`, each a recipe that reads aloud."""
+"""The command line. The verbs are in `commands/`."""

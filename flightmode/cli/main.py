@@ -15,7 +15,7 @@ from flightmode.errors import FlightmodeError, StepFailed, Unforeseen
 app = typer.Typer(
     name="flightmode",
     cls=Verbs,
-    help="PostgreSQL that fails over by itself and loses nothing it acknowledged.",
+    help="PostgreSQL with automatic failover that loses no acknowledged commit.",
     epilog="Every error has a code and a hint: what to type next. `flightmode explain` has more.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
@@ -32,10 +32,10 @@ def _version(wanted: bool) -> None:
 @app.callback()
 def flightmode(
     version: Annotated[
-        bool, typer.Option("--version", callback=_version, is_eager=True, help="Say the version.")
+        bool, typer.Option("--version", callback=_version, is_eager=True, help="Show the version.")
     ] = False,
 ) -> None:
-    """PostgreSQL that fails over by itself and loses nothing it acknowledged."""
+    """PostgreSQL with automatic failover that loses no acknowledged commit."""
 
 
 def run(argv: Sequence[str] | None = None) -> None:

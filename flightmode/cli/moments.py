@@ -1,4 +1,4 @@
-"""A moment that a person names: read in that person's time zone, and repeated in full."""
+"""Reads a time that the user gives, in their time zone, and prints it back in full."""
 
 import asyncio
 import time

@@ -22,24 +22,24 @@ NodeName = Annotated[
         "--node",
         "-n",
         envvar="FLIGHTMODE_NODE",
-        help="Which node: the one that this machine is, or the one to ask.",
+        help="The name of this machine's node, or of the node to ask.",
         metavar="NAME",
     ),
 ]
 
-AsJson = Annotated[bool, typer.Option("--json", help="Answer in JSON, for programs.")]
+AsJson = Annotated[bool, typer.Option("--json", help="Print JSON, for programs.")]
 
 TlsDirectory = Annotated[
     Path | None,
     typer.Option(
         "--tls",
         envvar="FLIGHTMODE_TLS",
-        help="Where your ca.crt, client.crt and client.key are, if not where flightmode.toml says.",
+        help="The directory with ca.crt, client.crt and client.key. Overrides flightmode.toml.",
         metavar="DIR",
     ),
 ]
 
 DuringFlight = Annotated[
     bool,
-    typer.Option("--during-flight", help="Also while the owner flies: then nobody could help."),
+    typer.Option("--during-flight", help="Run even while the owner flies and can't help."),
 ]

@@ -46,5 +46,5 @@ def _show_provisioned(done: Provisioned, *, json: bool) -> None:
         as_json({"steps": done.steps, **spent, "status": done.status})
         return
     out.print(status_view(done.status))
-    but = f", but for {' and '.join(done.without)}" if done.without else ""
+    but = f", except for {' and '.join(done.without)}" if done.without else ""
     out.print(f"the cluster is healthy{but}; this took {took.all_s:.0f} s: {took}")

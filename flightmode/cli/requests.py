@@ -1,4 +1,4 @@
-"""Requests to the cluster: the part that all verbs of the panel `Act` share."""
+"""Requests to the cluster: the code that the verbs of the help panel `Act` share."""
 
 import typer
 
@@ -18,13 +18,13 @@ async def ask(cluster: Cluster, wish: Asking, *, json: bool, done: str = "") -> 
     if json:
         as_json(outcome)
     elif outcome["open"]:
-        out.print(f"asked for ({outcome['id']})")
+        out.print(f"requested ({outcome['id']})")
     else:
         out.print(done or str(outcome["why"]))
 
 
 def confirm(name: str) -> None:
     """Before what can't be taken back.  Raises NotConfirmed."""
-    answer = typer.prompt(f"Type the cluster's name ({name}) to go on", err=True)
+    answer = typer.prompt(f"Type the cluster's name ({name}) to continue", err=True)
     if answer.strip() != name:
-        raise NotConfirmed("that is not its name; nothing was done")
+        raise NotConfirmed("that is not the cluster's name; nothing was done")

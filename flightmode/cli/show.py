@@ -1,4 +1,4 @@
-"""How things look on a terminal: words first, colour second, one table at a glance."""
+"""Terminal and JSON output: the status, backups and decisions."""
 
 import json
 from collections.abc import Iterable, Sequence
@@ -45,8 +45,8 @@ def status_view(status: dict[str, Any]) -> RenderableType:
 
 
 def _mute(node: str) -> Text:
-    text = f"alerts: the steward of {node} could call nobody; on {node}: flightmode logs --steward"
-    return Text(text, style="yellow")
+    text = f"alerts: the steward of {node} could not alert anyone"
+    return Text(f"{text}; on {node}: flightmode logs --steward", style="yellow")
 
 
 def _headline(status: dict[str, Any]) -> Text:
@@ -74,7 +74,7 @@ def _findings(status: dict[str, Any]) -> Iterable[Text]:
     if "findings" not in status:
         yield from (Text(f"- {each}", style="yellow") for each in concerns(status))
         node, version = status["node"], status["version"]
-        text = f"- {node} runs an older version ({version}), which does not tell all of it"
+        text = f"- {node} runs an older version ({version}), which does not report everything"
         yield Text(text, style="yellow")
 
 
@@ -130,7 +130,7 @@ def _heard(node: dict[str, Any]) -> Text:
     if node["heard"]:
         return Text("now", style="green")
     if node["silent_s"] is None:
-        return Text("never" if node["version"] is None else "not lately", style="red")
+        return Text("never" if node["version"] is None else "not recently", style="red")
     return Text(f"{duration(node['silent_s'])} ago", style="red")
 
 
@@ -148,10 +148,10 @@ def _notes(status: dict[str, Any]) -> Iterable[Text]:
         yield Text(f"handing over to {state['handover_to']}", style="yellow")
     for each in status["requests"]:
         whom = f" of {each['node']}" if each["node"] else ""
-        yield Text(f"asked for by {each['asked_by']}: {each['kind']}{whom}", style="cyan")
+        yield Text(f"requested by {each['asked_by']}: {each['kind']}{whom}", style="cyan")
     if not status["store_reachable"]:
         why = status["problem"] or f"etcd does not answer {status['node']}"
-        yield Text(f"{why}: this may be old", style="bold red")
+        yield Text(f"{why}: this may be out of date", style="bold red")
     since = f"term {state['term']} since {when(state['since_wall_s'])} ({state['reason']})"
     yield Text(f"{since}; {seen}", style="dim")
 
@@ -165,7 +165,7 @@ def backups_view(found: dict[str, Any]) -> list[Text]:
             Text(f"backups: the newest moment that can be restored is {duration(age_s)} old")
         )
     elif found["running"] is not None:
-        lines.append(Text("backups: the first one is being made"))
+        lines.append(Text("backups: the first backup is running"))
     else:
         lines.append(Text("backups: there is none yet", style="yellow"))
     if found["problem"] is not None:
@@ -188,10 +188,10 @@ def _rehearsal(found: dict[str, Any]) -> Iterable[Text]:
     ago = duration(found["wall_s"] - found["rehearsed_wall_s"])
     if found["rehearsal_problem"] is not None:
         why = found["rehearsal_problem"]
-        yield Text(f"backups: they could not be restored {ago} ago: {why}", style="bold red")
+        yield Text(f"backups: a test restore failed {ago} ago: {why}", style="bold red")
     else:
         took = duration(found["rehearsal_took_s"])
-        yield Text(f"backups: they were restored and looked through {ago} ago, in {took}")
+        yield Text(f"backups: restored and verified {ago} ago, in {took}")
 
 
 def decision_view(told: dict[str, Any]) -> Text:

@@ -1,4 +1,4 @@
-"""The process that `flightmode steward` becomes, with the settings that it was handed."""
+"""The process that `flightmode steward` becomes. It receives its settings from that command."""
 
 import sys
 from contextlib import suppress

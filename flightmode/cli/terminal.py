@@ -1,4 +1,4 @@
-"""The two streams to a person: whatever is printed there, the terminal obeys none of it."""
+"""Standard output and standard error, with control characters escaped."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,7 @@
-"""The verbs of `flightmode`, each imported when it is asked for.
+"""The verbs of `flightmode`, each imported on first use.
 
-Why: a verb needs a part of the product, and all of it together takes a second to import: too long
-for an agent that restarts while its lease runs, and for whoever waits for `status`.
+Why: each verb needs only a part of the product, and importing all of it takes a second. That is too
+long for an agent that restarts while its lease runs, and for a user who waits for `status`.
 """
 
 import importlib

@@ -3,12 +3,12 @@
     FlightmodeError
     ├── StoreError            FM1xx  etcd
     ├── PostgresError         FM2xx  the local PostgreSQL
-    ├── FenceError            FM3xx  the process that holds Postgres
+    ├── FenceError            FM3xx  the parent process of PostgreSQL
     ├── ConfigError           FM4xx  flightmode.toml and its files
     ├── InterfaceError        FM5xx  command line and REST
     ├── AgentError            FM6xx  what a node refuses to do, and why
-    ├── ProxyError            FM7xx  the pool beside an application
-    ├── ProvisionError        FM8xx  bringing hosts to what flightmode.toml says
+    ├── ProxyError            FM7xx  the connection pool next to an application
+    ├── ProvisionError        FM8xx  setting up the hosts in flightmode.toml
     └── ArchiveError          FM9xx  backups
 
 Each class answers three questions: whose fault (its branch), may I try again

@@ -4,7 +4,7 @@ from flightmode.errors.base import FlightmodeError
 
 
 class AgentError(FlightmodeError):
-    """What a node refuses to do, and why."""
+    """A node refuses to do something. The message says why."""
 
     code = "FM600"
     exit_status = 70
@@ -12,7 +12,7 @@ class AgentError(FlightmodeError):
 
 
 class DutyLost(AgentError):
-    """A duty of the steward has passed to another node, which goes on with it."""
+    """A duty of the steward has passed to another node, which continues it."""
 
     code = "FM640"
     exit_status = 75

@@ -1,4 +1,4 @@
-"""Errors of backups: the repository, and the way back to a moment."""
+"""Errors of backups: the repository, and point-in-time restores."""
 
 from flightmode.errors.base import FlightmodeError
 
@@ -6,7 +6,7 @@ from flightmode.errors.base import FlightmodeError
 
 
 class ArchiveError(FlightmodeError):
-    """Something about the backups, or the storage that holds them."""
+    """A problem with the backups, or with their storage."""
 
     code = "FM900"
     exit_status = 74
@@ -14,7 +14,7 @@ class ArchiveError(FlightmodeError):
 
 
 class ArchiveUnreachable(ArchiveError):
-    """The storage of the backups does not answer, or not in time."""
+    """The backup storage does not answer, or answers too slowly."""
 
     code = "FM901"
     exit_status = 69
@@ -22,7 +22,7 @@ class ArchiveUnreachable(ArchiveError):
 
 
 class ArchiveRefused(ArchiveError):
-    """The storage does not take the key, has no such bucket, or the passphrase is wrong."""
+    """The storage rejects the key or has no such bucket, or the passphrase is wrong."""
 
     code = "FM902"
     exit_status = 77
@@ -38,7 +38,7 @@ class ArchiveTaken(ArchiveError):
 
 
 class BackupCutShort(ArchiveError):
-    """The backup ended before it was complete, as by a failover. A new one is needed."""
+    """The backup was interrupted, for example by a failover. A new backup is needed."""
 
     code = "FM904"
     exit_status = 75
@@ -46,7 +46,7 @@ class BackupCutShort(ArchiveError):
 
 
 class MomentUnclear(ArchiveError):
-    """The time that was asked for can be read in more than one way, or not at all."""
+    """The given time is ambiguous or invalid."""
 
     code = "FM905"
     exit_status = 64
@@ -54,7 +54,7 @@ class MomentUnclear(ArchiveError):
 
 
 class MomentUnreachable(ArchiveError):
-    """No backup leads to that moment: it is too early, too late, or its WAL is missing."""
+    """No backup covers that moment: it is too early, too late, or its WAL is missing."""
 
     code = "FM906"
     exit_status = 66

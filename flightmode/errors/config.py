@@ -32,7 +32,7 @@ class ConfigInvalid(ConfigError):
 
 
 class FileUnsafe(ConfigError):
-    """A key or a password can be read by others than its owner."""
+    """A key or password file is readable by users other than its owner."""
 
     code = "FM410"
     exit_status = 77
@@ -40,7 +40,7 @@ class FileUnsafe(ConfigError):
 
 
 class FileMissing(ConfigError):
-    """A certificate, key or password that flightmode.toml points to is not there."""
+    """A certificate, key or password file that flightmode.toml names is missing."""
 
     code = "FM411"
     exit_status = 66
@@ -48,7 +48,7 @@ class FileMissing(ConfigError):
 
 
 class AlreadyThere(ConfigError):
-    """`flightmode init` never overwrites what it finds."""
+    """The files already exist. `flightmode init` and `regain` never overwrite anything."""
 
     code = "FM403"
     exit_status = 73
@@ -56,7 +56,7 @@ class AlreadyThere(ConfigError):
 
 
 class PlaceUnusable(ConfigError):
-    """`flightmode init` can't write where it was told to."""
+    """`flightmode init` or `regain` can't write to the given directory."""
 
     code = "FM404"
     exit_status = 73
@@ -64,7 +64,7 @@ class PlaceUnusable(ConfigError):
 
 
 class CertificateInvalid(ConfigError):
-    """A certificate has expired, does not fit its key, or is not signed by the cluster's CA."""
+    """A certificate has expired, does not match its key, or is not signed by the cluster's CA."""
 
     code = "FM412"
     hint = "flightmode init --help"

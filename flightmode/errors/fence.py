@@ -4,7 +4,7 @@ from flightmode.errors.base import FlightmodeError
 
 
 class FenceError(FlightmodeError):
-    """Something about the fence, the process that is the parent of Postgres."""
+    """A problem with the fence, the parent process of PostgreSQL."""
 
     code = "FM300"
     exit_status = 69
@@ -12,7 +12,7 @@ class FenceError(FlightmodeError):
 
 
 class FenceUnreachable(FenceError):
-    """The fence did not answer: what was asked for may or may not have been done."""
+    """The fence did not answer. The request may or may not have been carried out."""
 
     code = "FM301"
     retry = True
@@ -20,7 +20,7 @@ class FenceUnreachable(FenceError):
 
 
 class FenceRefused(FenceError):
-    """The fence did not do what was asked; `reason` is stable, for programs."""
+    """The fence refused the request. Programs can rely on the value of `reason`."""
 
     code = "FM302"
     exit_status = 77

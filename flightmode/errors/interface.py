@@ -4,7 +4,7 @@ from flightmode.errors.base import FlightmodeError
 
 
 class InterfaceError(FlightmodeError):
-    """A request of a person or a program that can't be served as asked."""
+    """A command or an API request can't be carried out as given."""
 
     code = "FM500"
     exit_status = 64
@@ -12,7 +12,7 @@ class InterfaceError(FlightmodeError):
 
 
 class RehearsalFailed(InterfaceError):
-    """The demo could not build its hosts, or could not damage them as it should."""
+    """The demo could not set up its hosts, or a simulated failure did not go as planned."""
 
     code = "FM580"
     exit_status = 71
@@ -20,7 +20,7 @@ class RehearsalFailed(InterfaceError):
 
 
 class NotAllowed(InterfaceError):
-    """To change something, show the certificate of a node or of the operator, or the token."""
+    """A change requires a node's certificate, the operator's certificate, or the token."""
 
     code = "FM501"
     exit_status = 77
@@ -28,14 +28,14 @@ class NotAllowed(InterfaceError):
 
 
 class RequestWrong(InterfaceError):
-    """The request names no such node, or lacks something."""
+    """The request is invalid or incomplete. For example, it names an unknown node."""
 
     code = "FM502"
     hint = "flightmode status"
 
 
 class RequestOpen(InterfaceError):
-    """Another request of that kind is not finished yet."""
+    """Another request of the same kind is still in progress."""
 
     code = "FM503"
     exit_status = 75
@@ -52,7 +52,7 @@ class RequestUnknown(InterfaceError):
 
 
 class RequestRefused(InterfaceError):
-    """The cluster could not do what was asked for; the message says why."""
+    """The cluster could not carry out the request. The message says why."""
 
     code = "FM505"
     exit_status = 1
@@ -78,7 +78,7 @@ class AgentUnseen(InterfaceError):
 
 
 class PortTaken(InterfaceError):
-    """The agent's API can't listen where flightmode.toml says."""
+    """The agent's API can't listen on the address in flightmode.toml."""
 
     code = "FM511"
     exit_status = 69
@@ -86,7 +86,7 @@ class PortTaken(InterfaceError):
 
 
 class NodeUnreachable(InterfaceError):
-    """No node answered, or the one that was named did not."""
+    """No node answered, or the named node did not answer."""
 
     code = "FM520"
     exit_status = 69
@@ -103,14 +103,14 @@ class WrongAnswer(InterfaceError):
 
 
 class NodeUnnamed(InterfaceError):
-    """A command needs to know which node it is about."""
+    """The command needs the name of a node."""
 
     code = "FM522"
     hint = "flightmode status"
 
 
 class NotConfirmed(InterfaceError):
-    """The question was not confirmed. Nothing was done."""
+    """The action was not confirmed. Nothing was done."""
 
     code = "FM523"
     exit_status = 1
@@ -134,7 +134,7 @@ class ProgramMissing(InterfaceError):
 
 
 class CheckFailed(InterfaceError):
-    """`flightmode check` found something that has to be put right first."""
+    """`flightmode check` found a problem that must be fixed first."""
 
     code = "FM526"
     exit_status = 78
@@ -142,7 +142,7 @@ class CheckFailed(InterfaceError):
 
 
 class ReplayDiffers(InterfaceError):
-    """Today's rules decide differently from those that wrote the journal."""
+    """This version's rules decide differently from the rules that wrote the journal."""
 
     code = "FM527"
     exit_status = 1
@@ -150,7 +150,7 @@ class ReplayDiffers(InterfaceError):
 
 
 class Unforeseen(InterfaceError):
-    """An unexpected error: a bug in Flightmode. Please report it with the trace that it shows."""
+    """An unexpected error: a bug in Flightmode. Please report it with the traceback."""
 
     code = "FM599"
     exit_status = 70

@@ -1,4 +1,4 @@
-"""Errors of messages to people."""
+"""Errors of notifications, and the codes of alerts."""
 
 from flightmode.errors.base import FlightmodeError
 
@@ -12,7 +12,7 @@ class NotifyError(FlightmodeError):
 
 
 class AddressWrong(NotifyError):
-    """An address of a person can't be used: it has a typing error, or lacks a token."""
+    """A person's address can't be used: it has a typo, or lacks a token."""
 
     code = "FM961"
     exit_status = 78
@@ -20,7 +20,7 @@ class AddressWrong(NotifyError):
 
 
 class NotDelivered(NotifyError):
-    """The provider did not take the message: it refused, was too slow, or could not be reached."""
+    """The provider did not accept the message: it refused, timed out, or was unreachable."""
 
     code = "FM962"
     retry = True
@@ -41,7 +41,7 @@ class NotDelivered(NotifyError):
 
 
 class AlertOnly(NotifyError):
-    """Something that only alerts tell.  Never raised."""
+    """A condition that only alerts report. It is never raised as an error."""
 
     code = "FM966"
     exit_status = 1
@@ -49,7 +49,7 @@ class AlertOnly(NotifyError):
 
 
 class ReachTested(AlertOnly):
-    """A test: an alarm that only has to be acknowledged."""
+    """A test alarm. You only have to acknowledge it."""
 
     code = "FM967"
     hint = "flightmode people test"
@@ -63,14 +63,14 @@ class FailoverWorked(AlertOnly):
 
 
 class AgentsSilent(AlertOnly):
-    """No agent of any node answers, so nobody can say how the cluster is."""
+    """No agent answers on any node, so the state of the cluster is unknown."""
 
     code = "FM969"
     hint = "systemctl status flightmode-agent"
 
 
 class BackupsLate(AlertOnly):
-    """What your customers save now can't be restored: it is not stored with the backups."""
+    """Your customers' newest changes can't be restored: they are not backed up yet."""
 
     code = "FM970"
     hint = "flightmode backup list"
@@ -84,35 +84,35 @@ class BackupsUnsound(AlertOnly):
 
 
 class StewardSilent(AlertOnly):
-    """The steward of a node says nothing: it makes no backups there, and could call nobody."""
+    """A node's steward is silent: that node can't make backups or send alerts."""
 
     code = "FM972"
     hint = "systemctl status flightmode-steward"
 
 
 class DiskFillsSoon(AlertOnly):
-    """By its own trend a disk is full within three days, or before you land."""
+    """At the current rate, a disk will be full within three days, or before you land."""
 
     code = "FM973"
     hint = "flightmode explain disk-filling-up"
 
 
 class ServiceSilent(AlertOnly):
-    """A service of `[dependencies]` does not answer: the cluster is not the cause."""
+    """A service in `[dependencies]` does not answer. The cluster is not the cause."""
 
     code = "FM974"
     hint = "flightmode preflight"
 
 
 class ClientsTurnedAway(AlertOnly):
-    """The cluster is well, and clients of a proxy wait for long or are turned away."""
+    """The cluster is healthy, but a proxy's clients wait a long time or are refused."""
 
     code = "FM975"
     hint = "flightmode explain FM975"
 
 
 class PersonUnreached(AlertOnly):
-    """An address of a person has taken no message for ten minutes: they may miss the next alarm."""
+    """Messages to a person's address have failed for ten minutes. They may miss the next alarm."""
 
     code = "FM976"
     hint = "flightmode people test"

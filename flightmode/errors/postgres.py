@@ -4,7 +4,7 @@ from flightmode.errors.base import FlightmodeError
 
 
 class PostgresError(FlightmodeError):
-    """Something about the local PostgreSQL."""
+    """A problem with the local PostgreSQL."""
 
     code = "FM200"
     exit_status = 75
@@ -12,14 +12,14 @@ class PostgresError(FlightmodeError):
 
 
 class PostgresCommandFailed(PostgresError):
-    """A program of Postgres (initdb, pg_basebackup, pg_rewind, …) ended with an error."""
+    """A PostgreSQL program (initdb, pg_basebackup, pg_rewind, …) failed."""
 
     code = "FM201"
     hint = "flightmode logs --postgres"
 
 
 class DataUnreadable(PostgresError):
-    """This is no data directory of PostgreSQL, or its control file can't be read."""
+    """The directory is not a PostgreSQL data directory, or its control file can't be read."""
 
     code = "FM202"
     exit_status = 74
@@ -43,7 +43,7 @@ class DataInTheWay(PostgresError):
 
 
 class DataModes(PostgresError):
-    """Other users can open the data directory. PostgreSQL would not start with it."""
+    """Other users can access the data directory, so PostgreSQL would refuse to start."""
 
     code = "FM204"
     exit_status = 77
@@ -58,7 +58,7 @@ class PostgresPortTaken(PostgresError):
 
 
 class SettingsRefused(PostgresError):
-    """PostgreSQL refuses a setting and would not start with it. The old settings stay in force."""
+    """PostgreSQL rejects a setting and would not start with it. The old settings still apply."""
 
     code = "FM206"
     exit_status = 78
@@ -76,14 +76,14 @@ class AgentOutdated(PostgresError):
 
 
 class ServerSilent(PostgresError):
-    """PostgreSQL seems to run and did not answer in time."""
+    """PostgreSQL seems to be running, but did not answer in time."""
 
     code = "FM210"
     retry = True
 
 
 class ServerDeaf(ServerSilent):
-    """PostgreSQL seems to run and accepted no new connection in time."""
+    """PostgreSQL seems to be running, but did not accept a new connection in time."""
 
     code = "FM215"
 
@@ -108,14 +108,14 @@ class SyncNamesUnproven(PostgresError):
 
 
 class SourceNotReady(PostgresError):
-    """The node to copy or rewind from can't be used for that now."""
+    """The source node for a copy or a rewind is not ready."""
 
     code = "FM213"
     retry = True
 
 
 class NoRoomForCopy(PostgresError):
-    """The disk has no room for a copy of the other node's data beside the old data."""
+    """The disk lacks the space for a copy of the other node's data next to the old data."""
 
     code = "FM214"
     retry = True
@@ -123,7 +123,7 @@ class NoRoomForCopy(PostgresError):
 
 
 class NotAdoptable(PostgresError):
-    """An existing data directory can't be run safely as it is; the message says why."""
+    """An existing data directory can't be adopted safely as it is. The message says why."""
 
     code = "FM220"
     exit_status = 65

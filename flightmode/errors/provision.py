@@ -1,10 +1,10 @@
-"""Errors of hosts that are provisioned, FM8xx."""
+"""Errors of provisioning, FM8xx."""
 
 from flightmode.errors.base import FlightmodeError
 
 
 class ProvisionError(FlightmodeError):
-    """Bringing hosts to what flightmode.toml says."""
+    """A problem while setting up the hosts in flightmode.toml."""
 
     code = "FM800"
     exit_status = 69
@@ -12,7 +12,7 @@ class ProvisionError(FlightmodeError):
 
 
 class HostUnreachable(ProvisionError):
-    """A host does not answer, or the link to it broke; what was under way may be done or not."""
+    """A host does not answer, or the connection broke. The last step may or may not be done."""
 
     code = "FM801"
     retry = True
@@ -20,7 +20,7 @@ class HostUnreachable(ProvisionError):
 
 
 class HostRefused(ProvisionError):
-    """A host answers, and does not let us in or do what was asked."""
+    """A host answers, but refuses the login or the request."""
 
     code = "FM802"
     exit_status = 77
@@ -28,7 +28,7 @@ class HostRefused(ProvisionError):
 
 
 class HostKeyChanged(ProvisionError):
-    """A host shows another key than at first contact: another machine, or somebody in between."""
+    """A host's SSH key has changed: it is another machine, or the connection is intercepted."""
 
     code = "FM803"
     exit_status = 77
@@ -36,7 +36,9 @@ class HostKeyChanged(ProvisionError):
 
 
 class HostUnfit(ProvisionError):
-    """A host is not what Flightmode runs on: release, space, disk, another program in the way."""
+    """A host is unsuitable: wrong OS release, too little space, an unsuitable disk, or a
+    conflicting program.
+    """
 
     code = "FM804"
     exit_status = 78
@@ -44,7 +46,7 @@ class HostUnfit(ProvisionError):
 
 
 class StepFailed(ProvisionError):
-    """A step on a host ended with an error; the ones before it are done, repeat to go on."""
+    """A step failed on a host. The earlier steps are done; run the command again to continue."""
 
     code = "FM805"
     exit_status = 75
@@ -53,7 +55,7 @@ class StepFailed(ProvisionError):
 
 
 class BundleMissing(ProvisionError):
-    """What `flightmode init` made is not beside flightmode.toml."""
+    """The files that `flightmode init` created are not next to flightmode.toml."""
 
     code = "FM806"
     exit_status = 66
@@ -61,7 +63,7 @@ class BundleMissing(ProvisionError):
 
 
 class KeyUnusable(ProvisionError):
-    """The private key of `provision.ssh_key` can't be read: garbled, missing, or locked."""
+    """The private key in `provision.ssh_key` can't be read: it is damaged, missing, or locked."""
 
     code = "FM807"
     exit_status = 78

@@ -4,7 +4,7 @@ from flightmode.errors.base import FlightmodeError
 
 
 class ProxyError(FlightmodeError):
-    """The pool beside an application."""
+    """A problem with the proxy, the connection pool next to an application."""
 
     code = "FM700"
     exit_status = 70
@@ -12,14 +12,14 @@ class ProxyError(FlightmodeError):
 
 
 class ProxySettingsWrong(ProxyError):
-    """A file that [proxy] names is not what the data path can use: users, certificate, key."""
+    """The proxy can't use a file that [proxy] names: the user list, the certificate or the key."""
 
     code = "FM701"
     exit_status = 78
 
 
 class TakeOverFailed(ProxyError):
-    """A new proxy could not take the place of the one that runs, which goes on as before."""
+    """A new proxy could not take over from the running proxy, which continues as before."""
 
     code = "FM702"
     exit_status = 69

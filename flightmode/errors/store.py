@@ -4,7 +4,7 @@ from flightmode.errors.base import FlightmodeError
 
 
 class StoreError(FlightmodeError):
-    """Something about the store (etcd)."""
+    """A problem with the store (etcd)."""
 
     code = "FM100"
     exit_status = 69
@@ -12,10 +12,10 @@ class StoreError(FlightmodeError):
 
 
 class StoreUnknown(StoreError):
-    """The outcome is unknown: a time-out, no leader, a broken connection.
+    """The outcome of an etcd request is unknown: a timeout, no leader, or a broken connection.
 
     The request may have been carried out, may be carried out later, or never.
-    Nothing follows from it (S1): whoever gets this waits or asks again.
+    The caller must assume nothing (S1): it waits or asks again.
     """
 
     code = "FM101"
@@ -26,7 +26,7 @@ class StoreUnknown(StoreError):
 class StoreRefused(StoreUnknown):
     """A TLS error: this node and etcd do not trust each other's certificates.
 
-    A kind of unknown (nothing follows from it), but trying again won't help.
+    The outcome counts as unknown, but trying again won't help.
     """
 
     code = "FM102"
@@ -36,9 +36,9 @@ class StoreRefused(StoreUnknown):
 
 
 class StoreReadOnly(StoreError):
-    """etcd answers reads and takes no writes: it is over its quota, or its disks are full or hang.
+    """etcd serves reads but accepts no writes: it is over its quota, or its disks are full or hang.
 
-    The primary serves on, and nobody can take over from it.
+    The primary keeps serving, and no standby can take over.
     """
 
     code = "FM103"
@@ -47,7 +47,7 @@ class StoreReadOnly(StoreError):
 
 
 class RecordUnreadable(StoreError):
-    """A record in the store, or a line of a journal, is not what this version understands."""
+    """This version can't read a record in the store, or a line of a journal."""
 
     code = "FM110"
     exit_status = 65

@@ -1,40 +1,40 @@
-"""What a node says of itself when a person is needed, code by code.
+"""The problems and warnings that a node reports about itself, by code.
 
-These are never raised: a decision carries one as text, `FM602: this node leads and …`,
-and the node publishes it.  They are classes so that they have a place in the tree of
-errors, a hint, and a line in docs/reference/errors.md.
+These are never raised: a decision carries one as text, `FM602: …`, and the node publishes it. They
+are classes so that they have a place in the tree of errors, a hint, and a line in
+docs/reference/errors.md.
 """
 
 from flightmode.errors.agent import AgentError
 
 
 class NodeProblem(AgentError):
-    """A person is needed.  Never raised: a node says these of itself, in `flightmode status`."""
+    """A problem that needs a person. Never raised: a node reports it in `flightmode status`."""
 
 
 class PostgresSilent(NodeProblem):
-    """Postgres runs here and does not answer; the fence stops it if it may not lead any more."""
+    """PostgreSQL runs here but does not answer. The fence stops it if it may no longer lead."""
 
     code = "FM601"
     hint = "flightmode logs --postgres"
 
 
 class DataGone(NodeProblem):
-    """This node leads and its data directory is gone."""
+    """This node is the leader, but its data directory is gone."""
 
     code = "FM602"
     hint = "flightmode failover --help"
 
 
 class PromotionStuck(NodeProblem):
-    """The promotion takes too long and nobody else could lead."""
+    """The promotion is taking too long, and no other node can take over."""
 
     code = "FM603"
     hint = "flightmode logs --postgres"
 
 
 class PausedDown(NodeProblem):
-    """Postgres is down here and the cluster is paused, so nothing is started."""
+    """PostgreSQL is down on this node. It is not started, because the cluster is paused."""
 
     code = "FM604"
     hint = "flightmode resume"
@@ -55,35 +55,35 @@ class DataForeign(NodeProblem):
 
 
 class DataOfOtherVersion(NodeProblem):
-    """The data directory is of another major version of PostgreSQL."""
+    """The data directory belongs to another major version of PostgreSQL."""
 
     code = "FM607"
     hint = "flightmode reinit --help"
 
 
 class DataUnfinished(NodeProblem):
-    """A copy or a rewind of the data was begun here and not finished."""
+    """A copy or a rewind of the data started on this node, but did not finish."""
 
     code = "FM608"
     hint = "flightmode why"
 
 
 class PausedPrimary(NodeProblem):
-    """A primary runs here although another node leads; the cluster is paused, so it stays."""
+    """A primary runs here although another node leads. The pause keeps it from being stopped."""
 
     code = "FM609"
     hint = "flightmode resume"
 
 
 class LeaderUnready(NodeProblem):
-    """This node can't follow the leader, although that is up."""
+    """This node can't follow the leader, although the leader is up."""
 
     code = "FM610"
     hint = "flightmode why"
 
 
 class DataWithoutCluster(NodeProblem):
-    """etcd holds no cluster, but nodes have data: nothing is created over them."""
+    """etcd holds no cluster, but nodes have data. No new cluster is created over that data."""
 
     code = "FM611"
     hint = "flightmode why"
@@ -97,7 +97,7 @@ class StartedAndEnded(NodeProblem):
 
 
 class LedByAStranger(NodeProblem):
-    """This node has an old flightmode.toml: it does not list the node that leads."""
+    """This node's flightmode.toml is out of date: it does not list the leader."""
 
     code = "FM613"
     hint = "flightmode provision"
@@ -111,7 +111,9 @@ class TwoOfOneName(NodeProblem):
 
 
 class NamesOverruled(NodeProblem):
-    """Another setting of synchronous_standby_names overrules ours, so nobody can take over."""
+    """Another setting of synchronous_standby_names overrides Flightmode's, so no standby can take
+    over.
+    """
 
     code = "FM631"
     hint = (
@@ -121,21 +123,21 @@ class NamesOverruled(NodeProblem):
 
 
 class StateSuperseded(NodeProblem):
-    """etcd holds an old state, as from a backup. No node follows it."""
+    """etcd holds an old state, for example from a backup. All nodes ignore it."""
 
     code = "FM632"
     hint = "flightmode why"
 
 
 class RuleBroken(NodeProblem):
-    """A decision broke a rule of ours, so nothing is done: please report it, with the journal."""
+    """A decision broke a safety rule and was not carried out. Please report it with the journal."""
 
     code = "FM698"
     hint = "flightmode why"
 
 
 class BugOfOurs(NodeProblem):
-    """Something that should never happen: please report it, with the journal."""
+    """This should never happen: a bug in Flightmode. Please report it with the journal."""
 
     code = "FM699"
     hint = "flightmode logs"
@@ -145,53 +147,57 @@ class BugOfOurs(NodeProblem):
 
 
 class NodeWarning(AgentError):
-    """Nobody has to act at once.  Never raised: a node says these of itself as well."""
+    """A warning that needs no immediate action. Never raised: a node reports it about itself."""
 
 
 class CommitsLowered(NodeWarning):
-    """`synchronous_commit` is lowered: such a commit is acknowledged before a standby has it."""
+    """`synchronous_commit` is lowered: commits can be acknowledged before a standby has them."""
 
     code = "FM641"
     hint = "runuser -u postgres -- psql -h /run/flightmode/postgres -c '\\drds'"
 
 
 class SettingStrays(NodeWarning):
-    """A setting that safety rests on has another value: somebody has changed it."""
+    """Somebody has changed a setting that safety depends on."""
 
     code = "FM642"
     hint = "flightmode config apply"
 
 
 class LocaleUnfit(NodeWarning):
-    """A database can't be opened on this machine, or text is sorted by other rules here."""
+    """A database can't be opened on this machine, or this machine sorts text differently."""
 
     code = "FM643"
     hint = "flightmode explain FM643"
 
 
 class ProbeFails(NodeWarning):
-    """PostgreSQL does not take a new connection, or a small write, in time."""
+    """PostgreSQL does not accept a new connection, or a small write, in time."""
 
     code = "FM644"
     hint = "flightmode logs --postgres"
 
 
 class HeartbeatsMissing(NodeWarning):
-    """A node does not hear the primary's heartbeats: a failover or an outage of etcd costs more."""
+    """A node does not receive the primary's heartbeats, so a failover or an etcd outage is more
+    disruptive.
+    """
 
     code = "FM645"
     hint = "flightmode provision"
 
 
 class SettingTakenOut(NodeWarning):
-    """ALTER SYSTEM had set something that Flightmode sets: it was taken out a few minutes ago."""
+    """ALTER SYSTEM had changed a setting that Flightmode controls. The change was removed a few
+    minutes ago.
+    """
 
     code = "FM646"
     hint = "flightmode config --help"
 
 
 class StoreFills(NodeWarning):
-    """A member of etcd has filled half of its quota; when one is full, nobody can take over."""
+    """An etcd member has used half of its quota. Once it is full, no standby can take over."""
 
     code = "FM647"
     hint = "systemctl status flightmode-etcd"

@@ -337,7 +337,7 @@ def test_what_is_asked_for_goes_past_a_first_node_whose_host_is_off(
     let_be_off(nodes, "ams", deaf)
     ran = shell(*words, "--wait", "0")
     assert ran.status == 0, ran
-    assert "asked for" in ran.out
+    assert "requested (" in ran.out
 
 
 def test_where_nobody_answers_the_hint_leads_to_the_machine(shell: Shell, deaf: int) -> None:
@@ -592,4 +592,4 @@ def test_why_says_whose_decisions_are_missing(shell: Shell, nodes: Nodes, deaf: 
     let_be_off(nodes, "ams", deaf)
     ran = shell("why")
     assert (ran.status, "ams is silent" in ran.out) == (0, True)
-    assert "not in here: ams does not answer" in " ".join(ran.err.split())
+    assert "not included: ams does not answer" in " ".join(ran.err.split())

@@ -183,7 +183,7 @@ def test_status_names_the_stewards_that_could_call_nobody(
     for name in ("ams", "fra"):
         (nodes.directory / name / LOOKS).touch()
     ran = shell("status")
-    assert (ran.status, "the steward of wit could call nobody" in ran.out) == (0, True)
+    assert (ran.status, "the steward of wit could not alert anyone" in ran.out) == (0, True)
     ran = shell("status", "--strict", "--json")
     assert (ran.status, ran.json["mute"]) == (1, ["wit"])
     (nodes.directory / "wit" / LOOKS).touch()

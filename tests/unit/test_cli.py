@@ -118,7 +118,7 @@ def test_init_does_not_renew_without_the_authority(made: Path, capsys: Capsys) -
 
 def test_check_of_a_right_file_is_content(made: Path, capsys: Capsys) -> None:
     ran = flightmode(capsys, "check", "--config", made / "flightmode.toml", "--file-only")
-    assert (ran.status, "is right: 3 nodes" in ran.out) == (0, True)
+    assert (ran.status, "is valid: 3 nodes" in ran.out) == (0, True)
 
 
 def test_check_finds_an_amount_that_postgres_can_t_read(made: Path, capsys: Capsys) -> None:
@@ -425,6 +425,6 @@ def test_pictures_can_be_drawn_of_nothing() -> None:
             console.print(explained(told, "fra"))
     text = console.export_text()
     assert "no cluster yet" in text
-    assert "etcd does not answer ams: this may be old" in text
+    assert "etcd does not answer ams: this may be out of date" in text
     assert "promoting fra: what it may lack" in text
     console.file.close()

@@ -1,1 +1,1 @@
-"""One file a verb, or a small group of verbs that belong together."""
+"""One file for each verb, or for a small group of related verbs."""

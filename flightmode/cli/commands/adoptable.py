@@ -1,4 +1,4 @@
-"""`flightmode adoptable`: whether a PostgreSQL can become node one of a cluster."""
+"""`flightmode adoptable`: whether an existing PostgreSQL can become a cluster's first node."""
 
 from pathlib import Path
 from typing import Annotated
@@ -15,15 +15,16 @@ def adoptable(
     data_dir: Annotated[Path, typer.Argument(help="Its data directory, on this machine.")],
     json: AsJson = False,
 ) -> None:
-    """Whether this PostgreSQL can be taken over as it is. It may run; nothing is changed.
+    """Check whether an existing PostgreSQL can be adopted as it is. Changes nothing.
 
-    Exit status: 0 it can; 65 it cannot, and why.
+    PostgreSQL may be running.
+    Exit status: 0 it can be adopted; 65 it can't, and the error says why.
     """
     found = inspect(data_dir.absolute(), may_run=True)
     if json:
         as_json(as_told(found))
         return
-    state = "it runs" if found.running else "it was stopped cleanly"
+    state = "it is running" if found.running else "it was stopped cleanly"
     out.print(f"PostgreSQL {found.data.pg_major} in {data_dir} can be taken over; {state}")
     for note in found.notes:
         out.print(f"  - {note}")

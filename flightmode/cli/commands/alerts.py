@@ -15,14 +15,14 @@ _STYLE = {"alarm": "bold red", "warning": "yellow", "news": "dim"}
 
 
 def alerts(
-    every: Annotated[bool, typer.Option("--all", help="Also those that are over.")] = False,
+    every: Annotated[bool, typer.Option("--all", help="Also show resolved alerts.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
     json: AsJson = False,
 ) -> None:
-    """What people are alerted of now, and who takes care of it.
+    """Show the current alerts, and who has acknowledged them.
 
-    Exit status: 0 there is no alarm; 1 there is one that nobody has acknowledged.
+    Exit status: 0 no unacknowledged alarm; 1 an alarm is unacknowledged.
     """
     here = place(config)
 
@@ -48,23 +48,23 @@ def _show(found: dict[str, Any], shown: list[dict[str, Any]]) -> None:
         what = f"{when(each['raised_wall_s'])}  {each['code']}  {each['cause']}"
         out.print(line.append(what, "not bold"))
         by = each["acknowledged_by"]
-        note = f"{by} takes care of it" if by else f"type: {each['command']}"
+        note = f"{by} is taking care of it" if by else f"type: {each['command']}"
         out.print(f"{'':14}{each['customers']} {note}")
     if not found["people"]:
         out.print("nobody gets alerts yet: flightmode people add owner")
     elif not found["heard"]:
-        out.print("no steward has looked yet: systemctl status flightmode-steward")
+        out.print("no steward has checked for alerts yet: systemctl status flightmode-steward")
     elif not shown:
         out.print(Text("no alert", style="green"))
 
 
 def ack(
-    alert: Annotated[str, typer.Argument(help="Its id, like A7, or its code.")],
+    alert: Annotated[str, typer.Argument(help="The alert's id, like A7, or its code.")],
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
     json: AsJson = False,
 ) -> None:
-    """You take care of an alarm: nobody else is called."""
+    """Acknowledge an alarm: you handle it, and nobody else is called."""
     here = place(config)
 
     async def go() -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""`flightmode backup`: what there is, one more now, and the proof that it can be restored."""
+"""`flightmode backup`: list the backups, make one, or test a restore."""
 
 import asyncio
 from typing import Annotated, Any
@@ -14,14 +14,14 @@ from flightmode.operations.backup import back_up, backups_of, check_configured, 
 from flightmode.operations.place import DEFAULT_CONFIG, place
 from flightmode.operations.spoken import cost_of
 
-backup = typer.Typer(name="backup", help="Look at backups, or make one.", no_args_is_help=True)
+backup = typer.Typer(name="backup", help="List, make or test backups.", no_args_is_help=True)
 
 
 @backup.callback()
 def _backups() -> None:
-    """Look at backups, or make one.
+    """List, make or test backups.
 
-    The cluster makes them by itself, as the section `backup` of flightmode.toml says.
+    The cluster makes backups automatically, as set in the `backup` section of flightmode.toml.
     """
 
 
@@ -29,9 +29,9 @@ def _backups() -> None:
 def listed(
     config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: AsJson = False
 ) -> None:
-    """The backups, and the spans of time in which any second can be restored.
+    """List the backups, and the time ranges in which any second can be restored.
 
-    Exit status: 0 there is a backup; 1 there is none yet; 78 flightmode.toml wants none.
+    Exit status: 0 a backup exists; 1 there is no backup yet; 78 backups are not configured.
     """
     here = place(config)
     check_configured(here)
@@ -52,10 +52,10 @@ def listed(
 @backup.command()
 def now(
     full: Annotated[
-        bool, typer.Option("--full", help="All of the database, not only what has changed.")
+        bool, typer.Option("--full", help="Back up the whole database, not only the changes.")
     ] = False,
     wait: Annotated[
-        float, typer.Option("--wait", help="Seconds to wait for its end; it goes on after that.")
+        float, typer.Option("--wait", help="Seconds to wait. The work continues after that.")
     ] = 3600.0,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
@@ -80,15 +80,15 @@ def now(
 @backup.command("rehearse")
 def rehearsed(
     wait: Annotated[
-        float, typer.Option("--wait", help="Seconds to wait for its end; it goes on after that.")
+        float, typer.Option("--wait", help="Seconds to wait. The work continues after that.")
     ] = 3600.0,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
     json: AsJson = False,
 ) -> None:
-    """Restore the newest backup on a standby to prove it, and delete the copy.
+    """Test the newest backup: restore it on a standby, then delete the copy.
 
-    The cluster does so by itself, as rehearse_every_days in flightmode.toml says.
+    The cluster also does this automatically: see rehearse_every_days in flightmode.toml.
     """
     here = place(config)
     check_configured(here)

@@ -1,4 +1,4 @@
-"""`flightmode config apply`, `certs renew`, `passwords renew`: new files for one that serves."""
+"""`flightmode config apply`, `certs renew`, `passwords renew`: changes to a running cluster."""
 
 import asyncio
 import time
@@ -20,7 +20,7 @@ from flightmode.operations.settings import apply_settings, files_only
 WaitWhole = Annotated[
     float, typer.Option("--wait", help="Seconds to wait until the cluster is healthy again.")
 ]
-_WITHOUT = "After `regain`: go on without this lost node, so that `node replace` can replace it."
+_WITHOUT = "After `regain`: skip this lost node, so that `node replace` can replace it."
 
 config = typer.Typer(name="config", help="Change the settings.", no_args_is_help=True)
 certs = typer.Typer(name="certs", help="Change the certificates.", no_args_is_help=True)
@@ -29,37 +29,37 @@ passwords = typer.Typer(name="passwords", help="Change the passwords.", no_args_
 
 @config.callback()
 def _settings() -> None:
-    """Change the settings of the cluster that runs."""
+    """Change the settings of the running cluster."""
 
 
 @certs.callback()
 def _certificates() -> None:
-    """Change the certificates of the cluster that runs."""
+    """Change the certificates of the running cluster."""
 
 
 @passwords.callback()
 def _passwords() -> None:
-    """Change the passwords of the cluster that runs."""
+    """Change the passwords of the running cluster."""
 
 
 @config.command()
 def apply(
     config: ConfigPath = DEFAULT_CONFIG,
     plan: Annotated[
-        bool, typer.Option("--plan", help="Only say what would be done. Changes nothing.")
+        bool, typer.Option("--plan", help="Only show what would be done. Changes nothing.")
     ] = False,
     wait_s: WaitWhole = 300.0,
     json: AsJson = False,
     during_flight: DuringFlight = False,
 ) -> None:
-    """Bring an edited flightmode.toml to all machines, one after the other.
+    """Apply an edited flightmode.toml to all machines, one at a time.
 
-    PostgreSQL reads its settings again; those that need a restart get it: the standby, a
-    switchover, the old primary. Settings that may not be lower on a standby and shrink (like
-    max_connections) restart the primary in its place, first: writes pause for some seconds.
-    Refused while the cluster is not healthy, and for a node that is another machine than it was:
-    `flightmode node replace` exchanges those. When it stops in the middle, type it again.
-    Flightmode itself stays the version it is.
+    PostgreSQL reloads its settings. If a setting needs a restart, the standby restarts, a
+    switchover follows, and the old primary restarts. If you lower a setting that must not be lower
+    on a standby (like max_connections), the primary restarts first, in place: writes pause for a
+    few seconds. The command is refused while the cluster is not healthy, or if a node's machine has
+    changed: use `flightmode node replace` for that. If the command is interrupted, run it again.
+    The version of Flightmode does not change.
     """
     here = place(config)
     if not plan:
@@ -74,13 +74,13 @@ def renew(
     wait_s: WaitWhole = 300.0,
     json: AsJson = False,
 ) -> None:
-    """Issue new certificates, and bring them to all machines, one after the other.
+    """Issue new certificates, and install them on all machines, one at a time.
 
-    Nobody is disconnected, and the primary stays where it is. It needs ca/ beside flightmode.toml;
-    the authority itself stays the same. Refused while the cluster is not healthy. When it stops in
-    the middle, type it again: old and new certificates are good at the same time.
-    When certificates have expired already, no node can be asked: then all machines get new ones at
-    once.
+    No client is disconnected, and the primary stays where it is. The command needs ca/ next to
+    flightmode.toml; the CA itself stays the same. It is refused while the cluster is not healthy.
+    If it is interrupted, run it again: old and new certificates are valid at the same time.
+    If the certificates have already expired, no node can be queried, so all machines get new
+    certificates at once.
     """
     here, report, began_s = place(config), reporter(json=json, words=err), time.monotonic()
     renewal = renew_certificates(here, wait_s=wait_s, report=report, without=without or ())
@@ -88,7 +88,7 @@ def renew(
     if steps is not None and json:
         as_json({"steps": steps, "took_s": round(took_s, 1)})
     elif steps is not None:
-        done = "the others trust the new ca/" if without else "all machines have new certificates"
+        done = "the other machines trust ca/" if without else "all machines have new certificates"
         out.print(f"{done}; this took {took_s:.0f} s")
 
 
@@ -98,10 +98,11 @@ def renew_own(
     wait_s: WaitWhole = 300.0,
     json: AsJson = False,
 ) -> None:
-    """Give new passwords to Flightmode's own roles, as after a stolen disk.
+    """Set new passwords for Flightmode's own roles, for example after a disk was stolen.
 
-    Nobody is disconnected. Your application's password stays: only you can change it there too.
-    Refused while the cluster is not healthy. When it stops in the middle, type it again.
+    No client is disconnected. Your application's password stays: only you can update the
+    application. The command is refused while the cluster is not healthy. If it is interrupted, run
+    it again.
     """
     here, report = place(config), reporter(json=json, words=err)
     roles = asyncio.run(renew_passwords(here, NETWORK, wait_s=wait_s, report=report))

@@ -1,4 +1,4 @@
-"""`flightmode check`: is flightmode.toml right, and does this machine fit it?"""
+"""`flightmode check`: is flightmode.toml valid, and does this machine match it?"""
 
 from dataclasses import asdict
 from typing import Annotated
@@ -19,19 +19,19 @@ def check(
     config: ConfigPath = DEFAULT_CONFIG,
     node: NodeName = None,
     file_only: Annotated[
-        bool, typer.Option("--file-only", help="Look at flightmode.toml alone.")
+        bool, typer.Option("--file-only", help="Check only flightmode.toml.")
     ] = False,
     json: AsJson = False,
 ) -> None:
-    """Say what is wrong with flightmode.toml, and with this machine. Changes nothing.
+    """Check flightmode.toml and this machine for problems. Changes nothing.
 
-    On a machine that is no node, and without --node, only the file is looked at.
-    Exit status: 0 fit; 78 something has to be put right first.
+    If this machine is not a node and --node is not given, only the file is checked.
+    Exit status: 0 no errors; 78 something must be fixed first.
     """
     here = place(config)
     name = node if node is None else here.known(node)
     name = name or here.here()
-    findings = [Finding("ok", f"{config} is right: {len(here.config.nodes)} nodes")]
+    findings = [Finding("ok", f"{config} is valid: {len(here.config.nodes)} nodes")]
     findings += amounts(here)
     if name is not None and not file_only:
         findings += look_around(here, name)
@@ -40,7 +40,7 @@ def check(
     else:
         _show(findings)
     if errors := sum(each.level == "error" for each in findings):
-        raise CheckFailed(f"{errors} to put right", hint=_first_hint(findings))
+        raise CheckFailed(f"{errors} to fix", hint=_first_hint(findings))
 
 
 def _show(findings: list[Finding]) -> None:

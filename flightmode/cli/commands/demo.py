@@ -1,4 +1,4 @@
-"""`flightmode demo`: the failures of this page's promises, rehearsed on one machine."""
+"""`flightmode demo`: simulates the failures that Flightmode survives, on one machine."""
 
 from pathlib import Path
 from typing import Annotated
@@ -11,30 +11,28 @@ from flightmode.demo.sweep import remove_run
 
 def demo(
     keep: Annotated[
-        bool, typer.Option(help="Leave the cluster up, and say how to remove it.")
+        bool, typer.Option(help="Leave the cluster running, and show how to remove it.")
     ] = False,
     remove: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Remove the kept cluster of that name.")
+        str | None, typer.Option(metavar="NAME", help="Remove the kept cluster with this name.")
     ] = None,
     namespaces: Annotated[
-        bool, typer.Option(help="A network of its own for each node (needs root).")
+        bool, typer.Option(help="Give each node its own network (needs root).")
     ] = True,
     clients: Annotated[int, typer.Option(min=1, max=200, help="How many clients write.")] = CLIENTS,
     postgres: Annotated[
         Path | None,
         typer.Option(help="Where initdb and postgres are. Default: Debian's newest version."),
     ] = None,
-    longest: Annotated[
-        float, typer.Option(min=1, help="How many seconds it may take.")
-    ] = LONGEST_S,
-    typed: Annotated[str, typer.Option(hidden=True)] = "flightmode",
+    longest: Annotated[float, typer.Option(min=1, help="The time limit, in seconds.")] = LONGEST_S,
+    typed: Annotated[str, typer.Option(hidden=True, help="The command in hints.")] = "flightmode",
 ) -> None:
-    """Rehearse failures on this machine: a cluster of three nodes, clients, and what they saw.
+    """Simulate failures in a three-node cluster on this machine, and show what clients saw.
 
     It takes about two minutes and removes everything at the end. It touches no other cluster.
 
-    Exit status: 0 every acknowledged row is there, and no client between two transactions saw an
-    error; 1 a promise was broken or a rehearsal failed; 130 interrupted.
+    Exit status: 0 no acknowledged row was lost, and no client saw an error between two
+    transactions; 1 a guarantee was broken or a scenario failed; 130 interrupted.
     """
     if remove is not None:
         remove_run(remove)

@@ -1,4 +1,4 @@
-"""`flightmode explain`: the runbook, where it is needed and without a network."""
+"""`flightmode explain`: the runbook in the terminal, also offline."""
 
 from typing import Annotated
 
@@ -16,9 +16,9 @@ def explain(
     ] = INDEX,
     json: AsJson = False,
 ) -> None:
-    """What a problem code means, what your customers notice, and what to type.
+    """Show what a problem code means, what your customers notice, and what to type.
 
-    Without a code: the list of all pages.
+    Without a code, list all pages.
     """
     name = topic.strip().removesuffix(".md").rstrip(":")
     text = page(name)

@@ -1,4 +1,4 @@
-"""`flightmode failover`: the way out when the machine rightly refuses to choose."""
+"""`flightmode failover`: promote a node by hand when an automatic failover would be unsafe."""
 
 import asyncio
 from typing import Annotated, Any
@@ -19,13 +19,11 @@ from flightmode.operations.place import DEFAULT_CONFIG, place
 def failover(
     accept_data_loss: Annotated[
         bool,
-        typer.Option(
-            "--accept-data-loss", help="Say that you know: acknowledged commits may be lost."
-        ),
+        typer.Option("--accept-data-loss", help="Confirm that acknowledged commits may be lost."),
     ] = False,
     to: Annotated[
         str | None,
-        typer.Option("--to", help="The node to promote. Without it, the one that has the most."),
+        typer.Option("--to", help="The node to promote. Default: the node with the most data."),
     ] = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for the cluster's name.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
@@ -33,19 +31,19 @@ def failover(
     wait: Wait = 120,
     json: AsJson = False,
 ) -> None:
-    """Promote a node although it may lack commits that were acknowledged.
+    """Promote a node even though it may lack acknowledged commits.
 
-    Flightmode promotes a node by itself whenever no commit can be lost. If it does not, the lost
-    primary was alone: try to start its machine again. Use this command only if the machine will
-    never come back, or if waiting costs more than the newest commits. While the primary is alive,
-    the command is refused.
+    Flightmode promotes a node automatically whenever no commit can be lost. If it does not, the
+    lost primary was alone: try to start its machine again. Use this command only if the machine
+    will never come back, or if waiting costs more than the newest commits. While the primary is
+    alive, the command is refused.
     First make sure that the old machine is off. If it is only cut off from etcd, it still
     acknowledges commits, and the cluster loses all of them.
     During a pause, the command promotes a node that has every commit. Then nothing is lost.
     """
     here = place(config)
     if not accept_data_loss:
-        text = "this may lose acknowledged commits: say --accept-data-loss to go on"
+        text = "this may lose acknowledged commits: add --accept-data-loss to continue"
         raise RequestWrong(text, hint="flightmode failover --help")
     wished = None if to is None else here.known(to)
 
@@ -82,11 +80,11 @@ def explained(status: dict[str, Any], target: str) -> Table:
     table.caption = (
         f"{state['leader']} leads term {state['term']} since {when(state['since_wall_s'])}, mode "
         f"{state['mode']}. {what_is_lost(status, target)} Its data directory is kept: when it "
-        f"comes back it will not be overwritten without a copy beside it. {target} takes over once "
+        f"comes back, it is not overwritten unless a copy is saved. {target} takes over once "
         f"{state['leader']} has been silent for its whole ttl. Turn its machine off first."
     )
     return table
 
 
 def _ago(silent_s: float | None) -> str:
-    return "not lately" if silent_s is None else f"{duration(silent_s)} ago"
+    return "not recently" if silent_s is None else f"{duration(silent_s)} ago"

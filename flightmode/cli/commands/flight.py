@@ -1,4 +1,4 @@
-"""`flightmode preflight`, `fly` and `land`: the day on which the owner is out of reach."""
+"""`flightmode preflight`, `fly` and `land`: for times when the owner can't be reached."""
 
 import asyncio
 from collections.abc import Sequence
@@ -31,9 +31,9 @@ Until = Annotated[
 def preflight(
     until: Until = "1 day", config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False
 ) -> None:
-    """GO or NO-GO: may you be out of reach until then?
+    """GO or NO-GO: check whether you can safely be out of reach until the given time.
 
-    Each line shows what was seen, and what to type where it is not in order. What can't be checked
+    Each line shows the result of a check, and what to type if it failed. A check that can't be run
     is a NO-GO.
     Exit status: 0 GO; 1 NO-GO; 69 no node answers.
     """
@@ -58,22 +58,22 @@ def _show(found: Sequence[Check], *, go: bool, until_s: float) -> None:
         out.print(Text(f"\nGO until {told(until_s, my_zone())}", style="bold green"))
     else:
         wrong = sum(not each.go for each in found)
-        out.print(Text(f"\nNO-GO: {wrong} to put right before you board", style="bold red"))
+        out.print(Text(f"\nNO-GO: {wrong} to fix before you board", style="bold red"))
 
 
 def fly(
     until: Until,
     anyway: Annotated[
-        bool, typer.Option("--anyway", help="Also with a NO-GO; it is shown all the same.")
+        bool, typer.Option("--anyway", help="Fly despite a NO-GO, which is still shown.")
     ] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,
 ) -> None:
-    """You are out of reach from now on: alarms go to your deputy first.
+    """Declare that you are out of reach from now on: alarms go to your deputy first.
 
-    Until `flightmode land`, nothing risky begins by a tired hand. These ask for --during-flight:
-    `upgrade`, `config apply`, `move`, `node` with `add`, `remove` or `replace`, and a `provision`
-    that would change something.
+    Until `flightmode land`, these risky commands are refused without --during-flight: `upgrade`,
+    `config apply`, `move`, `node` with `add`, `remove` or `replace`, and a `provision` that would
+    change something.
     """
     here, until_s = place(config), ahead(until)
     found = asyncio.run(flight.preflight(here, until_s))
@@ -81,7 +81,7 @@ def fly(
     if not json:
         _show(found, go=go, until_s=until_s)
     if not go and not anyway:
-        text = "nothing was changed: put that right, or say --anyway"
+        text = "nothing was changed: fix the NO-GO items, or add --anyway"
         raise NotConfirmed(text, hint="flightmode preflight")
     done = asyncio.run(flight.fly(here, until_s))
     if json:
@@ -91,7 +91,7 @@ def fly(
 
 
 def land(config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
-    """You are back: what happened, what was done by itself, and what to look at."""
+    """Declare that you are back. Shows what happened, what was done, and what needs attention."""
     found = asyncio.run(flight.land(place(config)))
     if json:
         as_json({**asdict(found), "stopped_s": found.stopped_s})
@@ -107,7 +107,7 @@ def _report(found: Landing) -> None:
     away_s = found.landed_wall_s - found.began_wall_s
     out.print(Text(f"welcome back: you were away for {duration(away_s)}", style="bold"))
     if found.stopped_s:
-        out.print(f"your customers could not save anything for {found.stopped_s:.1f} s in all")
+        out.print(f"your customers could not save anything for {found.stopped_s:.1f} s in total")
     else:
         out.print("your customers noticed nothing")
     _list("changes of the primary", [_failover(each) for each in found.failovers])
@@ -127,7 +127,7 @@ def _list(title: str, lines: Sequence[str]) -> None:
     for line in lines[-_PAGE:]:
         out.print(f"  {line}")
     if len(lines) > _PAGE:
-        out.print(f"  and {len(lines) - _PAGE} more before: flightmode land --json shows all")
+        out.print(f"  and {len(lines) - _PAGE} earlier: flightmode land --json shows all")
 
 
 def _failover(each: dict[str, Any]) -> str:
@@ -136,6 +136,6 @@ def _failover(each: dict[str, Any]) -> str:
 
 def _alert(each: dict[str, Any]) -> str:
     ended = each["cleared_wall_s"]
-    took = "still so" if ended is None else f"for {duration(ended - each['raised_wall_s'])}"
+    took = "still open" if ended is None else f"for {duration(ended - each['raised_wall_s'])}"
     by = f", {each['acknowledged_by']} took care of it" if each["acknowledged_by"] else ""
     return f"{when(each['raised_wall_s'])}  {each['cause']} ({took}{by})"

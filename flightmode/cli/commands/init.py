@@ -12,12 +12,12 @@ from flightmode.operations.init import Made, make_cluster, renew_cluster
 
 def init(
     directory: Annotated[
-        Path, typer.Argument(help="Where to put everything; made if need be.")
+        Path, typer.Argument(help="The output directory; created if necessary.")
     ] = Path("flightmode-cluster"),
-    name: Annotated[str, typer.Option("--name", help="What the cluster is called.")] = "main",
+    name: Annotated[str, typer.Option("--name", help="The cluster's name.")] = "main",
     database: Annotated[
         list[str] | None,
-        typer.Option("--database", metavar="NAME=HOST", help="A database node; say it twice."),
+        typer.Option("--database", metavar="NAME=HOST", help="A database node; give it twice."),
     ] = None,
     witness: Annotated[
         str, typer.Option("--witness", metavar="NAME=HOST", help="The witness.")
@@ -27,29 +27,29 @@ def init(
         typer.Option(
             "--adopt",
             metavar="[HOST:]DATA_DIR",
-            help="Take over the PostgreSQL of this data directory, on the first database node. "
-            "With HOST: it is looked at over SSH, and goes on running meanwhile. Refused, with "
-            "the reason, when that can't be done safely.",
+            help="Adopt the PostgreSQL in this data directory, on the first database node. "
+            "With HOST, it is inspected over SSH and keeps running meanwhile. Refused, with "
+            "the reason, if it can't be adopted safely.",
         ),
     ] = None,
     ssh_user: Annotated[
-        str, typer.Option("--ssh-user", help="Logs in on the hosts: root, or one that may sudo.")
+        str, typer.Option("--ssh-user", help="The SSH user: root, or a user with sudo rights.")
     ] = "root",
-    ssh_port: Annotated[int, typer.Option("--ssh-port", help="Where their sshd listens.")] = 22,
+    ssh_port: Annotated[int, typer.Option("--ssh-port", help="The hosts' SSH port.")] = 22,
     ssh_key: Annotated[
         Path | None,
-        typer.Option("--ssh-key", help="The private key; else those of the agent and ~/.ssh."),
+        typer.Option("--ssh-key", help="The private key. Default: keys in ssh-agent and ~/.ssh."),
     ] = None,
     renew: Annotated[
-        bool, typer.Option("--renew", help="Issue new certificates from the authority in here.")
+        bool, typer.Option("--renew", help="Issue new certificates from the directory's CA.")
     ] = False,
-    json: Annotated[bool, typer.Option("--json", help="Answer in JSON.")] = False,
+    json: Annotated[bool, typer.Option("--json", help="Print JSON.")] = False,
 ) -> None:
-    """Write a commented flightmode.toml, and make the cluster's certificates and passwords.
+    """Write a commented flightmode.toml, and create the cluster's certificates and passwords.
 
-    Never overwrites anything. Afterwards: edit the file, copy nodes/NAME/ to /etc/flightmode/ of
-    each node, and keep ca/ and operator/ to yourself: with ca.key anybody can be any node.
-    Once certificates are over: --renew with that directory, then `flightmode provision`.
+    Never overwrites anything. Afterwards, edit the file and copy nodes/NAME/ to /etc/flightmode/ on
+    each node. Keep ca/ and operator/ private: anybody with ca.key can impersonate any node.
+    If the certificates have expired, use --renew on that directory, then `flightmode provision`.
     """
     if renew:
         made = renew_cluster(directory)
@@ -62,7 +62,7 @@ def init(
     if json:
         as_json({"directory": str(directory), "nodes": list(config.nodes), "next": steps})
         return
-    out.print(f"{directory} holds the cluster {config.cluster.name}. What now:")
+    out.print(f"{directory} holds the cluster {config.cluster.name}. Next steps:")
     for number, step in enumerate(steps, start=1):
         out.print(f"  {number}. {step}")
 

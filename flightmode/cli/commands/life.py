@@ -1,4 +1,4 @@
-"""`flightmode node` and `flightmode destroy`: which machines the cluster has."""
+"""`flightmode node` and `flightmode destroy`: change the cluster's machines, or uninstall."""
 
 import asyncio
 from collections.abc import Sequence
@@ -20,15 +20,15 @@ from flightmode.provision.exchanges import Exchange
 from flightmode.provision.wanted import ETC, Wanted
 
 WaitWhole = Annotated[
-    float, typer.Option("--wait", help="Seconds to wait for each step of the cluster.")
+    float, typer.Option("--wait", help="Seconds to wait for the cluster at each step.")
 ]
 
-node = typer.Typer(name="node", help="Change which machines the nodes are.", no_args_is_help=True)
+node = typer.Typer(name="node", help="Add, remove or replace nodes.", no_args_is_help=True)
 
 
 @node.callback()
 def _nodes() -> None:
-    """Change which machines the nodes are."""
+    """Add, remove or replace nodes."""
 
 
 @node.command()
@@ -39,10 +39,10 @@ def add(
     json: AsJson = False,
     during_flight: DuringFlight = False,
 ) -> None:
-    """Make it three database nodes: the new one takes the witness's place, and votes for it.
+    """Add a third database node. It replaces the witness, and takes over its vote.
 
-    A cluster has three nodes: a fourth would be one more that may fail, and no more that may be
-    lost. The witness's machine is let go; `node remove` brings a witness back.
+    A cluster has three nodes: with a fourth, it would still survive the loss of only one. The
+    witness's machine leaves the cluster; `node remove` brings a witness back.
     """
     here = place(config)
     asyncio.run(nobody_flies(here, during_flight=during_flight))
@@ -51,7 +51,7 @@ def add(
 
 @node.command()
 def remove(
-    name: Annotated[str, typer.Argument(help="A database node that shall go.")],
+    name: Annotated[str, typer.Argument(help="The database node to remove.")],
     witness: Annotated[
         str,
         typer.Option(
@@ -63,10 +63,9 @@ def remove(
     json: AsJson = False,
     during_flight: DuringFlight = False,
 ) -> None:
-    """Make it two database nodes and a witness, of three database nodes.
+    """Replace one of three database nodes with a witness.
 
-    The primary hands over first. The data of the node that goes stay on its disk, under another
-    name.
+    If the node is the primary, it hands over first. Its data stays on its disk, under another name.
     """
     here = place(config)
     asyncio.run(nobody_flies(here, during_flight=during_flight))
@@ -75,28 +74,29 @@ def remove(
 
 @node.command()
 def replace(
-    name: Annotated[str, typer.Argument(help="The node whose machine goes, or is gone for good.")],
+    name: Annotated[str, typer.Argument(help="The node to replace, dead or alive.")],
     by: Annotated[
         str | None,
         typer.Option(
             "--by",
-            help="The new node. Without it, the same node on a new machine.",
+            help="The new node. Default: the same node on a new machine.",
             metavar="NAME=HOST",
         ),
     ] = None,
     force: Annotated[
-        bool, typer.Option("--force", help="Without --by: although the node is still heard of.")
+        bool, typer.Option("--force", help="Without --by: replace a node that still reports.")
     ] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     wait_s: WaitWhole = 300.0,
     json: AsJson = False,
     during_flight: DuringFlight = False,
 ) -> None:
-    """Put a bare Debian host in the place of a node, dead or alive. The cluster serves meanwhile.
+    """Replace a node, dead or alive, with a bare Debian host. The cluster keeps serving.
 
-    With --by another machine takes its place, under another name; a primary hands over first.
-    Without, the node is dead and its new machine is at the address in flightmode.toml already. One
-    that is still heard of is left alone. What etcd has on an old disk there is put aside.
+    With --by, another machine takes its place under another name; a primary hands over first.
+    Without --by, the node must be dead, and its new machine must already have the address in
+    flightmode.toml. A node that still reports is left alone. Any etcd data on an old disk there is
+    moved aside.
     """
     here = place(config)
     asyncio.run(nobody_flies(here, during_flight=during_flight))
@@ -112,15 +112,14 @@ def replace(
 def finish(
     config: ConfigPath = DEFAULT_CONFIG, wait_s: WaitWhole = 300.0, json: AsJson = False
 ) -> None:
-    """Go on with an exchange of nodes, or a replacement, that was cut off. With none, nothing is
-    done.
+    """Continue an interrupted node replacement. If there is none, do nothing.
 
-    When the node that goes has become the primary meanwhile, another one leads first; when none
-    can, nothing more is changed until one can.
+    If the leaving node has meanwhile become the primary, another node takes over first. Until one
+    can, nothing more is changed.
     """
     path = config
     if not (being_replaced(path) or being_reinstalled(path) or json):
-        out.print("no node is being exchanged")
+        out.print("no node is being replaced")
     asyncio.run(Replacing(path, wait_s=wait_s, report=reporter(json=json)).finish())
 
 
@@ -131,32 +130,30 @@ def _exchange(here: Place, exchange: Exchange, *, wait_s: float, json: bool) -> 
 def destroy(
     config: ConfigPath = DEFAULT_CONFIG,
     name: Annotated[
-        str | None, typer.Option("--name", help="The cluster's name, instead of being asked.")
+        str | None, typer.Option("--name", help="The cluster's name, to skip the prompt.")
     ] = None,
     without: Annotated[
         list[str] | None,
-        typer.Option(
-            "--without", metavar="NAME", help="A machine that is dead; may be said again."
-        ),
+        typer.Option("--without", metavar="NAME", help="Skip this dead machine; may be repeated."),
     ] = None,
     lost_directory: Annotated[
         bool,
         typer.Option(
             "--lost-directory",
-            help="The directory that the cluster was made with is gone: this one can't prove that "
-            "it is yours.",
+            help="Skip the check that the cluster is yours, because the directory that it was "
+            "created with is lost.",
         ),
     ] = False,
     json: AsJson = False,
 ) -> None:
-    """Take Flightmode off all machines of flightmode.toml. The databases go down.
+    """Remove Flightmode from all machines in flightmode.toml. The databases go down.
 
-    It asks for the cluster's name, and each machine has to know the authority beside
-    flightmode.toml (`ca/`): another cluster may have the same name.
+    The command asks for the cluster's name. Another cluster may have the same name, so each machine
+    must also trust the CA next to flightmode.toml (`ca/`).
 
-    The data directories stay there, beside where they were, and so does every older copy of them;
-    what stays is printed. Debian's packages stay too. When a machine does not answer nothing is
-    done; one that is dead is left out by --without, and what is on it still is said.
+    The data directories and all their older copies are kept next to where they were; the output
+    lists them. Debian's packages stay too. If a machine does not answer, nothing is done. Skip a
+    dead machine with --without; the output says what remains on it.
     """
     here = place(config)
     left_out = without or []
@@ -166,10 +163,10 @@ def destroy(
     asked = here.config.cluster.name
     if not name:
         machines = ", ".join(f"{each} ({here.host_of(each)})" for each in here.machines)
-        err.print(f"{here.path.absolute()} is of these machines: {machines}")
+        err.print(f"{here.path.absolute()} lists these machines: {machines}")
     said = name or typer.prompt(f"Type the cluster's name ({asked}) to take it down", err=True)
     if said.strip() != asked:
-        raise NotConfirmed("that is not its name; nothing was done")
+        raise NotConfirmed("that is not the cluster's name; nothing was done")
     done = asyncio.run(
         take_down(
             here,
@@ -187,14 +184,14 @@ def destroy(
 
 def tell_end(here: Place, left: Sequence[Wanted]) -> None:
     """What `destroy` left, and how to take it down later."""
-    there = " there" if left else ""
-    out.print(f"nothing of it runs any more{there}; what is kept is named above, host by host")
+    there = " on those machines" if left else ""
+    out.print(f"Flightmode no longer runs{there}; the kept directories are listed above, by host")
     for host in left:
         data = f", PostgreSQL's data in {host.data_dir}" if host.data_dir else ""
         out.print(
-            f"{host.name} ({host.host}) was left out, and has all of it still: "
-            f"{', '.join(host.units)}, which start when it does; certificates and passwords in "
+            f"{host.name} ({host.host}) was left out, and still has everything: "
+            f"{', '.join(host.units)}, which start at boot; certificates and passwords in "
             f"{ETC}{data}"
         )
     if left:
-        out.print(f"when it is there again: flightmode destroy --config {here.path}")
+        out.print(f"when it is back: flightmode destroy --config {here.path}")

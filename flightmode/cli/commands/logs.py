@@ -1,4 +1,4 @@
-"""`flightmode logs`: what the agent, the fence and Postgres wrote."""
+"""`flightmode logs`: the logs of the agent, the fence, the steward and PostgreSQL."""
 
 from typing import Annotated
 
@@ -35,7 +35,7 @@ def logs(
     With --json and --follow, each line is one JSON object.
     """
     if postgres + fence + steward > 1:
-        text = "each of --postgres, --fence and --steward is a log of its own"
+        text = "choose only one of --postgres, --fence and --steward"
         raise RequestWrong(text, hint="flightmode logs --help")
     here = place(config)
     named = {"postgres": postgres, "fence": fence, "steward": steward}

@@ -1,4 +1,4 @@
-"""`flightmode move`: the whole cluster onto other machines, while it serves."""
+"""`flightmode move`: move the whole cluster to other machines while it keeps serving."""
 
 import asyncio
 from pathlib import Path
@@ -15,22 +15,20 @@ from flightmode.operations.place import DEFAULT_CONFIG, place, text_of
 
 
 def move(
-    to: Annotated[
-        Path, typer.Option("--to", help="A flightmode.toml with the nodes as they shall be.")
-    ],
+    to: Annotated[Path, typer.Option("--to", help="A flightmode.toml that lists the new nodes.")],
     config: ConfigPath = DEFAULT_CONFIG,
     wait_s: Annotated[
-        float, typer.Option("--wait", help="Seconds to wait for each step of the cluster.")
+        float, typer.Option("--wait", help="Seconds to wait for the cluster at each step.")
     ] = 600.0,
     json: AsJson = False,
     during_flight: DuringFlight = False,
 ) -> None:
-    """Move the cluster to other machines, at another provider too, while it serves.
+    """Move the cluster to other machines, even at another provider, while it keeps serving.
 
-    One machine makes room for another, three times at most; two complete copies of the data exist
-    all the while, and writes move once, by a switchover. The machines of applications are added
-    first. In the end flightmode.toml is what the new file says. The new nodes need names of their
-    own, bare Debian, and the same ssh login. When it stops in the middle, type it again.
+    The application machines are added first. Then up to three nodes are replaced, one at a time.
+    Two complete copies of the data exist at all times, and writes move once, with a switchover. At
+    the end, flightmode.toml matches the new file. The new nodes need new names, bare Debian, and
+    the same SSH login. If the command is interrupted, run it again.
     """
     here = place(config)
     asyncio.run(nobody_flies(here, during_flight=during_flight))

@@ -1,4 +1,4 @@
-"""`flightmode restart`, `reload`, `reinit`: work on the Postgres of one node."""
+"""`flightmode restart`, `reload`, `reinit`: act on the PostgreSQL of one node."""
 
 import asyncio
 from typing import Annotated
@@ -23,25 +23,25 @@ def restart(
     wait: Wait = 300,
     json: AsJson = False,
 ) -> None:
-    """Restart Postgres on a node. On the primary writes stop meanwhile.
+    """Restart PostgreSQL on a node. On the primary, writes stop during the restart.
 
-    Better on the primary: restart the standby, `flightmode switchover`, restart the other one.
+    To avoid that, restart the standby, run `flightmode switchover`, then restart the old primary.
     """
     _each(place(config), tls, "/restart", (node,), wait, json=json)
 
 
 def reload(
     node: Annotated[
-        str | None, typer.Argument(help="The database node; without it, all.", metavar="[NODE]")
+        str | None, typer.Argument(help="The database node. Default: all.", metavar="[NODE]")
     ] = None,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
     wait: Wait = 60,
     json: AsJson = False,
 ) -> None:
-    """Let Postgres take up its settings and access rules from the flightmode.toml of its node.
+    """Reload PostgreSQL's settings and access rules from the node's flightmode.toml.
 
-    Nobody is disconnected. When something else has changed there, which only a new agent reads, it
+    No client is disconnected. If other changes in the file need a restart of the agent, the command
     says so.
     """
     here = place(config)
@@ -51,16 +51,16 @@ def reload(
 
 def reinit(
     node: Node,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
     wait: Wait = 3600,
     json: AsJson = False,
 ) -> None:
-    """Copy the primary's data to a standby again, from the start.
+    """Copy the primary's data to a standby again, from scratch.
 
-    For a standby whose data are damaged or too far behind. The old directory is kept beside the
-    new one. Until the copy is complete this node can't take over.
+    Use it if the standby's data is damaged or too far behind. The old directory is kept next to the
+    new one. This node can't take over until the copy is complete.
     """
     here = place(config)
     name = here.known(node)

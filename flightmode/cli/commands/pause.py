@@ -1,4 +1,4 @@
-"""`flightmode pause` and `resume`: hands off for a while."""
+"""`flightmode pause` and `resume`: turn failover and fencing off for a while."""
 
 import asyncio
 import re

@@ -21,17 +21,17 @@ from flightmode.operations.people import (
 )
 from flightmode.operations.place import DEFAULT_CONFIG, place
 
-people = typer.Typer(name="people", help="Who gets alerts, and how.", no_args_is_help=True)
+people = typer.Typer(name="people", help="Choose who gets alerts, and how.", no_args_is_help=True)
 
 Key = Annotated[str, typer.Argument(help="A short name: owner, anna.", metavar="WHO")]
 
 
 @people.callback()
 def _people() -> None:
-    """Who gets alerts, and how.
+    """Choose who gets alerts, and how.
 
     The first person in flightmode.toml is called first. After a change, `flightmode provision`
-    brings it to the nodes, and `flightmode people test` shows that alerts arrive.
+    applies it to the nodes, and `flightmode people test` checks that alerts arrive.
     """
 
 
@@ -43,12 +43,12 @@ def add(
         typer.Option(
             "--address",
             "-a",
-            help="Where alerts go; may be repeated, the first one that works is used. "
+            help="Where alerts go. May be repeated: the first address that works is used. "
             "ntfy://SECRET-WORD, tgram://BOT-TOKEN/CHAT and pover://USER@TOKEN have a button to "
-            "acknowledge an alarm; mailto:// and all other addresses of Apprise work too.",
+            "acknowledge an alarm; mailto:// and all other Apprise addresses work too.",
         ),
     ] = None,
-    name: Annotated[str, typer.Option("--name", help="As messages and the history say.")] = "",
+    name: Annotated[str, typer.Option("--name", help="The name in messages and the history.")] = "",
     deputy: Annotated[
         bool,
         typer.Option(
@@ -64,8 +64,8 @@ def add(
 ) -> None:
     """Add a person, or change how they are reached.
 
-    Without --address it asks, so that no token stays in the history of your shell. Addresses are
-    kept in secrets/ beside flightmode.toml, never in the file itself.
+    Without --address, the command prompts for one, so that no token ends up in your shell history.
+    Addresses are kept in secrets/ next to flightmode.toml, never in the file itself.
     """
     here = place(config)
     deputy = deputy or who == "deputy"
@@ -78,10 +78,10 @@ def add(
         as_json({"who": who, "greeted": list(greeted), "deputy": file})
         return
     for label in greeted:
-        out.print(f"a message is on its way by {label}")
+        out.print(f"a message is on its way via {label}")
     if given is not None:
         out.print(half_page(here, name or who, *given))
-    out.print(f"now bring it to the nodes: flightmode provision --config {here.path}")
+    out.print(f"now apply it to the nodes: flightmode provision --config {here.path}")
 
 
 def _asked() -> list[str]:
@@ -109,13 +109,13 @@ def listed(config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
 
 @people.command()
 def remove(who: Key, config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
-    """Call that person no more, and forget their addresses."""
+    """Stop alerting a person, and delete their addresses."""
     here = place(config)
     remove_person(here, who)
     if json:
         as_json({"removed": who})
         return
-    out.print(f"now bring it to the nodes: flightmode provision --config {here.path}")
+    out.print(f"now apply it to the nodes: flightmode provision --config {here.path}")
 
 
 @people.command("test")
@@ -127,9 +127,9 @@ def tested(
     tls: TlsDirectory = None,
     json: AsJson = False,
 ) -> None:
-    """Send everybody an alarm that only has to be acknowledged, and wait for the answers.
+    """Send everybody a test alarm, and wait until they acknowledge it.
 
-    `flightmode preflight` asks for such an answer from each person within the last month.
+    `flightmode preflight` requires an answer from each person within the last month.
     Exit status: 0 everybody has answered; 75 somebody has not.
     """
     here = place(config)

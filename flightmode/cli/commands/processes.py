@@ -20,13 +20,13 @@ def agent(
         bool,
         typer.Option(
             "--stand-in",
-            help="Be ready, do the agent's work while it restarts, and end when it is back.",
+            help="Do the agent's work while it restarts, and exit when it is back.",
         ),
     ] = False,
 ) -> None:
-    """Run the agent of this node until it is told to end. Started by systemd.
+    """Run this node's agent until it is stopped. Started by systemd.
 
-    Ending it leaves Postgres running: the fence holds it, and the next agent goes on.
+    PostgreSQL keeps running under the fence when the agent stops, and the next agent carries on.
     """
     # Imported here: the other verbs work where etcd's or Postgres' libraries do not.
     from flightmode.daemon.node import run_agent
@@ -38,9 +38,10 @@ def agent(
 
 
 def steward(config: ConfigPath = DEFAULT_CONFIG, node: NodeName = None) -> None:
-    """Run the steward of this node until it is told to end. Started by systemd.
+    """Run this node's steward until it is stopped. Started by systemd.
 
-    It does all that no failover needs: backups. Ending it changes nothing for clients.
+    It does the work that a failover doesn't need, such as backups and alerts. Stopping it does not
+    affect clients.
     """
     here = place(config)
     become("flightmode.cli.steward", here.config, here.node(node), sys.argv[1:])
@@ -51,12 +52,15 @@ def fence(
     node: NodeName = None,
     watchdog: Annotated[
         Path | None,
-        typer.Option("--watchdog", help="A device to use if it is there; flightmode.toml's first."),
+        typer.Option(
+            "--watchdog",
+            help="A watchdog device to use if it exists and flightmode.toml names none.",
+        ),
     ] = None,
 ) -> None:
-    """Run the fence of this node: the parent of Postgres, which stops it when it must.
+    """Run this node's fence: the parent process that stops PostgreSQL when necessary.
 
-    Becomes the program `flightmode-fence`, with the options that flightmode.toml asks for.
+    The command executes `flightmode-fence`, with the options from flightmode.toml.
     """
     here = place(config)
     become_fence(here, here.node(node), watchdog=watchdog)

@@ -26,11 +26,11 @@ def provision(
         typer.Option("--only", metavar="NAME", help="Only this machine; may be repeated."),
     ] = None,
     plan: Annotated[
-        bool, typer.Option("--plan", help="Only say what would be done. Changes nothing.")
+        bool, typer.Option("--plan", help="Only show what would be done. Changes nothing.")
     ] = False,
     from_backup: Annotated[
         bool,
-        typer.Option("--from-backup", help="Start a new cluster with the data of its backups."),
+        typer.Option("--from-backup", help="Start a new cluster from its backups."),
     ] = False,
     at: Annotated[
         str | None,
@@ -44,15 +44,15 @@ def provision(
     json: AsJson = False,
     during_flight: DuringFlight = False,
 ) -> None:
-    """Bring the machines of flightmode.toml to what it says, over SSH.
+    """Set up the machines as flightmode.toml describes, over SSH.
 
-    They need Debian 12 or 13, sshd, and your key. What is right already is left alone. Run it again
-    after an edit, or after it was interrupted: it goes on where it stopped. A host that shows
-    another key than at first contact is refused. So is a node that is another machine than before:
-    `flightmode node replace` exchanges those. Services that have to restart do so node by node, the
-    primary last, each once the one before is back. PostgreSQL reloads changed settings; the output
-    names those that need a restart, and `flightmode config apply` carries it out.
-    Exit status: 0 done; 69 a host can't be reached; 75 a step failed; 78 a host does not fit.
+    They need Debian 12 or 13, sshd, and your key. Only the differences are applied. Run the command
+    again after an edit or an interruption: it continues where it stopped. It refuses a host whose
+    SSH key has changed. It also refuses a node whose machine has changed: use `flightmode node
+    replace` for that. Services that need a restart are restarted one node at a time, the primary
+    last, each after the previous node is back. PostgreSQL reloads changed settings. The output
+    names the settings that need a restart, and `flightmode config apply` performs it.
+    Exit status: 0 done; 69 a host can't be reached; 75 a step failed; 78 a host is unsuitable.
     """
     here = place(config)
     nothing_is_unfinished(here)
@@ -88,4 +88,4 @@ def show_plan(plans: Sequence[Plan], *, json: bool) -> None:
     lines = summary(plans)
     for line in lines:
         out.print(f"  {line}")
-    out.print(f"{len(lines)} things to do" if lines else "nothing to do: all is as it should be")
+    out.print(f"{len(lines)} things to do" if lines else "nothing to do: everything is up to date")

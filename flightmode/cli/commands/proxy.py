@@ -1,4 +1,4 @@
-"""`flightmode proxy`: the pool beside an application."""
+"""`flightmode proxy`: the connection pool next to an application."""
 
 import logging
 from pathlib import Path
@@ -14,21 +14,19 @@ from flightmode.proxy.settings import Places
 
 app = typer.Typer(
     name="proxy",
-    help="The pool beside your application: it always knows the primary, and holds clients "
+    help="The connection pool next to your application. It follows the primary, and holds clients "
     "through a failover.",
     invoke_without_command=True,
 )
 
-Debug = Annotated[
-    bool, typer.Option("--debug", help="Say more: every client and server that comes and goes.")
-]
+Debug = Annotated[bool, typer.Option("--debug", help="Also log each client and server connection.")]
 
 
 TakeOver = Annotated[
     bool,
     typer.Option(
         "--take-over",
-        help="Take the place of the proxy that runs here, if one does: its clients come over "
+        help="Replace the proxy that runs here, if there is one. Its clients move over "
         "between two transactions, and notice nothing.",
     ),
 ]
@@ -42,10 +40,10 @@ def proxy(
     debug: Debug = False,
     take_over: TakeOver = False,
 ) -> None:
-    """Run the proxy until it is told to end. Started by systemd.
+    """Run the proxy until it is stopped. Started by systemd.
 
-    It needs flightmode.toml, a certificate that `provision` brings (to ask the nodes who is
-    primary) and the password of the user `app`, or the list of users that proxy.users_file names.
+    It needs flightmode.toml, and a certificate from `provision` to ask the nodes for the primary.
+    It also needs the password of the user `app`, or the user list in proxy.users_file.
     """
     if context.invoked_subcommand is not None:
         return
@@ -63,9 +61,9 @@ def proxy(
 def check(
     config: ConfigPath = DEFAULT_CONFIG, tls: TlsDirectory = None, json: AsJson = False
 ) -> None:
-    """Say whether the proxy could start here, and what it would do. Changes nothing.
+    """Check whether the proxy can start here, and show its settings. Changes nothing.
 
-    Exit status: 0 it could; 66, 77 or 78 a file is missing, unsafe or wrong.
+    Exit status: 0 it can start; 66, 77 or 78 a file is missing, unsafe or wrong.
     """
     from flightmode.cli.show import as_json, out
     from flightmode.daemon.proxy import check_here
@@ -78,8 +76,8 @@ def check(
     mine = here.config.proxy
     out.print(f"the proxy can start: it will listen on {mine.host}:{mine.port}")
     servers = ", ".join(policy_of(here.config).databases)
-    out.print(f"servers: {servers}; {mine.pool_mode} pooling, {mine.pool_size} servers a pool")
-    out.print(f"clients are held for {mine.hold_for_s:g} s while nobody takes writes")
+    out.print(f"servers: {servers}; {mine.pool_mode} pooling, {mine.pool_size} servers per pool")
+    out.print(f"clients are held for {mine.hold_for_s:g} s while no node accepts writes")
 
 
 def _places(here: Place, tls: Path | None) -> Places:

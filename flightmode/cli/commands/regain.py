@@ -1,4 +1,4 @@
-"""`flightmode regain`: the way back in for an owner who has lost the cluster's directory."""
+"""`flightmode regain`: restores access for an owner who has lost the cluster's directory."""
 
 from pathlib import Path
 from typing import Annotated
@@ -13,30 +13,30 @@ from flightmode.operations.regain import regain as make_anew
 
 def regain(
     directory: Annotated[
-        Path, typer.Argument(help="Where to put everything; made if need be.")
+        Path, typer.Argument(help="The output directory; created if necessary.")
     ] = Path("flightmode-cluster"),
     config: ConfigPath = DEFAULT_CONFIG,
     node: NodeName = None,
     json: AsJson = False,
 ) -> None:
-    """On a database node, as root: make the directory that `init` made, when it was lost.
+    """Recreate the lost directory that `init` made. Run it on a database node, as root.
 
-    It holds flightmode.toml, the passwords, and a new authority, because the key of the old one is
-    gone. Nothing on the node changes. Copy the directory to your own machine and run `flightmode
-    certs renew` there: every machine gets new certificates, one after the other, and then nobody
-    trusts the lost key any more.
+    The directory gets flightmode.toml, the passwords, and a new CA, because the old CA's key is
+    lost. Nothing on the node changes. Copy the directory to your own machine and run `flightmode
+    certs renew` there. The machines get new certificates, one at a time, and then no longer trust
+    the lost key.
     """
     here = place(config)
     name = here.node(node)
     made = make_anew(here, name, directory)
     steps = [
         f"copy {directory} to your own machine: anybody who has it owns the cluster",
-        "look at provision.ssh_key in its flightmode.toml: it names a key on your machine",
-        f"replace the lost authority: flightmode certs renew --config {made.path}",
+        "check provision.ssh_key in its flightmode.toml: it must name a key on your machine",
+        f"replace the lost CA: flightmode certs renew --config {made.path}",
     ]
     if json:
         as_json({"directory": str(directory), "nodes": list(made.config.nodes), "next": steps})
         return
-    out.print(f"{directory} holds the cluster {made.config.cluster.name}. What now:")
+    out.print(f"{directory} holds the cluster {made.config.cluster.name}. Next steps:")
     for number, step in enumerate(steps, start=1):
         out.print(f"  {number}. {step}")

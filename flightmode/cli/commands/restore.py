@@ -1,4 +1,4 @@
-"""`flightmode restore`: what was there at an earlier moment."""
+"""`flightmode restore`: get back the data of an earlier moment."""
 
 import asyncio
 import shlex
@@ -27,19 +27,19 @@ At = Annotated[
         "--at",
         metavar="TIME",
         help='"2026-12-21 14:03", "14:03" or "5 minutes ago", in your time zone; or "before the '
-        'last switchover". Without it: the newest moment.',
+        'last switchover". Default: the newest moment.',
     ),
 ]
 Tables = Annotated[
     list[str] | None,
-    typer.Option("--table", metavar="NAME", help="Bring this table back; may be said again."),
+    typer.Option("--table", metavar="NAME", help="Restore this table; may be repeated."),
 ]
 Schema = Annotated[
     str | None,
-    typer.Option("--into", metavar="SCHEMA", help="Put the rows of --table there instead."),
+    typer.Option("--into", metavar="SCHEMA", help="Put the rows of --table in this schema."),
 ]
 Database = Annotated[
-    str | None, typer.Option("--database", help="Where --table is, if several have one.")
+    str | None, typer.Option("--database", help="The database of --table, if it is ambiguous.")
 ]
 
 
@@ -49,13 +49,13 @@ def restore(
     into: Schema = None,
     database: Database = None,
     remove: Annotated[
-        bool, typer.Option("--remove", help="Delete what an earlier restore has left here.")
+        bool, typer.Option("--remove", help="Delete the copy from an earlier restore.")
     ] = False,
     first: Annotated[
-        bool, typer.Option("--as-database", help="Fill this node, which has no data.")
+        bool, typer.Option("--as-database", help="Restore into this node, which has no data.")
     ] = False,
     in_place: Annotated[
-        bool, typer.Option("--in-place", help="The whole cluster goes back to --at.")
+        bool, typer.Option("--in-place", help="Roll the whole cluster back to --at.")
     ] = False,
     yes: Annotated[
         bool, typer.Option("--yes", help="With --in-place: do not ask for the cluster's name.")
@@ -64,12 +64,12 @@ def restore(
     node: NodeName = None,
     json: AsJson = False,
 ) -> None:
-    """Restore an earlier moment beside the cluster, which keeps running.
+    """Restore the data of an earlier moment next to the cluster, which keeps running.
 
-    Run it on a database node with room for a second copy. The restored data get a PostgreSQL of
-    their own on this machine. Look into it with the printed command; --remove deletes it.
-    With --table, that table comes back into the cluster under its own name, with its indexes, and
-    the copy is deleted. With --into, its rows go into another schema, beside the table of today.
+    Run it on a database node with space for a second copy. The copy runs in a separate PostgreSQL
+    on this machine. Connect to it with the printed command; --remove deletes it.
+    With --table, that table is restored into the cluster under its own name, with its indexes, and
+    the copy is deleted. With --into, its rows go into another schema, next to the current table.
     Run --table on the primary's machine.
     """
     here = place(config)
@@ -100,8 +100,8 @@ def _go_back(
 ) -> None:
     """Say what it means, ask, do it, and say where everything of before is."""
     err.print(
-        "All nodes go back to that moment. What was written since, and until the old data are "
-        "ready, is gone from the cluster: it stays in a directory beside the new data.",
+        "All nodes go back to that moment. The cluster loses all later writes, including those "
+        "made during the restore. They are kept in a directory next to the restored data.",
     )
     if not yes:
         confirm(here.config.cluster.name)
@@ -109,14 +109,14 @@ def _go_back(
     if json:
         as_json({"wall_s": wall_s, "psql": None, "tables": [], "kept": str(kept)})
         return
-    out.print(f"{me} serves the data of that moment; the other nodes copy them now")
-    out.print(f"what was there before is kept in {kept}")
-    out.print(f"once nobody needs it: rm -r {typed(kept)}")
+    out.print(f"{me} serves the data of that moment; the other nodes are copying it")
+    out.print(f"the previous data is kept in {kept}")
+    out.print(f"when you no longer need it: rm -r {typed(kept)}")
 
 
 def _show(taken: Sequence[Taken], scratch: Scratch) -> None:
     for each in taken:
         out.print(f"{each.table.written} is in {each.table.database}: {each.rows} rows")
     if not taken:
-        out.print(f"look into it: {shlex.join(scratch.psql())}")
+        out.print(f"connect to it: {shlex.join(scratch.psql())}")
         out.print("then delete it: flightmode restore --remove")

@@ -22,7 +22,7 @@ staging = typer.Typer(
 )
 
 On = Annotated[
-    str, typer.Option("--on", metavar="NODE", help="The database node whose disk it is on.")
+    str, typer.Option("--on", metavar="NODE", help="The database node that holds the copy.")
 ]
 
 
@@ -30,8 +30,8 @@ On = Annotated[
 def _staging() -> None:
     """A copy of production for trying things out.
 
-    It is made from the backups, runs on a database node behind everything else there, and can't
-    touch the cluster.
+    It is made from the backups, runs on a database node at low priority, and can't touch the
+    cluster.
     """
 
 
@@ -40,7 +40,7 @@ def up(
     on: On,
     at: Annotated[
         str | None,
-        typer.Option("--at", metavar="TIME", help="As in `flightmode restore`; else the newest."),
+        typer.Option("--at", metavar="TIME", help="As in `flightmode restore`. Default: newest."),
     ] = None,
     scrub: Annotated[
         str | None,
@@ -48,19 +48,20 @@ def up(
             "--scrub",
             metavar="FILE",
             help="SQL that runs before anybody may connect. If it fails, the copy is deleted. "
-            "-: standard input.",
+            "Use - for standard input.",
         ),
     ] = None,
     database: Annotated[
-        str | None, typer.Option("--database", help="Where --scrub runs, if there are several.")
+        str | None,
+        typer.Option("--database", help="The database for --scrub, if there are several."),
     ] = None,
     lasts: Annotated[
         str,
-        typer.Option("--for", metavar="TIME", help='"12h", "3d" or a date; then it is deleted.'),
+        typer.Option("--for", metavar="TIME", help='When to delete it: "12h", "3d" or a date.'),
     ] = "3d",
     port: Annotated[
         int | None,
-        typer.Option(min=1, max=65535, help="Where it listens. Without it: PostgreSQL's plus 1."),
+        typer.Option(min=1, max=65535, help="The copy's port. Default: PostgreSQL's port plus 1."),
     ] = None,
     proxy_port: Annotated[
         int | None,
@@ -68,7 +69,7 @@ def up(
             "--proxy-port",
             min=1,
             max=65535,
-            help="Where its proxy listens. Without it: `proxy.port` plus 1.",
+            help="The port of its proxy. Default: `proxy.port` plus 1.",
         ),
     ] = None,
     config: ConfigPath = DEFAULT_CONFIG,
@@ -76,17 +77,17 @@ def up(
 ) -> None:
     """Make a copy of production from the backups, and print how to connect to it.
 
-    Whoever may reach the cluster's database may reach the copy: over TLS, with a password of its
-    own. The copy archives nothing, follows nobody, and has none of the passwords of production.
-    All of it is read first, so it counts as a rehearsal of the backups. It needs free space for
-    another 1.2 times the database. A proxy of its own pools connections as production's does.
+    Any client that may reach the cluster's database may reach the copy, over TLS and with a
+    separate password. The copy archives no WAL, follows no primary, and has none of production's
+    passwords. All its data is read first, so it counts as a rehearsal of the backups. It needs free
+    space of 1.2 times the database's size. Its own proxy pools connections as in production.
     """
     here = place(config)
     check_configured(here)
     until_s = ahead(lasts)
     order = Order(until_s, moment_of(at, here), scrubbing(scrub), database, port, proxy_port)
     report = reporter(json=json, words=err)
-    report(f"{on} makes the copy")
+    report(f"{on} is making the copy")
     found = asyncio.run(copies.up(here, on, order, copies_on(here, report), copies.typed(order)))
     if json:
         as_json(found)
@@ -101,10 +102,12 @@ def _show(found: dict[str, Any], on: str) -> None:
     # A node of before makes copies without a proxy.
     pooled = found.get("pooled_urls", [])
     if pooled:
-        err.print("through a proxy of its own, which pools connections as production's does:")
+        err.print("through its own proxy, which pools connections as in production:")
     for url in pooled:
         err.print(url)
-    err.print(f"it is deleted on {when(found['until_wall_s'])}: flightmode staging down --on {on}")
+    err.print(
+        f"it will be deleted on {when(found['until_wall_s'])}: flightmode staging down --on {on}"
+    )
 
 
 @staging.command("list")
@@ -115,7 +118,7 @@ def listed(
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,
 ) -> None:
-    """The copies that there are."""
+    """List the staging copies."""
     here = place(config)
     hands = copies_on(here, reporter(json=json, words=err))
     found = asyncio.run(copies.listed(here, on, hands))
@@ -127,7 +130,7 @@ def listed(
     for name, each in there.items():
         out.print(f"{name}: {_told(each)}")
     for name, failure in silent.items():
-        err.print(f"{name} can't be asked: {failure.message}")
+        err.print(f"can't query {name}: {failure.message}")
     if not there and not silent:
         out.print("there are no copies")
 

@@ -26,7 +26,7 @@ def status(
     node: NodeName = None,
     tls: TlsDirectory = None,
     watch: Annotated[
-        bool, typer.Option("--watch", "-w", help="Keep looking until Ctrl-C.")
+        bool, typer.Option("--watch", "-w", help="Keep refreshing until Ctrl-C.")
     ] = False,
     strict: Annotated[
         bool, typer.Option("--strict", help="Exit 1 unless all is well; for monitoring.")
@@ -35,10 +35,10 @@ def status(
 ) -> None:
     """Show the primary, the standbys, and everything that is wrong.
 
-    Asks all nodes and shows what the best informed one says; --node asks that one only.
-    Exit status: 0 writes are accepted; 1 they are not, or nothing is heard of the primary, or with
-    --strict: a node is silent, has a problem or a warning, the primary is alone, or the cluster is
-    paused; 69 no node answers.
+    Asks all nodes and shows the most up-to-date answer. With --node, asks only that node.
+    Exit status: 0 writes are accepted; 1 writes are not accepted, or the primary is silent; 69 no
+    node answers. With --strict, the status is also 1 if a node is silent or has a problem or a
+    warning, if the primary is alone, or if the cluster is paused.
     """
     here = Glance(config)
     only = None if node is None else here.known(node)

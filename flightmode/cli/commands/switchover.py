@@ -16,17 +16,17 @@ from flightmode.operations.place import DEFAULT_CONFIG, place
 from flightmode.operations.switchover import USUAL_S, costs_of, switchover_to
 
 Wait = Annotated[
-    float, typer.Option("--wait", help="Seconds to wait for the end; 0: only ask.", min=0)
+    float, typer.Option("--wait", help="Seconds to wait for the result; 0: don't wait.", min=0)
 ]
 
 
 def switchover(
     to: Annotated[
         str | None,
-        typer.Option("--to", help="The node that is to lead. Without it, the one in sync."),
+        typer.Option("--to", help="The node to promote. Default: the standby in sync."),
     ] = None,
     yes: Annotated[
-        bool, typer.Option("--yes", help="Do not ask, whatever it costs besides the pause.")
+        bool, typer.Option("--yes", help="Do not ask, even if there are side effects.")
     ] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     tls: TlsDirectory = None,
@@ -36,12 +36,12 @@ def switchover(
     """Make the standby the primary. No commit is lost; writes pause for less than a second.
 
     Use it before you work on the primary's machine. Then wait until `flightmode status` says that
-    the next failure costs nothing: for some seconds, new commits are on one disk only.
+    the next failure costs nothing: for a few seconds, new commits are on one disk only.
     Before writes pause, PostgreSQL writes a checkpoint and the standby catches up. This can take
-    minutes after many changes or over a slow line: then add --wait 600.
+    minutes after many changes or over a slow link: then add --wait 600.
     If a step fails, the old primary continues, and the command names the step.
-    Consumers of logical changes continue at the new primary if it has their slots. The command
-    lists the others, and asks before it goes on. In a script it does not ask.
+    Logical replication consumers continue on the new primary if it has their slots. The command
+    lists the other consumers, and asks for confirmation. In a script it does not ask.
     """
     here = place(config)
     target = None if to is None else here.known(to)
@@ -61,5 +61,5 @@ def _accept(costs: Sequence[str], *, yes: bool) -> None:
     for cost in costs:
         err.print(cost)
     asks = costs and not yes and sys.stdin.isatty()
-    if asks and not typer.confirm("Switch over all the same?", err=True):
+    if asks and not typer.confirm("Switch over anyway?", err=True):
         raise NotConfirmed("nothing was done", hint="flightmode switchover --help")

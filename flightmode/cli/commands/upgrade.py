@@ -1,4 +1,4 @@
-"""`flightmode upgrade`: another version of Flightmode, or of Debian's packages, host by host."""
+"""`flightmode upgrade`: upgrade Flightmode or Debian's packages, host by host."""
 
 import asyncio
 import time
@@ -23,12 +23,12 @@ def upgrade(
         bool,
         typer.Option(
             "--system",
-            help="Debian's packages instead of Flightmode: security fixes, PostgreSQL's minor "
-            "versions; what runs the old ones restarts, and a host reboots if Debian asks for it.",
+            help="Upgrade Debian's packages instead of Flightmode: security fixes, PostgreSQL "
+            "minor versions. Affected services restart, and a host reboots if Debian requires it.",
         ),
     ] = False,
     plan: Annotated[
-        bool, typer.Option("--plan", help="Only say what would be done, in which order.")
+        bool, typer.Option("--plan", help="Only show what would be done, in which order.")
     ] = False,
     wait_s: Annotated[
         float,
@@ -37,13 +37,13 @@ def upgrade(
     json: AsJson = False,
     during_flight: DuringFlight = False,
 ) -> None:
-    """Bring the version that you are typing this with to all machines, one after the other.
+    """Upgrade all machines to the version of Flightmode that you are running, one at a time.
 
-    The witness first, then the standby, then a switchover, then the old primary; at last the
-    proxies, whose clients go over to the new process. Nobody is disconnected; writes pause for
-    the switchover, less than a second. Refused while the cluster is not healthy. When it stops in
-    the middle, type it again: what is done is not done twice.
-    With --system an application's machine is never rebooted: that is left to you.
+    The order is: the witness, the standby, a switchover, the old primary, and finally the proxies,
+    whose clients move to the new process. No client is disconnected; writes pause for less than a
+    second during the switchover. The command is refused while the cluster is not healthy. If it is
+    interrupted, run it again: it skips the finished steps.
+    --system never reboots an application's machine: you must do that yourself.
     """
     here = place(config)
     if not plan:

@@ -1,4 +1,4 @@
-"""`flightmode why` and `replay`: what was decided, in words, and whether it still would be."""
+"""`flightmode why` and `replay`: show past decisions, and compare them with today's rules."""
 
 import asyncio
 from pathlib import Path
@@ -12,9 +12,9 @@ from flightmode.errors import ReplayDiffers
 from flightmode.operations.decisions import decided_otherwise, last_decisions
 from flightmode.operations.place import DEFAULT_CONFIG, place
 
-Count = Annotated[int, typer.Option("--count", help="How many of the last.", min=1, max=10000)]
+Count = Annotated[int, typer.Option("--count", help="How many to show.", min=1, max=10000)]
 
-All = Annotated[bool, typer.Option("--all", help="Also what a healthy node does all the time.")]
+All = Annotated[bool, typer.Option("--all", help="Also show routine decisions.")]
 
 
 def why(
@@ -25,16 +25,16 @@ def why(
     all_: All = False,
     json: AsJson = False,
 ) -> None:
-    """The last decisions, in words, and which node made them.
+    """Show the latest decisions in words, and which node made them.
 
-    On a node: its own, from its journal. Elsewhere: those of all nodes that answer, as one story
-    in the order of their clocks; --node: those of that one. Routine is left out: a healthy node
-    writes its state to etcd again and again. --all and --json have it too.
+    On a node, it shows that node's journal. Elsewhere, it merges the decisions of all nodes that
+    answer, ordered by their clocks; --node selects one node. Routine decisions, such as a healthy
+    node's regular writes to etcd, appear only with --all or --json.
     """
     here, every = place(config), json or all_
     shown, silent = asyncio.run(last_decisions(here, tls, node, count, every=every))
     for failure in silent:
-        err.print(f"not in here: {failure.message}", style="yellow")
+        err.print(f"not included: {failure.message}", style="yellow")
     if json:
         as_json(shown)
         return
@@ -48,9 +48,9 @@ def replay(
     journal: Annotated[Path, typer.Argument(help="A journal.jsonl.", metavar="JOURNAL")],
     json: AsJson = False,
 ) -> None:
-    """Decide again over a journal with this version's rules, and show where they differ.
+    """Replay a journal with this version's rules, and show the decisions that differ.
 
-    Exit status: 0 all the same; 1 something would be decided differently.
+    Exit status: 0 no difference; 1 at least one decision differs.
     """
     total, changed = decided_otherwise(journal)
     if json:

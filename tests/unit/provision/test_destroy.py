@@ -84,7 +84,7 @@ def test_a_wrong_name_touches_nothing(
     ran = typed(made, capsys, monkeypatch, said)
     assert ran.status == 1
     assert "Type the cluster's name (shop) to take it down" in ran.err
-    assert f"{made} is of these machines: ams (127.0.0.1), fra (127.0.0.2)" in ran.err
+    assert f"{made} lists these machines: ams (127.0.0.1), fra (127.0.0.2)" in ran.err
     assert "FM523" in ran.err
     assert "nothing was done" in ran.err
     assert ran.out.strip() == ""
@@ -188,10 +188,10 @@ async def test_what_is_on_a_machine_that_was_left_out_is_said(made: Path, capsys
     assert sorted(world.told) == ["ams is taken off", "wit is taken off"]
     tell_end(place(made), done.left_out)
     told = " ".join(capsys.readouterr().out.split())
-    assert "fra (127.0.0.2) was left out, and has all of it still: " in told
+    assert "fra (127.0.0.2) was left out, and still has everything: " in told
     assert "flightmode-fence.service" in told
     assert "PostgreSQL's data in /var/lib/flightmode/postgres" in told
-    assert "when it is there again: flightmode destroy --config" in told
+    assert "when it is back: flightmode destroy --config" in told
 
 
 async def test_a_directory_of_the_same_name_and_addresses_is_no_proof(
@@ -216,7 +216,7 @@ async def test_the_directory_that_a_cluster_was_made_with_is_proof(made: Path) -
 async def test_with_all_machines_there_nothing_is_left_out(made: Path, capsys: Capsys) -> None:
     done = await take_down(place(made), World(), without=[], report=ignore)
     tell_end(place(made), done.left_out)
-    assert "nothing of it runs any more; what is kept" in capsys.readouterr().out
+    assert "Flightmode no longer runs; the kept directories" in capsys.readouterr().out
 
 
 async def test_an_exchange_that_was_open_does_not_keep_out_the_next_cluster(made: Path) -> None:
