@@ -1,4 +1,4 @@
-"""Who may change something: whoever shows a node's or the operator's certificate, or the token.
+"""Access control: a change needs a node's or the operator's certificate, or the token.
 
 A browser shows its owner's certificate for any page that asks it to, without asking first only for
 the requests that a form can make.  So those are refused.
@@ -44,8 +44,8 @@ class Access:
         if self._knows_token(request.headers.get("authorization", "")):
             host = request.client.host if request.client else "somewhere"
             return f"token from {host}"
-        shown = f"; the certificate shown is that of {name}" if name else ""
-        text = f"this needs the certificate of a node or of the operator, or the token{shown}"
+        shown = f"; the certificate presented belongs to {name}" if name else ""
+        text = f"this needs a node's or the operator's certificate, or the token{shown}"
         raise NotAllowed(text)
 
     def reader(self, request: "Request") -> None:
@@ -54,7 +54,7 @@ class Access:
         Raises NotAllowed.
         """
         if not self.is_ours(request):
-            raise NotAllowed("this needs a certificate of the cluster, or the token")
+            raise NotAllowed("this needs a cluster certificate or the token")
 
     def proxy(self, request: "Request") -> str | None:
         """The name on the certificate that is shown; None: none is, or that of a deputy."""
@@ -82,11 +82,11 @@ def _is_no_page_s(request: "Request") -> None:
     headers = request.headers
     origin = headers.get("origin")
     if origin not in (None, f"https://{headers.get('host')}"):
-        raise NotAllowed(f"a page of {origin[:200]!r} asks for this, and not a person")
+        raise NotAllowed(f"refused a cross-site request from {origin[:200]!r}")
     kind = headers.get("content-type", "").partition(";")[0].strip().lower()
     is_empty = headers.get("content-length", "0") == "0" and "transfer-encoding" not in headers
     if kind in _OF_FORMS or not (is_empty or kind in ("", "application/json")):
-        text = f"the request says `Content-Type: {kind[:100]}`: it must be application/json"
+        text = f"the request has `Content-Type: {kind[:100]}`: it must be application/json"
         raise RequestWrong(text, hint="flightmode --help")
 
 

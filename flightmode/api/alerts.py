@@ -31,19 +31,19 @@ class Asked(BaseModel):
 
 
 class Acknowledge(Asked):
-    """Somebody takes care of an alert."""
+    """Acknowledge an alert."""
 
-    alert: str = Field(min_length=1, max_length=80, description="Its id, or its code.")
+    alert: str = Field(min_length=1, max_length=80, description="The alert's id or code.")
 
 
 class FlyBody(Asked):
-    """The owner is out of reach from now on."""
+    """Start a flight: the owner can't be reached from now on."""
 
     until_wall_s: float = Field(gt=0, description="Unix time of the landing.")
 
 
 class Written(Answer):
-    """It is written down."""
+    """The request was recorded."""
 
     id: str
 
@@ -57,12 +57,14 @@ class AlertStatus(Answer):
     level: str = Field(description="`news`, `warning` or `alarm`.")
     customers: str = Field(description="What customers notice.")
     cause: str
-    command: str = Field(description="What to type first.")
-    count: int = Field(description="How often it came back, and the first time.")
+    command: str = Field(description="The command to run first.")
+    count: int = Field(description="How many times the alert was raised, including the first.")
     raised_wall_s: float
-    seen_wall_s: float = Field(description="When it was so last.")
-    cleared_wall_s: float | None = Field(description="null: it is so now.")
-    told: bool = Field(description="A message has reached somebody.")
+    seen_wall_s: float = Field(description="When the problem was last seen.")
+    cleared_wall_s: float | None = Field(
+        description="When the problem ended; null: it is still present."
+    )
+    told: bool = Field(description="Whether a message has reached anyone.")
     acknowledged_by: str | None
 
 
@@ -71,14 +73,17 @@ class PersonStatus(Answer):
 
     who: str
     asked_wall_s: float | None = Field(description="When the last test alert was sent.")
-    answered_wall_s: float | None = Field(description="When they last acknowledged one.")
+    answered_wall_s: float | None = Field(
+        description="When the person last acknowledged a test alert."
+    )
     unreached: str | None = Field(
-        description="Why none of their addresses took the last message; null: one did."
+        description="Why the last message reached none of the person's addresses; null: it was "
+        "delivered."
     )
 
 
 class FlightStatus(Answer):
-    """The time in which the owner is out of reach."""
+    """A period during which the owner can't be reached."""
 
     began_wall_s: float
     until_wall_s: float
@@ -89,23 +94,26 @@ class FlightStatus(Answer):
 class Alerts(Answer):
     """The answer of GET /alerts."""
 
-    heard: bool = Field(description="A steward looks for alerts. Without people none does.")
+    heard: bool = Field(
+        description="Whether a steward checks for alerts. No steward does if no people are "
+        "configured."
+    )
     alerts: tuple[AlertStatus, ...] = Field(description="Oldest first.")
     people: tuple[PersonStatus, ...] = Field(description="In the order in which they are called.")
-    flight: FlightStatus | None = Field(description="The last one; null: there was none.")
+    flight: FlightStatus | None = Field(description="The latest flight; null: there has been none.")
     flight_known: bool = Field(
-        description="false: etcd does not answer, so nobody can say whether there is one."
+        description="false: etcd does not answer, so it is unknown whether there is a flight."
     )
 
 
 class HourStatus(Answer):
-    """The most that was used within one hour."""
+    """Peak usage within one hour."""
 
     began_wall_s: float
     busy_cores: float
     memory_used: int
     disk_used: int
-    connections: int = Field(description="Clients of its PostgreSQL.")
+    connections: int = Field(description="The number of PostgreSQL clients.")
 
 
 class ReadingStatus(Answer):
@@ -116,11 +124,11 @@ class ReadingStatus(Answer):
     cores: int
     memory_size: int
     disk_size: int
-    reboot: str = Field(description="Why a reboot is needed; empty: it is not.")
-    updates: int = Field(description="Security updates that are not installed.")
-    unseen: str = Field(description="Why nobody can say which updates there are; empty: one can.")
-    connections_max: int = Field(description="How many clients it lets in; 0: not known.")
-    hours: tuple[HourStatus, ...] = Field(description="Oldest first, a week of them.")
+    reboot: str = Field(description="Why a reboot is needed; empty: no reboot is needed.")
+    updates: int = Field(description="The number of pending security updates.")
+    unseen: str = Field(description="Why the check for updates failed; empty: it succeeded.")
+    connections_max: int = Field(description="How many clients PostgreSQL accepts; 0: unknown.")
+    hours: tuple[HourStatus, ...] = Field(description="The hours of the last week, oldest first.")
 
 
 class DependencyStatus(Answer):
@@ -130,9 +138,11 @@ class DependencyStatus(Answer):
     answers: bool
     evidence: str
     certificate_ends_wall_s: float | None
-    domain: str = Field(description="Empty: its address has none that could end.")
+    domain: str = Field(
+        description="The service's domain; empty: its URL has no domain that can expire."
+    )
     domain_ends_wall_s: float | None
-    domain_problem: str = Field(description="Why it can't be told when the domain ends.")
+    domain_problem: str = Field(description="Why the domain's expiry date is unknown.")
 
 
 class ReadingsAnswer(Answer):
@@ -140,7 +150,9 @@ class ReadingsAnswer(Answer):
 
     nodes: tuple[ReadingStatus, ...]
     dependencies: tuple[DependencyStatus, ...]
-    dependencies_wall_s: float | None = Field(description="When they were asked; null: never.")
+    dependencies_wall_s: float | None = Field(
+        description="When the dependencies were last checked; null: never."
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -245,7 +257,7 @@ async def write_acknowledgement(sources: Sources, alert: Alert, by: str, wall_s:
             put = Put(key, codec.dump(answer.after(_read(Acknowledgement, taken, key))))
             if (await sources.store.commit((Compare(key, revision),), (put,))).succeeded:
                 return
-        raise RequestOpen("others acknowledge alerts in this very moment")
+        raise RequestOpen("someone else is acknowledging alerts right now")
     except StoreError:
         if sources.beside is None or sources.beside.book() is None:
             raise
@@ -275,7 +287,7 @@ async def land(store: Store, cluster: str, wall_s: float) -> FlightStatus:
     """The owner is back.  Raises RequestUnknown: nobody flies; StoreUnknown."""
     flight = await _flight(store, cluster)
     if flight is None or flight.landed_wall_s is not None:
-        raise RequestUnknown("nobody flies", hint="flightmode fly --help")
+        raise RequestUnknown("nobody is flying", hint="flightmode fly --help")
     landed = Flight(flight.began_wall_s, flight.until_wall_s, flight.by, wall_s)
     await _write(store, cluster, FLIGHT, landed)
     return FlightStatus.model_validate(codec.to_data(landed))

@@ -203,7 +203,7 @@ class _Handlers:
         beside, node = self.sources.beside, self._any_view().me.name
         copy = None if beside is None else beside.copy(node)
         if copy is None:
-            raise RequestUnknown(f"{node} has no alert book", hint="flightmode alerts")
+            raise RequestUnknown(f"{node} has no record of alerts", hint="flightmode alerts")
         return Response(codec.dump(copy), media_type="application/json")
 
     async def deeds(self, request: HttpRequest) -> Response:
@@ -272,11 +272,11 @@ class _Handlers:
         body = await bodies.read(request, bodies.Failover)
         self._database(body.to)
         if not body.accept_data_loss:
-            text = "a failover may lose acknowledged commits: say accept_data_loss to go on"
+            text = "a failover may lose acknowledged commits: set accept_data_loss to continue"
             raise RequestWrong(text, hint="flightmode switchover")
         view = self._any_view()
         if body.to == (view.store.state.leader if view.store.state else None):
-            raise RequestWrong(f"{body.to} leads already")
+            raise RequestWrong(f"{body.to} is already the leader")
         return await self._ask(RequestKind.FAILOVER, body.to, caller)
 
     async def pause(self, request: HttpRequest) -> Response:
@@ -339,7 +339,7 @@ class _Handlers:
     def _any_view(self) -> View:
         view = self.face.view
         if view is None:
-            raise AgentUnseen("the agent has just started and has not looked yet")
+            raise AgentUnseen("the agent has just started and has not observed the cluster yet")
         return view
 
     def _fresh_view(self) -> View:
@@ -347,13 +347,13 @@ class _Handlers:
         view, now_s = self._any_view(), self.face.now_s()
         age_s = now_s - view.now_s
         if age_s > STALL_S:
-            raise AgentUnseen(f"the agent has not looked for {age_s:.1f} s")
+            raise AgentUnseen(f"the agent has not observed the cluster for {age_s:.1f} s")
         return at(view, now_s)
 
     def _database(self, name: str) -> None:
         databases = self._any_view().policy.databases
         if name not in databases:
-            text = f"{name!r} is not a database node; these are: {', '.join(databases)}"
+            text = f"{name!r} is not a database node; choose from: {', '.join(databases)}"
             raise RequestWrong(text)
 
 

@@ -1,4 +1,4 @@
-"""The backups, as the stewards report them; and the request for one more."""
+"""The backups as the stewards report them, and requests for a backup or a rehearsal."""
 
 import uuid
 
@@ -23,21 +23,21 @@ from flightmode.store.port import Put, Snapshot, Store
 
 
 class BackupWish(BaseModel):
-    """A backup now, whatever the plan says."""
+    """Make a backup now, regardless of the schedule."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
-    full: bool = Field(False, description="All of the database; else what has changed.")
+    full: bool = Field(False, description="true: a full backup. false: only the changes.")
 
 
 class RehearsalRequest(BaseModel):
-    """Restore the newest moment now, to see whether it can be."""
+    """Test now that the newest point in time can be restored."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
 
 class BackupAccepted(Answer):
-    """It is written down."""
+    """The request was recorded."""
 
     id: str
 
@@ -46,15 +46,15 @@ class BackupStatus(Answer):
     """One backup."""
 
     label: str
-    kind: str = Field(description="`full`, or `incr`: what has changed since the one before.")
+    kind: str = Field(description="`full`, or `incr`: the changes since the previous backup.")
     began_wall_s: float
     ended_wall_s: float
     database_bytes: int
-    stored_bytes: int = Field(description="What it takes in the storage.")
+    stored_bytes: int = Field(description="The backup's size in the storage.")
 
 
 class SpanStatus(Answer):
-    """Every moment in between can be restored."""
+    """A period in which every point in time can be restored."""
 
     from_wall_s: float
     to_wall_s: float
@@ -64,10 +64,12 @@ class DutyStatus(Answer):
     """The steward that makes backups, or the one that rehearses them."""
 
     sign_of_life: int = Field(
-        description="Changes about every 10 s while a steward does this work; 0: none ever did."
+        description="Changes about every 10 s while a steward does this work; 0: no steward ever "
+        "has."
     )
     asked: str | None = Field(
-        description="The id of the newest request. It replaces one that has not begun."
+        description="The id of the newest request. It replaces an earlier request that has not "
+        "started."
     )
 
 
@@ -76,29 +78,32 @@ class Backups(Answer):
 
     wall_s: float = Field(description="The time of this answer.")
     newest_wall_s: float | None = Field(
-        description="The newest moment that can be restored; null: none."
+        description="The newest point in time that can be restored; null: none."
     )
-    spans: tuple[SpanStatus, ...] = Field(description="Oldest first. Between two of them is a gap.")
+    spans: tuple[SpanStatus, ...] = Field(
+        description="Oldest first. There is a gap between any two spans."
+    )
     backups: tuple[BackupStatus, ...] = Field(description="Oldest first.")
     stored_bytes: int | None = Field(
-        description="What all of it took in the storage after the last backup, the log of changes "
-        "included; null: nobody knows yet."
+        description="The total size in the storage after the last backup, including WAL; null: not "
+        "known yet."
     )
-    running: str | None = Field(description="The kind of the backup that is being made.")
-    problem: str | None = Field(description="Why backups or the log of changes do not get there.")
-    wish: str | None = Field(description="The id of the last request for a backup that has ended.")
+    running: str | None = Field(description="The kind of the backup in progress.")
+    problem: str | None = Field(description="Why backups or WAL do not reach the storage.")
+    wish: str | None = Field(description="The id of the last finished backup request.")
     rehearsed_wall_s: float | None = Field(
-        description="When the backups were last restored to see whether they can be; null: never."
+        description="When the backups were last rehearsed; null: never."
     )
     rehearsal_took_s: float | None
-    rehearsal_problem: str | None = Field(description="Why they could not be restored.")
-    rehearsal_wish: str | None = Field(
-        description="The id of the last request for a rehearsal that has ended."
+    rehearsal_problem: str | None = Field(
+        description="Why the rehearsal could not restore the backups."
     )
+    rehearsal_wish: str | None = Field(description="The id of the last finished rehearsal request.")
     heard_wall_s: float | None = Field(
-        description="When the leader's steward said so; null: never, or there is no [backup]."
+        description="When the leader's steward last reported; null: never, or [backup] is not "
+        "configured."
     )
-    hindrance: str | None = Field(description="Why no backup can begin now.")
+    hindrance: str | None = Field(description="Why no backup can start now.")
     backup_duty: DutyStatus
     rehearsal_duty: DutyStatus
 

@@ -1,4 +1,4 @@
-"""What is sent to the API and what it sends back, apart from /status."""
+"""The request and response bodies of the API, apart from /status."""
 
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -38,39 +38,39 @@ class Body(BaseModel):
 
 
 class Switchover(Body):
-    """Hand the writes over to another node, without loss."""
+    """Make another node the leader, without data loss."""
 
-    to: str | None = Field(None, description="The node that is to lead; null: the one in sync.")
+    to: str | None = Field(None, description="The new leader; null: the synchronous standby.")
     within_s: float | None = Field(
         None,
         gt=0,
         le=86400,
-        description="Give up if writes have not been stopped for it by then: first a checkpoint is "
-        "written, and the target catches up. null: a minute.",
+        description="Give up if the switchover has not stopped writes within this time. Before it "
+        "stops them, the primary writes a checkpoint and the target catches up. null: one minute.",
     )
 
 
 class Failover(Body):
-    """Promote a node although acknowledged commits may be missing there."""
+    """Promote a node even if it may lack acknowledged commits."""
 
     to: str
     accept_data_loss: bool = Field(False, description="Must be true.")
 
 
 class Pause(Body):
-    """No change of role and no fencing for so long; it ends by itself."""
+    """Suspend role changes and fencing for `for_s` seconds. The pause ends by itself."""
 
     for_s: float = Field(gt=0, le=86400, description="At most a day.")
 
 
 class OneNode(Body):
-    """The node that it is about."""
+    """The node that the request applies to."""
 
     node: str
 
 
 class Accepted(Answer):
-    """It is written down; `GET /requests/{id}` tells how it ends."""
+    """The request was recorded. `GET /requests/{id}` reports the outcome."""
 
     id: str
     kind: str
@@ -78,11 +78,11 @@ class Accepted(Answer):
 
 
 class OutcomeAnswer(Answer):
-    """How a request stands."""
+    """The status of a request."""
 
     id: str
     open: bool
-    ok: bool | None = Field(description="null while it is open")
+    ok: bool | None = Field(description="Whether the request succeeded; null: it is still open.")
     why: str | None
     wall_s: float | None
 
@@ -95,38 +95,41 @@ class PrimaryAnswer(Answer):
 
 
 class ReplicaAnswer(Answer):
-    """200: this node is a standby that streams, and is near enough; 503: it is not."""
+    """200: this node is a streaming standby within the lag limit; 503: it is not."""
 
     node: str
     lag_bytes: int | None
 
 
 class HealthAnswer(Answer):
-    """200: the agent is alive and its Postgres is what it should be; 503: the reason why not."""
+    """200: the agent is alive and PostgreSQL is in the expected state; 503: see `reason`."""
 
     node: str
     reason: str | None
     green: bool = Field(
-        description="The whole cluster, as this node sees it: the next single failure costs "
-        "nothing."
+        description="Whether this node sees the whole cluster as green: the next single failure "
+        "costs nothing."
     )
-    lacking: tuple[str, ...] = Field(description="If not, the codes of what is lacking.")
+    lacking: tuple[str, ...] = Field(
+        description="The codes of the findings, if the cluster is not green."
+    )
     speaks: bool | None = Field(
-        description="The steward beside it looks for alerts, and can deliver them; null: unknown."
+        description="Whether this node's steward checks for alerts and can deliver them; null: "
+        "unknown."
     )
 
 
 class ErrorDetail(Answer):
-    """An error: the same as the command line shows."""
+    """An error, as the command line shows it."""
 
     code: str
     message: str
-    retry: bool = Field(description="Trying again may help.")
-    hint: str = Field(description="A command to type next.")
+    retry: bool = Field(description="Whether a retry may help.")
+    hint: str = Field(description="A command to run next.")
 
 
 class ErrorAnswer(Answer):
-    """The body of every answer that is not what was asked for."""
+    """The body of every error response."""
 
     error: ErrorDetail
 

@@ -1,4 +1,4 @@
-"""What proxies say of clients that are not served.  Only alerts rest on it.
+"""Reports from proxies about waiting or refused clients.  Only alerts depend on them.
 
 It is kept in memory for a moment, and never reaches etcd: an application's machine may be
 anybody's one day.
@@ -25,18 +25,20 @@ _MOST: Final = 100
 
 
 class ClientsBody(bodies.Body):
-    """Clients of a proxy wait for a server, or were turned away."""
+    """A proxy's report that clients are waiting for a server or were refused."""
 
-    turned_away: int = Field(ge=0, description="Within the last minute.")
-    waits_s: float = Field(ge=0, description="How long the first in the queue waits now.")
-    served: bool = Field(description="Others of its clients got through within that minute.")
+    turned_away: int = Field(ge=0, description="How many clients were refused in the last minute.")
+    waits_s: float = Field(
+        ge=0, description="How long the first client in the queue has been waiting."
+    )
+    served: bool = Field(description="Whether the proxy served other clients in the last minute.")
     why: str = Field("", max_length=300, description="Why the last login to a server failed.")
 
 
 class ClientsOfProxy(Answer):
-    """The same, as that proxy said it last."""
+    """The latest `ClientsBody` from one proxy."""
 
-    proxy: str = Field(description="The name on the certificate of its machine.")
+    proxy: str = Field(description="The name on the certificate of the proxy's machine.")
     ago_s: float
     turned_away: int
     waits_s: float
@@ -45,7 +47,7 @@ class ClientsOfProxy(Answer):
 
 
 class ClientsAnswer(Answer):
-    """Every proxy that has said something to this node within half a minute."""
+    """Every proxy that has reported to this node in the last 30 seconds."""
 
     proxies: tuple[ClientsOfProxy, ...]
 
@@ -61,7 +63,7 @@ class Clients:
     async def hear(self, request: Request) -> Response:
         name = self.access.proxy(request)
         if name is None:
-            raise NotAllowed("this needs the certificate of an application's machine")
+            raise NotAllowed("this needs an application machine's certificate")
         body, now_s = await bodies.read(request, ClientsBody), self.now_s()
         self._forget(now_s)
         if name in self._said or len(self._said) < _MOST:

@@ -1,4 +1,4 @@
-"""What a change of leader costs besides rows: consumers of logical changes, unlogged tables."""
+"""What a leader change affects besides rows: logical replication consumers, unlogged tables."""
 
 from typing import Final
 
@@ -19,21 +19,23 @@ class ConsumerStatus(Answer):
     slot: str
     database: str
     plugin: str
-    active: bool = Field(description="Its consumer is connected.")
+    active: bool = Field(description="Whether the slot's consumer is connected.")
     kept_on: tuple[str, ...] = Field(
-        description="The standbys at which it could go on, as they saw within half a minute."
+        description="The standbys on which the consumer could continue, according to their reports "
+        "from the last 30 seconds."
     )
 
 
 class ConsumersAnswer(Answer):
-    """What is not in the tables, and what becomes of it when another node leads."""
+    """The logical replication slots and unlogged tables, and how a leader change affects them."""
 
     heard_wall_s: float | None = Field(
-        description="When the leader's steward said so; null: never, or there is nothing."
+        description="When the leader's steward last reported; null: never, or there is nothing to "
+        "report."
     )
     consumers: tuple[ConsumerStatus, ...]
     unlogged: tuple[str, ...] = Field(
-        description="Databases with unlogged tables: those are empty on the next leader."
+        description="Databases with unlogged tables. These tables will be empty on the next leader."
     )
 
 

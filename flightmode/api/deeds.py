@@ -1,4 +1,4 @@
-"""What people asked of the cluster, under their names: bounded, and kept for the landing."""
+"""The requests that people made, with their names: a bounded list for the landing report."""
 
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -41,9 +41,11 @@ class Deeds:
 
 
 class DeedStatus(Answer):
-    """What somebody asked for."""
+    """A request that a person made."""
 
-    who: str = Field(description="As on their certificate, or from where the token was shown.")
+    who: str = Field(
+        description="The name on the certificate, or the address from which the token was used."
+    )
     what: str
     wall_s: float
 
@@ -62,7 +64,12 @@ async def noted(store: Store, cluster: str, request: Request, wall_s: float) -> 
             if (await store.commit((compare,), (put,))).succeeded:
                 return
     except StoreError as failure:
-        _log.warning("not in the history", who=deed.who, what=deed.what, why=failure.message)
+        _log.warning(
+            "could not add the request to the history",
+            who=deed.who,
+            what=deed.what,
+            why=failure.message,
+        )
 
 
 async def deeds_of(store: Store, cluster: str) -> tuple[DeedStatus, ...]:
@@ -91,7 +98,7 @@ class PauseLimit:
     async def check(self, store: Store, cluster: str, for_s: float, wall_s: float) -> None:
         """Before a deputy's pause.  Raises NotAllowed, StoreUnknown."""
         if for_s > _PAUSE_S:
-            raise NotAllowed("a deputy may pause for an hour at most")
+            raise NotAllowed("a deputy may pause for at most an hour")
         for each in reversed(await _known(store, cluster)):
             if each.what != RequestKind.PAUSE or each.who not in self.deputies:
                 continue
@@ -100,7 +107,7 @@ class PauseLimit:
                 at = datetime.fromtimestamp(again_s, UTC).strftime("%H:%M UTC")
                 text = (
                     f"deputies may pause failovers once in six hours, and {each.who} did so "
-                    f"{duration(wall_s - each.wall_s)} ago. It works again from {at} on, in "
+                    f"{duration(wall_s - each.wall_s)} ago. The next pause is allowed at {at}, in "
                     f"{duration(again_s - wall_s)}. If it can't wait, call {self.owner}"
                 )
                 raise NotAllowed(text, hint="flightmode pause --help")

@@ -1,4 +1,4 @@
-"""Who gets as far as a TLS handshake, and when: the port may be open to everybody.
+"""Admission control before the TLS handshake: the port may be open to everyone.
 
 A handshake costs a processor more than an answer does.  Machines of the cluster come in at once.
 Of others there are only so many, from each address and in all, and their handshakes begin one after
@@ -117,7 +117,7 @@ class Door:
             try:
                 link, where = await loop.sock_accept(listening)
             except OSError as failure:
-                _log.warning("nobody can be let in", why=str(failure))
+                _log.warning("can't accept connections", why=str(failure))
                 await asyncio.sleep(_AGAIN_S)
                 continue
             address = _normal(where[0]) or ""

@@ -1,4 +1,4 @@
-"""What the API needs of the agent beside it."""
+"""The interface through which the API reads the agent's state."""
 
 from collections import deque
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Answers that are made once a look of the agent, and not for everybody who asks."""
+"""A response cache: each answer is computed once per observation of the agent."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field

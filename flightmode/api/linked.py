@@ -40,9 +40,9 @@ class Linked:
             return _no_such()
         alert, _ = found
         if alert.acknowledged_by is not None:
-            return _page(alert, f"{alert.acknowledged_by} takes care of it.")
+            return _page(alert, f"{alert.acknowledged_by} is taking care of it.")
         if not alert.open:
-            return _page(alert, "It is over.")
+            return _page(alert, "This alarm is resolved.")
         return _page(alert, alert.signal.cause, _BUTTON)
 
     async def follow(self, request: Request) -> HTMLResponse:
@@ -71,7 +71,7 @@ def _page(alert: Alert, text: str, button: str = "", status: int = 200) -> HTMLR
 
 
 def _no_such() -> HTMLResponse:
-    text = "This link is too old, or incomplete. Open the one in the newest message."
+    text = "This link has expired or is incomplete. Open the link in the newest message."
     return _html("There is no such alarm", text, "", 404)
 
 

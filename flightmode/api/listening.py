@@ -1,4 +1,4 @@
-"""The socket of the API, taken before anything else: a port in use is told at once."""
+"""The API's socket. It is bound first, so that a port in use is reported at once."""
 
 import socket
 
@@ -15,7 +15,7 @@ def bind(host: str, port: int) -> socket.socket:
         listening.listen(128)
     except OSError as wrong:
         listening.close()
-        text = f"the API can't listen at {host} port {port}: {wrong.strerror}"
+        text = f"the API can't listen on {host} port {port}: {wrong.strerror}"
         raise PortTaken(text, hint=f"ss -ltnp 'sport = :{port}'") from None
     listening.setblocking(False)
     return listening

@@ -113,50 +113,50 @@ def _findings(view: View) -> Iterable[Sample]:
 
 
 GAUGES: Final = (
-    Gauge("flightmode_term", "The term that this node has seen last.", _term),
-    Gauge("flightmode_leader", "1 while the cluster's state names this node.", _leader),
+    Gauge("flightmode_term", "The latest term that this node has seen.", _term),
+    Gauge("flightmode_leader", "1 while the cluster state names this node as leader.", _leader),
     Gauge(
         "flightmode_primary",
-        "1 while this node holds the term and accepts writes: what /primary answers.",
+        "1 while this node holds the term and accepts writes; same as /primary.",
         lambda view: _one(holds_primary(view)),
         is_verdict=True,
     ),
     Gauge(
         "flightmode_healthy",
-        "1 while this node does its part: what /health answers.",
+        "1 while this node is healthy in its role; same as /health.",
         lambda view: _one(unwell(view) is None),
         is_verdict=True,
     ),
     Gauge(
         "flightmode_green",
-        "1 while the next single failure costs nothing: what `flightmode status --strict` says.",
+        "1 while the next single failure costs nothing; same as `flightmode status --strict`.",
         lambda view: _one(not findings_at(view, view.now_s)),
         is_verdict=True,
     ),
     Gauge(
         "flightmode_lacking",
-        "1 for each thing that the next failover lacks, by its code.",
+        "1 for each problem that puts the next failover at risk, by code.",
         _findings,
         ("code", "level", "node"),
     ),
-    Gauge("flightmode_sync", "1 while every commit is held by a second node.", _sync),
+    Gauge("flightmode_sync", "1 while every commit is also stored on a second node.", _sync),
     Gauge("flightmode_paused", "1 while the cluster is paused.", _paused),
     Gauge(
         "flightmode_postgres_run",
-        "1 for the state of the local Postgres.",
+        "1 for the current state of the local PostgreSQL.",
         _run,
         ("state",),
         of_database=True,
     ),
     Gauge(
         "flightmode_postgres_position_bytes",
-        "How far the local WAL goes.",
+        "The local WAL position.",
         lambda view: _one(view.server.position),
         of_database=True,
     ),
     Gauge(
         "flightmode_postgres_replayed_bytes",
-        "How far the local standby has replayed.",
+        "The WAL position up to which the local standby has replayed.",
         lambda view: _one(view.server.replayed),
         of_database=True,
     ),
@@ -168,19 +168,19 @@ GAUGES: Final = (
     ),
     Gauge(
         "flightmode_slot_lost",
-        "1 for a slot whose WAL is gone: its standby is copied, or gets the WAL from the backups.",
+        "1 for a slot whose WAL is gone. Its standby is copied again or gets the WAL from backups.",
         _slots,
         ("slot",),
     ),
     Gauge(
         "flightmode_postgres_pending_restart",
-        "Settings that wait for a restart of Postgres.",
+        "The number of settings that are waiting for a PostgreSQL restart.",
         lambda view: _one(len(view.server.pending_restart)),
         of_database=True,
     ),
     Gauge(
         "flightmode_disk_free_ratio",
-        "Free part of the data directory's file system; of a witness, of the one with etcd's data.",
+        "The free fraction of the file system with the data directory (on a witness: etcd's data).",
         _disk_free,
     ),
     Gauge(
@@ -196,32 +196,30 @@ GAUGES: Final = (
     ),
     Gauge(
         "flightmode_fence_seconds_left",
-        "How long the fence still lets Postgres lead; absent while it has no deadline.",
+        "Time until the primary's permission ends; absent while the fence has no deadline.",
         _fence_left,
     ),
     Gauge(
         "flightmode_member_silent_seconds",
-        "Since when a member has not changed what it says of itself, or since the agent began.",
+        "Time since a member's report last changed, or since the agent started.",
         _silence,
         ("member",),
     ),
     Gauge(
         "flightmode_certificate_ends_timestamp_seconds",
-        "When this node's certificate ends, and the authority's that signed it: unix time.",
+        "When this node's certificate and its CA's certificate expire, in Unix time.",
         _certificates,
         ("certificate",),
     ),
 )
 
 LOOP_AGE: Final = "flightmode_loop_age_seconds"
-LOOP_AGE_HELP: Final = "Since when the agent has not looked: more than a few seconds is a fault."
+LOOP_AGE_HELP: Final = "Age of the agent's last observation. More than a few seconds is a fault."
 DROPPED: Final = "flightmode_journal_dropped"
-DROPPED_HELP: Final = (
-    "Decisions that could not be written into the journal since the agent began: "
-    "its disk is full, or stands still."
-)
+DROPPED_HELP: Final = "Decisions that could not be written to the journal since the agent started, "
+"because the disk was full or stalled."
 PROBLEM: Final = "flightmode_problem"
-PROBLEM_HELP: Final = "1 while a person is needed; the label is the code of the error."
+PROBLEM_HELP: Final = "1 while a problem needs a person; the label is the error code."
 
 
 def _samples(gauge: Gauge, view: View, now_s: float) -> Iterable[Sample]:
@@ -278,8 +276,8 @@ def reference() -> str:
     return (
         "# Metrics\n\n"
         "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->\n\n"
-        "Each node answers `https://node:8008/metrics` in Prometheus' text format. "
-        "All of them are gauges; labels stand in brackets. "
+        "Each node serves `https://node:8008/metrics` in Prometheus' text format. "
+        "All metrics are gauges. Labels are shown in parentheses. "
         "A witness has no `flightmode_postgres_…` and no `flightmode_fence_…`.\n\n"
         f"{table}\n"
     )

@@ -1,4 +1,4 @@
-"""The agent as its API sees it from a process of its own: the last picture that it was sent."""
+"""The API process's copy of the agent's state: the last snapshot that the agent sent."""
 
 import asyncio
 import pickle

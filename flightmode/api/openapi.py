@@ -50,9 +50,11 @@ def _operation(one: Endpoint) -> dict[str, Any]:
     }
     parameters = [_parameter(name, text, "query") for name, text in one.queries]
     if "{id}" in one.path:
-        parameters.append(_parameter("id", "As the request was answered.", "path"))
+        parameters.append(_parameter("id", "The id that was returned for the request.", "path"))
     if "{link}" in one.path:
-        parameters.append(_parameter("link", "As the message has it.", "path"))
+        parameters.append(
+            _parameter("link", "The signed part of the link in the alert message.", "path")
+        )
     if parameters:
         operation["parameters"] = parameters
     if one.body is not None:
@@ -99,7 +101,7 @@ def page(endpoints: Iterable[Endpoint]) -> str:
         "<!doctype html><html lang=en><meta charset=utf-8><title>Flightmode</title>"
         "<style>body{font:15px/1.5 sans-serif;margin:2rem;max-width:70rem}"
         "td{padding:.2rem .8rem .2rem 0;vertical-align:top}</style>"
-        "<h1>Flightmode</h1><p>The API of this node. What begins with POST needs a node's "
+        "<h1>Flightmode</h1><p>The API of this node. POST endpoints need a node's "
         "or the operator's certificate, or the token as <code>Authorization: Bearer …</code>. "
         'For programs: <a href="/openapi.json">openapi.json</a>.'
         f"<table>{rows}</table></html>"

@@ -1,4 +1,4 @@
-"""What proxies go by: the cluster's records, read only, as etcd's gateway would give them."""
+"""The cluster's records for proxies: read-only, in the format of etcd's gateway."""
 
 import json
 from dataclasses import dataclass
@@ -45,13 +45,13 @@ class ForProxies:
 
     def _for(self, request: Request) -> Records:
         if not self.access.is_ours(request):
-            raise NotAllowed("this needs a certificate of the cluster, or the token")
+            raise NotAllowed("this needs a cluster certificate or the token")
         if self.found is None:
             raise StoreUnknown("this node does not answer proxies")
         return self.found
 
     def _another(self) -> RequestWrong:
-        return RequestWrong(f"only the records of {self.cluster} are read here, and all of them")
+        return RequestWrong(f"the request must read exactly the records of {self.cluster}")
 
 
 async def _first_line(request: Request) -> Json:

@@ -14,18 +14,19 @@ def reference() -> str:
     parts = [
         "# The API of a node",
         "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->",
-        "Each node answers at `https://HOST:8008` (`api_port`) with a certificate of the "
-        "cluster's own authority. Looking needs no certificate; without one, warnings are only "
-        "counted, because they may name roles and databases. What begins with POST needs the "
-        "certificate of a node or of the operator (that of an application's host is enough for "
-        "`/v3/…`), or the token of the secrets directory as `Authorization: Bearer …`. With a "
-        "certificate a body must be sent as `Content-Type: application/json`, and not by a page of "
-        "another site: a browser shows its owner's certificate to whoever asks. Machines that "
-        "flightmode.toml names are answered first, others at a bounded rate. A node writes a wish "
-        "down for the node that it concerns, so 202 means asked for; `GET /requests/{id}` tells "
-        "how it ended. An answer that is not what was asked for has the body `ErrorAnswer`. For "
-        "programs: `GET /openapi.json`.",
-        "These answers mean the same wherever their codes are named:",
+        "Each node answers at `https://HOST:8008` (`api_port`), with a certificate from the "
+        "cluster's own CA. Most GET endpoints need no client certificate. Without one, warnings "
+        "are only counted, because they may name roles and databases. POST endpoints need a node's "
+        "or the operator's certificate, or the token from the secrets directory as `Authorization: "
+        "Bearer …`. For `/v3/…` and `/clients`, an application machine's certificate is enough; "
+        "`/acknowledge/{link}` needs only its link. With a "
+        "certificate, the body must be sent as `Content-Type: application/json`, and cross-site "
+        "requests are refused: any web page can make a browser present its certificate. Machines "
+        "listed in flightmode.toml are answered first; other clients are rate-limited. A node only "
+        "records a request for the node that must act on it, so 202 means accepted, not done. `GET "
+        "/requests/{id}` reports the outcome. Errors have the body `ErrorAnswer`. The OpenAPI "
+        "description is at `GET /openapi.json`.",
+        'These status codes mean the same for every endpoint that lists them after "Also":',
         "\n".join(f"- {code}: {text}" for code, text in sorted(_shared())),
         *(_endpoint(each) for each in ENDPOINTS),
         "## Bodies",

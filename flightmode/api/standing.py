@@ -1,4 +1,4 @@
-"""How the cluster stands for the next failover, from what this node sees."""
+"""How ready the cluster is for the next failover, as this node sees it."""
 
 from dataclasses import replace
 

@@ -21,69 +21,77 @@ class Answer(BaseModel):
 class StateStatus(Answer):
     """What the cluster has agreed on."""
 
-    term: int = Field(description="Grows by one at each change of leader.")
+    term: int = Field(description="Increases by one with each leader change.")
     leader: str
-    previous: str | None = Field(description="The leader before this one.")
+    previous: str | None = Field(description="The previous leader.")
     mode: str = Field(
-        description="`sync`: a commit waits for a node of `sync`. `solo`: it waits for nobody, "
-        "and nobody else can take over without loss."
+        description="`sync`: commits wait for a standby in the sync set. `solo`: commits wait for "
+        "no standby, and no other node can take over without data loss."
     )
     sync: tuple[str, ...] = Field(description="The standbys that hold every acknowledged commit.")
-    since_wall_s: float = Field(description="When this term began, unix time.")
-    reason: str = Field(description="Why this term began: the last failover and why.")
+    since_wall_s: float = Field(description="When this term began, in Unix time.")
+    reason: str = Field(description="Why this term began: the last leader change and its cause.")
     handover_to: str | None
     paused_until_wall_s: float | None
     paused_by: str | None
 
 
 class NodeStatus(Answer):
-    """What one node said of itself last."""
+    """A node's latest report about itself."""
 
     name: str
     kind: str
     host: str
     role: str = Field(
         description="leader | primary (of an older term!) | standby | witness | stopped | … | "
-        "silent: nothing is heard of it, and `run` is what it said last"
+        "silent: the node has stopped reporting, and `run` is from its last report"
     )
-    run: str | None = Field(description="The state of its Postgres; null: it never said a word.")
+    run: str | None = Field(
+        description="The state of its PostgreSQL; null: the node has never reported."
+    )
     term: int | None
     timeline: int | None
-    position: str | None = Field(description="How far its WAL goes, as Postgres prints it.")
-    lag_bytes: int | None = Field(description="How far it is behind the leader, as last said.")
+    position: str | None = Field(description="Its WAL position, as PostgreSQL prints it.")
+    lag_bytes: int | None = Field(
+        description="How far the node is behind the leader, according to the latest reports."
+    )
     following: str | None
     streaming: bool
-    sync: bool = Field(description="It holds every acknowledged commit.")
+    sync: bool = Field(description="Whether the node has every acknowledged commit.")
     admits_clients: bool
     fence_level: str | None
-    disk_free: float | None = Field(description="0..1")
+    disk_free: float | None = Field(description="The free fraction of its disk, from 0 to 1.")
     job: str | None
     problem: str | None
     pending_restart: tuple[str, ...]
     warnings: tuple[str, ...]
-    heard: bool = Field(description="It spoke within `member_fresh_s`.")
-    silent_s: float | None = Field(description="Since when it has not spoken; null: unknown.")
+    heard: bool = Field(description="Whether the node reported within `member_fresh_s`.")
+    silent_s: float | None = Field(
+        description="Seconds since the node last reported; null: unknown."
+    )
     version: str | None
     certificate_ends_wall_s: float | None = Field(
-        description="Without a valid certificate it makes no new connection."
+        description="When the node's certificate expires. After that it can't open new connections."
     )
 
 
 class FindingStatus(Answer):
-    """Something that the next failover lacks."""
+    """A problem that puts the next failover at risk."""
 
     level: str = Field(
-        description="`alarm`: customers are affected now, or by the next failure. `warning`: it "
-        "costs something later."
+        description="`alarm`: customers are affected now, or will be by the next failure. "
+        "`warning`: the problem will cause harm later."
     )
-    code: str = Field(description="Stable; reference/errors.md has a line for each.")
+    code: str = Field(description="A stable code, listed in reference/errors.md.")
     what: str
-    remedy: str = Field(description="The command to type next …")
-    node: str | None = Field(description="… on this node; null: on your own machine.")
+    remedy: str = Field(description="The command to run next.")
+    node: str | None = Field(
+        description="The node on which to run `remedy`; null: your own machine."
+    )
 
 
 class RequestStatus(Answer):
-    """Something that a person asked for and that is not done yet."""
+    """A request that is not finished yet."""
 
     id: str
     kind: str
@@ -98,28 +106,30 @@ class ClusterStatus(Answer):
     node: str = Field(description="The node that answers.")
     version: str
     wall_s: float
-    age_s: float = Field(description="How old this picture is.")
-    store_reachable: bool = Field(description="etcd answered; if not, all the rest may be old.")
+    age_s: float = Field(description="The age of this information, in seconds.")
+    store_reachable: bool = Field(
+        description="Whether etcd answered. If not, the other fields may be stale."
+    )
     store_age_s: float | None
     system_identifier: str | None
     state: StateStatus | None
     writes: str | None = Field(
-        description="The node that accepts writes, if any does. While nobody may take its place "
-        "(it was alone, or in a pause) also one that is not `heard` any more."
+        description="The node that accepts writes, if any. This can be a silent node (`heard` is "
+        "false) while no other node may replace it: in mode solo, or during a pause."
     )
     reads: tuple[str, ...]
-    route: str = Field(description="Why so.")
+    route: str = Field(description="The reason for `writes` and `reads`.")
     nodes: tuple[NodeStatus, ...]
     requests: tuple[RequestStatus, ...]
-    rule: str | None = Field(description="What this node decided last …")
-    why: str | None = Field(description="… and why.")
+    rule: str | None = Field(description="The rule of this node's latest decision.")
+    why: str | None = Field(description="The reason for that decision.")
     problem: str | None
     green: bool = Field(
-        description="All that a failover needs was seen within the last minute: the next single "
-        "failure costs nothing."
+        description="Whether everything that a failover needs was confirmed within the last "
+        "minute. If so, the next single failure costs nothing."
     )
-    headline: str = Field(description="How it is for the customers, in one sentence.")
-    findings: tuple[FindingStatus, ...] = Field(description="What is lacking; alarms first.")
+    headline: str = Field(description="The effect on customers, in one sentence.")
+    findings: tuple[FindingStatus, ...] = Field(description="The problems found, alarms first.")
 
 
 def status_of(view: View, decision: Decision | None, now_s: float) -> ClusterStatus:
@@ -178,7 +188,7 @@ def without_names(status: ClusterStatus) -> ClusterStatus:
     return status.model_copy(update={"nodes": nodes, "findings": findings})
 
 
-_CLOSED = "read with a certificate of the cluster, or its token"
+_CLOSED = "visible only with a cluster certificate or the token"
 
 
 def _counted(warnings: tuple[str, ...]) -> tuple[str, ...]:

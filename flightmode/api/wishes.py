@@ -1,4 +1,4 @@
-"""Writing down what a person asks for, and reading how it ended."""
+"""Records a person's request, and reads its outcome."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -50,12 +50,12 @@ async def write_down(store: Store, cluster: str, request: Request, wall_s: float
     compare = Compare(key, 0 if entry is None else entry.mod_revision)
     done = await store.commit((compare,), (Put(key, codec.dump(request)),))
     if not done.succeeded:
-        raise RequestOpen(f"another {request.kind} was asked for in the same moment")
+        raise RequestOpen(f"another {request.kind} was requested at the same time")
 
 
 def _open_text(request: Request) -> str:
     node = "" if request.node is None else f" of {request.node}"
-    return f"a {request.kind}{node} asked for by {request.asked_by} is not finished yet"
+    return f"a {request.kind}{node} requested by {request.asked_by} is not finished yet"
 
 
 async def standing_of(store: Store, cluster: str, request_id: str) -> Standing:
@@ -74,7 +74,7 @@ async def standing_of(store: Store, cluster: str, request_id: str) -> Standing:
         request = codec.load_known(Request, entry.value)
         if request is not None and request.id == request_id:
             return Standing(request_id, True, None)
-    raise RequestUnknown(f"no request {request_id} is open or has just ended")
+    raise RequestUnknown(f"request {request_id} not found: it is unknown or too old")
 
 
 def _requests(snapshot: Snapshot) -> list[tuple[str, Request]]:

@@ -1,4 +1,4 @@
-"""[backup] of flightmode.toml: where backups are kept, how often one is made, for how long."""
+"""[backup] of flightmode.toml: where backups are stored, how often, and for how long."""
 
 import re
 from collections.abc import Iterator
@@ -12,49 +12,50 @@ from flightmode.config.texts import ENDS, LINE
 
 
 class Backup(Section):
-    """Where backups are kept, how often one is made, and for how long.
+    """Where backups are stored, how often they are made, and how long they are kept.
 
-    The keys stand in files of the secrets directory, never here: `backup-key-id` and `backup-key`
-    for S3, `backup-ssh-key` for SFTP. `flightmode provision` makes `backup-passphrase`, by which
-    all backups are encrypted. Keep a copy of it elsewhere: without it no backup can be read.
+    Credentials go in files in the secrets directory, never here: `backup-key-id` and `backup-key`
+    for S3, `backup-ssh-key` for SFTP. `flightmode provision` creates `backup-passphrase`, which
+    encrypts all backups. Keep a copy of the passphrase elsewhere: without it no backup can be read.
     """
 
     kind: Kind | None = Field(
         default=None,
-        description="`s3`: Amazon's and what is compatible with it. `sftp`: needs the pgBackRest "
-        "of Debian 13. `directory`: the same storage mounted on every database node. Without it "
-        "there are no backups.",
+        description="`s3`: Amazon S3 or compatible storage. `sftp`: needs the pgBackRest of Debian "
+        "13. `directory`: the same storage mounted on every database node. If unset, there are no "
+        "backups.",
     )
     path: str = Field(
         default="/flightmode",
         min_length=1,
         pattern=LINE,
-        description="The directory, in the bucket, on the server, or on the nodes.",
+        description="The backup directory in the bucket, on the SFTP server, or on the nodes.",
     )
-    bucket: str = Field(default="", pattern=LINE, description="S3: the bucket, which has to exist.")
+    bucket: str = Field(default="", pattern=LINE, description="S3: the bucket. It must exist.")
     endpoint: str = Field(
         default="",
         pattern=LINE,
-        description="S3: the host name of the storage, like s3.eu-central-1.amazonaws.com; with a "
+        description="S3: the host name of the storage, like s3.eu-central-1.amazonaws.com. Add the "
         "port if it is not 443.",
     )
     region: str = Field(
         default="us-east-1", min_length=1, pattern=LINE, description="S3: the region."
     )
     uri_style: Literal["path", "host"] = Field(
-        default="path", description="S3: whether the bucket stands in the path or in the host name."
+        default="path",
+        description="S3: whether the bucket name goes in the path or in the host name.",
     )
     key_ends: str = Field(
         default="",
         pattern=ENDS,
-        description="When the key of the storage ends, like 2027-05-31, or never. For S3 "
-        "`flightmode preflight` wants to know it: no program can find it out.",
+        description="When the storage's access key expires, like 2027-05-31, or never. For S3, "
+        "`flightmode preflight` needs this date and can't look it up.",
     )
     ca_file: Location | None = Field(
-        default=None, description="S3: the authority of a storage with a certificate of its own."
+        default=None, description="S3: the CA certificate, if the storage uses a private CA."
     )
     host: str = Field(default="", pattern=LINE, description="SFTP: the server.")
-    port: int = Field(default=22, ge=1, le=65535, description="SFTP: where it listens.")
+    port: int = Field(default=22, ge=1, le=65535, description="SFTP: the port.")
     user: str = Field(default="", pattern=LINE, description="SFTP: the user that logs in.")
     host_fingerprint: str = Field(
         default="",
@@ -65,8 +66,8 @@ class Backup(Section):
         default=60,
         ge=10,
         le=3600,
-        description="The log of changes is stored at least this often: the most that is lost when "
-        "all database nodes are lost at once.",
+        description="The write-ahead log (WAL) is archived at least this often. If all database "
+        "nodes are lost at once, you lose at most this many seconds of changes.",
     )
     full_every_days: float = seconds(7, 0.01, 366, "Days between two full backups.")
     every_hours: float = seconds(24, 0.1, 8784, "Hours between two backups of any kind.")
@@ -74,17 +75,20 @@ class Backup(Section):
         default=4,
         ge=1,
         le=1000,
-        description="How many full backups are kept, with all that builds on them.",
+        description="How many full backups are kept, along with everything that depends on them.",
     )
     rehearse_every_days: float = seconds(
         7,
         0,
         366,
-        "Days between two rehearsals: a standby restores the newest backup, looks through all of "
-        "it, and deletes it again. 0: never.",
+        "Days between two rehearsals. In a rehearsal, a standby restores the newest backup, reads "
+        "all of it and deletes the copy. 0: never.",
     )
     price_per_gb: float = seconds(
-        0, 0, 1000, "What a gigabyte costs a month, in your currency, for `flightmode backup list`."
+        0,
+        0,
+        1000,
+        "The storage price per gigabyte and month, in your currency, for `flightmode backup list`.",
     )
 
 
@@ -107,9 +111,9 @@ def wrong_in(backup: Backup) -> Iterator[tuple[str, str]]:
             yield key, f'missing: kind = "{backup.kind}" needs it'
     for key in ("path", "bucket", "endpoint", "region", "host", "user"):
         if not getattr(backup, key).isprintable() or "\\" in getattr(backup, key):
-            yield key, "holds a line break, a control character or a backslash"
+            yield key, "contains a line break, a control character or a backslash"
     if not backup.path.startswith("/") or ".." in backup.path.split("/"):
-        yield "path", f'found "{backup.path}", must begin with a / and have no .. in it'
+        yield "path", f'found "{backup.path}", must start with / and must not contain ..'
     if backup.bucket and not _BUCKET.fullmatch(backup.bucket):
         yield "bucket", f'found "{backup.bucket}", must be the name of a bucket, without s3://'
     host, _, port = backup.endpoint.partition(":")

@@ -1,4 +1,4 @@
-"""Rules that bind several settings together, one function a rule."""
+"""Rules that involve several settings, one function per rule."""
 
 import ipaddress
 import re
@@ -44,8 +44,8 @@ def names_of_nodes(config: Config) -> Iterator[Problem]:
         if not letters or len(name) > 40 or name.startswith("_") or name.endswith("_"):
             yield Problem(
                 f"nodes.{name}",
-                "a node's name is made of small letters, digits and _ (at most 40), "
-                "with a letter or digit at both ends",
+                "a node name must consist of lower-case letters, digits and _ (at most 40), and "
+                "start and end with a letter or digit",
             )
 
 
@@ -54,7 +54,7 @@ def names_of_people_and_dependencies(config: Config) -> Iterator[Problem]:
     for table, names in (("people", config.people), ("dependencies", config.dependencies)):
         for name in names:
             if re.match(NAME, name) is None:
-                text = "such a name is made of small letters, digits, - and _ (at most 42)"
+                text = "the name must consist of lower-case letters, digits, - and _ (at most 42)"
                 yield Problem(f"{table}.{name}", text)
 
 
@@ -84,8 +84,8 @@ def nodes_are_at_addresses(config: Config) -> Iterator[Problem]:
         if not is_address(node.host):
             yield Problem(
                 f"nodes.{name}.host",
-                f'found "{node.host}", must be an IP address, which never changes: etcd does not '
-                f"listen at a name. `getent hosts {node.host}` says which one it has now",
+                f'found "{node.host}", must be an IP address that never changes: etcd does not '
+                f"listen on a host name. `getent hosts {node.host}` shows the current address",
             )
 
 
@@ -130,8 +130,8 @@ def renewals_fit_into_the_ttl(config: Config) -> Iterator[Problem]:
     if usable_s <= 2 * timing.renew_every_s + 0.2:
         yield Problem(
             "timing.renew_every_s",
-            f"found {timing.renew_every_s:g}: two renewals have to fit into ttl_s less its margin "
-            f"({usable_s:g} s), or one that is late stops the primary",
+            f"found {timing.renew_every_s:g}: two renewals must fit into ttl_s minus its margin "
+            f"({usable_s:g} s), or a late renewal stops the primary",
         )
 
 
@@ -171,7 +171,7 @@ def a_suspicion_takes_its_time(config: Config) -> Iterator[Problem]:
         yield Problem(
             "timing.suspect_after_s",
             f"found {timing.suspect_after_s:g}, must be 0 (never) or at least {least_s:g}: "
-            "a renewal that is a little late must not look like a loss",
+            "a slightly late renewal must not look like a lost primary",
         )
 
 
@@ -197,18 +197,20 @@ def parameters_are_free(config: Config) -> Iterator[Problem]:
     """What Flightmode promises rests on settings that it makes itself."""
     for name, value in config.postgres.parameters.items():
         if name.lower() in RESERVED_PARAMETERS:
-            yield Problem(f"postgres.parameters.{name}", "Flightmode sets this one itself")
+            yield Problem(f"postgres.parameters.{name}", "Flightmode sets this parameter itself")
         elif name.lower() == "wal_level" and value not in ("replica", "logical"):
             yield Problem(f"postgres.parameters.{name}", 'must be "replica" or "logical"')
         elif not name.replace("_", "").replace(".", "").isalnum() or not name.isascii():
-            yield Problem(f"postgres.parameters.{name}", "not the name of a setting of PostgreSQL")
+            yield Problem(f"postgres.parameters.{name}", "not the name of a PostgreSQL setting")
 
 
 def values_are_one_line(config: Config) -> Iterator[Problem]:
     """A line break would end the line of postgresql.conf or pg_hba.conf and begin another."""
     for name, value in config.postgres.parameters.items():
         if isinstance(value, str) and not value.isprintable():
-            yield Problem(f"postgres.parameters.{name}", "holds a line break or control character")
+            yield Problem(
+                f"postgres.parameters.{name}", "contains a line break or control character"
+            )
     for place in config.postgres.also_at:
         if re.fullmatch(r"\*|[\w./:-]+", place) is None:
             text = f'found "{place}", must be an address, `*`, or the path of a directory'
@@ -217,7 +219,7 @@ def values_are_one_line(config: Config) -> Iterator[Problem]:
         for key, value in rule.model_dump().items():
             if isinstance(value, str) and not value.isprintable():
                 yield Problem(
-                    f"postgres.hba.{index}.{key}", "holds a line break or control character"
+                    f"postgres.hba.{index}.{key}", "contains a line break or control character"
                 )
 
 
@@ -229,18 +231,20 @@ def rules_of_access_are_whole(config: Config) -> Iterator[Problem]:
     for index, rule in enumerate(config.postgres.hba):
         path = f"postgres.hba.{index}"
         if rule.type == "local" and rule.address is not None:
-            yield Problem(f"{path}.address", 'a rule of the type "local" has no address')
+            yield Problem(f"{path}.address", 'a "local" rule must not have an address')
         if rule.type != "local" and rule.address is None:
-            yield Problem(f"{path}.address", "missing; from where, like 10.0.0.0/8, or all")
+            yield Problem(
+                f"{path}.address", "missing; it must be a network like 10.0.0.0/8, or all"
+            )
         if rule.type == "hostssl" and not config.postgres.tls:
             yield Problem(f"{path}.type", '"hostssl" never matches while postgres.tls is false')
         if rule.method in _ONLY_WITH and rule.type != _ONLY_WITH[rule.method]:
             needs = _ONLY_WITH[rule.method]
-            yield Problem(f"{path}.method", f'"{rule.method}" is for rules of the type "{needs}"')
+            yield Problem(f"{path}.method", f'"{rule.method}" only works in "{needs}" rules')
         if rule.address is not None and "/" in rule.address and not _is_network(rule.address):
-            yield Problem(f"{path}.address", f"{rule.address} is no network, like 10.0.0.0/8")
+            yield Problem(f"{path}.address", f"{rule.address} is not a network like 10.0.0.0/8")
         if rule.user in OWN_ROLES:
-            yield Problem(f"{path}.user", f"{rule.user} is a role of Flightmode's own")
+            yield Problem(f"{path}.user", f"{rule.user} is reserved for Flightmode")
 
 
 def postgres_is_not_root(config: Config) -> Iterator[Problem]:
@@ -253,23 +257,23 @@ def the_proxy_is_not_open(config: Config) -> Iterator[Problem]:
     """Passwords and data do not cross a network in the clear."""
     proxy = config.proxy
     if (proxy.tls_cert is None) != (proxy.tls_key is None):
-        yield Problem("proxy.tls_cert", "tls_cert and tls_key belong together")
+        yield Problem("proxy.tls_cert", "tls_cert and tls_key must be set together")
     here = proxy.host in ("localhost", "::1") or proxy.host.startswith("127.")
     if not here and proxy.tls_cert is None:
-        text = f"found {proxy.host}: beyond this machine it needs tls_cert and tls_key"
+        text = f"found {proxy.host}: a non-loopback address needs tls_cert and tls_key"
         yield Problem("proxy.host", text)
     if proxy.tls_client_ca is not None and proxy.tls_cert is None:
         yield Problem("proxy.tls_client_ca", "needs tls_cert and tls_key")
     for index, rule in enumerate(proxy.hba):
         path = f"proxy.hba.{index}"
         if rule.type == "local" and rule.address is not None:
-            yield Problem(f"{path}.address", 'a rule of the type "local" has no address')
+            yield Problem(f"{path}.address", 'a "local" rule must not have an address')
         if rule.type == "hostssl" and proxy.tls_cert is None:
             yield Problem(f"{path}.type", '"hostssl" never matches without tls_cert and tls_key')
         if rule.method == "cert" and proxy.tls_client_ca is None:
             yield Problem(f"{path}.method", '"cert" needs tls_client_ca')
         if rule.method == "trust" and not here:
-            yield Problem(f"{path}.method", f'"trust" would let anybody in at {proxy.host}')
+            yield Problem(f"{path}.method", f'"trust" would accept anyone on {proxy.host}')
 
 
 def rules_of_the_proxy_can_be_read(config: Config) -> Iterator[Problem]:
@@ -281,7 +285,7 @@ def rules_of_the_proxy_can_be_read(config: Config) -> Iterator[Problem]:
         for key, names in (("user", rule.user), ("database", rule.database)):
             special = [name for name in map(str.strip, names.split(",")) if _is_special(name)]
             if special:
-                text = f'found "{special[0]}", must be names, or all: the proxy knows no groups'
+                text = f'found "{special[0]}", must be names, or all: groups are not supported'
                 yield Problem(f"proxy.hba.{index}.{key}", text)
 
 
@@ -323,7 +327,7 @@ def each_shard_of_the_proxy_has_a_server(config: Config) -> Iterator[Problem]:
             sizes[f"proxy.databases.{name}.pool_size"] = pool.pool_size
     for path, size in sizes.items():
         if size < proxy.shards:
-            yield Problem(path, f"found {size}, for {proxy.shards} shards: each needs one at least")
+            yield Problem(path, f"found {size}, must be at least proxy.shards ({proxy.shards})")
 
 
 def machines_are_apart(config: Config) -> Iterator[Problem]:
@@ -332,11 +336,11 @@ def machines_are_apart(config: Config) -> Iterator[Problem]:
     for name, app in config.provision.apps.items():
         path = f"provision.apps.{name}"
         if app.host.lower() in hosts:
-            yield Problem(f"{path}.host", f"is the host of the node {hosts[app.host.lower()]}")
+            yield Problem(f"{path}.host", f"is already the host of node {hosts[app.host.lower()]}")
         if name in config.nodes:
-            yield Problem(path, "a node is called that already")
+            yield Problem(path, "a node already has this name")
         if name == OPERATOR:
-            yield Problem(path, "the certificate of whoever runs the cluster has that name")
+            yield Problem(path, "this name is reserved for the operator's certificate")
 
 
 def clients_are_networks(config: Config) -> Iterator[Problem]:
@@ -355,7 +359,7 @@ def backups_have_a_place(config: Config) -> Iterator[Problem]:
     for key, text in wrong_in(config.backup):
         yield Problem(f"backup.{key}", text)
     if config.backup.kind is not None and "archive_timeout" in config.postgres.parameters:
-        yield Problem("postgres.parameters.archive_timeout", "backup.archive_every_s sets this one")
+        yield Problem("postgres.parameters.archive_timeout", "set backup.archive_every_s instead")
 
 
 RULES: Final[tuple[Rule, ...]] = (

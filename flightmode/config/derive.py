@@ -1,4 +1,4 @@
-"""What other rooms need, made from the settings."""
+"""Values that other rooms need, derived from the settings."""
 
 import shlex
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""On which line of a TOML text a setting stands.
+"""Finds the line number of a setting in a TOML text.
 
 TOML parsers give values without positions, so each line that could be a table's
 header or a key is parsed by itself.  A line inside a multi-line string may fool

@@ -52,7 +52,7 @@ def _read(text: str, name: str) -> Any:
     try:
         return tomlkit.parse(text).unwrap()
     except (TOMLKitError, ValueError, RecursionError) as wrong:
-        raise _invalid(name, [Problem("", f"not TOML: {wrong}")]) from None
+        raise _invalid(name, [Problem("", f"not valid TOML: {wrong}")]) from None
 
 
 def _as_text(value: object) -> str:
@@ -100,7 +100,7 @@ def _nearest(path: Path) -> str:
     close = get_close_matches(str(path[-1]), known, n=1, cutoff=0.6)
     if close:
         return f"; did you mean {'.'.join(map(str, (*path[:-1], close[0])))}?"
-    return f"; known here: {', '.join(known)}"
+    return f"; valid keys: {', '.join(known)}"
 
 
 def _found(value: Any) -> str:

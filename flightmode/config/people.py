@@ -7,35 +7,39 @@ from flightmode.config.texts import CLOCK, DATE, ENDS, LINE, URL, ZONE
 
 
 class Person(Section):
-    """Somebody who gets alerts.
+    """A person who gets alerts.
 
-    How to reach them stands in a file of the secrets directory, `people-NAME`, one address a line:
-    `flightmode people add` writes it. The first person of the file is called first.
+    Their addresses are in the file `people-NAME` in the secrets directory, one per line.
+    `flightmode people add` writes that file. The first person in flightmode.toml is called first.
     """
 
     name: str = Field(
         default="",
         max_length=60,
         pattern=LINE,
-        description="As alerts and the history call them. Without it, the table's own name.",
+        description="The name shown in alerts and in the history. Default: the table's name.",
     )
     deputy: bool = Field(
         default=False,
-        description="They take over while you fly: alarms reach them first.",
+        description="Whether this person is a deputy. While you fly, deputies get alarms first.",
     )
     token_ends: str = Field(
         default="",
         pattern=ENDS,
-        description="When the token or password in their addresses ends, like 2027-05-31, or "
-        "never. Without it, ntfy is asked; of other services `flightmode preflight` knows nothing.",
+        description="When the token or password in this person's addresses expires, like "
+        "2027-05-31, or never. If unset, `flightmode preflight` asks ntfy; it can't find out for "
+        "other services.",
     )
 
 
 class Alerts(Section):
-    """When and how often people are told."""
+    """When and how often people are alerted."""
 
     escalate_after_s: float = seconds(
-        600.0, 30, 86400, "How long an alarm waits for one person before the next one is called."
+        600.0,
+        30,
+        86400,
+        "How long a person has to acknowledge an alarm before the next person is called.",
     )
     repeat_every_s: float = seconds(
         300.0, 30, 86400, "How often an alarm is sent again until somebody acknowledges it."
@@ -43,40 +47,44 @@ class Alerts(Section):
     digest_at: str = Field(
         default="08:00",
         pattern=CLOCK,
-        description="When the daily summary is sent, if there is news: the time of `time_zone`.",
+        description="When the daily summary is sent, in `time_zone`. It is only sent if there is "
+        "news.",
     )
     time_zone: str = Field(
         default="UTC",
         pattern=ZONE,
-        description="Yours, like Europe/Berlin.",
+        description="Your time zone, like Europe/Berlin.",
     )
     heartbeat_every_s: float = seconds(
         60.0,
         10,
         3600,
-        "How often a sign of life goes to the address in the secret `heartbeat-url`: a service "
-        "outside, like healthchecks.io, that alerts you when it stops.",
+        "How often a heartbeat is sent to the URL in the secret `heartbeat-url`. Use an external "
+        "service, like healthchecks.io, that alerts you when the heartbeats stop.",
     )
     domain_registries: str = Field(
         default="https://data.iana.org/rdap/dns.json",
         pattern=URL,
-        description="The list of the servers that say when a domain of [dependencies] ends: "
-        "IANA's, or one of the same form (RFC 9224).",
+        description="The list of RDAP servers, which report when a domain in [dependencies] "
+        "expires. Use IANA's list, or another in the same format (RFC 9224).",
     )
 
 
 class Dependency(Section):
-    """A service of somebody else's, or your own website. `flightmode preflight` shows its state."""
+    """A third-party service, or your own website. `flightmode preflight` shows its state."""
 
     url: str = Field(
-        pattern=URL, description="What to ask, like https://api.stripe.com/healthcheck."
+        pattern=URL, description="The URL to check, like https://api.stripe.com/healthcheck."
     )
     status_below: int = Field(
-        default=500, ge=200, le=600, description="An answer below this HTTP status is a good one."
+        default=500,
+        ge=200,
+        le=600,
+        description="An HTTP status below this value counts as healthy.",
     )
     domain_ends: str = Field(
         default="",
         pattern=DATE,
-        description="When its domain ends, like 2027-05-31: for those whose registry does not say "
-        "it. Without it the registry is asked.",
+        description="When the service's domain expires, like 2027-05-31. Set it if the registry "
+        "does not publish the date. Default: ask the registry.",
     )

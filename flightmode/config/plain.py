@@ -1,6 +1,6 @@
-"""The settings alone, without the library that has checked them.
+"""The settings as plain objects, without pydantic.
 
-Whoever reads them so has no need of it, and of the memory that it takes.
+A process that reads them in this form saves the memory that pydantic takes.
 """
 
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""One mistake in flightmode.toml, said so that it can be put right."""
+"""One mistake in flightmode.toml, described so that the user can fix it."""
 
 from dataclasses import dataclass
 

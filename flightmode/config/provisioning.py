@@ -7,47 +7,47 @@ from flightmode.config.texts import HOST, LOGIN, Machine, Network
 
 
 class App(Section):
-    """A machine of your application: it gets a proxy of its own, on localhost."""
+    """An application machine. It gets its own proxy on localhost."""
 
     host: str = Field(
         min_length=1,
         max_length=253,
         pattern=HOST,
-        description="The address at which the nodes see it.",
+        description="The machine's address, as the nodes see it.",
     )
 
 
 class Provision(Section):
-    """How `flightmode provision` reaches the machines, and whom it lets in."""
+    """How `flightmode provision` connects to the machines, and which clients they accept."""
 
     ssh_user: str = Field(
         default="root",
         pattern=LOGIN,
-        description="The user that logs in: root, or one that may sudo.",
+        description="The SSH user: root, or a user who may run sudo.",
     )
-    ssh_port: int = Field(default=22, ge=1, le=65535, description="Where sshd listens.")
+    ssh_port: int = Field(default=22, ge=1, le=65535, description="The SSH port.")
     ssh_key: Location | None = Field(
-        default=None, description="A private key. Without it, what your ssh agent has."
+        default=None, description="The private SSH key. Default: the keys in your ssh agent."
     )
     fsync_max_ms: float = seconds(
         25.0,
         0.1,
         1000,
-        "Milliseconds. A disk that takes longer to make 8 kB durable is refused: every commit "
-        "waits for it, and etcd stumbles over it.",
+        "How long a disk may take to fsync 8 kB, in milliseconds. Slower disks are refused: every "
+        "commit waits for an fsync, and slow ones make etcd unstable.",
     )
     tune_kernel: bool = Field(
         default=True,
-        description="Let the kernel refuse memory that is not there (vm.overcommit_memory = 2, on "
-        "database nodes) and write early (vm.dirty_bytes), so that no fsync waits long.",
+        description="Make the kernel refuse to overcommit memory (vm.overcommit_memory = 2, on "
+        "database nodes), and flush writes early (vm.dirty_bytes) so that no fsync takes long.",
     )
     watchdog: bool = Field(
         default=True,
-        description="Where a database node has /dev/watchdog: reset the machine when nothing else "
-        "could stop PostgreSQL. In use from the fence's next start.",
+        description="On database nodes that have /dev/watchdog, reset the machine if nothing else "
+        "could stop PostgreSQL. Takes effect at the fence's next start.",
     )
     apps: dict[Machine, App] = Field(
-        default={}, description="Machines of your application, by name: each gets a proxy."
+        default={}, description="Your application machines, by name. Each gets a proxy."
     )
     clients: tuple[Network, ...] = Field(
         default=(),
@@ -56,5 +56,6 @@ class Provision(Section):
     api_clients: tuple[Network, ...] = Field(
         default=(),
         description="Networks that may reach the nodes' API, besides the machines in this file. "
-        "Name the one that you type `flightmode` in. Without any, everybody may.",
+        "Include the network from which you run `flightmode`. If the list is empty, every address "
+        "may connect.",
     )

@@ -1,4 +1,4 @@
-"""[proxy] of flightmode.toml: the pool beside an application."""
+"""[proxy] of flightmode.toml: the connection pool that runs next to an application."""
 
 from typing import Any, Literal
 
@@ -11,7 +11,7 @@ PoolMode = Literal["transaction", "session", "statement"]
 
 
 class ProxyPool(Section):
-    """How clients of a database, or one user, share servers; what is not said is as in [proxy]."""
+    """Pool settings for one database. Settings that you omit come from [proxy]."""
 
     pool_mode: PoolMode | None = Field(default=None, description="See `proxy.pool_mode`.")
     pool_size: int | None = Field(
@@ -41,49 +41,53 @@ class ProxyPool(Section):
         default=None,
         min_length=1,
         pattern=LINE,
-        description="Its name at the server, if that is another.",
+        description="The database's name on the server, if it differs.",
     )
     user: str | None = Field(
         default=None,
         min_length=1,
         pattern=LINE,
-        description="The role that logs in at the server, whatever the client's user is. All "
-        "clients share its pool and its rights.",
+        description="The role that logs in to the server, regardless of the client's user. All "
+        "clients share this role's pool and privileges.",
     )
     secret_file: Location | None = Field(
         default=None,
-        description="The password of `user` on one line, mode 0600; without it the one that "
-        "`users_file` has.",
+        description="A file with the password of `user` on one line, mode 0600. Default: the "
+        "password in `users_file`.",
     )
     settings: dict[SettingName, Text] = Field(
-        default={}, description="Settings of PostgreSQL that its sessions begin with."
+        default={}, description="PostgreSQL settings that each session starts with."
     )
 
 
 def _own_seconds(le: float) -> Any:
     """A limit of time of one user."""
-    words = "Instead of the one of `[proxy]`, for clients of this user."
+    words = "Overrides the `[proxy]` setting for clients of this user."
     return Field(default=None, ge=0, le=le, allow_inf_nan=False, description=words)
 
 
 class ProxyUser(Section):
-    """Limits of one user."""
+    """Limits for one user."""
 
     pool_mode: PoolMode | None = Field(default=None, description="See `proxy.pool_mode`.")
     max_connections: int = Field(
-        default=0, ge=0, le=1_000_000, description="The most clients of this user; 0: no limit."
+        default=0,
+        ge=0,
+        le=1_000_000,
+        description="Maximum number of clients for this user; 0: no limit.",
     )
     max_servers: int = Field(
         default=0,
         ge=0,
         le=100_000,
-        description="The most server connections for this user, in all databases; 0: no limit.",
+        description="Maximum number of server connections for this user, across all databases; 0: "
+        "no limit.",
     )
     pool_size: int | None = Field(
-        default=None, ge=1, le=10_000, description="Of its pools, instead of the database's."
+        default=None, ge=1, le=10_000, description="Overrides the database's setting for this user."
     )
     reserve: int | None = Field(
-        default=None, ge=0, le=10_000, description="Of its pools, instead of the database's."
+        default=None, ge=0, le=10_000, description="Overrides the database's setting for this user."
     )
     query_wait_s: float | None = _own_seconds(3600)
     client_idle_s: float | None = _own_seconds(864000)
@@ -106,7 +110,7 @@ class ProxyRule(Section):
     address: str | None = Field(
         default=None,
         pattern=HBA_FROM,
-        description="From where: like 10.0.0.0/8, or `all`; without it: anywhere.",
+        description="The client addresses, like 10.0.0.0/8, or `all`. Default: any address.",
     )
     method: Literal["scram-sha-256", "md5", "cert", "trust", "reject"] = Field(
         default="scram-sha-256", description="How clients authenticate."
@@ -114,53 +118,62 @@ class ProxyRule(Section):
 
 
 class ProxyAuthQuery(Section):
-    """Asks the database for the secrets of users that the users file does not have."""
+    """Looks up the secrets of users in the database if they are not in `users_file`."""
 
     user: str = Field(
         min_length=1,
         pattern=LINE,
-        description="The role that asks. It should be able to read the secrets and nothing else.",
+        description="The role that runs the query. It should be able to read the secrets and "
+        "nothing else.",
     )
-    secret_file: Location = Field(description="Its password on one line, mode 0600.")
+    secret_file: Location = Field(
+        description="A file with that role's password on one line, mode 0600."
+    )
     database: str = Field(
-        default="postgres", min_length=1, pattern=LINE, description="The database that is asked."
+        default="postgres",
+        min_length=1,
+        pattern=LINE,
+        description="The database in which the query runs.",
     )
     sql: str = Field(
         default="SELECT rolpassword FROM pg_authid WHERE rolname = $1 AND rolcanlogin "
         "AND (rolvaliduntil IS NULL OR rolvaliduntil > now())",
         min_length=1,
         pattern=TEXT,
-        description="How it asks: `$1` is the user's name, the last column the secret. The "
-        "`search_path` is `pg_catalog` alone; a function of your own needs its schema.",
+        description="The query: `$1` is the user name, and the last column is the secret. The "
+        "`search_path` is only `pg_catalog`, so qualify your own functions with their schema.",
     )
 
 
 class Proxy(Section):
-    """The pool beside an application: `flightmode proxy`."""
+    """The connection pool that runs next to an application: `flightmode proxy`."""
 
     host: str = Field(
         default="127.0.0.1",
         min_length=1,
         max_length=253,
         pattern=LISTEN,
-        description="Where it listens. Beyond this machine only with `tls_cert` and `tls_key`.",
+        description="The address to listen on. Any address other than loopback needs `tls_cert` "
+        "and `tls_key`.",
     )
-    port: int = Field(default=6432, ge=1, le=65535, description="The port that it listens on.")
+    port: int = Field(default=6432, ge=1, le=65535, description="The port to listen on.")
     socket_dir: Location | None = Field(
         default=None, description="Also listen on `.s.PGSQL.<port>` in this directory."
     )
     tls_cert: Location | None = Field(
-        default=None, description="The certificate that clients see; with it TLS is offered."
+        default=None, description="The certificate that clients see. Setting it enables TLS."
     )
-    tls_key: Location | None = Field(default=None, description="Its key, mode 0600.")
+    tls_key: Location | None = Field(
+        default=None, description="The private key of `tls_cert`, mode 0600."
+    )
     tls_client_ca: Location | None = Field(
         default=None,
-        description="The authority that signs clients' certificates, for the method `cert`.",
+        description="The CA that signs client certificates, for the method `cert`.",
     )
     users_file: Location | None = Field(
         default=None,
-        description='The users, one per line: `"name" "password or SCRAM secret"`, mode 0600. '
-        "Without it the only user is `app`, with the password that `init` made.",
+        description='A file with one user per line: `"name" "password or SCRAM secret"`, mode '
+        "0600. Without this file, the only user is `app`, with the password that `init` generated.",
     )
     pool_mode: PoolMode = Field(
         default="transaction",
@@ -171,19 +184,23 @@ class Proxy(Section):
         default=20, ge=1, le=10_000, description="Server connections for each database and user."
     )
     min_pool_size: int = Field(
-        default=0, ge=0, le=10_000, description="How many of them are kept open even when idle."
+        default=0,
+        ge=0,
+        le=10_000,
+        description="How many server connections of a pool stay open even when idle.",
     )
     reserve: int = Field(
         default=0,
         ge=0,
         le=10_000,
-        description="How many more are opened while a client has waited for five seconds.",
+        description="How many extra server connections a pool may open once a client has waited "
+        "for five seconds.",
     )
     max_db_connections: int = Field(
         default=0,
         ge=0,
         le=100_000,
-        description="The most server connections to one database for all users together; 0: no "
+        description="Maximum number of server connections to one database, across all users; 0: no "
         "limit.",
     )
     max_prepared: int = Field(
@@ -193,25 +210,36 @@ class Proxy(Section):
         description="How many prepared statements a server connection keeps.",
     )
     max_clients: int = Field(
-        default=10_000, ge=1, le=1_000_000, description="More clients than this are refused."
+        default=10_000,
+        ge=1,
+        le=1_000_000,
+        description="Maximum number of clients. Further clients are refused.",
     )
     max_clients_per_address: int = Field(
-        default=0, ge=0, le=1_000_000, description="The most clients from one address; 0: no limit."
+        default=0,
+        ge=0,
+        le=1_000_000,
+        description="Maximum number of clients per address; 0: no limit.",
     )
     max_clients_per_user: int = Field(
         default=0,
         ge=0,
         le=1_000_000,
-        description="The most clients of one user, unless `proxy.users` sets it; 0: no limit.",
+        description="Maximum number of clients per user, unless `proxy.users` overrides it; 0: no "
+        "limit.",
     )
     max_clients_per_database: int = Field(
-        default=0, ge=0, le=1_000_000, description="The most clients of one database; 0: no limit."
+        default=0,
+        ge=0,
+        le=1_000_000,
+        description="Maximum number of clients per database; 0: no limit.",
     )
     proxy_protocol: bool = Field(
         default=False,
-        description="Each connection by TCP begins with a PROXY header, version 2, that says whom "
-        "it is from (HAProxy: `send-proxy-v2`; `send-proxy` is version 1, which is refused). Only "
-        "where nobody but your balancer reaches the port: anybody could write one.",
+        description="Expect a PROXY header, version 2, with the client's address at the start of "
+        "each TCP connection (HAProxy: `send-proxy-v2`; `send-proxy` is version 1, which is "
+        "refused). Enable this only if nothing but your load balancer can reach the port: anyone "
+        "can forge the header.",
     )
     hold_for_s: float = seconds(
         30.0,
@@ -232,7 +260,9 @@ class Proxy(Section):
         86400,
         "How long a client may be idle in a transaction before it is disconnected; 0: no limit.",
     )
-    query_s: float = seconds(0.0, 0, 86400, "A longer statement is cancelled; 0: never.")
+    query_s: float = seconds(
+        0.0, 0, 86400, "How long a statement may run before it is cancelled; 0: no limit."
+    )
     client_idle_s: float = seconds(
         0.0, 0, 864000, "How long a client may be idle before it is disconnected; 0: no limit."
     )
@@ -241,51 +271,62 @@ class Proxy(Section):
         1,
         864000,
         "How long a server connection may be idle before it is closed, on standbys too. It is "
-        "closed sooner if another database or user needs its place.",
+        "closed sooner to make room for another database or user.",
     )
     server_lifetime_s: float = seconds(
-        3600.0, 10, 864000, "How old a server connection may become. It is closed when it is free."
+        3600.0,
+        10,
+        864000,
+        "The maximum age of a server connection. An older connection is closed once it is free.",
     )
     memory_mb: int = Field(
         default=256,
         ge=16,
         le=65536,
-        description="How much memory the proxy may use for clients and servers. Above it, new "
-        "clients are refused.",
+        description="How much memory the proxy may use for clients and servers. Above this limit, "
+        "new clients are refused.",
     )
     stop_grace_s: float = seconds(
-        10.0, 0, 3600, "How long clients may finish their transactions when the proxy is stopped."
+        10.0,
+        0,
+        3600,
+        "How long clients have to finish their transactions when the proxy is stopped.",
     )
     metrics_port: int | None = Field(
         default=None,
         ge=1,
         le=65535,
-        description="The port of the metrics for Prometheus, on this machine only.",
+        description="The port for Prometheus metrics, reachable from this machine only.",
     )
     shards: int = Field(
-        default=1, ge=1, le=64, description="Threads; each has its part of every pool."
+        default=1,
+        ge=1,
+        le=64,
+        description="The number of threads. Each thread gets a share of every pool.",
     )
     admin_users: tuple[Line, ...] = Field(
         default=(),
         description="Users who may use all commands of the console (the database `flightmode`).",
     )
     stats_users: tuple[Line, ...] = Field(
-        default=(), description="Users who may only use `SHOW` there."
+        default=(), description="Users who may only use `SHOW` in the console."
     )
     admin_names: tuple[Line, ...] = Field(
         default=(),
-        description="Other names of the database `flightmode`: `pgbouncer`, for monitoring that "
-        "was made for it.",
+        description="Aliases for the database `flightmode`, such as `pgbouncer` for monitoring "
+        "tools that were written for PgBouncer.",
     )
     databases: dict[Line, ProxyPool] = Field(
-        default={}, description="Pools by database; without any, every database is served."
+        default={},
+        description="Pool settings per database. If no database is listed, every database is "
+        "served.",
     )
-    users: dict[Line, ProxyUser] = Field(default={}, description="Limits by user.")
+    users: dict[Line, ProxyUser] = Field(default={}, description="Limits per user.")
     auth_query: ProxyAuthQuery | None = Field(
-        default=None, description="Where secrets are asked for that `users_file` does not have."
+        default=None, description="How to look up secrets that are not in `users_file`."
     )
     hba: tuple[ProxyRule, ...] = Field(
         default=(),
-        description="Which clients may connect. Without a rule: users with a password, from this "
-        "machine, and with TLS from elsewhere.",
+        description="Which clients may connect. Without a rule, users with a password may connect "
+        "from this machine, and over TLS from other machines.",
     )

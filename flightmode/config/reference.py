@@ -36,8 +36,8 @@ def sample(given: Mapping[str, Any]) -> str:
     """
     parts = [
         "# flightmode.toml: one file for the whole cluster, the same on every node.\n"
-        "# What begins with a # is the default; remove the # to change it.\n"
-        "# `flightmode check` says what is wrong with this file."
+        "# Commented-out settings show the defaults. Remove the # to change a setting.\n"
+        "# `flightmode check` reports mistakes in this file."
     ]
     for name, field in Config.model_fields.items():
         section = section_of(field)
@@ -128,8 +128,8 @@ def reference() -> str:
         "# flightmode.toml\n\n"
         "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->\n\n"
         "One file for the whole cluster, the same on every node. `flightmode init` writes it with "
-        "every setting explained; `flightmode check` says what is wrong with it. A key that does "
-        "not exist is an error. Times are in seconds. A relative path counts from the directory "
+        "every setting explained, and `flightmode check` reports mistakes in it. An unknown key "
+        "is an error. Times are in seconds. Relative paths start at the directory "
         "of the file; `{node}` in a path stands for the name of the node that reads it."
     ]
     for name, field in Config.model_fields.items():

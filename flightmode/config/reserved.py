@@ -1,4 +1,4 @@
-"""The settings of PostgreSQL that nobody but Flightmode may choose."""
+"""The PostgreSQL settings that only Flightmode may set."""
 
 from typing import Final
 

@@ -27,11 +27,11 @@ Parameter = str | bool | int | float
 
 
 class Cluster(Section):
-    """What the cluster is called, and where it begins."""
+    """The cluster's name, PostgreSQL version and first primary."""
 
     name: str = Field(
         pattern=NAME,
-        description="What you call this cluster. Small letters, digits, - and _.",
+        description="The name of this cluster. Lower-case letters, digits, - and _.",
     )
     postgres_major: int = Field(
         default=15,
@@ -42,43 +42,41 @@ class Cluster(Section):
     bootstrap: str | None = Field(
         default=None,
         pattern=NAME,
-        description="The database node that creates the database when there is none yet. "
-        "Without it, the first database node.",
+        description="The database node that creates the database if there is none yet. Default: "
+        "the first database node.",
     )
 
 
 class NodeSettings(Section):
-    """One machine.  The table's last word is the node's name: small letters, digits, _."""
+    """One machine. NAME is the node's name: lower-case letters, digits and _."""
 
     kind: NodeKind = Field(
         default=NodeKind.DATABASE,
-        description="`database` runs PostgreSQL. `witness` only votes: a small machine, best at "
-        "another provider, so that the other two never have to guess.",
+        description="`database` runs PostgreSQL. `witness` is a small machine that only votes, as "
+        "a tie-breaker for the other two. Ideally it runs at another provider.",
     )
     host: str = Field(
         min_length=1,
         max_length=253,
         pattern=ADDRESS,
-        description="The IP address at which the other nodes reach it. A name is refused: etcd "
-        "listens at addresses only.",
+        description="The IP address that the other nodes connect to. Host names are refused, "
+        "because etcd only listens on IP addresses.",
     )
-    postgres_port: int = Field(
-        default=5432, ge=1, le=65535, description="Where PostgreSQL listens."
-    )
+    postgres_port: int = Field(default=5432, ge=1, le=65535, description="The PostgreSQL port.")
     api_port: int = Field(
-        default=API_PORT, ge=1, le=65535, description="Where the agent's HTTPS API listens."
+        default=API_PORT, ge=1, le=65535, description="The port of the agent's HTTPS API."
     )
     heartbeat_port: int = Field(
         default=8009,
         ge=1,
         le=65535,
-        description="Heartbeats of the other nodes, over UDP and TCP.",
+        description="The port for heartbeats from the other nodes, over UDP and TCP.",
     )
     etcd_client_port: int = Field(
-        default=2379, ge=1, le=65535, description="etcd, for its clients."
+        default=2379, ge=1, le=65535, description="The etcd port for clients."
     )
     etcd_peer_port: int = Field(
-        default=2380, ge=1, le=65535, description="etcd, for the other members."
+        default=2380, ge=1, le=65535, description="The etcd port for the other members."
     )
 
 
@@ -94,7 +92,8 @@ class HbaRule(Section):
     address: str | None = Field(
         default=None,
         pattern=HBA_FROM,
-        description="From where, like 10.0.0.0/8; every type but `local` needs it.",
+        description="The client addresses, like 10.0.0.0/8. Required for every type except "
+        "`local`.",
     )
     method: Literal["scram-sha-256", "cert", "peer", "ident", "pam", "reject", "md5"] = Field(
         default="scram-sha-256", description="How clients authenticate."
@@ -110,16 +109,17 @@ class Postgres(Section):
         "copy can be kept beside it.",
     )
     bin_dir: Location | None = Field(
-        default=None, description="Where initdb and postgres are. Without it, it is searched for."
+        default=None,
+        description="The directory of initdb and postgres. Default: found automatically.",
     )
     socket_dir: Location = Field(
-        default=Path("/run/flightmode/postgres"), description="Where the local socket is."
+        default=Path("/run/flightmode/postgres"), description="The directory of the Unix socket."
     )
     also_at: tuple[str, ...] = Field(
         default=(),
-        description="Where PostgreSQL also takes connections: addresses like `localhost`, or `*` "
-        "for all, and directories for sockets like `/var/run/postgresql`. `init --adopt` writes "
-        "down where the old server did.",
+        description="Where else PostgreSQL listens: addresses like `localhost`, `*` for all "
+        "addresses, and socket directories like `/var/run/postgresql`. `init --adopt` copies them "
+        "from the old server.",
     )
     user: str = Field(
         default="postgres",
@@ -135,58 +135,61 @@ class Postgres(Section):
         default=100,
         ge=1,
         le=1024,
-        description="How many megabytes a second a new standby copies from the primary at most, so "
-        "that the copy does not slow down the primary's clients.",
+        description="The maximum speed at which a new standby copies from the primary, in MB/s. It "
+        "keeps the copy from slowing down the primary's clients.",
     )
     parameters: dict[str, Parameter] = Field(
         default={},
-        description="Further settings of PostgreSQL, as in postgresql.conf. Those that Flightmode "
-        "depends on are refused here.",
+        description="Additional PostgreSQL settings, as in postgresql.conf. Settings that "
+        "Flightmode depends on are refused.",
     )
     hba: tuple[HbaRule, ...] = Field(
-        default=(), description="Which clients may connect from where. Without a rule, none may."
+        default=(),
+        description="Which clients may connect from where. Without a rule, no client may connect "
+        "directly.",
     )
 
 
 class Timing(Section):
-    """How patient the cluster is.  The defaults suit nodes within one continent."""
+    """Timeouts and intervals. The defaults suit nodes within one continent."""
 
     ttl_s: float = seconds(
         _POLICY.ttl_s,
         1,
         60,
-        "How long a silent leader keeps its right to write. Writes stop for that time when "
-        "the primary's machine dies and no second node can confirm it. Otherwise "
-        "`suspect_after_s` counts.",
+        "How long a silent leader keeps its right to write. Writes stop for this long if the "
+        "primary's machine dies and no second node can confirm the loss. Otherwise "
+        "`suspect_after_s` applies.",
     )
     renew_every_s: float = seconds(
-        _POLICY.renew_every_s, 0.1, 20, "How often the leader renews that right."
+        _POLICY.renew_every_s, 0.1, 20, "How often the leader renews its right to write."
     )
     margin: float = seconds(
         _POLICY.margin,
         0.05,
         0.5,
-        "The part of `ttl_s` that is given away for clocks that drift. Not seconds: 0.1 is 10 %.",
+        "The fraction of `ttl_s` that is reserved for clock drift. Not in seconds: 0.1 is 10 %.",
     )
     suspect_after_s: float = seconds(
         _POLICY.suspect_after_s,
         0,
         60,
-        "How long two nodes must miss every sign of life of the primary's machine before its "
-        "standby takes over. 0: always wait for `ttl_s`.",
+        "How long two nodes must hear nothing from the primary's machine before a standby takes "
+        "over. 0: always wait for `ttl_s`.",
     )
     standby_silent_s: float = seconds(
         _POLICY.standby_silent_s,
         0.5,
         60,
-        "How long a synchronous standby may be silent before commits no longer wait for it. "
-        "Writes stop for about that time when a standby dies.",
+        "How long a synchronous standby may be silent before commits stop waiting for it. Writes "
+        "stop for about this long when a standby dies.",
     )
     standby_lost_s: float = seconds(
         _POLICY.standby_lost_s,
         0,
         60,
-        "The same, when its machine sends no heartbeats any more either. 0: only the above.",
+        "Like `standby_silent_s`, but for a standby whose machine has also stopped sending "
+        "heartbeats. 0: only `standby_silent_s` applies.",
     )
     stable_for_s: float = seconds(
         _POLICY.stable_for_s, 0, 600, "How long a standby must stream before commits wait for it."
@@ -195,22 +198,23 @@ class Timing(Section):
         _POLICY.stable_after_flap_s,
         0,
         3600,
-        "The same, for a standby that was removed within the last `flap_window_s`.",
+        "Like `stable_for_s`, but for a standby that was removed from the sync set within the last "
+        "`flap_window_s`.",
     )
     flap_window_s: float = seconds(_POLICY.flap_window_s, 0, 86400, "See `stable_after_flap_s`.")
     member_fresh_s: float = seconds(
         _POLICY.member_fresh_s,
         0.5,
         60,
-        "What a node said of itself longer ago says nothing of the present.",
+        "How long a node's report counts as current.",
     )
     hang_after_s: float = seconds(
         _POLICY.hang_after_s,
         0,
         600,
-        "How long PostgreSQL on the primary may accept no new connection, or no small write, "
-        "before it is stopped and the standby takes over. Without a standby it is restarted "
-        "after five times as long. 0: never.",
+        "How long the primary may fail to accept a new connection or a small write. Then it is "
+        "stopped and a standby takes over. Without a standby, the primary is restarted after five "
+        "times as long. 0: never.",
     )
     handover_patience_s: float = seconds(
         _POLICY.handover_patience_s,
@@ -223,67 +227,71 @@ class Timing(Section):
         _POLICY.start_patience_s,
         1,
         86400,
-        "How long crash recovery may take while a standby could take over at once.",
+        "How long crash recovery may take while a standby is ready to take over.",
     )
     promote_patience_s: float = seconds(
         _POLICY.promote_patience_s,
         1,
         600,
-        "A promotion that takes longer is given up, if the old primary is healthy.",
+        "How long a promotion may take. After that it is abandoned if the old primary is healthy.",
     )
     switchover_patience_s: float = seconds(
         _POLICY.switchover_patience_s,
         1,
         600,
-        "A switchover that takes longer is taken back once PostgreSQL is being stopped.",
+        "How long a switchover may take once PostgreSQL is being stopped. After that the "
+        "switchover is undone.",
     )
     settle_s: float = seconds(
         _POLICY.settle_s,
         0.1,
         60,
-        "How long a switchover or a restart of the primary waits for open transactions. The "
-        "proxies hold new ones meanwhile. Commits that are under way then get up to 3 s more.",
+        "How long a switchover or a restart of the primary waits for open transactions. Meanwhile "
+        "the proxies hold new transactions. Commits still in progress then get up to 3 s more.",
     )
     stop_patience_s: float = seconds(
         _POLICY.stop_patience_s,
         0.2,
         600,
         "How long a planned stop waits for logical replication and the archiver. In a switchover, "
-        "also how long the new primary may get none of the WAL that it lacks.",
+        "it also limits how long the transfer of WAL to the new primary may stall.",
     )
     job_retry_s: float = seconds(
-        _POLICY.job_retry_s, 0.1, 3600, "Pause after a copy or a rewind of the data that failed."
+        _POLICY.job_retry_s,
+        0.1,
+        3600,
+        "How long to wait before retrying a failed copy or rewind of the data.",
     )
     pause_grace_s: float = seconds(
         _POLICY.pause_grace_s,
         1,
         3600,
-        "How much longer other nodes respect a pause, because wall clocks differ.",
+        "How long other nodes still respect a pause after it ends, to allow for clock differences.",
     )
 
 
 class Guards(Section):
-    """What the machine refuses to do by itself."""
+    """Limits on automatic failover."""
 
     crashes_max: int = Field(
         default=_POLICY.crashes_max,
         ge=0,
         le=100,
-        description="How many crashes of PostgreSQL within `crash_window_s` lead to a failover. "
-        "After that it restarts in place: a query that crashes one primary will crash "
-        "the next one too.",
+        description="How many PostgreSQL crashes within `crash_window_s` cause a failover. After "
+        "further crashes, PostgreSQL restarts in place: a query that crashes one primary will "
+        "crash the next one too.",
     )
     crash_window_s: float = seconds(_POLICY.crash_window_s, 1, 86400, "See `crashes_max`.")
     disk_floor: float = seconds(
         _POLICY.disk_floor,
         0,
         0.5,
-        "A node with a smaller part of its disk free is never promoted; 0.02 is 2 %.",
+        "The fraction of its disk that a node must have free to be promoted; 0.02 is 2 %.",
     )
 
 
 class Tls(Section):
-    """The cluster's own certificates, as `flightmode init` makes them."""
+    """The cluster's own certificates, which `flightmode init` creates."""
 
     directory: Location = Field(
         default=TLS_DIRECTORY,
@@ -293,35 +301,39 @@ class Tls(Section):
 
 
 class Secrets(Section):
-    """Passwords and tokens, one a file, readable by their owner only."""
+    """Passwords and tokens, one per file, readable only by the file's owner."""
 
     directory: Location = Field(
         default=Path("/etc/flightmode/secrets"),
-        description="Holds replication, rewind, monitor, app, api-token and heartbeat.",
+        description="Contains the files replication, rewind, monitor, app, api-token and "
+        "heartbeat.",
     )
 
 
 class Paths(Section):
-    """Where a node keeps what it writes."""
+    """Where a node writes its files."""
 
     run_dir: Location = Field(
-        default=Path("/run/flightmode"), description="The fence's socket; emptied by a reboot."
+        default=Path("/run/flightmode"),
+        description="The directory of the fence's socket. A reboot empties it.",
     )
     state_dir: Location = Field(
-        default=Path("/var/lib/flightmode"), description="The journal and the logs."
+        default=Path("/var/lib/flightmode"),
+        description="The directory of the journal and the logs.",
     )
 
 
 class Fence(Section):
-    """What stops PostgreSQL when the agent can't: a process of its own, and what backs it."""
+    """The fence is a separate process that stops PostgreSQL when the agent can't."""
 
     cgroup: bool = Field(
         default=True,
-        description="Keep PostgreSQL in a cgroup of its own, so that all of it can be killed.",
+        description="Run PostgreSQL in its own cgroup, so that all its processes can be killed.",
     )
     nft: bool = Field(
         default=False,
-        description="Also cut PostgreSQL's port by nftables when it does not die in time.",
+        description="Also block PostgreSQL's port with nftables if PostgreSQL does not stop in "
+        "time.",
     )
     watchdog: Location | None = Field(
         default=None, description="Also reset the machine through this device, like /dev/watchdog."
@@ -333,7 +345,7 @@ class Config(Section):
 
     cluster: Cluster
     nodes: dict[str, NodeSettings] = Field(
-        description="One table a machine: two database nodes and a witness, or three database "
+        description="One table per machine: two database nodes and a witness, or three database "
         "nodes."
     )
     postgres: Postgres = Field(default_factory=Postgres)
@@ -348,12 +360,12 @@ class Config(Section):
     provision: Provision = Field(default_factory=Provision)
     people: dict[str, Person] = Field(
         default={},
-        description="Who gets alerts, in the order in which they are called; `flightmode people "
-        "add` writes these tables.",
+        description="The people who get alerts, in the order in which they are called. `flightmode "
+        "people add` writes these tables.",
     )
     alerts: Alerts = Field(default_factory=Alerts)
     dependencies: dict[str, Dependency] = Field(
         default={},
-        description="Services that your business needs: `flightmode preflight` asks them, and "
-        "alerts tell whether it is your cluster or theirs that is down.",
+        description="Services that your business needs. `flightmode preflight` checks them, and "
+        "alerts say whether your cluster or such a service is down.",
     )

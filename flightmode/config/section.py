@@ -15,7 +15,7 @@ def _under_base(path: Path, info: ValidationInfo) -> Path:
     A line break in one would begin a line of its own in the files that name it.
     """
     if re.search(LINE, str(path)) is None:
-        raise ValueError("a path has no control characters")
+        raise ValueError("a path must not contain control characters")
     base = info.context.get("base") if isinstance(info.context, dict) else None
     return path if base is None else Path(base) / path
 

@@ -1,4 +1,4 @@
-"""The kinds of text in flightmode.toml: a pattern for each, and what people call it.
+"""The kinds of text in flightmode.toml: a pattern and a description for each.
 
 These texts end up in places that obey them: rules of access, units, root's shell, file names.
 Patterns are Rust's (pydantic), where `$` is the end of the text and never the end of a line.
@@ -37,24 +37,24 @@ LINE: Final = rf"^{_NO_CONTROLS}*$"
 TEXT: Final = r"^[^\x00]*$"
 
 CALLED: Final[Mapping[str, str]] = {
-    NAME: "small letters, digits, - and _ (at most 42)",
+    NAME: "lower-case letters, digits, - and _ (at most 42)",
     HOST: "an IP address or a host name, without a port",
     ADDRESS: "an IP address, without a port",
     LISTEN: "an IP address or a host name, without a port",
-    MACHINE: "a text without / and with no dot before it (at most 64)",
+    MACHINE: "a string without / or a leading dot (at most 64)",
     NETWORK: "a network like 10.0.0.0/8, or an IP address",
     SYSTEM_USER: "the name of a system user",
-    LOGIN: "the name of a user, without the host",
-    HBA_NAMES: "names as in pg_hba.conf, commas between; one with a space in double quotes",
+    LOGIN: "a user name, without the host",
+    HBA_NAMES: "comma-separated names as in pg_hba.conf; double-quote names with spaces",
     HBA_FROM: "a network like 10.0.0.0/8, an address, a host name, or all",
-    SETTING: "the name of a setting of PostgreSQL",
-    URL: "an address like https://example.org/health",
+    SETTING: "the name of a PostgreSQL setting",
+    URL: "a URL like https://example.org/health",
     ZONE: "a time zone like Europe/Berlin",
     DATE: "a date like 2027-05-31",
     ENDS: 'a date like 2027-05-31, or "never"',
     CLOCK: "a time like 08:00",
-    LINE: "a text in quotes, on one line",
-    TEXT: "a text in quotes",
+    LINE: "a quoted string on one line",
+    TEXT: "a quoted string",
 }
 
 Line = Annotated[str, Field(pattern=LINE)]

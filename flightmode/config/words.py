@@ -38,9 +38,9 @@ def _of_kind(kind: Any, field: FieldInfo) -> str:
         return "a table"
     if get_origin(kind) is tuple:
         of_texts = plain_type(get_args(kind)[0]) is str
-        return "a list of texts in quotes" if of_texts else "a list of tables"
-    return {bool: "true or false", Path: "a path", str: "a text in quotes"}.get(
-        kind, "a text, a number, true or false"
+        return "a list of quoted strings" if of_texts else "a list of tables"
+    return {bool: "true or false", Path: "a path", str: "a quoted string"}.get(
+        kind, "a string, a number, true or false"
     )
 
 

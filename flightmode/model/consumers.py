@@ -1,4 +1,4 @@
-"""Consumers of logical changes: the slots that remember for each how far it is."""
+"""Logical replication consumers: the slots that record each consumer's position."""
 
 from dataclasses import dataclass
 

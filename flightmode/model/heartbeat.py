@@ -1,4 +1,4 @@
-"""What a node hears of the other nodes beside the store: signs of life, never grounds for safety.
+"""Heartbeats from other nodes, outside the store: signs of life that safety never relies on.
 
 All times are CLOCK_BOOTTIME of the node that hears.
 """

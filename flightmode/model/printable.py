@@ -1,4 +1,4 @@
-"""Text that others chose, as it may be shown: a name can hold what a terminal obeys.
+"""Makes untrusted text safe to print: a name can contain terminal control characters.
 
 An escape code clears the screen, a line break forges a line, and a mark of direction turns the
 words around it.

@@ -1,4 +1,4 @@
-"""How far the work on machines has come, and where its time went."""
+"""The progress of provisioning, and where its time went."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -44,7 +44,7 @@ class Timing:
         return self.making_s + self.steps_s + self.settling_s
 
     def __str__(self) -> str:
-        parts = f"{self.making_s:.0f} s to look and make the wheels, {self.steps_s:.0f} s in steps"
+        parts = f"{self.making_s:.0f} s to inspect and build wheels, {self.steps_s:.0f} s in steps"
         return (
             f"{self.packages_s:.0f} s for Debian's packages, {self.ours_s:.0f} s for the rest "
             f"({parts}, {self.settling_s:.0f} s until everything was healthy)"

@@ -1,4 +1,4 @@
-"""What the local Postgres is, as observed at one moment."""
+"""The state of the local PostgreSQL, as observed at one moment."""
 
 from dataclasses import dataclass
 from enum import StrEnum

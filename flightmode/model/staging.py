@@ -1,4 +1,4 @@
-"""A copy of the database for staging: the record that lies beside it on its machine."""
+"""The record that is stored next to a staging copy of the database."""
 
 from dataclasses import dataclass
 

@@ -1,4 +1,4 @@
-"""What a node looks for now and then, beside its loop: what the next failover will need."""
+"""A node's periodic checks, outside its main loop, of what the next failover will need."""
 
 from dataclasses import dataclass
 from typing import Final

@@ -1,4 +1,4 @@
-"""Timeline histories, and where two of them part (Postgres manual, 26.3.5 Timelines)."""
+"""Timeline histories, and where two of them diverge (PostgreSQL manual, 26.3.5 Timelines)."""
 
 from dataclasses import dataclass
 

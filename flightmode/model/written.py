@@ -1,4 +1,4 @@
-"""Text as people save it: by an editor of Windows, a spreadsheet, a Mac of long ago."""
+"""Decodes text files as people save them: from Windows editors, spreadsheets or old Macs."""
 
 import codecs
 from typing import Final
@@ -22,9 +22,9 @@ def decoded(data: bytes) -> str:
     except UnicodeDecodeError as wrong:
         raise ValueError(_unreadable(data, encoding, wrong.start)) from None
     if "\0" in text:
-        raise ValueError("it is not a text file: it has zero bytes")
+        raise ValueError("it is not a text file: it contains NUL bytes")
     if text.startswith(_RICH):
-        raise ValueError("it is a document with formatting (RTF): save it as plain text")
+        raise ValueError("it is a rich text document (RTF): save it as plain text")
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
@@ -42,8 +42,8 @@ def _encoding(data: bytes) -> tuple[str, bytes]:
 
 def _unreadable(data: bytes, encoding: str, start: int) -> str:
     if encoding != "utf-8":
-        return f"it begins like {encoding.upper()} and is damaged: save it as UTF-8"
+        return f"it looks like {encoding.upper()} but is damaged: save it as UTF-8"
     if b"\0" in data:
-        return "it is not a text file: it has zero bytes"
+        return "it is not a text file: it contains NUL bytes"
     line = data.count(b"\n", 0, start) + 1
-    return f"line {line} has a letter that is not in UTF-8: save the file as UTF-8"
+    return f"line {line} is not valid UTF-8: save the file as UTF-8"

@@ -85,11 +85,11 @@ async def test_a_deputy_sees_how_it_is_and_does_what_a_deputy_may(desk: Desk) ->
         await page.get_by_text("ams is primary").wait_for()
         await page.get_by_text("Nothing works. <img src=x> is down.").wait_for()
         await page.get_by_role("button", name="I take care of it").click()
-        await page.get_by_text("Done: it is under way.").wait_for()
+        await page.get_by_text("Accepted: it is under way.").wait_for()
         for name in ("Pause failovers", "Restart the standby", "Let the standby take over"):
             await page.evaluate("document.getElementById('said').textContent = ''")
             await page.get_by_role("button", name=name).click()
-            await page.get_by_text("Done: it is under way.").wait_for()
+            await page.get_by_text("Accepted: it is under way.").wait_for()
     answer = await desk.acknowledged()
     assert answer is not None
     assert (answer.alert, answer.by) == ("A1", "deputy.anna")
@@ -104,7 +104,7 @@ async def test_a_browser_without_the_file_is_told_that_it_needs_one(desk: Desk) 
     async with browser(desk.url) as page:
         await page.goto(f"{desk.url}/desk")
         await page.get_by_role("button", name="Let the standby take over").click()
-        await page.get_by_text("this needs the certificate").wait_for()
+        await page.get_by_text("this needs a node's or the operator's certificate").wait_for()
     assert await desk.asked() == []
 
 

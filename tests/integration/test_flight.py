@@ -276,7 +276,7 @@ async def test_the_landing_report_tells_of_a_failover_and_of_what_the_deputy_did
         await page.goto(f"{home}/desk")
         await page.get_by_text(f"{second} is primary").wait_for()
         await page.get_by_role("button", name="Let the standby take over").click()
-        await page.get_by_text("Done: it is under way.").wait_for()
+        await page.get_by_text("Accepted: it is under way.").wait_for()
         await cluster.until(lambda now: now.state.leader == first, "what the deputy asked for")
     report = (await live.done("land")).out
     assert "your customers could not save anything for" in report

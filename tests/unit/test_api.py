@@ -257,7 +257,7 @@ async def test_an_application_s_certificate_changes_nothing(path: str) -> None:
     api = Api()
     reply = await call(api.app, "POST", path, BODIES.get(path), certificate="web")
     assert (reply.status, reply.json["error"]["code"]) == (403, "FM501")
-    assert "the certificate shown is that of web" in reply.json["error"]["message"]
+    assert "the certificate presented belongs to web" in reply.json["error"]["message"]
     assert await api.requests() == []
 
 
@@ -329,13 +329,13 @@ async def test_a_pause_says_until_when() -> None:
 @pytest.mark.parametrize(
     ("path", "body", "sentence"),
     [
-        ("/switchover", {"to": "wit"}, "'wit' is not a database node; these are: ams, fra"),
+        ("/switchover", {"to": "wit"}, "'wit' is not a database node; choose from: ams, fra"),
         ("/switchover", {"to": 3}, "to: "),
         ("/switchover", {"too": "fra"}, "too: "),
         ("/switchover", b"{", "the body: "),
         ("/switchover", [], "the body: "),
         ("/failover", {"to": "fra"}, "may lose acknowledged commits"),
-        ("/failover", {"to": "ams", "accept_data_loss": True}, "ams leads already"),
+        ("/failover", {"to": "ams", "accept_data_loss": True}, "ams is already the leader"),
         ("/failover", {"accept_data_loss": True}, "to: "),
         ("/pause", {"for_s": 0}, "for_s: "),
         ("/pause", {"for_s": 86401}, "for_s: "),
@@ -358,7 +358,7 @@ async def test_one_wish_of_a_kind_is_open_at_a_time() -> None:
     await api.post("/switchover", {"to": "fra"})
     reply = await api.post("/switchover", {"to": "ams"})
     assert (reply.status, reply.json["error"]["code"]) == (409, "FM503")
-    assert "a switchover of fra asked for by operator" in reply.json["error"]["message"]
+    assert "a switchover of fra requested by operator" in reply.json["error"]["message"]
     assert len(await api.requests()) == 1
 
 

@@ -107,7 +107,7 @@ def test_an_unknown_key_is_named_with_its_place_and_the_nearest_key() -> None:
 
 def test_an_unknown_key_that_resembles_none_lists_the_known_ones() -> None:
     (found,) = problems(GOOD + "[guards]\nzzz = 3\n")
-    assert "known here: crashes_max, crash_window_s, disk_floor" in found
+    assert "valid keys: crashes_max, crash_window_s, disk_floor" in found
 
 
 def test_an_unknown_key_of_a_node_is_found() -> None:
@@ -126,7 +126,7 @@ def test_an_unknown_key_of_a_node_is_found() -> None:
         ("postgres", "tls", "yes", 'found "yes", must be true or false'),
         ("postgres", "data_dir", 3, "found 3, must be a path"),
         ("postgres", "hba", "all", 'found "all", must be a list of tables'),
-        ("cluster", "name", "Main X", "must be small letters, digits, - and _"),
+        ("cluster", "name", "Main X", "must be lower-case letters, digits, - and _"),
         ("cluster", "postgres_major", 13, "found 13, must be a whole number from 14 to 18"),
         ("tls", "directory", ["a"], 'found ["a"], must be a path'),
     ],
@@ -141,7 +141,7 @@ def test_a_wrong_value_is_said_with_what_is_allowed(
 
 def test_a_missing_setting_is_said_with_what_it_must_be() -> None:
     (found,) = problems(GOOD.replace('name = "main"', ""))
-    assert found.startswith("cluster.name (line 1): missing; it must be small letters")
+    assert found.startswith("cluster.name (line 1): missing; it must be lower-case letters")
 
 
 def test_all_mistakes_are_listed_at_once_in_the_order_of_the_file() -> None:
@@ -160,7 +160,7 @@ def test_a_parameter_is_a_text_a_number_or_a_switch() -> None:
     config = parse(changed(postgres={"parameters": given_values}))
     assert config.postgres.parameters == given_values
     (found,) = problems(changed(postgres={"parameters": {"jit": [1]}}))
-    assert "found [1], must be a text, a number, true or false" in found
+    assert "found [1], must be a string, a number, true or false" in found
 
 
 @pytest.mark.parametrize(
@@ -172,7 +172,7 @@ def test_what_is_no_configuration_is_the_one_error(text: str) -> None:
 
 def test_a_file_that_is_not_toml_says_where() -> None:
     (found,) = problems('[cluster]\nname = "main\n')
-    assert "not TOML" in found
+    assert "not valid TOML" in found
     assert "line 2" in found
 
 

@@ -47,7 +47,7 @@ async def test_deputies_may_pause_for_one_hour_in_any_six() -> None:
         assert (refused.status, told["code"]) == (403, "FM501")
         assert "deputy.anna did so 90 min ago" in told["message"]
         assert (
-            "It works again from 14:00 UTC on, in 4 h. If it can't wait, call Jo"
+            "The next pause is allowed at 14:00 UTC, in 4 h. If it can't wait, call Jo"
             in (told["message"])
         )
     node.face.passed_s = 6 * HOUR_S

@@ -92,9 +92,9 @@ async def test_a_link_that_is_not_ours_shows_nothing(node: Node) -> None:
 async def test_what_somebody_has_in_hand_or_is_over_needs_no_button(node: Node) -> None:
     await node.knows(acknowledged(BOOK, ALERT.id, "Anna", WALL_S))
     page = await node.asks("GET", ADDRESS)
-    assert (b"Anna takes care" in page.body, b"<button>" in page.body) == (True, False)
+    assert (b"Anna is taking care" in page.body, b"<button>" in page.body) == (True, False)
     await node.knows(noted(BOOK, [], WALL_S))
-    assert b"It is over." in (await node.asks("GET", ADDRESS)).body
+    assert b"This alarm is resolved." in (await node.asks("GET", ADDRESS)).body
 
 
 async def test_two_that_are_acknowledged_in_one_breath_both_count(node: Node) -> None:

@@ -25,8 +25,8 @@ SAVED = {
 }
 
 NO_TEXT = {
-    "zero bytes": b"PK\x03\x04\x14\x00\x06\x00",
-    "line 2 has a letter that is not in UTF-8": "a = 1\nb = 'Zürich'\n".encode("cp1252"),
+    "NUL bytes": b"PK\x03\x04\x14\x00\x06\x00",
+    "line 2 is not valid UTF-8": "a = 1\nb = 'Zürich'\n".encode("cp1252"),
     "RTF": b"{\\rtf1\\ansi name = 1}",
     "damaged": codecs.BOM_UTF16_LE + b"a\0b",
 }

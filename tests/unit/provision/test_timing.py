@@ -34,7 +34,7 @@ def test_the_stretches_of_a_run_are_all_of_it() -> None:
     went = timing(steps, began_s=100.0, stepped_s=110.0, settled_s=175.0, ended_s=180.0)
     assert (went.packages_s, went.ours_s, went.all_s) == (50.0, 30.0, 80.0)
     assert (went.making_s, went.steps_s, went.settling_s) == (10.0, 15.0, 5.0)
-    assert str(went).startswith("50 s for Debian's packages, 30 s for the rest (10 s to look")
+    assert str(went).startswith("50 s for Debian's packages, 30 s for the rest (10 s to inspect")
     assert sum(went.as_json()[name] for name in ("ours_s", "packages_s")) == 80.0
 
 
