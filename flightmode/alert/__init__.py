@@ -1,4 +1,4 @@
-"""What people are told, who is told, and when: pure functions over values.
+"""Which alerts go to which people, and when: pure functions over values.
 
     status -> signals -> book -> messages
 

@@ -1,4 +1,4 @@
-"""What one node said while etcd did not answer, and how the others learn of it.
+"""Alerts that one node sent while etcd did not answer, and how the others learn of them.
 
 Without it the alarm of a total outage would never be over: the book in etcd does not have it.
 """

@@ -1,4 +1,4 @@
-"""From what the stewards say of the backups to signals."""
+"""Turns the stewards' backup reports into signals."""
 
 from typing import Final
 
@@ -38,7 +38,7 @@ def _late(
         cause, after_s = "There is no backup yet", _FIRST_S
     elif wall_s - newest_s > late_s:
         after_s = 0.0
-        cause = f"The newest moment that can be restored is {duration(wall_s - newest_s)} old"
+        cause = f"The latest restorable point is {duration(wall_s - newest_s)} old"
     else:
         return ()
     problems = [each.problem for each in (stored, kept) if each is not None and each.problem]
@@ -52,6 +52,6 @@ def _unsound(rehearsed: Rehearsed | None, wall_s: float) -> tuple[Signal, ...]:
     if rehearsed is None or rehearsed.problem is None:
         return ()
     ago = duration(wall_s - rehearsed.wall_s)
-    cause = f"The backups could not be restored {ago} ago: {rehearsed.problem}"
+    cause = f"A test restore of the backups failed {ago} ago: {rehearsed.problem}"
     command = "flightmode backup rehearse"
     return (Signal(BackupsUnsound.code, "", Level.WARNING, _NOTHING, cause, command),)

@@ -1,4 +1,4 @@
-"""From what proxies say to signals: the cluster is well, and clients don't get there."""
+"""Turns the proxies' reports into signals: the cluster is healthy, but clients aren't served."""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -10,7 +10,7 @@ from flightmode.errors import ClientsTurnedAway
 
 LONG_S: Final = 10.0
 """How long a client waits for a server before that is worth a word."""
-_SOME: Final = "Some of your customers wait for long, or can't save anything."
+_SOME: Final = "Some of your customers have to wait a long time, or can't save anything."
 _ALL_AFTER_S: Final = 30.0
 """A failover, or a switchover, is over by then."""
 _SOME_AFTER_S: Final = 120.0
@@ -46,9 +46,10 @@ def _cause(each: Mapping[str, Any]) -> str:
     if each["waits_s"] >= LONG_S:
         found.append(f"a client has waited for {duration(each['waits_s'])}")
     if each["turned_away"]:
-        found.append(f"{each['turned_away']} were turned away within a minute")
+        found.append(f"{each['turned_away']} clients were turned away within a minute")
     why = f": {each['why']}" if each["why"] else ""
-    return f"The cluster is well, but at the proxy on {each['proxy']} {' and '.join(found)}{why}."
+    what = " and ".join(found)
+    return f"The cluster is healthy, but at the proxy on {each['proxy']} {what}{why}."
 
 
 def newest(told: Collection[Mapping[str, Any]]) -> Sequence[Mapping[str, Any]]:

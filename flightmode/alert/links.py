@@ -1,4 +1,4 @@
-"""Signed links: whoever opens one may acknowledge one alarm, for a day, and nothing else.  Pure.
+"""Signed links: a link can only acknowledge one alarm, and is valid for a day.  Pure.
 
 Mail and SMS have no buttons.  Every node can make such a link and check it, for all have the secret
 that it is signed with.

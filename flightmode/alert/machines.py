@@ -1,4 +1,4 @@
-"""From what the stewards have measured to signals: disks that fill, stewards that are silent."""
+"""Turns the stewards' measurements into signals: disks that fill up, stewards that are silent."""
 
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
@@ -30,16 +30,16 @@ def machine_signals(
         silent_s = wall_s - each.wall_s
         if silent_s > SILENT_S and each.node in heard:
             cause = (
-                f"The steward of {each.node} has said nothing for {duration(silent_s)}: it makes "
-                "no backups, and could call nobody."
+                f"The steward of {each.node} has been silent for {duration(silent_s)}: it is not "
+                "making backups, and can't alert anybody."
             )
             command = "systemctl status flightmode-steward"
             yield Signal(StewardSilent.code, each.node, Level.WARNING, _NOTHING, cause, command)
         full_s = each.disk_full_wall_s()
         if silent_s <= SILENT_S and full_s is not None and full_s < until_wall_s + DISK_SPARE_S:
             cause = (
-                f"The disk of {each.node} is full in {duration(full_s - wall_s)} if it goes on "
-                "like that: then nobody can save anything."
+                f"The disk of {each.node} will be full in {duration(full_s - wall_s)} at this "
+                "rate: then nobody can save anything."
             )
             command = "flightmode explain disk-filling-up"
             yield Signal(
@@ -59,8 +59,8 @@ def service_signals(found: Dependencies | None, wall_s: float) -> Iterator[Signa
         return
     for each in found.services:
         if not each.answers:
-            customers = f"What needs {each.name} does not work."
-            cause = f"{each.name} does not answer as it should: {each.evidence}. It isn't us."
+            customers = f"Features that need {each.name} don't work."
+            cause = f"{each.name} is not answering properly: {each.evidence}. It isn't us."
             command = "flightmode preflight"
             yield Signal(
                 ServiceSilent.code,

@@ -63,7 +63,7 @@ def reach_signals(troubles: Iterable[Trouble], names: Mapping[str, str]) -> Iter
         if each.person not in names or not each.sure:
             continue
         name = names[each.person]
-        told = f"{name} is reached by {each.by} only" if each.by else f"{name} can't be reached"
+        told = f"{name} can only be reached by {each.by}" if each.by else f"{name} can't be reached"
         yield Signal(
             CODE,
             each.person,

@@ -1,4 +1,4 @@
-"""From what `flightmode status` says to signals: how loud, and after how much patience."""
+"""Turns the findings of `flightmode status` into signals, each with a level and a delay."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

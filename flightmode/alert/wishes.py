@@ -1,4 +1,4 @@
-"""What people ask of the duty `alerts`; each stands in a key of etcd of its own."""
+"""People's requests to the duty `alerts`; each has its own key in etcd."""
 
 from dataclasses import dataclass, replace
 from typing import Final

@@ -23,16 +23,16 @@ def text_of(message: Message, cluster: str, zone: tzinfo) -> Text:
     """For one person's phone."""
     alert = message.alert
     if message.kind is Kind.CLEARED:
-        return Text(f"{cluster}: over", _over(alert, zone), loud=False, question="")
+        return Text(f"{cluster}: resolved", _over(alert, zone), loud=False, question="")
     alarm = alert.signal.level is Level.ALARM
     since = clock(alert.raised_wall_s, zone)
     lines = [f"{alert.signal.cause} (since {since})"]
     if alert.count > 1:
-        lines.append(f"It has come and gone {alert.count} times.")
-    lines.append(f"Type: {alert.signal.command}")
+        lines.append(f"This has happened {alert.count} times.")
+    lines.append(f"Run: {alert.signal.command}")
     lines.append(f"More: flightmode explain {alert.signal.code}")
     if alarm:
-        lines.append(f"Without a phone button: flightmode ack {alert.id}")
+        lines.append(f"To acknowledge without a button: flightmode ack {alert.id}")
     title = f"{cluster}: {alert.signal.customers}"
     return Text(title, "\n".join(lines), alarm, alert.question if alarm else "")
 
@@ -41,7 +41,7 @@ def _over(alert: Alert, zone: tzinfo) -> str:
     until_s = alert.cleared_wall_s or alert.seen_wall_s
     took = duration(until_s - alert.raised_wall_s)
     whom = f" {alert.acknowledged_by} had acknowledged it." if alert.acknowledged_by else ""
-    return f"{alert.signal.cause}\nOver since {clock(until_s, zone)}, after {took}.{whom}"
+    return f"{alert.signal.cause}\nResolved at {clock(until_s, zone)}, after {took}.{whom}"
 
 
 def digest(alerts: tuple[Alert, ...], zone: tzinfo) -> str:

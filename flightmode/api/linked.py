@@ -17,7 +17,7 @@ from flightmode.api.alerts import Sources, write_acknowledgement
 from flightmode.api.face import AgentFace
 
 _PAGE = Template(Path(__file__).with_name("link.html").read_text(encoding="utf-8"))
-_BUTTON = '<form method="post"><button>I take care of it</button></form>'
+_BUTTON = '<form method="post"><button>I\'m on it</button></form>'
 _HEADERS = {
     "Cache-Control": "no-store",
     "Referrer-Policy": "no-referrer",

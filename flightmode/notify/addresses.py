@@ -38,7 +38,7 @@ def channel(address: str) -> Channel:
                 _needed(user, address, "a user key"), _needed(token, address, "a token")
             )
         case "":
-            text = f"{_shown(address)!r} is no address: it begins like ntfy:// or mailto://"
+            text = f"{_shown(address)!r} is not an address: it needs a scheme such as ntfy://"
             raise AddressWrong(text)
         case _:
             return Others(address.strip())

@@ -47,7 +47,7 @@ class Ntfy:
     def _button(self, question: str) -> dict[str, Any]:
         return {
             "action": "http",
-            "label": "I take care of it",
+            "label": "I'm on it",
             "url": f"{self._server}/{self._topic}{_ANSWERS}",
             "method": "POST",
             "headers": self._headers,
@@ -74,7 +74,7 @@ class Ntfy:
             if isinstance(each, dict) and each.get("token") == self._token:
                 ends_s = each.get("expires")
                 return float(ends_s) if isinstance(ends_s, int) and ends_s > 0 else None
-        raise NotDelivered(f"{self.label} does not say when its token ends")
+        raise NotDelivered(f"{self.label} does not say when its token expires")
 
     async def hush(self, receipt: str) -> None:
         """Its messages ring once."""

@@ -27,7 +27,7 @@ class Others:
         return self._address.partition(":")[0]
 
     async def send(self, note: Note) -> str:
-        body = f"{note.body}\nTake care of it: {note.link}" if note.link else note.body
+        body = f"{note.body}\nConfirm that you're on it: {note.link}" if note.link else note.body
         told = json.dumps({"address": self._address, "title": note.title, "body": body})
         process = await asyncio.create_subprocess_exec(
             sys.executable,
@@ -47,7 +47,7 @@ class Others:
                 process.kill()
                 await process.wait()
         if process.returncode != 0:
-            raise NotDelivered(f"{self.label} did not take the message")
+            raise NotDelivered(f"{self.label} did not accept the message")
         return ""
 
     async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:

@@ -73,7 +73,7 @@ class Telegram:
             "disable_notification": not note.loud,
         }
         if note.question:
-            button = {"text": "I take care of it", "callback_data": note.question}
+            button = {"text": "I'm on it", "callback_data": note.question}
             message["reply_markup"] = {"inline_keyboard": [[button]]}
         await self._call("sendMessage", message)
         return ""
@@ -107,7 +107,7 @@ class Telegram:
     async def _thank(self, press: _Press) -> None:
         """The button stops turning; that it does not is no reason to lose the answer."""
         with contextlib.suppress(NotDelivered):
-            said = {"callback_query_id": press.id, "text": "Thank you: nobody else is called."}
+            said = {"callback_query_id": press.id, "text": "Thank you. Nobody else will be called."}
             await self._call("answerCallbackQuery", said)
 
     async def _call(self, method: str, body: dict[str, Any]) -> Any:

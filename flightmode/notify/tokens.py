@@ -1,4 +1,4 @@
-"""The keys and tokens that open other people's services, and when each of them ends.
+"""The keys and tokens for third-party services, and when each of them expires.
 
 Ours never end: the API's token and the passwords of PostgreSQL.  Telegram's and Pushover's don't
 either.  What ntfy gives may, and ntfy tells it; of all others only the owner can know.
@@ -29,7 +29,7 @@ async def tokens_of(config: "Config", addresses: Mapping[str, Sequence[str]]) ->
     if config.backup.kind is Kind.S3 and not config.backup.key_ends:
         found = [Token("the key of the backup storage", None, "backup.key_ends is not set")]
     for key, person in config.people.items():
-        what = f"the token that reaches {person.name or key}"
+        what = f"the token for alerts to {person.name or key}"
         if person.token_ends:
             found.append(_written(what, person.token_ends))
             continue

@@ -58,7 +58,7 @@ class Web:
         except ValueError:
             value = None
         if not isinstance(value, dict):
-            raise NotDelivered(f"{self.label} answered with something else than JSON")
+            raise NotDelivered(f"{self.label} did not answer with JSON")
         return value
 
     def _refused(self, reply: aiohttp.ClientResponse, body: bytes) -> NotDelivered:

@@ -31,7 +31,7 @@ and its password on two different ways.
   2. Open {url} and choose the certificate "Flightmode".
      Your browser may warn of an unknown authority: that is expected here.
   3. The first line says how the service is. When it is green, there is nothing to do.
-  4. When it is red, press "I take care of it", so that nobody else is called.
+  4. When it is red, press "I'm on it", so that nobody else is called.
   5. Do what the lines below it say, or call somebody who can. "Let the standby take over" is
      safe: nothing is lost by it.
 """

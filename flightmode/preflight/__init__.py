@@ -1,4 +1,4 @@
-"""What the next failover needs, written down once: green means that all of it was seen.
+"""Everything that the next failover needs.  Green means that all of it was checked.
 
 Pure.  `facts_of` in `api/standing.py` makes the `Facts` from what a node sees.
 """

@@ -1,4 +1,4 @@
-"""All that the list is judged by: what one node sees of the cluster at one moment."""
+"""The input of the checks: one node's view of the cluster at one moment."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass

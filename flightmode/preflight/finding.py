@@ -1,4 +1,4 @@
-"""What is said of something that the next failover lacks."""
+"""A finding: one thing that the next failover lacks."""
 
 from dataclasses import dataclass
 from enum import StrEnum

@@ -47,7 +47,7 @@ class Dependency:
     domain: str = ""
     """Empty: its address has none that could end."""
     domain_ends_wall_s: float | None = None
-    domain_problem: str = "nobody has asked yet"
+    domain_problem: str = "it has not been looked up yet"
     """Why it can't be told when the domain ends; empty: it can, or there is none."""
 
 
@@ -136,7 +136,7 @@ def _calm(facts: FlightFacts) -> Iterator[Check]:
         text = f"the last failover was {since} ago: it may happen again within a day"
         yield Check("calm", False, text, "flightmode why")
     elif not facts.failovers_seen:
-        text = "nobody can say when the last failover was"
+        text = "the time of the last failover is unknown"
         yield Check("calm", False, text, "flightmode status")
     elif facts.alarms is None:
         yield Check(
@@ -166,7 +166,7 @@ def _standby_carries_the_peak(facts: FlightFacts) -> Iterator[Check]:
     for name in facts.standbys:
         standby = facts.readings.get(name)
         if standby is None:
-            yield Check("capacity", False, f"the size of {name} is not known", f"ssh {name}")
+            yield Check("capacity", False, f"the size of {name} is unknown", f"ssh {name}")
             continue
         yield _carries(facts.primary or "", primary, name, standby)
         yield from _lets_all_in(facts.primary or "", primary, name, standby)
@@ -183,10 +183,10 @@ def _carries(name: str, primary: Readings, other: str, standby: Readings) -> Che
         primary.disk_used / HEADROOM
     )
     text = (
-        f"the busiest minute of {name} would take {cores:.0%} of the processors and "
+        f"the busiest minute of {name} would use {cores:.0%} of the CPU and "
         f"{memory:.0%} of the memory of {other}"
     )
-    text += ", which is as large" if same else ""
+    text += ", which is at least as large" if same else ""
     text += "" if room else f", and its data would not fit on the disk of {other}"
     fits = room and (same or max(cores, memory) <= HEADROOM)
     return Check("capacity", fits, text, "" if fits else "flightmode node replace --help")
@@ -196,12 +196,12 @@ def _lets_all_in(name: str, primary: Readings, other: str, standby: Readings) ->
     """A line only where it does not: all clients of the busiest minute, beside its own."""
     clients, most = primary.peak_connections + standby.connections_now, standby.connections_max
     if not most:
-        text = f"{other} has not said how many clients its PostgreSQL lets in"
+        text = f"{other} has not reported how many connections its PostgreSQL accepts"
         yield Check("capacity", False, text, _STEWARD)
     elif clients > most:
         text = (
-            f"{name} had {primary.peak_connections} clients at once: with its own {other} would "
-            f"have {clients}, and lets {most} in (max_connections)"
+            f"{name} had {primary.peak_connections} clients at its peak: after a failover {other} "
+            f"would have {clients} including its own, but accepts only {most} (max_connections)"
         )
         yield Check("capacity", False, text, "flightmode config apply --help")
 
@@ -214,15 +214,15 @@ def _backups(facts: FlightFacts) -> Iterator[Check]:
         return
     age_s = facts.wall_s - found.newest_wall_s
     fresh = age_s <= RESTORABLE_S
-    text = f"the newest moment that can be restored is {ago(age_s)} old"
+    text = f"the latest restorable point is {ago(age_s)} old"
     yield Check("backup", fresh, text, "" if fresh else "flightmode backup list")
     if found.rehearsed_wall_s is None:
-        text = "no backup has been restored as a rehearsal yet"
+        text = "no restore has been rehearsed yet"
         yield Check("rehearsal", False, text, "flightmode backup rehearse")
         return
     age_s = facts.wall_s - found.rehearsed_wall_s
     if found.rehearsal_problem is not None:
-        text = f"the backups could not be restored {ago(age_s)} ago: {found.rehearsal_problem}"
+        text = f"a test restore of the backups failed {ago(age_s)} ago: {found.rehearsal_problem}"
         yield Check("rehearsal", False, text, "flightmode backup rehearse")
         return
     fresh = age_s <= REHEARSED_S
@@ -234,31 +234,31 @@ def _disks_last(facts: FlightFacts) -> Iterator[Check]:
     for name in facts.databases:
         readings = facts.readings.get(name)
         if readings is None:
-            text = f"the disk of {name} is not measured"
+            text = f"there are no recent measurements of the disk of {name}"
             yield Check("disk", False, text, _STEWARD)
             continue
         if not readings.has_trend:
-            text = f"it is too early to tell how fast the disk of {name} fills"
+            text = f"it is too early to tell how fast the disk of {name} is filling up"
             yield Check("disk", False, f"{text}: wait {readings.hours_to_trend} h", _LATER)
             continue
         full_s = readings.disk_full_wall_s()
         if full_s is None:
-            yield Check("disk", True, f"the disk of {name} does not fill up")
+            yield Check("disk", True, f"the disk of {name} is not filling up")
             continue
         lasts = full_s >= facts.until_wall_s + DISK_SPARE_S
-        text = f"the disk of {name} is full in {ago(full_s - facts.wall_s)} if it goes on like that"
+        text = f"the disk of {name} will be full in {ago(full_s - facts.wall_s)} at this rate"
         yield Check("disk", lasts, text, "" if lasts else "flightmode explain disk-filling-up")
 
 
 def _certificates_last(facts: FlightFacts) -> Iterator[Check]:
     ends_s = facts.certificates_end_wall_s
     if ends_s is None or facts.certificates_unseen:
-        names = ", ".join(facts.certificates_unseen) or "no node"
-        text = f"it is not known when the certificates end: {names}"
+        names = ", ".join(facts.certificates_unseen) or "any node"
+        text = f"the certificate expiry date is not known for {names}"
         yield Check("certificates", False, text, "flightmode status")
         return
     lasts = ends_s > facts.until_wall_s
-    text = f"the cluster's certificates are valid for {ago(ends_s - facts.wall_s)} more"
+    text = f"the cluster's certificates are valid for another {ago(ends_s - facts.wall_s)}"
     yield Check("certificates", lasts, text, "" if lasts else "flightmode certs renew")
     for name, app_ends_s in facts.app_certificates.items():
         if app_ends_s <= facts.until_wall_s:
@@ -271,10 +271,10 @@ def _tokens_last(facts: FlightFacts) -> Iterator[Check]:
     for each in facts.tokens:
         remedy = "flightmode explain tokens"
         if each.problem:
-            text = f"nobody can say when {each.what} ends: {each.problem}"
+            text = f"can't tell when {each.what} expires: {each.problem}"
             yield Check("tokens", False, text, remedy)
         elif each.ends_wall_s is None:
-            yield Check("tokens", True, f"{each.what} never ends")
+            yield Check("tokens", True, f"{each.what} never expires")
         else:
             lasts = each.ends_wall_s > facts.until_wall_s
             text = f"{each.what} {_ends(each.ends_wall_s, facts.wall_s)}"
@@ -290,7 +290,7 @@ def _people_answer(facts: FlightFacts) -> Iterator[Check]:
         text = "there is no deputy: while you fly, nobody else is called"
         yield Check("people", False, text, "flightmode people add anna --deputy")
     elif not any(person in facts.deputies for person in facts.answered):
-        text = "nobody is marked as deputy: while you fly, an alarm first waits for you"
+        text = "nobody is marked as deputy: while you fly, alarms still go to you first"
         yield Check("people", False, text, "flightmode people add WHO --deputy")
     for person, answered_s in facts.answered.items():
         if person in facts.unreached:
@@ -312,15 +312,15 @@ def _nothing_waits(facts: FlightFacts) -> Iterator[Check]:
     for name in facts.machines:
         readings = facts.readings.get(name)
         if readings is None:
-            text = f"nobody has said lately whether {name} needs updates"
+            text = f"{name} has not reported recently whether it needs updates"
             yield Check("updates", False, text, _STEWARD)
         elif readings.unseen:
-            text = f"nobody can say which updates {name} needs: {readings.unseen}"
+            text = f"can't tell which updates {name} needs: {readings.unseen}"
             yield Check("updates", False, text, "apt-get update")
         elif readings.reboot:
             yield Check("updates", False, f"{name} needs a reboot: {readings.reboot}", remedy)
         elif readings.updates:
-            text = f"{name} lacks {readings.updates} security updates"
+            text = f"{name} is missing {readings.updates} security updates"
             yield Check("updates", False, text, remedy)
         else:
             continue
@@ -348,7 +348,7 @@ def _wrong_with(each: Dependency, facts: FlightFacts) -> tuple[str, str] | None:
         text = f"the TLS certificate of {each.name} {_ends(certificate_s, facts.wall_s)}"
         return text, "flightmode explain certificates-and-domains"
     if each.domain_problem:
-        text = f"nobody can say when the domain of {each.name} ends: {each.domain_problem}"
+        text = f"can't tell when the domain of {each.name} expires: {each.domain_problem}"
         return text, "flightmode explain certificates-and-domains"
     if domain_s is not None and domain_s <= facts.until_wall_s:
         text = f"the domain {each.domain} of {each.name} {_ends(domain_s, facts.wall_s)}"
@@ -357,12 +357,12 @@ def _wrong_with(each: Dependency, facts: FlightFacts) -> tuple[str, str] | None:
 
 
 def _ends(at_wall_s: float, wall_s: float) -> str:
-    return f"ends in {ago(at_wall_s - wall_s)}" if at_wall_s > wall_s else "has ended"
+    return f"expires in {ago(at_wall_s - wall_s)}" if at_wall_s > wall_s else "has expired"
 
 
 def _lasts(each: Dependency, wall_s: float) -> str:
     ends = (("certificate", each.certificate_ends_wall_s), ("domain", each.domain_ends_wall_s))
-    lasting = [f"its {what} lasts {ago(end_s - wall_s)}" for what, end_s in ends if end_s]
+    lasting = [f"its {what} expires in {ago(end_s - wall_s)}" for what, end_s in ends if end_s]
     return ", ".join((each.evidence, *lasting))
 
 

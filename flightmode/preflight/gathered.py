@@ -151,7 +151,7 @@ def _dependencies(
     fresh = asked_s is not None and wall_s - asked_s < _DEPENDENCIES_FRESH_S
     told = found["dependencies"] if found is not None and fresh else ()
     known = {each["name"]: Dependency(**_known(Dependency, each)) for each in told}
-    nobody = "no steward has asked it lately"
+    nobody = "no steward has checked it recently"
     return [known.get(name, Dependency(name, False, nobody)) for name in services]
 
 

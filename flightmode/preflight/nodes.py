@@ -27,12 +27,12 @@ def every_node_speaks(facts: Facts) -> Iterator[Finding]:
         last = "" if seen is None else f"; it was last seen as {_part(seen.member)}"
         if votes is not None and node.name not in votes.well:
             text = (
-                f"{node.name} is down or cut off: nothing of it answers{since}{last}. The command "
-                "is for when it never comes back"
+                f"{node.name} is down or cut off: it has not answered{since}{last}. Use the "
+                "command only if the machine is gone for good"
             )
             yield lacks.MachineDown.found(text, node.name)
         else:
-            text = f"the agent of {node.name} has said nothing{since}{last}"
+            text = f"the agent of {node.name} has been silent{since}{last}"
             yield lacks.NodeSilent.found(text, node.name)
 
 
@@ -57,7 +57,7 @@ def nobody_complains(facts: Facts) -> Iterator[Finding]:
         if facts.policy.node(member.name) is None:
             continue
         if member.problem is not None:
-            yield _told(member, Level.ALARM, member.problem, "" if heard else " last said")
+            yield _told(member, Level.ALARM, member.problem, "" if heard else " last reported")
         for warning in member.warnings if heard else ():
             yield _told(member, Level.WARNING, warning)
 
@@ -75,8 +75,8 @@ def every_fence_answers(facts: Facts) -> Iterator[Finding]:
     for member in facts.databases():
         if member.fence_level == NO_FENCE:
             text = (
-                f"the fence of {member.name} does not answer: without it, PostgreSQL is neither "
-                "started nor promoted there"
+                f"the fence of {member.name} does not answer: without it, PostgreSQL can't be "
+                "started or promoted there"
             )
             yield lacks.FenceSilent.found(text, member.name)
 
@@ -92,8 +92,8 @@ def every_disk_has_room(facts: Facts) -> Iterator[Finding]:
         text = f"only {free:.0%} of the disk of {member.name} is free"
         if member.replaced:
             names = ", ".join(member.replaced)
-            text += f"; data that a copy has replaced are kept in {names}: remove them if none is"
-            text += " missed"
+            text += f"; old data that a new copy replaced is kept in {names}: remove it if you"
+            text += " don't need it"
         yield kind.found(text, member.name)
 
 
@@ -104,7 +104,7 @@ def certificates_last(facts: Facts) -> Iterator[Finding]:
             continue
         days = (member.certificate_ends_wall_s - facts.wall_s) / _DAY_S
         if days <= _CERTIFICATE_DAYS:
-            text = f"the certificates of {member.name} end in {max(days, 0):.0f} days"
+            text = f"the certificates of {member.name} expire in {max(days, 0):.0f} days"
             yield lacks.CertificateEnds.found(text, member.name)
 
 
@@ -132,7 +132,7 @@ def clocks_agree(facts: Facts) -> Iterator[Finding]:
 def everything_was_seen(facts: Facts) -> Iterator[Finding]:
     """A fact that nobody has looked at is not taken for a good one."""
     if facts.votes_seen is None:
-        text = f"{facts.node} has not looked at the members of etcd lately"
+        text = f"{facts.node} has not checked the etcd members recently"
         yield lacks.Unseen.found(text, facts.node)
     for node, member in facts.speaking():
         # Why there is nothing to be seen of a Postgres that is down, others tell.
@@ -143,10 +143,10 @@ def everything_was_seen(facts: Facts) -> Iterator[Finding]:
 
 def _unseen(facts: Facts, member: Member) -> Finding:
     """An upgrade helps only where another version runs."""
-    text = f"{member.name} has not said whether it is ready for a failover: it has just started, or"
+    text = f"{member.name} has not reported whether it is ready for a failover: it just started, or"
     own = facts.seen(facts.node)
     if own is None or own.member.version == member.version:
-        return lacks.Unseen.found(f"{text} its checks fail", member.name)
+        return lacks.Unseen.found(f"{text} its checks are failing", member.name)
     text += f" runs an older version ({member.version})"
     return lacks.Unseen.found(text, member.name, "flightmode upgrade")
 

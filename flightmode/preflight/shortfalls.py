@@ -1,4 +1,4 @@
-"""Everything that the next failover may lack, code by code.
+"""Everything that the next failover may lack, with one code for each.
 
 These are never raised: `flightmode status` tells them.  They are classes so that each has a place
 in the tree of errors, a command to type, and a line in docs/reference/errors.md.
@@ -36,7 +36,7 @@ class NoCluster(Shortfall):
 
 
 class NobodyServes(Shortfall):
-    """Nobody accepts writes."""
+    """No node accepts writes."""
 
     code = "FM652"
     hint = "flightmode why"
@@ -44,7 +44,7 @@ class NobodyServes(Shortfall):
 
 
 class PrimaryLost(Shortfall):
-    """Nothing is heard of the primary, and nobody may take its place."""
+    """The primary is silent, and no standby has taken over."""
 
     code = "FM653"
     hint = "flightmode failover --help"
@@ -55,7 +55,7 @@ class PrimaryLost(Shortfall):
 
 
 class Alone(Shortfall):
-    """No standby holds every commit, so nobody takes over when the primary fails."""
+    """No standby has every commit, so none takes over if the primary fails."""
 
     code = "FM654"
     hint = "flightmode why"
@@ -63,7 +63,7 @@ class Alone(Shortfall):
 
 
 class Paused(Shortfall):
-    """The cluster is paused: there is no failover before the pause ends."""
+    """The cluster is paused: there is no failover until the pause ends."""
 
     code = "FM655"
     hint = "flightmode resume"
@@ -77,21 +77,21 @@ class StandbyAstray(Shortfall):
 
 
 class StandbyBusy(Shortfall):
-    """The standby that would take over has other work now, and can't before it ends."""
+    """The standby that would take over is busy, and can't take over until it has finished."""
 
     code = "FM657"
     hint = "flightmode why"
 
 
 class ReplayBehind(Shortfall):
-    """The standby has much to replay before it could serve: writes would stop for as long."""
+    """The standby has a lot of WAL to replay: in a failover, writes would stop until it is done."""
 
     code = "FM658"
     hint = "flightmode logs --postgres"
 
 
 class CrashesGoRound(Shortfall):
-    """PostgreSQL died again and again: the next time it is restarted in its place."""
+    """PostgreSQL crashed repeatedly: the next crash causes a restart in place, not a failover."""
 
     code = "FM659"
     hint = "flightmode logs --postgres"
@@ -101,7 +101,7 @@ class CrashesGoRound(Shortfall):
 
 
 class EtcdSilent(Shortfall):
-    """etcd does not answer, or takes no writes: nobody takes over before it does."""
+    """etcd does not answer, or accepts no writes: no standby can take over until it recovers."""
 
     code = "FM660"
     hint = "systemctl status flightmode-etcd"
@@ -109,7 +109,7 @@ class EtcdSilent(Shortfall):
 
 
 class EtcdVoteMissing(Shortfall):
-    """A member of etcd is down, so it has no vote to spare: one more, and nobody takes over."""
+    """An etcd member is down: if one more fails, etcd loses its quorum and failover stops."""
 
     code = "FM661"
     hint = "systemctl status flightmode-etcd"
@@ -120,7 +120,7 @@ class EtcdVoteMissing(Shortfall):
 
 
 class NodeSilent(Shortfall):
-    """Nothing is heard of a node's agent: its machine is down, cut off, or the agent is."""
+    """A node's agent is silent: the agent or its machine is down, or the machine is cut off."""
 
     code = "FM662"
     hint = "systemctl status flightmode-agent"
@@ -135,7 +135,7 @@ class MachineDown(Shortfall):
 
 
 class FenceSilent(Shortfall):
-    """The fence of a node does not answer: without it the node promotes and starts nothing."""
+    """The fence of a node does not answer: PostgreSQL can't be started or promoted there."""
 
     code = "FM663"
     hint = "systemctl status flightmode-fence"
@@ -149,7 +149,7 @@ class DiskFills(Shortfall):
 
 
 class DiskNearlyFull(Shortfall):
-    """Less than a tenth of a disk is free: a full one stops the writes."""
+    """Less than a tenth of a disk is free: writes stop when it is full."""
 
     code = "FM665"
     hint = "df -h /var/lib/flightmode"
@@ -157,21 +157,21 @@ class DiskNearlyFull(Shortfall):
 
 
 class CertificateEnds(Shortfall):
-    """The certificates end soon; after that no new connection is made."""
+    """The certificates expire soon; after that, new connections fail."""
 
     code = "FM666"
     hint = "flightmode certs renew"
 
 
 class RestartPending(Shortfall):
-    """Settings wait for a restart of PostgreSQL."""
+    """Changed settings are waiting for a restart of PostgreSQL."""
 
     code = "FM667"
     hint = "flightmode config apply"
 
 
 class ClocksDiffer(Shortfall):
-    """The clocks of two machines differ: a pause, and certificates, end at different times."""
+    """The clocks of two machines differ: pauses and certificates expire at different times."""
 
     code = "FM668"
     hint = "timedatectl"
@@ -189,21 +189,21 @@ class LibraryMissing(Shortfall):
 
 
 class SettingsDiffer(Shortfall):
-    """PostgreSQL has other settings on the standby than on the primary."""
+    """PostgreSQL's settings on the standby differ from those on the primary."""
 
     code = "FM671"
     hint = "flightmode config apply"
 
 
 class RoomMissing(Shortfall):
-    """The clients of the primary would not all be let in by the standby."""
+    """The standby does not have enough free connections for all clients of the primary."""
 
     code = "FM672"
     hint = "flightmode config apply"
 
 
 class ProxyCutOff(Shortfall):
-    """A proxy has sessions on the primary and none on the standby, as if it were cut off."""
+    """A proxy has sessions on the primary but none on the standby, which it may not reach."""
 
     code = "FM673"
     hint = "flightmode provision"
@@ -213,14 +213,14 @@ class ProxyCutOff(Shortfall):
 
 
 class Unseen(Shortfall):
-    """Something that a failover needs was not seen within the last minute."""
+    """Something that a failover needs was not checked within the last minute."""
 
     code = "FM680"
     hint = "flightmode logs"
 
 
 class Warned(Shortfall):
-    """A node of another version warns of something."""
+    """A node that runs another version reports a warning."""
 
     code = "FM681"
     hint = "flightmode upgrade"

@@ -23,16 +23,16 @@ _PACKAGES: Final[Mapping[str, str]] = {
 """Debian's names, where they are not made from the library's."""
 
 _WORK: Final[Mapping[str, str]] = {
-    JobKind.INITDB: "the creation of its database",
-    JobKind.CLONE: "a copy of the data",
-    JobKind.REFILL: "a fetch of missing WAL from the backups",
-    JobKind.REWIND: "a rewind of its data",
-    JobKind.START: "a start",
-    JobKind.STOP: "a stop",
-    JobKind.CHECKPOINT: "a checkpoint",
-    JobKind.SYNC_NAMES: "the list of standbys that commits wait for",
-    JobKind.PREPARE: "its roles and slots",
-    JobKind.SETTINGS: "its settings",
+    JobKind.INITDB: "creating its database",
+    JobKind.CLONE: "copying the data",
+    JobKind.REFILL: "fetching missing WAL from the backups",
+    JobKind.REWIND: "rewinding its data",
+    JobKind.START: "starting PostgreSQL",
+    JobKind.STOP: "stopping PostgreSQL",
+    JobKind.CHECKPOINT: "running a checkpoint",
+    JobKind.SYNC_NAMES: "updating the list of standbys that commits wait for",
+    JobKind.PREPARE: "setting up its roles and slots",
+    JobKind.SETTINGS: "applying its settings",
 }
 """What a node is busy with, by the job that it tells."""
 
@@ -50,14 +50,14 @@ def every_standby_follows(facts: Facts) -> Iterator[Finding]:
             yield lacks.StandbyBusy.found(text, member.name)
         elif not (member.run is Run.STANDBY and member.streaming):
             doing = "" if member.job is None else f", {_busy(member.job)}"
-            how = "gets no changes" if member.run is Run.STANDBY else f"is {member.run}"
+            how = "receives no changes" if member.run is Run.STANDBY else f"is {member.run}"
             text = f"{member.name} does not follow {state.leader}: its PostgreSQL {how}"
             yield lacks.StandbyAstray.found(text + doing, member.name)
 
 
 def _busy(job: str) -> str:
     """A node of another version may tell a job that is not known here."""
-    return f"busy with {_WORK.get(job, job)}"
+    return f"busy {_WORK.get(job, f'with {job}')}"
 
 
 def little_is_left_to_replay(facts: Facts) -> Iterator[Finding]:
@@ -66,8 +66,8 @@ def little_is_left_to_replay(facts: Facts) -> Iterator[Finding]:
         behind = standby.position - standby.replayed
         if behind > _REPLAY_BYTES:
             text = (
-                f"{standby.name} holds every commit and has {behind >> 20} MB of them to replay: "
-                "writes would stop for as long as that takes"
+                f"{standby.name} has every commit, but still has {behind >> 20} MB to replay: "
+                "in a failover, writes would stop until that is done"
             )
             yield lacks.ReplayBehind.found(text, standby.name)
 
@@ -80,8 +80,8 @@ def libraries_are_there(facts: Facts) -> Iterator[Finding]:
         for missing in member.readiness.missing_libraries:
             library, _, database = missing.partition(" ")
             text = (
-                f"{member.name} has no library {library}, which the database {database.strip('()')}"
-                " uses: its queries fail there"
+                f"{member.name} is missing the library {library}, which the database "
+                f"{database.strip('()')} uses: queries that need it fail there"
             )
             remedy = f"apt-get install {_package(library, facts.policy.pg_major)}"
             yield lacks.LibraryMissing.found(text, member.name, remedy)
@@ -103,9 +103,9 @@ def settings_are_the_same(facts: Facts) -> Iterator[Finding]:
         if names:
             more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
             text = (
-                f"{standby.name} has another {', '.join(names[:_NAMED])}{more} than {primary.name}."
+                f"{standby.name} and {primary.name} differ in {', '.join(names[:_NAMED])}{more}."
                 " A value from ALTER SYSTEM overrides flightmode.toml: remove it with ALTER SYSTEM "
-                "RESET, on the node that has it"
+                "RESET on the node that has it"
             )
             yield lacks.SettingsDiffer.found(text, standby.name)
 
@@ -122,9 +122,9 @@ def there_is_room_for_the_clients(facts: Facts) -> Iterator[Finding]:
             continue
         if ours.connections + theirs.connections > theirs.connections_max:
             text = (
-                f"{standby.name} lets {theirs.connections_max} clients in and has "
-                f"{theirs.connections}: the {ours.connections} of {primary.name} would not all "
-                "find room (max_connections)"
+                f"{standby.name} accepts {theirs.connections_max} clients and already has "
+                f"{theirs.connections}: the {ours.connections} clients of {primary.name} would not "
+                "all fit (max_connections)"
             )
             yield lacks.RoomMissing.found(text, standby.name)
 
@@ -139,6 +139,6 @@ def proxies_reach_the_standby(facts: Facts) -> Iterator[Finding]:
             if address in ours.clients and address not in theirs.clients:
                 text = (
                     f"{address} has sessions on {primary.name} and none on {standby.name}: its "
-                    f"proxy can't reach {standby.name}, or programs there go past the proxy"
+                    f"proxy can't reach {standby.name}, or programs there bypass the proxy"
                 )
                 yield lacks.ProxyCutOff.found(text, standby.name)

@@ -67,7 +67,7 @@ def told(week: Week, today: str) -> tuple[str, str] | None:
         return None
     good = sum(each.flyable for each in days)
     lines = [_line(each) for each in days if not each.flyable]
-    text = "\n".join(lines) or "Nothing stood against it."
+    text = "\n".join(lines) or "Nothing stood in the way."
     return f"you could have flown on {good} of {len(days)} days", text
 
 

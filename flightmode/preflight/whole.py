@@ -1,4 +1,4 @@
-"""What the next failover needs of the cluster: one serves, another could, and etcd agrees."""
+"""What the next failover needs of the cluster: a primary, a ready standby and a healthy etcd."""
 
 from collections.abc import Iterator
 
@@ -18,11 +18,11 @@ def somebody_serves(facts: Facts) -> Iterator[Finding]:
     if facts.state is None:
         yield lacks.NoCluster.found("there is no cluster yet: no node has created the database")
     elif facts.writes is None:
-        yield lacks.NobodyServes.found(f"nobody accepts writes: {facts.route}")
+        yield lacks.NobodyServes.found(f"no node accepts writes: {facts.route}")
     elif perhaps_serving(facts):
         text = (
-            f"nothing is heard of the agent of {facts.writes}, which led alone. Its machine "
-            "answers, so its PostgreSQL may still serve: restart the agent first"
+            f"the agent of {facts.writes} is silent, and no standby has every commit. The machine "
+            "answers, so its PostgreSQL may still be serving: restart the agent first"
         )
         yield lacks.PrimaryLost.found(text, facts.writes, "systemctl restart flightmode-agent")
     elif lost_leader(facts) is not None:
@@ -57,24 +57,24 @@ def _way_out(facts: Facts, lost: str) -> str:
     state = facts.state
     assert state is not None
     alone = state.mode is Mode.SOLO
-    text = f"nothing is heard of {lost}, which led{' alone' if alone else ''}: "
+    text = f"the primary {lost}{', which ran alone,' if alone else ''} is silent: "
     text += "it is down or cut off. "
     if not facts.store.reachable:
         return (
-            f"{text}Nobody takes over before etcd answers: two of the three machines have to run. "
-            f"Or {facts.node} itself is cut off, and the others serve"
+            f"{text}No standby can take over until etcd answers, which needs two of the three "
+            f"machines. Or {facts.node} itself is cut off, and the others are still serving"
         )
     if alone:
         return (
-            f"{text}Nobody takes over by itself, for only {lost} holds every commit. Bring it "
-            "back first; the command is for when it never comes back"
+            f"{text}No standby takes over automatically, because only {lost} has every commit. "
+            f"Try to bring {lost} back first. Use the command only if it is gone for good"
         )
     holders = ", ".join(state.sync)
     if state.pause is None:
-        return f"{text}{holders} holds every commit and is about to take over"
+        return f"{text}{holders} has every commit and is about to take over"
     return (
-        f"{text}{holders} holds every commit, and takes over once the pause is over; the command "
-        "has it done now"
+        f"{text}{holders} has every commit and takes over when the pause ends. Use the command "
+        "to fail over now"
     )
 
 
@@ -82,7 +82,7 @@ def a_standby_holds_every_commit(facts: Facts) -> Iterator[Finding]:
     """Somebody may be promoted without loss."""
     state = facts.state
     if state is not None and state.mode is Mode.SOLO and lost_leader(facts) is None:
-        text = f"no standby holds every commit: when {state.leader} fails, nobody takes over"
+        text = f"no standby has every commit: if {state.leader} fails, none takes over"
         yield lacks.Alone.found(text)
 
 
@@ -92,16 +92,16 @@ def failover_is_allowed(facts: Facts) -> Iterator[Finding]:
     if state is None:
         return
     if state.pause is not None:
-        text = f"paused by {state.pause.asked_by}: there is no failover before the pause ends"
+        text = f"paused by {state.pause.asked_by}: there is no failover until the pause ends"
         yield lacks.Paused.found(text)
     since_s = facts.wall_s - policy.crash_window_s
     recent = sum(at_s > since_s for at_s in state.crashes_wall_s)
     if recent and recent >= policy.crashes_max:
         minutes = f"{policy.crash_window_s / 60:.0f} minutes"
         text = (
-            f"PostgreSQL died {recent} times within {minutes}: the next time it is restarted in "
-            "its place, which takes longer than a failover. Each crash is in the log of the node "
-            "that was primary then"
+            f"PostgreSQL crashed {recent} times within {minutes}: after the next crash it is "
+            "restarted in place, which takes longer than a failover. Each crash is in the log of "
+            "the node that was primary at the time"
         )
         yield lacks.CrashesGoRound.found(text)
 
@@ -109,10 +109,10 @@ def failover_is_allowed(facts: Facts) -> Iterator[Finding]:
 def etcd_has_votes_to_spare(facts: Facts) -> Iterator[Finding]:
     """All members are well: the loss of any machine leaves a majority."""
     if facts.store.refuses_since_s is not None:
-        text = "etcd answers and takes no writes: nobody takes over before it does"
+        text = "etcd answers but accepts no writes: no standby can take over until etcd recovers"
         yield lacks.EtcdSilent.found(text, facts.node)
     elif not facts.store.reachable:
-        text = f"etcd does not answer {facts.node}: nobody takes over before it does"
+        text = f"etcd does not answer {facts.node}: no standby can take over until etcd recovers"
         yield lacks.EtcdSilent.found(text, facts.node)
     votes = facts.votes_seen
     if votes is None:
@@ -123,10 +123,10 @@ def etcd_has_votes_to_spare(facts: Facts) -> Iterator[Finding]:
             # The whole machine is down: `nodes.every_node_speaks` says so.
             continue
         if node.name not in votes.well:
-            text = f"the member of etcd on {node.name} is not well"
+            text = f"the etcd member on {node.name} is unhealthy"
         elif ailed_s is not None and facts.now_s - ailed_s < _STEADY_S:
-            text = f"the member of etcd on {node.name} comes and goes"
+            text = f"the etcd member on {node.name} is unstable"
         else:
             continue
-        cost = "if one more machine fails, nobody takes over"
+        cost = "if one more machine fails, no standby can take over"
         yield lacks.EtcdVoteMissing.found(f"{text}: {cost}", node.name)

@@ -1,4 +1,4 @@
-"""What becomes of clients that get no server: the nodes are told, and alert people.
+"""Reports clients that get no server to the nodes, which then alert people.
 
 Only while some of them wait or are turned away.  A proxy whose clients are served is silent.
 """
@@ -73,7 +73,7 @@ async def complain(stats: Callable[[], str], tell: Callable[[Complaint], Awaitab
             if found is not None:
                 await tell(found)
         except Exception:
-            _log.exception("a mistake of ours in what the nodes are told")
+            _log.exception("internal error while reporting unserved clients to the nodes")
         await asyncio.sleep(_EVERY_S)
 
 

@@ -18,17 +18,17 @@ _CLIENTS = {"active": "clients_active", "idle": "clients_idle", "waiting": "clie
 _SERVERS = {"active": "servers_active", "idle": "servers_idle", "login": "servers_login"}
 _COUNTED = {
     "transactions": "Transactions that ended.",
-    "queries": "Statements and groups that were answered.",
-    "received_bytes": "Bytes that clients sent.",
-    "sent_bytes": "Bytes that clients were sent.",
-    "notifications": "Notifications that servers sent, each once for all who listen.",
-    "notifications_sent": "Notifications that clients were sent.",
-    "listen_gaps": "Clients that may have missed some, for the connection that listens was lost.",
+    "queries": "Statements and groups of statements that were answered.",
+    "received_bytes": "Bytes received from clients.",
+    "sent_bytes": "Bytes sent to clients.",
+    "notifications": "Notifications received from servers, each counted once.",
+    "notifications_sent": "Notifications sent to clients.",
+    "listen_gaps": "Clients that may have missed notifications: the LISTEN connection was lost.",
 }
 _MEASURED = {
-    "listeners": "Connections that listen for clients.",
-    "listened_channels": "Channels that clients listen to by them.",
-    "listening_clients": "Clients that listen by them.",
+    "listeners": "Server connections that LISTEN on behalf of clients.",
+    "listened_channels": "Channels that clients listen to through the LISTEN connections.",
+    "listening_clients": "Clients that listen through the LISTEN connections.",
 }
 _TIMED = {
     "waits": ("flightmode_proxy_wait_seconds", "How long clients waited for a server.", "wait_s"),
@@ -51,15 +51,15 @@ class ProxyCollector(Collector):
         yield from _of_all(seen)
         certificates = GaugeMetricFamily(
             "flightmode_proxy_certificate_ends_timestamp_seconds",
-            "When each certificate that it uses ends: unix time.",
+            "When each certificate of the proxy expires, as Unix time.",
             labels=("certificate",),
         )
         for name, wall_s in self._ends().items():
             certificates.add_metric((name,), wall_s)
         yield certificates
         pools = seen["pools"]
-        yield _states("flightmode_proxy_clients", "Clients by what they do.", pools, _CLIENTS)
-        yield _states("flightmode_proxy_servers", "Servers by what they do.", pools, _SERVERS)
+        yield _states("flightmode_proxy_clients", "Clients by state.", pools, _CLIENTS)
+        yield _states("flightmode_proxy_servers", "Server connections by state.", pools, _SERVERS)
         for key, meaning in _COUNTED.items():
             counter = CounterMetricFamily(f"flightmode_proxy_{key}", meaning, labels=_POOL)
             for pool in pools:
@@ -78,22 +78,22 @@ def _of_all(seen: dict[str, Any]) -> Iterator[Metric]:
     topology, holds = seen["topology"], seen["holds"]
     has_primary = topology["primary"] is not None and not topology["fenced"]
     for name, meaning, value in (
-        ("term", "The term that it goes by.", topology["term"]),
-        ("has_primary", "1: somebody takes writes as far as it knows.", has_primary),
+        ("term", "The current term, as the proxy knows it.", topology["term"]),
+        ("has_primary", "1: the proxy knows of a primary that accepts writes.", has_primary),
         ("held_clients", "Clients that wait for a primary now.", holds["now"]),
-        ("longest_hold_seconds", "The longest that a client was held.", holds["longest_s"]),
-        ("memory_bytes", "What it keeps for clients and servers.", seen["memory_bytes"]),
-        ("draining", "1: nobody is let in any more.", seen["draining"]),
+        ("longest_hold_seconds", "The longest time that a client was held.", holds["longest_s"]),
+        ("memory_bytes", "Memory held for clients and servers.", seen["memory_bytes"]),
+        ("draining", "1: the proxy no longer accepts new clients.", seen["draining"]),
     ):
         yield GaugeMetricFamily(f"flightmode_proxy_{name}", meaning, float(value))
     for name, meaning, value in (
-        ("holds_resumed", "Clients that were held and went on.", holds["resumed"]),
+        ("holds_resumed", "Clients that were held and then continued.", holds["resumed"]),
         ("holds_expired", "Clients that were held for too long.", holds["expired"]),
-        ("logins", "Clients that were let in.", seen["logins"]["accepted"]),
+        ("logins", "Logins that were accepted.", seen["logins"]["accepted"]),
     ):
         yield CounterMetricFamily(f"flightmode_proxy_{name}", meaning, float(value))
     refused = CounterMetricFamily(
-        "flightmode_proxy_logins_refused", "Clients that were not let in.", labels=("sqlstate",)
+        "flightmode_proxy_logins_refused", "Logins that were refused.", labels=("sqlstate",)
     )
     for sqlstate, count in seen["logins"]["refused"].items():
         refused.add_metric((sqlstate,), count)

@@ -1,4 +1,4 @@
-"""What the data path is told: who takes writes, who follows, how far behind.  Pure."""
+"""The topology for the data path: the primary, the standbys and their lag.  Pure."""
 
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field

@@ -1,4 +1,4 @@
-"""What the proxy of a copy for staging is told to be: production's, with the copy behind it.  Pure.
+"""The settings of a staging copy's proxy: those of production, with the copy as server.  Pure.
 
 Its files are in the copy's directory, and go with it.
 """

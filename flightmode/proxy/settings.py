@@ -1,4 +1,4 @@
-"""flightmode.toml -> what the data path is told to be (`rust/proxy/src/config.rs`).  Pure."""
+"""flightmode.toml -> the settings of the data path (`rust/proxy/src/config.rs`).  Pure."""
 
 from dataclasses import dataclass
 from pathlib import Path

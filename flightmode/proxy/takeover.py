@@ -1,4 +1,4 @@
-"""A proxy gives its place to another process: an upgrade that drops no client.
+"""A proxy hands over to another process: an upgrade that drops no client.
 
 A Unix socket beside the console's leads to the proxy that runs.  Who connects gets copies of the
 listening sockets, says when it is ready, and then gets each client with what is known of it,
@@ -121,7 +121,7 @@ class Giver:
             # It took its time: somebody may have said PAUSE meanwhile.
             return self.link.recv(1) == b"G" and not self._is_paused()
         except OSError as wrong:
-            _log.warning("the one that was to take over has gone", why=str(wrong))
+            _log.warning("lost the new proxy before it took over", why=str(wrong))
             return False
         finally:
             for number in sockets:
@@ -131,7 +131,7 @@ class Giver:
         """Then the heir has been told so."""
         if not self.data_path.is_paused():
             return False
-        _log.warning("nobody takes over before RESUME: a database is paused")
+        _log.warning("a database is paused: no new proxy can take over until RESUME")
         self.link.send(b"P")
         return True
 
@@ -153,7 +153,7 @@ class Giver:
                 self._heed()
             self.link.send(b"D")
         except OSError as wrong:
-            _log.error("the one that took over has gone", why=str(wrong))
+            _log.error("lost the new proxy while handing clients over", why=str(wrong))
             return False
         return True
 
@@ -211,7 +211,7 @@ class Giver:
         while True:
             answer = self.link.recv(PART_BYTES)
             if not answer:
-                raise ConnectionResetError("it ended before it answered")
+                raise ConnectionResetError("the new proxy disconnected before it answered")
             if answer[:1] != b"C":
                 return answer == b"A"
             self._cancel(answer)
@@ -223,7 +223,7 @@ class Giver:
             while True:
                 message = self.link.recv(PART_BYTES)
                 if not message:
-                    raise ConnectionResetError("it has ended")
+                    raise ConnectionResetError("the new proxy has disconnected")
                 self._cancel(message)
         except BlockingIOError:
             return
@@ -258,18 +258,18 @@ class Heir:
             return None
         except OSError as wrong:
             link.close()
-            raise TakeOverFailed(f"the proxy that runs here can't be asked: {wrong}") from None
+            raise TakeOverFailed(f"can't connect to the running proxy: {wrong}") from None
         try:
             kind, sockets, _, _ = socket.recv_fds(link, 16, _MOST_SOCKETS)
         except OSError as wrong:
             link.close()
-            raise TakeOverFailed(f"the proxy that runs here does not answer: {wrong}") from None
+            raise TakeOverFailed(f"the running proxy does not answer: {wrong}") from None
         if kind == b"P":
             link.close()
             raise _paused()
         if kind != b"L" or not is_trusted(link):
             link.close()
-            raise TakeOverFailed("the proxy that runs here gives its place to nobody")
+            raise TakeOverFailed("the running proxy does not offer a takeover")
         return cls(link, sockets)
 
     def begin(self) -> None:
@@ -278,11 +278,11 @@ class Heir:
             self.link.send(b"G")
             answer = self.link.recv(16)
         except OSError as wrong:
-            raise TakeOverFailed(f"the proxy that ran here has gone: {wrong}") from None
+            raise TakeOverFailed(f"lost the connection to the old proxy: {wrong}") from None
         if answer == b"P":
             raise _paused()
         if answer != b"Y":
-            raise TakeOverFailed("the proxy that ran here keeps its place")
+            raise TakeOverFailed("the old proxy did not hand over")
 
     def adopt_all(self, data_path: DataPath, check: Callable[[bytes], None]) -> int:
         """Serve each client that comes, until the other has none left.  Blocks: for a thread of
@@ -299,7 +299,7 @@ class Heir:
                 match message[:1]:
                     case b"e" if not numbers:
                         # No descriptor is left here for it.
-                        _log.warning("a client stays where it is", why="too many open files")
+                        _log.warning("a client stays with the old proxy", why="too many open files")
                         self.link.send(b"R")
                         state = b""
                     case b"e":
@@ -317,7 +317,7 @@ class Heir:
             check(state)
         except ValueError as wrong:
             os.close(number)
-            _log.warning("a client stays where it is", why=str(wrong))
+            _log.warning("a client stays with the old proxy", why=str(wrong))
             self.link.send(b"R")
             return False
         # The other forgets it now, so it is served from now on and not before.
@@ -339,8 +339,8 @@ class Heir:
 
 def _paused() -> TakeOverFailed:
     return TakeOverFailed(
-        "a database is paused at the console of the proxy that runs here, which keeps its clients "
-        "until RESUME: say that first",
+        "a database is paused at the console of the running proxy, which keeps its clients "
+        "until RESUME: run RESUME first",
         hint=_RESUME,
     )
 
@@ -362,4 +362,4 @@ def tell_systemd(news: str) -> None:
             to.connect(address)
             to.send(f"{news}\n".encode())
         except OSError as wrong:
-            _log.warning("systemd was not told", news=news, why=str(wrong))
+            _log.warning("could not notify systemd", news=news, why=str(wrong))

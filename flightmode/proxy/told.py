@@ -44,7 +44,7 @@ class Telling:
         if now_s - self._since_s < _MINUTE_S:
             return
         for kind, count in self._left_out.items():
-            yield f"{kind.replace('_', ' ')}: more of them", {"count": count}
+            yield f"{kind.replace('_', ' ')}: similar lines suppressed", {"count": count}
         self._since_s = now_s
         self._told.clear()
         self._left_out.clear()

@@ -1,4 +1,4 @@
-"""From the store to the data path: what the cluster agreed on, as soon as it is agreed on.
+"""Watches the store, and passes each change of the cluster's state to the data path.
 
 A watch wakes, a linearizable read tells: as in the agent.  While the store does not answer, the
 data path keeps what it was told last; a server that is gone is noticed on its own socket.
@@ -152,7 +152,7 @@ class Watcher:
         """From now on we know what the newcomer knows, and nothing else."""
         newcomer, self._newcomer = self._newcomer, None
         assert newcomer is not None
-        _log.warning("the cluster has begun anew: what was known of the one before is forgotten")
+        _log.warning("the cluster was recreated: discarding the state of the old cluster")
         before, self.store, self._tracker = self.store, newcomer.store, newcomer.tracker
         self._caught_up_s = {}
         self._life += 1

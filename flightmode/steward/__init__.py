@@ -1,1 +1,1 @@
-"""The steward: all that a cluster needs done, but not to fail over."""
+"""The steward: all the work of a cluster that a failover doesn't need."""

@@ -287,7 +287,10 @@ class Alerting:
             else:
                 sign.unlink(missing_ok=True)
         except OSError as broken:
-            _log.warning("the others can't tell whether this node looks", why=str(broken))
+            _log.warning(
+                "the other nodes can't tell whether this node is watching for alerts",
+                why=str(broken),
+            )
 
     def _kept(self) -> Book:
         """This node's copy; a new book, where it has none that can be read."""

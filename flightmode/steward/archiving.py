@@ -196,7 +196,9 @@ def _with(
     begin, end = Lsn(lost.number * size), lost.end(size)
     if before and before[-1].end == begin:
         return (*before[:-1], replace(before[-1], end=end))
-    _log.error("WAL is lost: it is neither stored nor here", segment=lost.name(size))
+    _log.error(
+        "WAL is lost: it is neither in the backups nor on this node", segment=lost.name(size)
+    )
     earlier = [came_s for name, came_s in stored.items() if name[8:] < lost.name(size)[8:]]
     from_s = max(earlier, default=0.0)
     if known.newest_wall_s is not None:

@@ -1,4 +1,4 @@
-"""The duty `slots`, of each database node: consumers of logical changes go on after a failover."""
+"""The duty `slots`, of each database node: logical consumers continue after a failover."""
 
 from typing import Final, Protocol
 

@@ -1,4 +1,4 @@
-"""When a domain ends, as its registry says by RDAP.
+"""When a domain expires, according to its registry's RDAP server.
 
 IANA's list names the server of each top-level domain (RFC 9224), and that server has the date of
 the event `expiration` (RFC 9083).  Some registries have no server, or don't say the date.
@@ -58,7 +58,7 @@ class Domains:
             found = await self._asked(session, host)
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError, LookupError) as failure:
             reason = str(failure)[:200] or type(failure).__name__
-            found = Ending(host, problem=f"its registry can't be asked: {reason}")
+            found = Ending(host, problem=f"the registry lookup failed: {reason}")
         lasts_s = _AGAIN_S if found.problem else _KNOWN_S
         self._known[host] = self._now_s() + lasts_s, found
         return found
@@ -68,7 +68,7 @@ class Domains:
         labels = host.split(".")
         server = _server(await _json(session, self._registries), labels)
         if server is None:
-            text = f"the registry of .{labels[-1]} has no server that tells it"
+            text = f"the registry of .{labels[-1]} has no lookup (RDAP) server"
             return Ending(host, problem=text)
         for count in range(2, len(labels) + 1):
             domain = ".".join(labels[-count:])
@@ -77,9 +77,11 @@ class Domains:
                 continue
             ends_s = _expiration(answer)
             if ends_s is None:
-                return Ending(domain, problem=f"the registry of .{labels[-1]} does not say it")
+                return Ending(
+                    domain, problem=f"the registry of .{labels[-1]} does not publish expiry dates"
+                )
             return Ending(domain, ends_s)
-        return Ending(host, problem="its registry does not know it")
+        return Ending(host, problem="the registry has no record of the domain")
 
 
 def host_with_domain(url: str) -> str:
@@ -102,10 +104,10 @@ async def _json(session: aiohttp.ClientSession, url: str) -> dict[str, Any] | No
         if reply.status != 200:
             raise ValueError(f"HTTP {reply.status} from {urlsplit(url).hostname}")
         if (reply.content_length or 0) > _MOST_BYTES:
-            raise ValueError(f"{urlsplit(url).hostname} answers with too much")
+            raise ValueError(f"{urlsplit(url).hostname} sent too large an answer")
         found = await reply.json(content_type=None)
     if not isinstance(found, dict):
-        raise ValueError(f"{urlsplit(url).hostname} answers with something else than RDAP")
+        raise ValueError(f"{urlsplit(url).hostname} does not answer with RDAP")
     return found
 
 

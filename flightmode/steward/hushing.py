@@ -45,7 +45,7 @@ class Hushing:
                 if each.address < len(theirs):
                     await theirs[each.address].hush(each.receipt)
             except NotDelivered as failure:
-                _log.warning("an alarm may ring on", person=each.person, why=failure.message)
+                _log.warning("an alarm may keep ringing", person=each.person, why=failure.message)
                 if not failure.refused:
                     self._failed_s = wall_s
                     return

@@ -35,7 +35,11 @@ class KeptFile:
             make_directory(self._path.parent)
             write_private(self._path, content)
         except OSError as broken:
-            _log.warning("kept in memory only", path=str(self._path), why=str(broken))
+            _log.warning(
+                "a file can't be written, and is kept in memory only",
+                path=str(self._path),
+                why=str(broken),
+            )
             self._unwritten = content
         else:
             self._unwritten = None

@@ -1,4 +1,4 @@
-"""The duty `lend`, of each database node: what the leader lacks is stored by whoever has it.
+"""The duty `lend`, of each database node: store the WAL that the leader lacks.
 
 A standby that was just copied has no WAL from before.  If it leads at once, the old leader still
 has what was not stored (`holding.py`).

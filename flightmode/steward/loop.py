@@ -146,9 +146,9 @@ async def _done(duty: Duty, work: Callable[[], Awaitable[None]]) -> None:
     try:
         await work()
     except FlightmodeError as failure:
-        _log.warning("a duty was not done", duty=duty.name, code=failure.code, why=failure.message)
+        _log.warning("a duty failed", duty=duty.name, code=failure.code, why=failure.message)
     except Exception:
-        _log.exception("a mistake of ours in a duty", duty=duty.name)
+        _log.exception("internal error in a duty", duty=duty.name)
 
 
 @dataclass(slots=True)
@@ -194,4 +194,4 @@ class _Desk:
                 break
             if (await self.store.commit((Compare(key, entry.mod_revision),), (put,))).succeeded:
                 return
-        raise DutyLost(f"{self.duty.name} is another node's by now")
+        raise DutyLost(f"another node has taken over the duty {self.duty.name}")

@@ -1,4 +1,4 @@
-"""The duty `readings`: how busy this machine is, and whether Debian waits for something."""
+"""The duty `readings`: how busy this machine is, and whether it needs updates or a reboot."""
 
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""The duty `rehearsal`, of a standby: now and then the backups are restored, and looked through.
+"""The duty `rehearsal`, of a standby: regularly restore the backups and read all the data.
 
 A backup that nobody has restored is a hope.  The restored copy has a server of its own, which
 archives nothing and follows nobody, and is deleted at the end.
@@ -99,7 +99,7 @@ class Rehearse:
             return
         finally:
             await self._scratch.remove()
-        _log.info("the backups were restored, and are sound")
+        _log.info("the backups were restored and are intact")
         await scene.desk.publish(replace(done, took_s=time.monotonic() - began_s))
 
     def _is_due(self, wall_s: float, kept: Kept, before: Rehearsed | None) -> bool:
@@ -124,6 +124,6 @@ class Rehearse:
         found = await self._scratch.written()
         # A record may begin in the last segment and end in one that is not stored yet.
         if found.position + found.segment_bytes < stored.until:
-            text = f"the stored log of changes ends at {found.position}, and not at {stored.until}"
+            text = f"the stored log of changes ends at {found.position}, instead of {stored.until}"
             raise MomentUnreachable(text)
         await self._scratch.look_through()

@@ -1,4 +1,4 @@
-"""The duty `staging`, of each database node: its copy for staging runs until its time is over.
+"""The duty `staging`, of each database node: run its staging copy until the copy expires.
 
 Also without etcd, and after a reboot.  Whoever makes or deletes a copy has its lock meanwhile: one
 that lies there unfinished without that was given up.
@@ -95,7 +95,7 @@ class Book:
             self._give(self._lock)
             while not _taken(number):
                 if time.monotonic() >= until_s:
-                    text = "a copy for staging is being made or deleted there"
+                    text = "a staging copy is being created or deleted on that node"
                     raise RequestOpen(text, hint="flightmode staging list")
                 await asyncio.sleep(_POLL_S)
             yield
@@ -154,12 +154,12 @@ class KeepStaging:
             return
         why = await asyncio.to_thread(self._why_not, staged)
         if why is not None:
-            _log.warning("the copy for staging is deleted", why=why)
+            _log.warning("deleting the staging copy", why=why)
             await self._pool.stop()
             await discard(self._copy, self._book)
             return
         if not self._copy.lives():
-            _log.info("the copy for staging starts", port=staged.port)
+            _log.info("starting the staging copy", port=staged.port)
             await self._copy.start()
         if not self._pool.lives():
             await self._pool.start()
@@ -168,10 +168,10 @@ class KeepStaging:
         if not staged.open:
             return "it was never finished"
         if self._wall_s() >= staged.until_wall_s:
-            return "its time is over"
+            return "it has expired"
         disk = shutil.disk_usage(self._copy.room.parent)
         if disk.free < disk.total * LEAST_FREE:
-            return "the cluster needs the disk"
+            return "the cluster needs the disk space"
         return None
 
     async def _count(self, me: str, staged: Staged) -> None:

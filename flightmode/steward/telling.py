@@ -1,4 +1,4 @@
-"""Messages to people: which address, what when it fails, and whether somebody has answered."""
+"""Sends messages to people, falls back to their next address, and collects their answers."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -23,7 +23,7 @@ _DEAF_S: Final = 60.0
 """How long a node that could not deliver something leaves the duty to others.  Three nodes that
 fail take it from each other within that time, so that it is never left lying."""
 _MAIL_AGAIN_S: Final = 600.0
-_NO_ADDRESS: Final = "there is no address that can be used"
+_NO_ADDRESS: Final = "there is no usable address"
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,7 +216,9 @@ class Telling:
         try:
             return tuple(dict.fromkeys(await channel.answers(asked)))
         except NotDelivered as failure:
-            _log.warning("answers can't be asked for", channel=channel.label, why=failure.message)
+            _log.warning(
+                "acknowledgements can't be fetched", channel=channel.label, why=failure.message
+            )
             return ()
 
     def _last_digest_s(self, wall_s: float) -> float:

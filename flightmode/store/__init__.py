@@ -1,1 +1,1 @@
-"""The hand that holds the store: one small, linearizable place that every node agrees on."""
+"""Access to the store: one small, linearizable place that every node agrees on."""

@@ -1,4 +1,4 @@
-"""The model's words as versioned JSON: in the store, and in the journal.
+"""The model's values as versioned JSON: in the store, and in the journal.
 
 Every record is one JSON object that carries `v`, the version it was written in.
 A reader ignores fields it does not know and fills in defaults for fields that are
@@ -104,7 +104,7 @@ def from_data(kind: type[T], data: object) -> T:
 def _written_by_newer(data: dict[str, Any]) -> str:
     version = data.get(_VERSION_KEY, VERSION)
     known = isinstance(version, int) and version <= VERSION
-    return "" if known else f" of version {VERSION}, but {version}"
+    return "" if known else f" of version {VERSION} (the record has version {version})"
 
 
 def _compact(data: dict[str, Any]) -> bytes:

@@ -17,7 +17,7 @@ class Endpoints:
 
     def __init__(self, urls: tuple[str, ...], probe_every_s: float) -> None:
         if not urls or len(set(urls)) != len(urls):
-            raise ValueError("a store needs one endpoint at least, and each once")
+            raise ValueError("a store needs at least one endpoint, and no duplicates")
         self.urls = urls
         self._best = urls[0]
         self._failed: dict[str, None] = {}
@@ -81,9 +81,9 @@ class Floor:
         if self.cluster_id not in (0, header.cluster_id):
             raise Malformed("the member belongs to another etcd cluster")
         if header.raft_term < self.raft_term:
-            raise Malformed(f"the answer is of raft term {header.raft_term} < {self.raft_term}")
+            raise Malformed(f"stale answer: raft term {header.raft_term} < {self.raft_term}")
         if 0 < header.revision < self.revision:
-            raise Malformed(f"the answer is of revision {header.revision} < {self.revision}")
+            raise Malformed(f"stale answer: revision {header.revision} < {self.revision}")
 
     def raised(self, header: Header) -> "Floor":
         """The floor for requests that leave from now on."""

@@ -122,7 +122,7 @@ class EtcdMembers:
                 path, body = "/v3/maintenance/transfer-leadership", {"targetID": str(member_id)}
                 call = Call(path, body, _read_nothing, local=True)
                 return await self._calls.ask_one(one.endpoint, call)
-        raise StoreUnknown("no endpoint of ours leads etcd just now")
+        raise StoreUnknown("none of the configured endpoints is the etcd leader right now")
 
     async def compact(self, revision: int) -> None:
         """Forget what was before that revision.  Safe to repeat.  Raises StoreUnknown.
@@ -176,7 +176,7 @@ def _read_health(url: str, answer: Json) -> EtcdHealth:
     header = read_header(answer)
     version = answer.get("version")
     if not isinstance(version, str):
-        raise Malformed("a status without version")
+        raise Malformed("a status without a version")
     return EtcdHealth(
         url,
         header.member_id,

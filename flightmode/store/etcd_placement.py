@@ -28,7 +28,7 @@ class EtcdPlacement:
     async def move(self, node: str) -> None:
         target = (await self._well()).get(node)
         if target is None:
-            raise StoreUnknown(f"the member of etcd on {node} does not answer")
+            raise StoreUnknown(f"the etcd member on {node} does not answer")
         await self._members.move_leader(target.id)
 
     async def well(self) -> tuple[str, ...]:

@@ -100,7 +100,7 @@ class Watch:
             async with self._gateway.until(ends_at_s):
                 return await waiting
         except TimeoutError as error:
-            raise Failed(f"not a sign of life for {self._silence_s} s") from error
+            raise Failed(f"no sign of life for {self._silence_s} s") from error
 
     async def _requests(self, prefix: str, from_revision: int) -> AsyncIterator[bytes]:
         """What goes up: the wish, then a question for progress now and then."""

@@ -184,7 +184,7 @@ async def _failures_sorted() -> AsyncIterator[None]:
     try:
         yield
     except aiohttp.ConnectionTimeoutError as error:
-        raise Failed("no connection in time", sent=False) from error
+        raise Failed("connection timed out", sent=False) from error
     except aiohttp.ClientConnectorError as error:
         raise Failed(_words(error), sent=False, refused=_is_refusal(error)) from error
     except (aiohttp.ClientError, OSError) as error:

@@ -46,7 +46,7 @@ TERM_DIGITS: Final = 12
 
 def _name(what: str, value: str) -> str:
     if NAME.fullmatch(value) is None or ".." in value:
-        raise ValueError(f"{value!r} can't be the name of a {what}")
+        raise ValueError(f"{value!r} is not a valid {what} name")
     return value
 
 
@@ -111,7 +111,7 @@ def history(cluster: str, term: int) -> str:
     deleted by later claimants.  Read by commands.
     """
     if not 0 <= term < 10**TERM_DIGITS:
-        raise ValueError(f"{term} can't be a term")
+        raise ValueError(f"{term} is not a valid term")
     return f"{histories(cluster)}{term:0{TERM_DIGITS}d}"
 
 

@@ -119,7 +119,7 @@ def check_txn(compares: tuple[Compare, ...], ops: tuple[Op, ...]) -> None:
     if len({op.key for op in ops}) != len(ops):
         raise ValueError("a transaction writes each key at most once")
     if not all(item.key for item in (*compares, *ops)):
-        raise ValueError("a key is not empty")
+        raise ValueError("a key must not be empty")
 
 
 class Voting(Protocol):

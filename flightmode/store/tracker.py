@@ -116,7 +116,7 @@ class Tracker:
         try:
             snapshot = await self._store.read(self._prefix)
             if snapshot.revision < self.revision:
-                raise StoreError("the store answered with something older than before")
+                raise StoreError("the store answered with an older revision than before")
             self._view = self._take(snapshot, sent_s)
         except StoreError:
             self._view = _unreachable(self._view, self._doubt)

@@ -39,18 +39,18 @@ def number(of: Json, name: str) -> int:
     """A 64-bit number field; 0 if it was left out."""
     value = of.get(name, 0)
     if isinstance(value, bool) or not isinstance(value, int | str):
-        raise Malformed(f"{name} is no number")
+        raise Malformed(f"{name} is not a number")
     try:
         return int(value)
     except ValueError as error:
-        raise Malformed(f"{name} is no number") from error
+        raise Malformed(f"{name} is not a number") from error
 
 
 def objects(of: Json, name: str) -> list[Json]:
     """A repeated message field; empty if it was left out."""
     value = of.get(name, [])
     if not isinstance(value, list) or not all(isinstance(item, dict) for item in value):
-        raise Malformed(f"{name} is no list of objects")
+        raise Malformed(f"{name} is not a list of objects")
     return value
 
 
@@ -62,11 +62,11 @@ def encode(key: str) -> str:
 def _bytes(of: Json, name: str) -> bytes:
     value = of.get(name, "")
     if not isinstance(value, str):
-        raise Malformed(f"{name} is no base64")
+        raise Malformed(f"{name} is not base64")
     try:
         return base64.b64decode(value, validate=True)
     except binascii.Error as error:
-        raise Malformed(f"{name} is no base64") from error
+        raise Malformed(f"{name} is not base64") from error
 
 
 def _key(of: Json) -> str:
@@ -92,7 +92,7 @@ def read_header(answer: Json) -> Header:
     """The header, which no answer lacks."""
     header = answer.get("header")
     if not isinstance(header, dict):
-        raise Malformed("an answer without header")
+        raise Malformed("an answer without a header")
     found = Header(
         number(header, "cluster_id"),
         number(header, "member_id"),
@@ -100,7 +100,7 @@ def read_header(answer: Json) -> Header:
         number(header, "revision"),
     )
     if not found.cluster_id or not found.member_id or not found.raft_term:
-        raise Malformed("an answer with half a header")
+        raise Malformed("an answer with an incomplete header")
     return found
 
 
@@ -117,14 +117,14 @@ def read_range(answer: Json) -> Snapshot:
     revision = read_header(answer).revision
     rows = objects(answer, "kvs")
     if revision < 1 or answer.get("more") or len(rows) != number(answer, "count"):
-        raise Malformed("half a range")
+        raise Malformed("an incomplete range")
     return Snapshot(revision, {entry.key: entry for entry in map(_entry, rows)})
 
 
 def _entry(row: Json) -> Entry:
     entry = Entry(_key(row), _bytes(row, "value"), number(row, "mod_revision"))
     if not entry.key or entry.mod_revision < 1:
-        raise Malformed("half an entry")
+        raise Malformed("an incomplete entry")
     return entry
 
 
@@ -163,12 +163,12 @@ def read_txn(answer: Json, compares: Sequence[Compare], ops: Sequence[Op]) -> Tx
     revision = read_header(answer).revision
     succeeded, responses = answer.get("succeeded", False), objects(answer, "responses")
     if revision < 1 or not isinstance(succeeded, bool):
-        raise Malformed("half a transaction")
+        raise Malformed("an incomplete transaction")
     if succeeded and len(responses) == len(ops):
         return Txn(True, revision)
     if not succeeded and _proves_lost(responses, compares):
         return Txn(False, revision)
-    raise Malformed("a transaction neither done nor lost")
+    raise Malformed("a transaction with an unclear outcome")
 
 
 def _proves_lost(responses: Sequence[Json], compares: Sequence[Compare]) -> bool:
@@ -234,7 +234,7 @@ def _change(event: Json) -> Change:
     row = event.get("kv")
     kind = event.get("type", "PUT")
     if not isinstance(row, dict) or kind not in ("PUT", "DELETE"):
-        raise Malformed("half an event")
+        raise Malformed("an incomplete event")
     entry = _entry(row)
     return Change(entry.key, None if kind == "DELETE" else entry.value, entry.mod_revision)
 

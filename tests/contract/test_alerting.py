@@ -238,7 +238,7 @@ async def test_what_one_node_has_said_alone_is_ended_by_another(bed: Bed) -> Non
     bed.cluster.wall += 61
     await bed.alerting("ams").work(bed.cluster.scene())
     await bed.alerting("ams").work(bed.cluster.scene())
-    assert [title.endswith(": over") for title in bed.titles()] == [False, True]
+    assert [title.endswith(": resolved") for title in bed.titles()] == [False, True]
     bed.cluster.spoken.clear()
     await witness.hand_in(bed.cluster.scene(), bed.cluster.put)
     assert bed.cluster.spoken == {}, "once is enough"
@@ -495,7 +495,7 @@ async def test_of_an_address_that_fails_its_person_hears_by_another_one(bed: Bed
             await one.work(bed.cluster.scene())
             bed.cluster.wall += 605
         assert any(
-            f"Jo is reached by {second.label} only: ntfy at" in each["message"]
+            f"Jo can only be reached by {second.label}: ntfy at" in each["message"]
             for each in second_phone.messages
         )
         await second.close()
@@ -569,4 +569,4 @@ async def test_an_alarm_that_was_told_ahead_of_time_is_repeated_and_ends(bed: Be
     for _ in range(2):
         bed.cluster.wall += 61
         await one.work(bed.cluster.scene())
-    assert bed.titles()[-1].endswith(": over")
+    assert bed.titles()[-1].endswith(": resolved")

@@ -246,7 +246,7 @@ def test_status_shows_what_is_wrong(shell: Shell, nodes: Nodes) -> None:
     for name in NODES:
         nodes.faces[name].view = view(name, store=store(*about))
     words = " ".join(shell("status").out.split())
-    assert "fra last said: a rewind was begun FM608 next: flightmode why" in words
+    assert "fra last reported: a rewind was begun FM608 next: flightmode why" in words
     assert "ams: waiting for a restart: max_connections" in words
     assert "30 s ago" in words
 
@@ -273,9 +273,9 @@ def test_status_says_that_nothing_is_heard_of_a_primary_that_was_alone(
     ran = shell("status")
     words = " ".join(ran.out.split())
     assert (ran.status, "is primary" in words) == (1, False)
-    assert "nothing is heard of ams, which led alone: it is down or cut off" in words
-    assert "only ams holds every commit. Bring it back first" in words
-    assert "for when it never comes back FM653 next: flightmode failover --help" in words
+    assert "the primary ams, which ran alone, is silent: it is down or cut off" in words
+    assert "only ams has every commit. Try to bring ams back first" in words
+    assert "only if it is gone for good FM653 next: flightmode failover --help" in words
     assert shell("status", "--json").status == 1
 
 
@@ -284,17 +284,17 @@ def test_status_says_that_nobody_takes_over_in_a_pause(shell: Shell, nodes: Node
     ran = shell("status")
     words = " ".join(ran.out.split())
     assert (ran.status, "costs nothing" in words) == (1, False)
-    assert "nothing is heard of ams, which led: it is down or cut off" in words
-    assert "fra holds every commit, and takes over once the pause is over" in words
-    assert "has it done now FM653 next: flightmode failover --help" in words
+    assert "the primary ams is silent: it is down or cut off" in words
+    assert "fra has every commit and takes over when the pause ends" in words
+    assert "to fail over now FM653 next: flightmode failover --help" in words
 
 
 def test_status_says_what_a_cluster_without_etcd_waits_for(shell: Shell, nodes: Nodes) -> None:
     left_by_its_leader(nodes, STATE, reachable=False)
     ran = shell("status")
     words = " ".join(ran.out.split())
-    assert (ran.status, "nothing is heard of ams" in words) == (1, True)
-    assert "Nobody takes over before etcd answers" in words
+    assert (ran.status, "the primary ams is silent" in words) == (1, True)
+    assert "No standby can take over until etcd answers" in words
 
 
 def test_a_primary_that_is_streamed_from_is_one_also_while_its_agent_is_away(

@@ -88,12 +88,12 @@ async def test_a_name_that_nobody_can_register_is_passed_over() -> None:
 @pytest.mark.parametrize(
     ("registry", "url", "says"),
     [
-        (Registry({"shop.example": registered(None)}), "https://shop.example", "does not say it"),
-        (Registry(), "https://shop.example", "does not know it"),
-        (Registry(), "https://shop.de", "the registry of .de has no server"),
+        (Registry({"shop.example": registered(None)}), "https://shop.example", "does not publish"),
+        (Registry(), "https://shop.example", "has no record of the domain"),
+        (Registry(), "https://shop.de", "the registry of .de has no lookup (RDAP) server"),
         (Registry(status=429), "https://shop.example", "HTTP 429"),
-        (Registry({"shop.example": registered("soon")}), "https://shop.example", "can't be asked"),
-        (Registry({"shop.example": [1]}), "https://shop.example", "something else than RDAP"),
+        (Registry({"shop.example": registered("soon")}), "https://shop.example", "lookup failed"),
+        (Registry({"shop.example": [1]}), "https://shop.example", "does not answer with RDAP"),
     ],
 )
 async def test_what_can_t_be_told_is_said_with_its_reason(

@@ -84,7 +84,7 @@ async def test_a_deputy_sees_how_it_is_and_does_what_a_deputy_may(desk: Desk) ->
         await page.goto(f"{desk.url}/desk")
         await page.get_by_text("ams is primary").wait_for()
         await page.get_by_text("Nothing works. <img src=x> is down.").wait_for()
-        await page.get_by_role("button", name="I take care of it").click()
+        await page.get_by_role("button", name="I'm on it").click()
         await page.get_by_text("Accepted: it is under way.").wait_for()
         for name in ("Pause failovers", "Restart the standby", "Let the standby take over"):
             await page.evaluate("document.getElementById('said').textContent = ''")
@@ -114,7 +114,7 @@ async def test_a_link_from_a_mail_needs_no_file(desk: Desk) -> None:
     async with browser(desk.url) as page:
         await page.goto(desk.url + link)
         assert await desk.acknowledged() is None
-        await page.get_by_role("button", name="I take care of it").click()
+        await page.get_by_role("button", name="I'm on it").click()
         await page.get_by_text("Thank you: nobody else is called.").wait_for()
     answer = await desk.acknowledged()
     assert answer is not None

@@ -171,7 +171,7 @@ def test_the_certificate_of_a_proxy_has_to_last_beyond_the_landing(
     for until, lasts in (("2 days", True), ("5 days", False)):
         ran = run_command(capsys, "preflight", "--until", until, "--json", "--config", nodes.toml)
         told = [each["evidence"] for each in ran.json["checks"] if each["name"] == "certificates"]
-        assert ("web's proxy ends in" in str(told)) is not lasts
+        assert ("web's proxy expires in" in str(told)) is not lasts
 
 
 def test_status_names_the_stewards_that_could_call_nobody(

@@ -156,7 +156,7 @@ async def test_apprise_delivers_to_any_other_address() -> None:
         await Others(url.replace("http://", "json://") + "/hook").send(ALARM)
         assert (got[0]["title"], got[0]["message"]) == (ALARM.title, ALARM.body)
         provider.refusals = [web.Response(status=500)]
-        with pytest.raises(NotDelivered, match="json did not take"):
+        with pytest.raises(NotDelivered, match="json did not accept"):
             await Others(url.replace("http://", "json://") + "/hook").send(ALARM)
 
 
@@ -181,7 +181,7 @@ def test_an_address_is_taken_as_apprise_writes_it(address: str, kind: type, labe
         ("pover://user", "a token"),
         ("tgram://123:abc", "a chat"),
         ("ntfy://", "a topic"),
-        ("me@example.org", "begins like"),
+        ("me@example.org", "needs a scheme"),
     ],
 )
 def test_an_address_that_lacks_something_says_what(address: str, lacks: str) -> None:
@@ -286,4 +286,6 @@ async def test_a_channel_without_a_button_gets_the_link() -> None:
     async with provider.serve() as url:
         note = replace(ALARM, link="https://10.0.0.3:8008/acknowledge/x.y")
         await Others(url.replace("http://", "json://") + "/hook").send(note)
-    assert got[0]["message"].endswith("Take care of it: https://10.0.0.3:8008/acknowledge/x.y")
+    assert got[0]["message"].endswith(
+        "Confirm that you're on it: https://10.0.0.3:8008/acknowledge/x.y"
+    )

@@ -8,7 +8,7 @@ from tests.unit.test_config import GOOD
 
 S3 = '[backup]\nkind = "s3"\nbucket = "shop"\nendpoint = "s3.example"\n'
 KEY = "the key of the backup storage"
-JO = "the token that reaches Jo"
+JO = "the token for alerts to Jo"
 ENDS_S = 1_800_000_000
 DAY_S = 1_811_721_600.0
 """The begin of 2027-05-31."""

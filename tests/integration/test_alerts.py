@@ -73,7 +73,7 @@ async def test_the_witness_calls_for_help_when_both_database_hosts_lose_their_po
 
     await until(over, "the alarm to be over", within_s=150)
     titles = [each["title"] for each in bed.phones.messages]
-    assert any(title.endswith(": over") for title in titles)
+    assert any(title.endswith(": resolved") for title in titles)
 
 
 async def _until(holds: Callable[[], bool], what: str, within_s: float) -> None:

@@ -332,7 +332,7 @@ async def test_nobody_notices_that_etcd_refuses_writes(here: Live) -> None:
         await raise_alarm(here.cluster)
         await acknowledged(workload)
         shown = " ".join((await here.types("status")).out.split())
-        return "etcd answers and takes no writes" in shown
+        return "etcd answers but accepts no writes" in shown
 
     async def taken_back() -> bool:
         await acknowledged(workload)

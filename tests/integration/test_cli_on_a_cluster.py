@@ -63,7 +63,7 @@ class Person:
 
             async def is_missed(node: str = node) -> bool:
                 shown = await self.types("status", "--node", node)
-                said = f"nothing is heard of {leader}, {words}" in shown.out
+                said = f"the primary {leader}{words}" in shown.out
                 return shown.status == 1 and said
 
             await until(is_missed, f"{leader} not to be heard any more by {node}")
@@ -135,7 +135,7 @@ async def test_a_person_may_accept_a_loss_that_the_machine_must_not(person: Pers
     await person.cluster.power_on("fra")
 
     # As long as it may be alive, this is refused, rightly.
-    await person.misses("ams", "which led alone")
+    await person.misses("ams", ", which ran alone, is silent")
     refused = await person.types("failover")
     assert (refused.status, "--accept-data-loss" in refused.err) == (64, True)
     forced = await person.done("failover", "--accept-data-loss", "--yes", "--to", "fra")
@@ -149,7 +149,7 @@ async def test_in_a_pause_a_person_can_replace_a_primary_whose_host_is_gone(pers
     """Only that host could end the pause early; the other one lacks nothing."""
     await person.done("pause", "--for", "2h")
     await person.lab.power_loss("ams")
-    await person.misses("ams", "which led")
+    await person.misses("ams", " is silent")
     forced = await person.done("failover", "--accept-data-loss", "--yes")
     assert "fra holds whatever it acknowledged: nothing is lost" in " ".join(forced.err.split())
     await person.done("resume")

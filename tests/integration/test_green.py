@@ -42,7 +42,7 @@ async def test_a_member_of_etcd_that_is_down_is_told_before_the_next_failure(her
     member.kill()
     await member.wait()
     status = await _tells(here, "FM661")
-    assert "etcd on wit is not well" in status["findings"][0]["what"]
+    assert "etcd member on wit is unhealthy" in status["findings"][0]["what"]
     assert (await here.types("status", "--strict")).status == 1
     health = await here.asks("ams", "/health")
     assert (health.status, health.json["green"]) == (200, False), "a load balancer goes on"

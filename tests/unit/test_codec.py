@@ -101,7 +101,7 @@ def test_what_is_not_a_state_is_refused_with_one_error(record: bytes | str) -> N
 
 def test_an_unreadable_record_of_a_newer_version_is_named_as_such() -> None:
     newer = {**to_data(STATE), "v": VERSION + 1, "mode": "quorum"}
-    with pytest.raises(RecordUnreadable, match=f"of version {VERSION}, but {VERSION + 1}"):
+    with pytest.raises(RecordUnreadable, match=f"version {VERSION} .* version {VERSION + 1}"):
         from_data(ClusterState, newer)
 
 

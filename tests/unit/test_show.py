@@ -29,7 +29,7 @@ def test_what_is_lacking_comes_with_its_command_and_where_to_type_it() -> None:
     text = drawn(status_of(view(survey=survey), None, NOW_S).model_dump(mode="json"))
     customers, cause, command, *_ = text.splitlines()
     assert customers.endswith("your customers are served, but the next failure would stop them")
-    assert "etcd on wit is not well" in cause
+    assert "etcd member on wit is unhealthy" in cause
     assert command.strip() == "next, on wit: systemctl status flightmode-etcd"
 
 

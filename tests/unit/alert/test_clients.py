@@ -46,8 +46,8 @@ def test_the_cause_names_the_proxy_and_its_reason() -> None:
     (signal,) = client_signals([said(turned_away=3, waits_s=12.0, why="timed out")])
     assert (signal.code, signal.subject) == (ClientsTurnedAway.code, "web")
     assert signal.cause == (
-        "The cluster is well, but at the proxy on web a client has waited for 12 s and 3 were "
-        "turned away within a minute: timed out."
+        "The cluster is healthy, but at the proxy on web a client has waited for 12 s and 3 "
+        "clients were turned away within a minute: timed out."
     )
 
 

@@ -37,7 +37,7 @@ def test_a_delivery_ends_it() -> None:
 def test_another_address_of_theirs_is_enough_to_reach_them() -> None:
     by_mail = replace(REFUSED, by="mailto")
     assert told(by_mail) == [
-        "Jo is reached by mailto only: Telegram refused the message: HTTP 401."
+        "Jo can only be reached by mailto: Telegram refused the message: HTTP 401."
     ]
     assert (unreached([by_mail]), unreached([REFUSED])) == ({}, {"jo": REFUSED.why})
 

@@ -23,9 +23,9 @@ def test_an_alarm_begins_with_the_customers_and_ends_with_what_to_type() -> None
     assert text.title == "shop: Your customers can't save anything."
     assert text.body.splitlines() == [
         "No primary. (since 01 Jan 00:00 UTC)",
-        "Type: flightmode status",
+        "Run: flightmode status",
         "More: flightmode explain FM902",
-        "Without a phone button: flightmode ack A1",
+        "To acknowledge without a button: flightmode ack A1",
     ]
     assert (text.loud, text.question) == (True, "A1-0-alarm")
 

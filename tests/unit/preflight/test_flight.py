@@ -68,7 +68,7 @@ def test_a_token_that_lasts_or_never_ends_is_no_reason_to_stay() -> None:
     facts = replace(GOOD, tokens=tokens)
     assert against(facts) == []
     told = [each.evidence for each in checks(facts) if each.name == "tokens"]
-    assert told == ["the key ends in 9 days", "the token never ends"]
+    assert told == ["the key expires in 9 days", "the token never expires"]
 
 
 @pytest.mark.parametrize(
@@ -78,29 +78,29 @@ def test_a_token_that_lasts_or_never_ends_is_no_reason_to_stay() -> None:
         ({"last_failover_wall_s": NOW - HOUR_S}, "calm", "60 min ago"),
         ({"alarms": ("FM902",)}, "calm", "FM902"),
         ({"alarms": None}, "calm", "can't be read"),
-        ({"readings": measured(fra=replace(busy("fra"), cores=1))}, "capacity", "100% of the proc"),
+        ({"readings": measured(fra=replace(busy("fra"), cores=1))}, "capacity", "100% of the CPU"),
         ({"readings": measured(fra=busy("fra", disk_size=50 * GIB))}, "capacity", "would not fit"),
-        ({"readings": measured(fra=busy("fra", connections_max=65))}, "capacity", "have 70, and"),
+        ({"readings": measured(fra=busy("fra", connections_max=65))}, "capacity", "have 70 incl"),
         (
             {"readings": measured(fra=busy("fra", connections_max=0))},
             "capacity",
-            "has not said how",
+            "has not reported how",
         ),
         ({"backups": None}, "backup", "no backup"),
         ({"backups": Backups(NOW - 600, NOW)}, "backup", "10 min old"),
-        ({"backups": Backups(NOW, None)}, "rehearsal", "rehearsal yet"),
+        ({"backups": Backups(NOW, None)}, "rehearsal", "rehearsed yet"),
         ({"backups": Backups(NOW, NOW - 9 * DAY_S)}, "rehearsal", "9 days ago"),
         ({"backups": Backups(NOW, NOW, None, "disk full")}, "rehearsal", "disk full"),
         (
             {"readings": measured(ams=busy("ams", grows=GIB // 2))},
             "disk",
-            "ams is full in",
+            "ams will be full in",
         ),
-        ({"certificates_end_wall_s": NOW + DAY_S}, "certificates", "24 h more"),
-        ({"app_certificates": {"web": NOW + DAY_S}}, "certificates", "web's proxy ends in 24 h"),
-        ({"tokens": (Token("the key", NOW + DAY_S),)}, "tokens", "the key ends in 24 h"),
-        ({"tokens": (Token("the key", NOW - DAY_S),)}, "tokens", "the key has ended"),
-        ({"tokens": (Token("the key", None, "nobody said"),)}, "tokens", "when the key ends: nobo"),
+        ({"certificates_end_wall_s": NOW + DAY_S}, "certificates", "another 24 h"),
+        ({"app_certificates": {"web": NOW + DAY_S}}, "certificates", "web's proxy expires in 24 h"),
+        ({"tokens": (Token("the key", NOW + DAY_S),)}, "tokens", "the key expires in 24 h"),
+        ({"tokens": (Token("the key", NOW - DAY_S),)}, "tokens", "the key has expired"),
+        ({"tokens": (Token("the key", None, "nobody said"),)}, "tokens", "the key expires: nobo"),
         ({"answered": {"jo": NOW, "anna": None}}, "people", "anna has never"),
         ({"answered": {"jo": NOW}}, "people", "no deputy"),
         ({"deputies": ()}, "people", "nobody is marked as deputy"),
@@ -109,7 +109,7 @@ def test_a_token_that_lasts_or_never_ends_is_no_reason_to_stay() -> None:
         (
             {"readings": measured(ams=busy("ams", updates=3))},
             "updates",
-            "ams lacks 3",
+            "ams is missing 3",
         ),
         (
             {"readings": measured(fra=busy("fra", reboot="linux-image"))},
@@ -125,7 +125,7 @@ def test_a_token_that_lasts_or_never_ends_is_no_reason_to_stay() -> None:
         (
             {"dependencies": (replace(PAYMENTS, certificate_ends_wall_s=NOW + DAY_S),)},
             "dependencies",
-            "certificate of payments ends in 24 h",
+            "certificate of payments expires in 24 h",
         ),
         (
             {
@@ -134,19 +134,19 @@ def test_a_token_that_lasts_or_never_ends_is_no_reason_to_stay() -> None:
                 )
             },
             "dependencies",
-            "domain pay.example of payments ends in 24 h",
+            "domain pay.example of payments expires in 24 h",
         ),
         (
             {"dependencies": (replace(PAYMENTS, domain_ends_wall_s=NOW - DAY_S),)},
             "dependencies",
-            "has ended",
+            "has expired",
         ),
         (
             {"dependencies": (replace(PAYMENTS, domain_problem="its registry is silent"),)},
             "dependencies",
             "its registry is silent",
         ),
-        ({"dependencies": (Dependency("old", True, "ok"),)}, "dependencies", "nobody has asked"),
+        ({"dependencies": (Dependency("old", True, "ok"),)}, "dependencies", "not been looked up"),
     ],
 )
 def test_each_defect_is_a_no_go_for_its_reason(

@@ -62,7 +62,7 @@ def test_a_failover_is_no_calm_day_although_the_primary_was_put_back() -> None:
     assert calm([*HISTORY, changed(30, "ams was silent for 2.0 s"), back]) is None
     itself = changed(3, f"switchover asked for by ams, {DISK_FULL}")
     assert "3 h ago" in str(calm([*HISTORY, itself]))
-    assert "nobody can say" in str(calm(None))
+    assert "last failover is unknown" in str(calm(None))
 
 
 def test_a_node_that_was_away_today_is_no_calm_day() -> None:
@@ -84,7 +84,7 @@ def test_a_node_that_does_not_say_when_its_certificate_ends_is_no_pass() -> None
     answers = Answers({**STATUS, "nodes": nodes}, None, None, None, None)
     found = checks(facts_from(answers, Expected({}, ()), NOW, NOW + 86400))
     (line,) = (each for each in found if each.name == "certificates")
-    assert (line.go, line.evidence[-5:]) == (False, ": wit")
+    assert (line.go, line.evidence[-8:]) == (False, " for wit")
 
 
 def test_what_nobody_answers_is_a_no_go() -> None:
@@ -110,12 +110,12 @@ def test_a_person_whom_the_last_message_did_not_reach_is_a_no_go() -> None:
 
 def test_a_service_counts_that_was_asked_lately() -> None:
     assert wrong_with_shop(readings(NOW - 30)) == []
-    assert wrong_with_shop(readings(NOW - 3600)) == ["shop: no steward has asked it lately"]
-    assert wrong_with_shop(None) == ["shop: no steward has asked it lately"]
+    assert wrong_with_shop(readings(NOW - 3600)) == ["shop: no steward has checked it recently"]
+    assert wrong_with_shop(None) == ["shop: no steward has checked it recently"]
 
 
 def test_a_newer_node_may_say_more_than_this_version_knows() -> None:
     assert wrong_with_shop(readings(NOW - 30, colour="green")) == []
     older = readings(NOW - 30)
     del older["dependencies"][0]["domain_problem"]
-    assert "nobody has asked yet" in wrong_with_shop(older)[0]
+    assert "not been looked up yet" in wrong_with_shop(older)[0]

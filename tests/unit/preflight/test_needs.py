@@ -67,7 +67,7 @@ DEFECTS: dict[str, tuple[dict[str, object], str, str]] = {
         "FM652",
         "its Postgres is stopped",
     ),
-    "alone": ({"store": told(state=SOLO)}, "FM654", "nobody takes over"),
+    "alone": ({"store": told(state=SOLO)}, "FM654", "none takes over"),
     "a pause": ({"store": told(state=PAUSED)}, "FM655", "paused by ada"),
     "a standby that does not stream": (
         {"store": told(member("fra", streaming=False))},
@@ -77,27 +77,27 @@ DEFECTS: dict[str, tuple[dict[str, object], str, str]] = {
     "a standby with other work": (
         {"store": told(member("fra", job=JobKind.SETTINGS))},
         "FM657",
-        "busy with its settings",
+        "busy applying its settings",
     ),
     "much to replay": ({"store": told(member("fra", position=AHEAD))}, "FM658", "200 MB"),
     "a loop of crashes": (
         {"store": told(state=replace(STATE, crashes_wall_s=(WALL_S - 60, WALL_S - 30)))},
         "FM659",
-        "died 2 times",
+        "crashed 2 times",
     ),
     "etcd does not answer": ({"store": told(reachable=False)}, "FM660", "does not answer wit"),
     "etcd takes no writes": (
         {"store": told(reachable=False, refuses_since_s=NOW_S - 9)},
         "FM660",
-        "takes no writes",
+        "accepts no writes",
     ),
-    "a member of etcd is stopped": ({"survey": votes("ams", "fra")}, "FM661", "etcd on wit"),
+    "a member of etcd is stopped": ({"survey": votes("ams", "fra")}, "FM661", "member on wit"),
     "a member of etcd comes and goes": (
         {"survey": votes(*ALL, ailed=(("fra", NOW_S - 10),))},
         "FM661",
-        "etcd on fra comes and goes",
+        "etcd member on fra is unstable",
     ),
-    "an agent is dead": ({"store": SILENT}, "FM662", "the agent of fra has said nothing for 30 s"),
+    "an agent is dead": ({"store": SILENT}, "FM662", "the agent of fra has been silent for 30 s"),
     "a machine is dead": (
         {"store": NO_WITNESS, "survey": votes("ams", "fra")},
         "FM669",
@@ -107,7 +107,7 @@ DEFECTS: dict[str, tuple[dict[str, object], str, str]] = {
     "the primary's fence is dead": (
         {"store": told(member("ams", fence_level=NO_FENCE))},
         "FM663",
-        "neither started nor promoted",
+        "can't be started or promoted",
     ),
     "a disk fills": ({"store": told(member("ams", disk_free=0.15))}, "FM664", "15%"),
     "a disk is nearly full": ({"store": told(member("fra", disk_free=0.05))}, "FM665", "5%"),
@@ -119,7 +119,7 @@ DEFECTS: dict[str, tuple[dict[str, object], str, str]] = {
     "certificates end": (
         {"store": told(member("fra", certificate_ends_wall_s=WALL_S + 9.5 * 86400))},
         "FM666",
-        "end in 10 days",
+        "expire in 10 days",
     ),
     "a restart is due": (
         {"store": told(member("ams", pending_restart=("port",)))},
@@ -130,17 +130,17 @@ DEFECTS: dict[str, tuple[dict[str, object], str, str]] = {
     "a library is missing": (
         {"store": told(ready("fra", missing_libraries=("ip4r (shop)",)))},
         "FM670",
-        "fra has no library ip4r, which the database shop uses",
+        "fra is missing the library ip4r, which the database shop uses",
     ),
     "a setting differs": (
         {"store": told(ready("ams", settings=("work_mem=0000",)))},
         "FM671",
-        "another work_mem than ams. A value from ALTER SYSTEM overrides flightmode.toml",
+        "fra and ams differ in work_mem. A value from ALTER SYSTEM overrides flightmode.toml",
     ),
     "no room for the clients": (
         {"store": told(ready("fra", connections=95))},
         "FM672",
-        "find room",
+        "would not all fit",
     ),
     "a proxy is cut off": (
         {"store": told(ready("fra", clients=())), "policy": replace(POLICY, proxies=("10.0.0.9",))},
@@ -155,10 +155,10 @@ DEFECTS: dict[str, tuple[dict[str, object], str, str]] = {
     "a node that has just started": (
         {"store": told(member("fra", readiness=None))},
         "FM680",
-        "it has just started, or its checks fail",
+        "it just started, or its checks are failing",
     ),
-    "nobody has looked at etcd": ({"survey": NOT_SURVEYED}, "FM680", "members of etcd"),
-    "an old look at etcd": ({"survey": votes(*ALL, ago_s=61)}, "FM680", "members of etcd"),
+    "nobody has looked at etcd": ({"survey": NOT_SURVEYED}, "FM680", "etcd members"),
+    "an old look at etcd": ({"survey": votes(*ALL, ago_s=61)}, "FM680", "etcd members"),
     "a problem": (
         {"store": told(member("fra", problem="FM608: a rewind was begun"))},
         "FM608",
@@ -202,7 +202,7 @@ KINDS = [kind for name, kind in vars(JobKind).items() if name.isupper()]
 @pytest.mark.parametrize("streaming", [True, False])
 def test_work_is_told_in_words(kind: str, streaming: bool) -> None:
     (found,) = seen_by(store=told(member("fra", job=kind, streaming=streaming)))
-    assert re.search(r"busy with (a|its|the) \w+", found.what), found.what
+    assert re.search(r"busy \w+ing \w+", found.what), found.what
 
 
 def test_work_that_only_another_version_knows_is_told_by_its_name() -> None:
@@ -214,7 +214,7 @@ def test_crashes_send_nobody_to_the_log_of_who_leads_now() -> None:
     """They were on the primaries before it."""
     (found,) = seen_by(store=told(state=replace(STATE, crashes_wall_s=(WALL_S - 60, WALL_S - 30))))
     assert found.node is None
-    assert "the log of the node that was primary then" in found.what
+    assert "the log of the node that was primary at the time" in found.what
 
 
 def test_alarms_come_first() -> None:
@@ -230,7 +230,7 @@ def test_a_primary_that_was_alone_and_is_lost_has_a_way_out() -> None:
     gone = store(seen(member("ams"), 3600), seen(member("fra", streaming=False)), state=SOLO)
     found = seen_by(store=gone, survey=votes("fra", "wit"))
     assert found[0].code == "FM653"
-    assert "only ams holds every commit. Bring it back first" in found[0].what
+    assert "only ams has every commit. Try to bring ams back first" in found[0].what
 
 
 def test_a_lonely_primary_whose_agent_is_silent_is_not_given_up() -> None:
@@ -239,7 +239,7 @@ def test_a_lonely_primary_whose_agent_is_silent_is_not_given_up() -> None:
     about = view("wit", store=silent, survey=votes("ams", "wit"))
     found = findings_at(about, about.now_s)
     assert (found[0].code, found[0].level, found[0].node) == ("FM653", Level.ALARM, "ams")
-    assert "may still serve" in found[0].what
+    assert "may still be serving" in found[0].what
     assert found[0].remedy == "systemctl restart flightmode-agent"
     said = headline(facts_of(about, route(about)), found)
     assert said == "wit can't tell whether your customers are served: ams is silent"

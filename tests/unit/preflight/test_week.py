@@ -28,4 +28,4 @@ def test_today_is_not_over_and_an_eighth_day_is_forgotten() -> None:
         assert len(week.days) <= 8
         week = with_look(week, f"2026-12-{day:02}", [AWAY if day == 14 else GO])
     title, text = told(week, "2026-12-14") or ("", "")
-    assert (title, text) == ("you could have flown on 7 of 7 days", "Nothing stood against it.")
+    assert (title, text) == ("you could have flown on 7 of 7 days", "Nothing stood in the way.")

@@ -15,7 +15,7 @@ def test_a_flood_of_refused_logins_is_a_few_lines_and_their_number() -> None:
     told = [line for at in range(5000) for line in telling.lines("login_refused", REFUSED, at / 99)]
     assert len(told) == PER_MINUTE
     assert list(telling.due(61.0)) == [
-        ("login refused: more of them", {"count": 5000 - PER_MINUTE})
+        ("login refused: similar lines suppressed", {"count": 5000 - PER_MINUTE})
     ]
     assert list(telling.due(130.0)) == []
     assert len(list(telling.lines("login_refused", REFUSED, 131.0))) == 1
