@@ -390,7 +390,7 @@ class SimPostgres:
         if self._server.data is None:
             raise SourceNotReady("there is no data directory")
         if self._server.chance(self._server.weather.backups_away):
-            raise ArchiveUnreachable("the storage of the backups does not answer")
+            raise ArchiveUnreachable("the backup storage does not answer")
         await refill(self._server, member, self._takes)
 
     async def rewind(self, member: str) -> None:

@@ -70,7 +70,7 @@ class MemoryArchive:
 
     def _reach(self) -> MemoryRepository:
         if not self._shared.answers:
-            raise ArchiveUnreachable("the storage of the backups does not answer")
+            raise ArchiveUnreachable("the backup storage does not answer")
         return self._shared
 
     async def try_out(self) -> Trial:
@@ -80,7 +80,7 @@ class MemoryArchive:
     async def prepare(self) -> None:
         shared = self._reach()
         if shared.owner not in (None, self._system):
-            raise ArchiveTaken("another cluster of this name has its backups there")
+            raise ArchiveTaken("another cluster with the same name has its backups there")
         shared.owner = self._system
 
     async def contents(self) -> Contents:
@@ -104,7 +104,7 @@ class MemoryArchive:
             raise ArchiveError(f"there is no room for {path.name}")
         before = shared.stored.setdefault(path.name, (content, self._wall_s()))
         if before[0] != content:
-            raise ArchiveError(f"{path.name} is stored already, with another content")
+            raise ArchiveError(f"{path.name} is already stored with different content")
 
     async def fetch(self, name: str, into: Path) -> None:
         stored = self._reach().stored
@@ -117,7 +117,7 @@ class MemoryArchive:
         shared.spreads_s.append(spread_s)
         if shared.cut_short:
             shared.cut_short -= 1
-            raise BackupCutShort("the server has ended the connection")
+            raise BackupCutShort("the server closed the connection")
         files = {
             str(path.relative_to(self._data_dir)): path.read_bytes()
             for path in self._data_dir.rglob("*")

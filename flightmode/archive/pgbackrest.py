@@ -57,7 +57,7 @@ class PgBackRest:
         name, words = f"flightmode-check-{secrets.token_hex(8)}", secrets.token_hex(32)
         await self._ask(commands.trial(self._config, "put", name), words.encode())
         if await self._ask(commands.trial(self._config, "get", name)) != words:
-            raise ArchiveError("the storage of the backups does not give back what it was given")
+            raise ArchiveError("the backup storage returned different data than was written")
         deletes = True
         try:
             await self._ask(commands.trial(self._config, "rm", name))

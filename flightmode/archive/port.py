@@ -1,4 +1,4 @@
-"""What a repository promises.
+"""The interface to a backup repository.
 
 Two implementations, one contract suite (tests/contract/test_archive.py): `archive/pgbackrest.py`
 (the real one) and `archive/memory.py`.  Every call ends within a deadline.  Every call raises

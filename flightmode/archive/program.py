@@ -61,7 +61,7 @@ async def run(
         raise ProgramMissing(text, hint=f"apt-get install {PROGRAM}") from None
     except TimeoutError:
         verb = next((word for word in argv[1:] if not word.startswith("-")), "")
-        text = f"the storage of the backups did not answer within {within_s:g} s ({verb})"
+        text = f"the backup storage did not answer within {within_s:g} s ({verb})"
         raise ArchiveUnreachable(text) from None
     if ended.status == 0:
         return ended.output
@@ -72,16 +72,16 @@ def error_of(told: str) -> ArchiveError:
     """The kind of error, from the words of pgBackRest."""
     if _TOO_OLD in told:
         text = (
-            "the pgBackRest of this machine knows no SFTP: upgrade the database nodes to Debian "
-            "13, or choose another `kind` in [backup] of flightmode.toml"
+            "pgBackRest on this machine does not support SFTP: upgrade the database nodes to "
+            "Debian 13, or choose another `kind` in [backup] of flightmode.toml"
         )
         return ArchiveError(text, hint="sensible-editor /etc/flightmode/flightmode.toml")
     if _UNREADABLE.search(told):
-        return ArchiveRefused("the backups were encrypted with another passphrase than this one")
+        return ArchiveRefused("the backups were encrypted with a different passphrase")
     kind = next((kind for words, kind in _KINDS if re.search(words, told)), ArchiveError)
     answer = _OF_S3.search(told)
     if answer is not None:
-        return kind(f"the storage of the backups says {answer[1]}: {answer[2]}")
+        return kind(f"the backup storage says {answer[1]}: {answer[2]}")
     # What follows is advice for who runs pgBackRest by hand, and whole requests.
     said = re.split(r"HINT:|\*\*\*", told[max(told.find("ERROR:"), 0) :])[0]
     return kind(f"pgBackRest says: {' '.join(said.split())[:_SHOWN]}")

@@ -22,7 +22,7 @@ def moment(text: str, now_s: float, zone: tzinfo) -> float:
     """A past moment as unix time.  `zone`: that of the person.  Raises MomentUnclear."""
     found_s = _read(text.strip(), now_s, zone)
     if found_s > now_s:
-        raise MomentUnclear(f"{told(found_s, zone)} has not come yet")
+        raise MomentUnclear(f"{told(found_s, zone)} is in the future")
     return found_s
 
 
@@ -33,7 +33,7 @@ def moment_ahead(text: str, now_s: float, zone: tzinfo) -> float:
         return now_s + int(ahead[1]) * _SECONDS[ahead[2][0]]
     found_s = _read(text.strip(), now_s, zone)
     if found_s <= now_s:
-        raise MomentUnclear(f"{told(found_s, zone)} is over")
+        raise MomentUnclear(f"{told(found_s, zone)} is in the past")
     return found_s
 
 
@@ -48,7 +48,7 @@ def _read(text: str, now_s: float, zone: tzinfo) -> float:
         found_s = _in_zone(f"{full[1]}{full[2] or ''}", zone)
     else:
         examples = '"2026-12-21 14:03", "14:03" (today) or "5 minutes ago"'
-        raise MomentUnclear(f"{text!r} is no time: write it like {examples}")
+        raise MomentUnclear(f"{text!r} is not a valid time: write it like {examples}")
     return found_s
 
 
@@ -57,7 +57,7 @@ def _in_zone(text: str, zone: tzinfo) -> float:
     try:
         found = datetime.fromisoformat(text)
     except ValueError as wrong:
-        raise MomentUnclear(f"{text!r} is no time: {wrong}") from None
+        raise MomentUnclear(f"{text!r} is not a valid time: {wrong}") from None
     if found.tzinfo is not None:
         return found.timestamp()
     first, second = (found.replace(tzinfo=zone, fold=fold) for fold in (0, 1))
@@ -65,9 +65,9 @@ def _in_zone(text: str, zone: tzinfo) -> float:
         return first.timestamp()
     back = datetime.fromtimestamp(first.timestamp(), UTC).astimezone(zone).replace(tzinfo=None)
     if back != found:
-        raise MomentUnclear(f"{text} never came: the clocks were set forward over it")
+        raise MomentUnclear(f"{text} does not exist: the clocks were set forward and skipped it")
     both = " or ".join(f'"{each.isoformat(" ", "seconds")}"' for each in (first, second))
-    raise MomentUnclear(f"{text} came twice, as the clocks were set back: write {both}")
+    raise MomentUnclear(f"{text} is ambiguous because the clocks were set back: write {both}")
 
 
 def told(wall_s: float, zone: tzinfo) -> str:

@@ -1,1 +1,1 @@
-"""This machine: how busy it is, and whether Debian waits for something."""
+"""This machine: its load, and whether Debian needs updates or a reboot."""

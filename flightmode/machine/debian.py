@@ -50,7 +50,7 @@ class DebianMachine:
             reason = "apt does not answer" if isinstance(failure, TimeoutError) else str(failure)
             return Upkeep(_reboot(), unseen=reason)
         old_s = time.time() - _fetched_s(Path("/" if lists is None else lists[1]))
-        unseen = f"apt's lists are {old_s / 86400:.0f} days old" if old_s > _OLD_S else ""
+        unseen = f"apt's package lists are {old_s / 86400:.0f} days old" if old_s > _OLD_S else ""
         return Upkeep(_reboot(), security_updates(told), unseen)
 
 

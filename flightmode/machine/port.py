@@ -1,4 +1,4 @@
-"""What can be seen of a machine."""
+"""The interface to a machine's load and pending updates."""
 
 from dataclasses import dataclass
 from typing import Protocol

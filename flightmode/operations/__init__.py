@@ -1,1 +1,1 @@
-"""What a person does to a whole cluster: each verb of `flightmode` calls one function here."""
+"""Operations on a whole cluster: each verb of `flightmode` calls one function here."""

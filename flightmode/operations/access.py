@@ -1,4 +1,4 @@
-"""How a command that changes machines reaches the cluster: a port, and the real thing."""
+"""How a command that changes machines reaches the cluster: a port and its implementation."""
 
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

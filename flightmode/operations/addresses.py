@@ -1,4 +1,4 @@
-"""Whether the nodes of flightmode.toml are the machines that they were.
+"""Check that each node in flightmode.toml is still the same machine.
 
 Two machines with one name could both take themselves for the primary of a term: a node's address is
 changed by `flightmode node replace`, and never by an edit of the file.
@@ -51,8 +51,8 @@ async def nobody_has_moved(here: Place, lost: Collection[str] = ()) -> Sequence[
     refuse_moved(found, known)
     if gone:
         text = (
-            f"etcd goes on without {' and '.join(gone)}: nothing was changed. As the member of "
-            "before it would never start: take each as a new one"
+            f"etcd runs without {' and '.join(gone)}: nothing was changed. A removed member of "
+            "etcd can't start again: replace each of these nodes"
         )
         hint = f"flightmode node replace {gone[0]} --config {typed(here.path)}"
         raise RequestWrong(text, hint=hint)
@@ -68,17 +68,15 @@ def refuse_moved(found: Mapping[str, str], known: Sequence[EtcdMember]) -> None:
     told = f"{'; '.join(found.values())}: nothing was changed"
     if name is None:
         text = (
-            f"{told}. If this file is older than an exchange of nodes, use the newer one. Else put "
-            "back what it said: an edit neither renames a node nor brings another one. `node "
-            "replace OLD --by NEW=HOST` exchanges a node, `node add NEW=HOST` brings a third "
-            "database"
+            f"{told}. If a node was replaced since this file was written, use the newer file. "
+            "Otherwise undo the edit: an edit can't rename or add a node. `node replace OLD --by "
+            "NEW=HOST` replaces a node, `node add NEW=HOST` adds a third database node"
         )
         raise RequestWrong(text, hint="flightmode node --help")
     text = (
-        f"{told}. Two machines of one name could both take writes, so an "
-        "edit does not move a node: put back what the file said, and exchange it (`node "
-        f"replace {name} --by NEW=HOST`; when its machine is dead, `node replace {name}` takes "
-        "the file's address)"
+        f"{told}. An edit can't move a node, because two machines with one name could both accept "
+        f"writes. Undo the edit, and run `node replace {name} --by NEW=HOST`. If the old machine "
+        f"is dead, `node replace {name}` uses the address in the file"
     )
     raise RequestWrong(text, hint="flightmode node replace --help")
 
@@ -97,9 +95,9 @@ async def nobody_has_forgotten(
     for name in served & remotes.keys():
         if (await remotes[name].run(_EMPTY)).out.strip() == "empty":
             text = (
-                f"nothing was changed: {name} has no data of etcd, and was a member before. Its "
-                "machine was reinstalled, or its disk was emptied: as the old member it would "
-                "never start. Take it as a new one"
+                f"nothing was changed: {name} was a member of etcd, but has no etcd data. Its "
+                "machine was reinstalled, or its disk was wiped. It can't start as the old member: "
+                "replace the node"
             )
             hint = f"flightmode node replace {name} --config {shlex.quote(str(here.path))}"
             raise HostUnfit(text, hint=hint)

@@ -1,4 +1,4 @@
-"""The authority that `regain` has made takes the place of the one that was lost.
+"""Replace the lost certificate authority with the one that `regain` created.
 
 First every machine trusts both, then each shows a certificate of the new one.  In one step,
 machines that have it already and those that do not would refuse each other.
@@ -53,7 +53,7 @@ async def learn_to_trust(
         async with access.remotes(here, hosts) as remotes:
             await trust(hosts, remotes)
     but = f" but {' and '.join(lost)}" if lost else ""
-    report(f"every machine{but} learns to trust the new authority")
+    report(f"adding the new certificate authority to every machine{but}")
     return await access.roll(here, trust, lost=lost, goes_on=goes_on, wait_s=wait_s, report=report)
 
 
@@ -74,8 +74,8 @@ def _only_these_lack(here: Place, status: dict[str, Any], lost: Collection[str])
     silent = [node["name"] for node in status["nodes"] if not node["heard"]]
     for name in lost:
         if name not in silent or name == status["writes"]:
-            how = "is still the primary" if name in silent else "is still heard of"
-            text = f"{name} {how}: only a node that is lost can be left out"
+            how = "is still the primary" if name in silent else "still responds"
+            text = f"{name} {how}: only a lost node can be left out"
             raise RequestWrong(text, hint=f"flightmode status --config {config}")
     lacking = lacks(status, lost)
     if not lacking:
@@ -84,8 +84,8 @@ def _only_these_lack(here: Place, status: dict[str, Any], lost: Collection[str])
     if status["writes"] in silent or lacks(status, silent):
         raise RequestWrong(text, hint=f"flightmode status --config {config}")
     text += (
-        f". Start {' and '.join(silent)} again. A node that is lost for good can be left out: "
-        "then writes may pause for some seconds"
+        f". Start {' and '.join(silent)} again. If a node is lost for good, you can leave it out; "
+        "writes may then pause for a few seconds"
     )
     names = " --without ".join(silent)
     raise RequestWrong(text, hint=f"flightmode certs renew --without {names} --config {config}")
@@ -97,5 +97,5 @@ def tell_what_is_left(here: Place, report: Report) -> None:
         lost, config = left_out(here.path), f"--config {typed(here.path)}"
         steps = [*(f"flightmode node replace {name} {config}" for name in lost)]
         steps.append(f"{RENEWAL} {config}")
-        text = "the machines still trust the lost authority. To end that, run:"
+        text = "the machines still trust the lost authority. To remove it, run:"
         report(Caution("\n  ".join((text, *steps))))

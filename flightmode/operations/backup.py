@@ -1,4 +1,4 @@
-"""The backups of a cluster: how they stand, one more now, and whether they can be restored."""
+"""Show the backups of a cluster, make a backup now, or rehearse a restore."""
 
 import asyncio
 import time
@@ -31,7 +31,7 @@ _REAL = Pace(time.monotonic, asyncio.sleep)
 def check_configured(here: "Place") -> None:
     """Raises NoBackups."""
     if here.config.backup.kind is None:
-        text = f"{here.path} does not say where backups are kept: set kind in [backup]"
+        text = f"{here.path} does not say where to store backups: set kind in [backup]"
         raise NoBackups(text, hint=f"sensible-editor {here.path}")
 
 
@@ -54,17 +54,17 @@ async def back_up(
         asked |= _newest(found, "backup_duty")
         if found["wish"] in asked:
             if found["problem"] is not None:
-                raise ArchiveError(f"the backup has failed: {found['problem']}")
+                raise ArchiveError(f"the backup failed: {found['problem']}")
             if full and found["wish"] != mine and found["backups"][-1]["kind"] != "full":
-                text = "a newer request has replaced this one, and its backup is not a full one"
+                text = "a newer request replaced this one, and did not make a full backup"
                 raise RequestUnfinished(text, hint="flightmode backup now --full")
             return found
         if found["running"] is not None and not told:
-            report("the backup is being made")
+            report("the backup is running")
             told = True
         watch.look(of_backup(found), pace.now_s())
-    state = "it goes on" if told else "the request stays open"
-    text = f"the backup has not ended within {wait_s:.0f} s; {state}"
+    state = "it is still running" if told else "the request stays open"
+    text = f"the backup did not finish within {wait_s:.0f} s; {state}"
     raise RequestUnfinished(text, hint="flightmode backup list")
 
 
@@ -76,7 +76,9 @@ async def rehearse(
     Raises ArchiveError: the backups could not be restored; RequestUnfinished.
     """
     asked: set[str] = {(await cluster.post("/backups/rehearsal", {})).body["id"]}
-    report("a standby is asked to restore the newest moment, and to look through all of it")
+    report(
+        "asked a standby to restore the backups to the latest point in time and read all the data"
+    )
     async for found, watch in _until(cluster, wait_s, report, pace):
         asked |= _newest(found, "rehearsal_duty")
         if found["rehearsal_wish"] in asked:
@@ -85,7 +87,7 @@ async def rehearse(
                 raise ArchiveError(text)
             return found
         watch.look(of_rehearsal(found), pace.now_s())
-    text = f"no standby has restored the backups within {wait_s:.0f} s; one will when it can"
+    text = f"no standby has restored the backups within {wait_s:.0f} s; the request stays open"
     raise RequestUnfinished(text, hint="flightmode status")
 
 

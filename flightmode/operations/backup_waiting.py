@@ -1,4 +1,4 @@
-"""What keeps a backup or a rehearsal from beginning, when to say so, and when to give up.
+"""Why a backup or a rehearsal has not started, when to report that, and when to give up.
 
 All of it is read from answers of GET /backups.  A node of an earlier version says less, and nothing
 is concluded from what it leaves out.
@@ -42,7 +42,7 @@ def of_backup(found: Mapping[str, Any]) -> Iterator[Obstacle]:
     if found.get("hindrance") is not None:
         yield _storage(found["hindrance"], found)
     elif found["running"] is None:
-        yield Obstacle("idle", "the backup has not begun", "flightmode status", _BEGINS_S, False)
+        yield Obstacle("idle", "the backup has not started", "flightmode status", _BEGINS_S, False)
 
 
 def of_rehearsal(found: Mapping[str, Any]) -> Iterator[Obstacle]:
@@ -91,9 +91,7 @@ class Watch:
         for key, each in there.items():
             lasts_s = now_s - self._since_s[key]
             if each.ends and lasts_s >= _POINTLESS_S:
-                text = (
-                    f"{each.text}\nThe request stays open. It is carried out once this is solved."
-                )
+                text = f"{each.text}\nThe request stays open, and will run once this is fixed."
                 raise RequestUnfinished(text, hint=each.hint)
             if lasts_s >= each.tell_s and key not in self._told:
                 self._told.add(key)

@@ -1,4 +1,4 @@
-"""Issue every certificate again, and bring them to a cluster that serves."""
+"""Reissue every certificate, and install them on a running cluster."""
 
 import asyncio
 import shlex
@@ -94,12 +94,12 @@ async def _replace_authority(here: Place, access: Access, *, wait_s: float, repo
     await learn_to_trust(here, access, lost=(), wait_s=wait_s, report=report)
     leave_out(here.path, ())
     issue(here)
-    report("every machine gets a certificate of the new authority")
+    report("installing a certificate from the new authority on every machine")
     planner = partial(plan_all, here.config, release=None)
     await access.roll(here, planner, lost=(), goes_on=(before,), wait_s=wait_s, report=report)
     for each in (before.parent / "apps" / BEFORE, before):
         await asyncio.to_thread(each.unlink, missing_ok=True)
-    report("no machine trusts the lost authority any more, once it has its last certificate")
+    report("each machine stops trusting the lost authority once it has its final certificate")
 
 
 async def _go_on_without(
@@ -109,8 +109,8 @@ async def _go_on_without(
     lost = sorted({here.known(name) for name in names})
     if not authority_before(here.path).exists():
         text = (
-            "--without is only for a directory that `flightmode regain` has made, until its "
-            f"authority is the only one. Replace {lost[0]} first, and renew the certificates then"
+            "--without only works in a directory made by `flightmode regain`, while the lost "
+            f"authority is still trusted. Replace {lost[0]} first, then renew the certificates"
         )
         hint = f"flightmode node replace {lost[0]} --config {typed(here.path)}"
         raise RequestWrong(text, hint=hint)
@@ -141,7 +141,7 @@ def issue(here: Place) -> None:
     """New keys and certificates in the operator's directory.  Raises BundleMissing."""
     home = here.path.absolute().parent
     if not (home / "ca" / "ca.key").exists():
-        raise BundleMissing(f"{home}/ca/ca.key is missing: only its owner can issue certificates")
+        raise BundleMissing(f"{home}/ca/ca.key is missing: certificates can't be issued without it")
     authority = Authority.load(home / "ca")
     for name, node in here.config.nodes.items():
         authority.issue_node(name, [node.host]).save(home / "nodes" / name / "tls", "node")

@@ -1,4 +1,4 @@
-"""What keeps a cluster from being green, as its status tells."""
+"""Why a cluster is not green, according to its status."""
 
 from typing import Any, Final
 
@@ -20,14 +20,14 @@ def silent_leader(status: dict[str, Any]) -> str | None:
 def concerns(status: dict[str, Any]) -> list[str]:
     """What keeps the cluster from being green, by name; nothing: all is well."""
     stewards = _of_backups(status["backups"]) if "backups" in status else []
-    stewards += [f"the steward of {node} could call nobody" for node in status.get("mute", ())]
+    stewards += [f"the steward of {node} could not alert anyone" for node in status.get("mute", ())]
     if "findings" in status:
         return [*(str(each["code"]) for each in status["findings"]), *stewards]
     state = status["state"]
     if state is None:
         return ["there is no cluster yet"]
     found = [] if status["store_reachable"] else ["etcd does not answer"]
-    found += [] if status["writes"] is not None else ["nobody accepts writes"]
+    found += [] if status["writes"] is not None else ["no node accepts writes"]
     found += [] if state["mode"] == "sync" else ["the primary is alone"]
     found += [] if state["paused_until_wall_s"] is None else ["paused"]
     found += stewards
@@ -35,7 +35,7 @@ def concerns(status: dict[str, Any]) -> list[str]:
         found += [] if node["heard"] else [f"{node['name']} is silent"]
         told = [node["problem"], *node["warnings"]] if node["problem"] else node["warnings"]
         found += [f"{node['name']}: {each}" for each in told]
-        found += [f"{node['name']} waits for a restart"] if node["pending_restart"] else []
+        found += [f"{node['name']} needs a restart"] if node["pending_restart"] else []
     return found
 
 
@@ -49,4 +49,4 @@ def _of_backups(found: dict[str, Any]) -> list[str]:
     if found["rehearsal_problem"] is not None:
         return ["the backups could not be restored"]
     late = found["wall_s"] - found["newest_wall_s"] > _LATE_S
-    return ["nothing newer than ten minutes ago can be restored"] if late else []
+    return ["changes of the last ten minutes can't be restored"] if late else []

@@ -1,4 +1,4 @@
-"""What the nodes have decided, as one story, and whether they would decide so again."""
+"""The decisions of all nodes in time order, and whether a replay gives the same results."""
 
 import os
 from collections import deque

@@ -1,4 +1,4 @@
-"""Take Flightmode off its machines.  The data directories stay."""
+"""Remove Flightmode from its machines.  The data directories stay."""
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -23,8 +23,8 @@ from flightmode.remote.port import Remote
 
 _AUTHORITY_THERE: Final = f"cat {AUTHORITY} 2>/dev/null || true"
 _WHOSE: Final = (
-    "Another cluster runs there. Use the directory that it was made with. Only if that is lost, "
-    "and nobody needs what runs there, say so:"
+    "Another cluster runs there. Use the directory that it was created from. Only if that "
+    "directory is lost and nobody needs that cluster, run:"
 )
 
 
@@ -70,7 +70,10 @@ async def take_down(
         await carry_out(plans, remotes, Release(""), heard)
     for record in (*being_replaced(toml), *being_reinstalled(toml)):
         # There is no cluster any more in which it could go on.
-        report(f"{record.stem} was being exchanged: if its old machine lives, it is as it was")
+        report(
+            f"{record.stem} was being replaced: if its old machine still runs, it was left "
+            "untouched"
+        )
         record.unlink()
     steps = {each.name: [step.title for step in each.steps] for each in plans}
     return Destroyed(steps, kept, [each for each in known if each.name in without])

@@ -1,4 +1,4 @@
-"""Close etcd to applications, once their proxies learn from the nodes who leads.
+"""Close etcd to applications, once their proxies get the leader from the nodes.
 
 The last step of an upgrade from a version whose proxies asked etcd itself, with a certificate that
 could also write there.  Until then such a certificate is let in, so that no proxy is ever blind.
@@ -17,7 +17,7 @@ from flightmode.provision.serving import PYTHON, read
 from flightmode.provision.wanted import OWN_USER, PROXY, wanted
 
 _LOOK_WITHIN_S = 60.0
-_BOTH = "a proxy of before still has clients"
+_BOTH = "an old proxy still has clients"
 _LOOK = f"""
 group=$(systemctl show --property=ControlGroup --value {PROXY})
 [ "$(wc -l < "/sys/fs/cgroup$group/cgroup.procs")" -le 1 ] || echo {shlex.quote(_BOTH)}
@@ -59,13 +59,15 @@ async def certified_anew(here: Place, look: Look, report: Report) -> tuple[str, 
             continue
         lacking = await look(name)
         for words in lacking:
-            report(Caution(f"{name} can still write in etcd: {words}. {_REMEDY}"))
+            report(Caution(f"{name} can still write to etcd: {words}. {_REMEDY}"))
         if not lacking:
             applications.admit_less(home, name)
             anew.append(name)
     if anew:
-        report(f"etcd is closed to {', '.join(anew)}: the nodes tell who leads")
+        report(f"etcd is closed to {', '.join(anew)}: proxies now get the leader from the nodes")
     return tuple(anew)
 
 
-_REMEDY = "Its machine must reach the API of every node (api_port); then run this again"
+_REMEDY = (
+    "Make sure that its machine can reach the API of every node (api_port), then run this again"
+)

@@ -1,4 +1,4 @@
-"""Whom a person may promote although the machine does not."""
+"""Manual failover: when it is refused, which node to promote, and which commits are lost."""
 
 from typing import Any
 
@@ -16,13 +16,19 @@ def refuse_while_alive(status: dict[str, Any]) -> None:
     # One that holds every commit takes over by itself in a moment, but for a pause.
     by_itself = state["mode"] == "sync" and state["paused_until_wall_s"] is None
     if status["writes"] is not None and (leader["heard"] or by_itself):
-        ago = "" if leader["silent_s"] is None else f", heard {duration(leader['silent_s'])} ago"
-        text = f"{status['writes']} leads and is alive{ago}: `flightmode switchover` loses nothing"
+        ago = (
+            "" if leader["silent_s"] is None else f", last seen {duration(leader['silent_s'])} ago"
+        )
+        text = (
+            f"{status['writes']} is the leader and is alive{ago}: use `flightmode switchover`, "
+            "which loses nothing"
+        )
         raise NotNeeded(text)
     if status["writes"] not in (None, status["node"]) and silent_leader(status) is None:
         text = (
-            f"{status['writes']} leads and accepts writes: a standby follows it. Only its agent is "
-            "silent: restart that. To promote another node all the same, first turn its machine off"
+            f"{status['writes']} is the leader and accepts writes: a standby follows it. Only its "
+            "agent is silent: restart the agent. To promote another node anyway, first turn off "
+            "the leader's machine"
         )
         raise NotNeeded(text, hint="flightmode explain FM662")
 
@@ -34,7 +40,7 @@ def has_most(status: dict[str, Any]) -> str:
     """
     nodes = [each for each in _others(status) if each["position"] is not None]
     if not nodes:
-        raise RequestWrong("no other node has said what data it holds; name one by --to")
+        raise RequestWrong("no other node has reported its WAL position: choose a node with --to")
 
     def holds(node: dict[str, Any]) -> tuple[bool, int, int]:
         return node["sync"], node["timeline"] or 0, _bytes(node["position"])
@@ -55,8 +61,9 @@ def _bytes(position: str) -> int:
 def what_is_lost(status: dict[str, Any], target: str) -> str:
     """One in sync has everything: the leader acknowledges nothing that this one lacks."""
     if status["store_reachable"] and target in status["state"]["sync"]:
-        return f"{target} holds whatever it acknowledged: nothing is lost."
+        return f"{target} has every acknowledged commit: nothing is lost."
     return (
-        f"Whatever it acknowledged after the position of {target} is lost to the cluster. If it is "
-        f"only cut off, it may go on to acknowledge commits until it hears of this."
+        "The cluster loses every commit that the leader acknowledged after the position of "
+        f"{target}. If the leader is only cut off, it may keep acknowledging commits until it "
+        "learns of the failover."
     )

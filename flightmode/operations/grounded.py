@@ -1,4 +1,4 @@
-"""Nothing risky begins while the owner is out of reach, unless a person says so."""
+"""Refuse risky commands while the owner is out of reach, unless a person overrides this."""
 
 from typing import Final
 
@@ -7,7 +7,7 @@ from flightmode.operations.ask import by_operator
 from flightmode.operations.client import Answer
 from flightmode.operations.place import Place
 
-_SILENT: Final = "etcd does not answer, and it holds the record of the flight"
+_SILENT: Final = "etcd, which stores the flight, does not answer"
 
 
 async def nobody_flies(here: Place, *, during_flight: bool, is_new: bool = False) -> None:
@@ -27,15 +27,15 @@ async def nobody_flies(here: Place, *, during_flight: bool, is_new: bool = False
     flight = None if alerts is None else alerts["flight"]
     if flight is not None and flight["landed_wall_s"] is None:
         text = (
-            f"{flight['by']} flies, and nobody could help if this goes wrong: wait for the "
+            f"{flight['by']} is flying, so nobody could help if this goes wrong: wait for the "
             "landing, or add --during-flight"
         )
         raise RequestWrong(text, hint="flightmode land")
     known = alerts is not None and alerts.get("flight_known", True)
     if not known and here.config.people and not is_new:
         text = (
-            "nobody can tell whether the owner flies, and nothing was changed. To repair the "
-            f"cluster all the same, add --during-flight. The reason: {silence}"
+            "can't check whether the owner is flying, so nothing was changed. To repair the "
+            f"cluster anyway, add --during-flight. Cause: {silence}"
         )
         raise RequestWrong(text, hint=hint)
 

@@ -1,4 +1,4 @@
-"""When a cluster is whole: nodes, etcd and proxies.  Green means that a loss costs nothing."""
+"""Whether nodes, etcd and proxies are healthy.  Green means that one failure costs nothing."""
 
 import asyncio
 import time
@@ -33,10 +33,10 @@ def lacks(status: dict[str, Any], lost: Collection[str] = ()) -> tuple[str, ...]
     if not status["store_reachable"]:
         found.append(f"etcd does not answer {status['node']}")
     nodes = [node for node in status["nodes"] if node["name"] not in lost]
-    found += [f"nothing is heard of {node['name']}" for node in nodes if not node["heard"]]
+    found += [f"{node['name']} is silent" for node in nodes if not node["heard"]]
     databases = [node for node in nodes if node["kind"] != "witness"]
     standbys = [node for node in databases if node["name"] != status["writes"]]
-    found += [f"{node['name']} does not follow" for node in standbys if not node["streaming"]]
+    found += [f"{node['name']} is not streaming" for node in standbys if not node["streaming"]]
     if standbys and not any(node["sync"] for node in standbys):
         found.append("no standby holds every commit")
     return tuple(found)
@@ -163,10 +163,10 @@ async def _ailing(here: Place, nodes: Sequence[str]) -> tuple[str, ...]:
     well = sum(isinstance(each, EtcdHealth) and each.leader_id != 0 for each in health.values())
     found = [f"an etcd member has not started: {m.peer_urls}" for m in members if not m.name]
     if well < len(nodes):
-        found.append(f"of the etcd members of {', '.join(nodes)}, {len(nodes) - well} are not well")
+        found.append(f"etcd is unhealthy on {len(nodes) - well} of these nodes: {', '.join(nodes)}")
     found += [f"an etcd member has no vote yet: {m.peer_urls}" for m in members if m.learner]
     gone = memberless(members, here.config)
-    found += [f"{name} is no member of etcd" for name in nodes if name in gone]
+    found += [f"{name} is not a member of etcd" for name in nodes if name in gone]
     if len(members) + len(gone) != len(here.config.nodes):
         found.append(f"etcd has {len(members)} members for {len(here.config.nodes)} nodes")
     return tuple(found)

@@ -1,4 +1,4 @@
-"""The whole cluster back to an earlier moment (S11).
+"""Restore the whole cluster to an earlier moment (S11).
 
 The data of that moment are brought up beside the primary, which serves meanwhile.  Then there is a
 pause, and in it:
@@ -73,7 +73,7 @@ class Terms:
         """The same, in a pause in which this node leads that term.  Raises RequestRefused."""
         state, revision = await self.now()
         if (state.term, state.leader) != (term, self.me) or state.pause is None:
-            text = f"{state.leader} leads term {state.term} by now: nothing was changed, try again"
+            text = f"{state.leader} now leads term {state.term}: nothing was changed, try again"
             raise RequestRefused(text, hint="flightmode status")
         return state, revision
 
@@ -99,7 +99,7 @@ class Terms:
             except StoreUnknown:
                 # Carried out or not: the next read tells, for each renewal ends the doubt.
                 await asyncio.sleep(_POLL_S)
-        raise RequestUnfinished("etcd does not answer: PostgreSQL starts again as it was")
+        raise RequestUnfinished("etcd does not answer: PostgreSQL restarts with its data unchanged")
 
     def _entry(self, state: ClusterState) -> Put:
         history = HistoryEntry(
@@ -124,7 +124,7 @@ class GoingBack:
         self.restoring.scratch.check_can_replace()
         state, _ = await self.terms.now()
         if state.leader != self.terms.me:
-            text = f"{state.leader} leads: the cluster goes back on its machine, and this is not it"
+            text = f"{state.leader} is the leader: run the in-place restore on its machine"
             raise RequestWrong(text, hint="flightmode status")
         if state.pause is not None:
             raise RequestWrong("the cluster is paused", hint="flightmode resume")
@@ -149,12 +149,14 @@ class GoingBack:
         ours = await self.restoring.server.written()
         restored = await self.restoring.scratch.written()
         if ours is None or restored.history.timeline <= ours.history.timeline:
-            text = "another node has led meanwhile: nothing was changed, try again"
+            text = (
+                "another node has been the leader in the meantime: nothing was changed, try again"
+            )
             raise MomentUnreachable(text, hint="flightmode status")
 
     async def _replace(self, before: int, wall_s: float) -> tuple[Path, int]:
         """In the term `before`; where the data of before are, and the term that begins."""
-        self.report("PostgreSQL stops, and comes back with the data of that moment")
+        self.report("restarting PostgreSQL with the restored data")
         await self.asks.pause(PAUSE_S)
         try:
             await self.terms.check(before)
@@ -175,10 +177,10 @@ def whole_at(wall_s: float | None, tables: Sequence[str] | None) -> float:
     Raises RequestWrong: nobody named one, or only some tables are meant.
     """
     if tables:
-        text = f"--in-place is for the whole cluster: to get only {tables[0]} back, leave it out"
+        text = f"--in-place restores the whole cluster: omit it to restore only {tables[0]}"
         raise RequestWrong(text, hint="flightmode restore --help")
     if wall_s is None:
-        text = "the whole cluster goes back to a moment that you name by --at"
+        text = "--in-place needs --at: the time to restore the whole cluster to"
         raise RequestWrong(text, hint="flightmode backup list")
     return wall_s
 
@@ -195,7 +197,7 @@ def begun_anew(
         mode=Mode.SOLO,
         sync=(),
         renewal=state.renewal + 1,
-        reason=f"a person went back to {at}",
+        reason=f"a person restored the cluster to {at}",
         since_wall_s=now_s,
         previous=None,
         handover=None,
@@ -215,4 +217,4 @@ async def to_its_end(work: Coroutine[Any, Any, T], report: Report) -> T:
             if task.done():
                 raise
             me.uncancel()
-            report("this can't be left half done: it ends in a few seconds")
+            report("this step can't be interrupted: it finishes in a few seconds")

@@ -106,7 +106,7 @@ def _adopted(adopt: str | None, login: Login, report: Report) -> dict[str, Any]:
         return {}
     host, colon, path = adopt.rpartition(":")
     if colon:
-        report(Caution(f"looking at {path} on {host}, which goes on running"))
+        report(Caution(f"inspecting {path} on {host}; the server keeps running"))
         return asyncio.run(look_from_afar(host, path, login))
     here = inspect(Path(path).absolute())
     return {**as_told(here), "environment": here.brings.environment}
@@ -151,7 +151,7 @@ def _begin(
     path = directory / _TOML
     if path.exists():
         raise AlreadyThere(
-            f"{path} is already there", hint=f"flightmode check --config {typed(path)}"
+            f"{path} already exists", hint=f"flightmode check --config {typed(path)}"
         )
     given = {
         "cluster": {"name": name, **adopted.get("cluster", {})},
@@ -165,7 +165,7 @@ def _begin(
     except ConfigInvalid as wrong:
         # The lines are those of a file that is not written.
         problems = tuple(re.sub(r" \(line \d+\)", "", each) for each in wrong.problems)
-        raise ConfigInvalid("what was given", problems, hint="flightmode init --help") from None
+        raise ConfigInvalid("the command line", problems, hint="flightmode init --help") from None
     with _writing(directory):
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         path.write_text(text)
@@ -179,7 +179,7 @@ def _writing(directory: Path) -> Iterator[None]:
         yield
     except OSError as wrong:
         there = next(each for each in directory.absolute().parents if os.path.exists(each))
-        text = f"can't write into {directory}: {wrong.filename or directory}: {wrong.strerror}"
+        text = f"can't write to {directory}: {wrong.filename or directory}: {wrong.strerror}"
         raise PlaceUnusable(text, hint=f"ls -ld {typed(there)}") from None
 
 

@@ -1,4 +1,4 @@
-"""Where the programs of a node write, and the last lines of it."""
+"""Find the logs of a node, and read their last lines."""
 
 import os
 import shutil
@@ -26,7 +26,7 @@ def refuse_elsewhere(here: Place, asked: str, what: str) -> None:
     """Raises RequestWrong: that node has its logs on another machine."""
     if _is_elsewhere(here, asked):
         login = login_at(here.config, here.config.nodes[asked].host)
-        text = f"the logs of {asked} are on its own machine; this one has none"
+        text = f"the logs of {asked} are on its own machine, not on this one"
         option = "" if what == "agent" else f" --{what}"
         raise RequestWrong(text, hint=f"ssh {login} {PROGRAM} logs{option}")
 

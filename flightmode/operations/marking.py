@@ -40,6 +40,6 @@ async def have_marked(store: Store, cluster: str, within_s: float) -> None:
                 return
             why = (stored and stored.problem) or "its steward has not answered"
         if time.monotonic() >= until_s:
-            text = f"The primary has not stored its last changes within {within_s:g} s: {why}"
+            text = f"The primary did not archive its latest changes within {within_s:g} s: {why}"
             raise MomentUnreachable(text, hint="flightmode status")
         await asyncio.sleep(_POLL_S)

@@ -58,7 +58,9 @@ def my_zone() -> tzinfo:
         try:
             return ZoneInfo(named)
         except (ZoneInfoNotFoundError, ValueError):
-            raise RequestWrong(f"TZ names no time zone: {named!r}", hint="timedatectl") from None
+            raise RequestWrong(
+                f"TZ is not a known time zone: {named!r}", hint="timedatectl"
+            ) from None
     local = Path("/etc/localtime")
     if not local.exists():
         return UTC

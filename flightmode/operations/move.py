@@ -22,7 +22,7 @@ async def move_to(
     # It will stand in the place of flightmode.toml: its relative paths count from there.
     target = parse(text, base=here.path.absolute().parent, name=name)
     if target.cluster.name != here.config.cluster.name:
-        wrong = f"{name} is of another cluster, {target.cluster.name}"
+        wrong = f"{name} belongs to another cluster, {target.cluster.name}"
         raise RequestWrong(wrong, hint="flightmode move --help")
     moving = Replacing(here.path, wait_s=wait_s, report=report, access=access)
     await _exchange_all(moving, target, access, wait_s=wait_s, report=report)
@@ -47,7 +47,7 @@ async def _exchange_all(
             break
         await moving.exchange(exchange)
     for name in _apps(moving).keys() - target.provision.apps.keys():
-        report(f"{name} is no machine of an application any more: its proxy is left running")
+        report(f"{name} is no longer an application machine: its proxy is left running")
 
 
 async def _bring(moving: Replacing, access: Access, *, wait_s: float, report: Report) -> None:

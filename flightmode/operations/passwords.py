@@ -1,4 +1,4 @@
-"""New passwords for Flightmode's own roles, on a cluster that serves.
+"""New passwords for Flightmode's own roles, on a running cluster.
 
 PostgreSQL knows one password for a role, and whoever is connected stays connected.  So all nodes
 get the new files first, and only then the roles change, within a second.  Whoever has to connect
@@ -46,11 +46,11 @@ async def renew_passwords(
         )
         # Before the nodes have them: what is cut off here is carried on by whatever comes next.
         await asyncio.to_thread(_keep, here, fresh)
-        report("all nodes get the new passwords")
+        report("installing the new passwords on all nodes")
         renaming = zip(hosts, moves, strict=True)
         await asyncio.gather(*(_rename(h.name, remotes[h.name], move) for h, move in renaming))
     for name in _primary_last(here, primary):
-        report(f"{name} goes by them")
+        report(f"applying the new passwords on {name}")
         await access.ask(here, Asking("/reload", {"node": name}, wait_s))
     return tuple(OWN)
 
@@ -82,7 +82,7 @@ def _keep(here: Place, fresh: Mapping[str, str]) -> None:
 async def _rename(name: str, remote: Remote, move: str) -> None:
     ran = await remote.run(move)
     if ran.status != 0:
-        raise StepFailed(f"{name} did not take its new passwords: {ran.err.strip()}")
+        raise StepFailed(f"{name} could not install its new passwords: {ran.err.strip()}")
 
 
 def _primary_last(here: Place, primary: str) -> list[str]:

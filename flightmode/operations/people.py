@@ -25,15 +25,15 @@ _POLL_S = 1.0
 
 _HALF_PAGE: Final = """
 For {name}. Send the file {path}
-and its password on two different ways.
+and its password through two different channels.
 
   1. Open the file on your phone or computer. The password is {password}
   2. Open {url} and choose the certificate "Flightmode".
-     Your browser may warn of an unknown authority: that is expected here.
-  3. The first line says how the service is. When it is green, there is nothing to do.
-  4. When it is red, press "I'm on it", so that nobody else is called.
-  5. Do what the lines below it say, or call somebody who can. "Let the standby take over" is
-     safe: nothing is lost by it.
+     Your browser may warn about an unknown certificate authority: that is expected.
+  3. The first line shows the state of the service. If it is green, there is nothing to do.
+  4. If it is red, press "I'm on it", so that nobody else is called.
+  5. Follow the instructions below that line, or call somebody who can.
+     "Let the standby take over" is safe: it loses no data.
 """
 
 
@@ -43,9 +43,9 @@ def add_person(here: Place, key: str, person: Person, addresses: Sequence[str]) 
     Nothing is written unless all of it is right.  Raises AddressWrong, RequestWrong, ConfigInvalid.
     """
     if re.match(NAME, key) is None:
-        raise RequestWrong(f"{key!r} is no name: use small letters, digits, - and _")
+        raise RequestWrong(f"{key!r} is not a valid name: use lower-case letters, digits, - and _")
     if not addresses:
-        text = f"without an address no alert reaches {key}: --address ntfy://some-long-secret-word"
+        text = f"{key} needs an address for alerts: --address ntfy://some-long-secret-word"
         raise AddressWrong(text)
     for address in addresses:
         channel(address)
@@ -82,7 +82,7 @@ def remove_person(here: Place, key: str) -> None:
     """Nobody calls them any more.  Raises RequestWrong: there is no such person."""
     if key not in here.config.people:
         names = ", ".join(here.config.people) or "nobody"
-        raise RequestWrong(f"there is no {key!r} in [people]; there is {names}")
+        raise RequestWrong(f"there is no {key!r} in [people]; it lists {names}")
     replace_text(here.path, without_person(text_of(here.path), key))
     (here.path.absolute().parent / "secrets" / people_secret(key)).unlink(missing_ok=True)
 
@@ -102,7 +102,7 @@ async def greet(cluster: str, addresses: Sequence[str]) -> Sequence[str]:
     for address in addresses:
         one = channel(address)
         try:
-            text = "Alerts of your database cluster will arrive here."
+            text = "Alerts from your database cluster will arrive here."
             await one.send(Note(f"{cluster}: hello", text))
             reached.append(one.label)
         finally:

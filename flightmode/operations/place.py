@@ -30,7 +30,7 @@ class Place:
         if found is not None:
             return found
         names = ", ".join(self.config.nodes)
-        text = f"which node is this machine? Name it by --node; these are: {names}"
+        text = f"can't tell which node this machine is: name it with --node; choose from: {names}"
         raise NodeUnnamed(text)
 
     def known(self, name: str) -> str:
@@ -47,7 +47,7 @@ class Place:
         for name in names:
             if name not in self.machines:
                 there = ", ".join(self.machines)
-                raise RequestWrong(f"there is no machine {name!r}; these are: {there}")
+                raise RequestWrong(f"there is no machine {name!r}; choose from: {there}")
         return [name for name in self.machines if name in names]
 
     def host_of(self, machine: str) -> str:

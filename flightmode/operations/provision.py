@@ -96,7 +96,7 @@ async def provision(
         )
     settled_s = time.monotonic()
     steps = sum(len(each.steps) for each in plans)
-    report(f"{steps} steps done" if steps else "nothing to do: all is as it should be")
+    report(f"{steps} steps done" if steps else "nothing to do: everything is up to date")
     status = await _settled(here, names, wait_s, lost)
     await wait_until_serving(here, planned.hosts, wait_s)
     if {*here.config.nodes, *here.config.provision.apps} <= set(names):
@@ -143,7 +143,7 @@ def _check_passphrase(here: Place) -> None:
     """A new one would be made, and would open nothing.  Raises BundleMissing."""
     path = here.path.absolute().parent / "secrets" / PASSPHRASE
     if not path.exists():
-        text = f"{path} is not there: put the copy of it there that you kept elsewhere"
+        text = f"{path} is missing: restore it from the copy that you kept elsewhere"
         raise BundleMissing(text, hint=f"ls -l {path.parent}")
 
 
@@ -164,7 +164,7 @@ async def _planned(
     for words in end_soon(config, toml, names):
         report(Caution(f"{words}: flightmode certs renew --config {here.path}"))
     async with remotes_of(here, hosts) as remotes:
-        report(f"looking at {', '.join(names)}, and building the packages of Flightmode")
+        report(f"checking {', '.join(names)} and building the Flightmode packages")
         # A host that does not fit is reported at once; the build may take a minute.
         await plan_all(config, hosts, remotes, NOTHING_NEW)
         await nobody_has_forgotten(here, known, remotes)

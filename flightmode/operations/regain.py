@@ -35,10 +35,10 @@ def regain(here: Place, node: str, directory: Path) -> Place:
     CertificateInvalid.
     """
     if here.config.nodes[node].kind is NodeKind.WITNESS:
-        text = f"{node} is the witness, which has no keys of the backups: use a database node"
+        text = f"{node} is the witness, which has no backup keys: use a database node"
         raise RequestWrong(text, hint="flightmode regain --help")
     if os.path.exists(directory / _TOML):
-        text = f"{directory / _TOML} is already there"
+        text = f"{directory / _TOML} already exists"
         raise AlreadyThere(text, hint=f"flightmode check --config {typed(directory / _TOML)}")
     places = here.locations(node)
     check_certificate(places.tls_dir, "node")
@@ -60,7 +60,7 @@ def regain(here: Place, node: str, directory: Path) -> Place:
             shutil.copytree(directory / "secrets", home / "secrets", dirs_exist_ok=True)
             write_public(home / _TOML, here.path.read_bytes())
     except OSError as wrong:
-        text = f"can't write into {directory}: {wrong.filename or directory}: {wrong.strerror}"
+        text = f"can't write to {directory}: {wrong.filename or directory}: {wrong.strerror}"
         raise PlaceUnusable(text, hint=f"ls -ld {typed(directory.absolute().parent)}") from None
     return made
 
@@ -82,7 +82,7 @@ def _of_clients(tls_dir: Path, directory: Path) -> None:
     try:
         theirs = besides(both.read_bytes(), (tls_dir / "ca.crt").read_bytes())
     except ValueError:
-        text = f"{both} holds no certificates that can be read"
+        text = f"{both} contains no readable certificates"
         raise CertificateInvalid(text, hint=f"ls -l {typed(both)}") from None
     write_public(directory / CLIENTS, theirs)
 

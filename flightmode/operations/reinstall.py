@@ -1,4 +1,4 @@
-"""A node's machine comes anew: under the same name, bare, at the address of flightmode.toml.
+"""Reinstall a node: a bare machine with the same name, at the address in flightmode.toml.
 
 That it has begun is written down (unfinished.py), with the member of etcd that goes: from then on
 only `flightmode node finish`, or the same command, goes on.
@@ -117,7 +117,7 @@ async def finish_reinstall(
             may_be_replaced(await access.status(here), name, force=True)
         member = await announce(members, here.config, name, gone=gone, held=held)
         known = await listed(members)
-    report(f"{name}: etcd expects a new member in its place")
+    report(f"{name}: etcd now expects it as a new member")
     await cleared(access, here, {name: member}, report=report)
     lost = memberless(known, here.config)
     tell_later({each: why for each, why in away.items() if each not in lost}, report)
@@ -184,7 +184,7 @@ async def _that_answer(access: Access, here: Place, names: Sequence[str]) -> _An
 def tell_later(away: Mapping[str, FlightmodeError], report: Report) -> None:
     """Which machines were left out, and why."""
     for name, failure in away.items():
-        report(f"{name} hears of it later, by `flightmode provision`: {failure.message}")
+        report(f"skipped {name}; update it later with `flightmode provision`: {failure.message}")
 
 
 async def fits(access: Access, here: Place, name: str, others: Sequence[str]) -> None:
@@ -228,7 +228,7 @@ def can_be_spared(
     silent = [n["name"] for n in status["nodes"] if not n["heard"] and n["name"] != name]
     needed = [each for each in silent if number_of(known, each) is not None]
     if needed:
-        text = f"nothing is heard of {' and '.join(needed)}, and etcd can't lack {name} as well: "
+        text = f"no answer from {' and '.join(needed)}, and etcd can't lose {name} as well: "
         text += "start that machine first"
         raise RequestWrong(text, hint=f"flightmode status --config {typed(here.path)}")
 
@@ -238,24 +238,24 @@ def may_be_replaced(status: dict[str, Any], name: str, *, force: bool) -> None:
     silent = [node["name"] for node in status["nodes"] if not node["heard"]]
     if not status["store_reachable"] and len(silent) > 1:
         text = (
-            f"nothing is heard of {' and '.join(silent)}, and one machine alone decides nothing: "
-            "start one of them. If both are lost for good, etcd has to go on without them first"
+            f"{' and '.join(silent)} are silent, and one machine alone has no quorum: start one of "
+            "them. If both are lost for good, first recover etcd without them"
         )
         raise RequestWrong(text, hint="flightmode explain etcd-lost-two-members")
     if status["writes"] is None:
-        text = f"nobody accepts writes now ({status['route']}): there is nothing to copy from"
+        text = f"no node accepts writes ({status['route']}): there is no primary to copy from"
         raise RequestWrong(text, hint="flightmode why")
     heard = any(node["name"] == name and node["heard"] for node in status["nodes"])
     if status["writes"] == name and not heard:
-        text = f"{name} is the primary, and nothing is heard of it: let another one lead first"
+        text = f"{name} is the primary and is silent: fail over to another node first"
         raise RequestWrong(text, hint="flightmode failover --help")
     if status["writes"] == name:
-        text = f"{name} is the primary; if its machine shall go, let another one lead first"
+        text = f"{name} is the primary: to replace its machine, switch over to another node first"
         raise RequestWrong(text, hint="flightmode switchover")
     if not force and heard:
         text = (
-            f"{name} is still heard of: its etcd would be struck off while it runs. --by takes "
-            "another machine in its place; --force takes this one, and its etcd starts empty"
+            f"{name} still responds: its etcd member would be removed while it runs. Use --by to "
+            "replace it with another machine, or --force to reuse this machine with empty etcd data"
         )
         raise RequestWrong(text, hint="flightmode node replace --help")
 

@@ -1,4 +1,4 @@
-"""One machine makes room for another while the cluster serves.
+"""Replace one machine with another while the cluster keeps serving.
 
 What was begun is written down beside flightmode.toml (unfinished.py), so that a command that was
 cut off goes on where it stopped.
@@ -103,14 +103,14 @@ class Replacing:
         new_text = with_node_exchanged(text, exchange.out, exchange.name, exchange.settings)
         base = self._path.absolute().parent
         new = Place(parse(new_text, base=base, name=str(self._path)), self._path)
-        self._tell(f"{exchange.out} leaves, {exchange.name} comes in its place")
+        self._tell(f"replacing {exchange.out} with {exchange.name}")
         self._issue(new, exchange.name)
         self._certified(new)
         status = await self._serving(without={exchange.out, *begun})
         heard = {node["name"] for node in status["nodes"] if node["heard"]}
         others = [name for name in new.config.nodes if name in heard]
         if not others:
-            text = f"{exchange.out} is the only machine that is left: replace the lost ones first"
+            text = f"{exchange.out} is the only machine left: replace the lost machines first"
             raise RequestWrong(text, hint="flightmode node replace --help")
         await fits(self._access, new, exchange.name, others)
         if status["writes"] == exchange.out:
@@ -136,7 +136,7 @@ class Replacing:
                 # flightmode.toml is written after the record, and all else after both.
                 await self._is_not_an_old_file(record.stem, gone)
                 record.unlink()
-                self._tell(f"{record.stem} stays: nothing of its exchange had begun")
+                self._tell(f"{record.stem} stays: its replacement had not started")
         if gone:
             await self._finish(here, gone)
 
@@ -187,14 +187,18 @@ class Replacing:
         if out in before:
             nothing_is_unfinished(here)
         if exchange.name in begun:
-            text = f"{exchange.name} is leaving: give the new one a name of its own"
+            text = f"{exchange.name} is being removed: give the new node a different name"
             raise RequestWrong(text, hint="flightmode node replace --help")
         for name, node in {**before, **here.config.nodes}.items():
             if node.host == exchange.settings.host:
-                text = f"{node.host} is where {name} is: another machine has another address"
+                text = (
+                    f"{node.host} is the address of {name}: the new machine needs a different "
+                    "address"
+                )
                 if name in here.config.nodes:
                     text += (
-                        f"; a fresh one at the same is taken by `node replace {name}`, without --by"
+                        f"; for a fresh machine at the same address, run `node replace {name}` "
+                        "without --by"
                     )
                 raise RequestWrong(text, hint="flightmode node replace --help")
 
@@ -207,8 +211,8 @@ class Replacing:
                 return
             except RequestWrong as moved:
                 told = told or moved.message
-        text = f"the exchange of {stays} had begun, and {self._path} is that of before it: put "
-        text += f"back the one that it wrote ({told})"
+        text = f"the replacement of {stays} has started, but {self._path} is the file from before: "
+        text += f"put back the file that the replacement wrote ({told})"
         raise RequestWrong(text, hint=f"flightmode node finish --config {typed(self._path)}")
 
     async def _finish(self, here: Place, gone: list[str]) -> None:
@@ -291,7 +295,7 @@ class Replacing:
                 lost = memberless(await listed(members), here.config)
             silent = [name for name in silent if name not in lost]
         if status["writes"] is None or silent:
-            told = f"; nothing is heard of {', '.join(silent)}" if silent else ""
+            told = f"; no answer from {', '.join(silent)}" if silent else ""
             text = f"the cluster is not healthy: {status['route']}{told}"
             raise RequestWrong(text, hint=f"flightmode status --config {typed(self._path)}")
         return status
@@ -322,8 +326,8 @@ class Replacing:
             await self._switch_over(old, primary)
         except RequestRefused as refusal:
             text = (
-                f"{primary} is to go, is the primary, and nobody can take over from it: "
-                f"{refusal.message}. It stays until somebody can"
+                f"{primary} can't be removed yet, because it is the primary and no node can take "
+                f"over: {refusal.message}. It stays until another node can take over"
             )
             hint = f"flightmode node finish --config {typed(self._path)}"
             raise RequestRefused(text, hint=hint) from None
@@ -342,7 +346,7 @@ class Replacing:
             heard = {node["name"] for node in status["nodes"] if node["heard"]}
             return status["writes"] is not None and heard.issuperset(stayers)
 
-        await self._until(well, f"{', '.join(stayers)} to be well again")
+        await self._until(well, f"{', '.join(stayers)} to be healthy again")
         node = here.config.nodes.get(name)
         if node is not None and node.kind is NodeKind.DATABASE:
             # Its rules of access name the nodes.
@@ -374,7 +378,7 @@ class Replacing:
             return await held_by(self._access, here, name)
         except HostUnreachable as away:
             text = (
-                f"{away.message}. If {name} is lost, another machine may come in its place: `node "
+                f"{away.message}. If {name} is lost, replace it with another machine: `node "
                 f"replace {name} --by NEW=HOST`"
             )
             raise HostUnreachable(text, hint="flightmode node replace --help") from None
@@ -393,7 +397,7 @@ class Replacing:
                 not others or (bool(sync) and gone not in sync)
             )
 
-        await self._until(spared, f"commits to wait for {gone} no longer")
+        await self._until(spared, f"commits to stop waiting for {gone}")
 
     async def _take_off(self, old: Place, name: str) -> None:
         """Nothing of ours runs there any more; its data stay, under another name."""
@@ -405,7 +409,7 @@ class Replacing:
         except (HostUnreachable, HostRefused, HostKeyChanged, StepFailed) as away:
             # A dead machine, half a dead one (its disk can only be read), or another one by now:
             # etcd has struck it off, and the others' firewalls are closed to it.
-            self._tell(f"{name} is left as it is: {away.message}")
+            self._tell(f"could not remove Flightmode from {name}: {away.message}")
 
     async def _until(
         self, holds: Callable[[dict[str, Any]], bool], what: str, asked: Place | None = None
@@ -445,10 +449,10 @@ def exchange_of(here: Place, gone: str, text: str, kind: NodeKind) -> Exchange:
     if not (equals and name and host):
         raise RequestWrong(f"{text!r} is not NAME=HOST", hint="flightmode node --help")
     if not is_address(host):
-        text = f"{host!r} is not an IP address: etcd does not listen at a name"
+        text = f"{host!r} is not an IP address: etcd can't listen on a host name"
         raise RequestWrong(text, hint="flightmode node --help")
     if name in here.config.nodes:
-        raise RequestWrong(f"there is a node {name} already: give the new one a name of its own")
+        raise RequestWrong(f"node {name} already exists: give the new node a different name")
     settings = _alike(here, gone, kind).model_copy(update={"kind": kind, "host": host})
     return Exchange(gone, name, settings)
 
@@ -467,7 +471,7 @@ def third_database(here: Place, text: str) -> Exchange:
     witness = _witness(here)
     nothing_is_unfinished(here, () if witness is None else excused(here.path, witness))
     if witness is None:
-        text = "there are three database nodes already, and a cluster has three nodes"
+        text = "there are already three database nodes, and a cluster has exactly three nodes"
         raise RequestWrong(text, hint="flightmode node replace --help")
     return exchange_of(here, witness, text, NodeKind.DATABASE)
 
@@ -476,7 +480,7 @@ def witness_for(here: Place, gone: str, text: str) -> Exchange:
     """The new machine, NAME=HOST, comes as witness for a database node.  Raises RequestWrong."""
     nothing_is_unfinished(here, excused(here.path, gone))
     if _witness(here) is not None:
-        text = "there are two database nodes: with one, nobody could take over"
+        text = "there are only two database nodes: with one, no standby could take over"
         raise RequestWrong(text, hint="flightmode node replace --help")
     return exchange_of(here, here.known(gone), text, NodeKind.WITNESS)
 

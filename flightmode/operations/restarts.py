@@ -58,7 +58,7 @@ async def in_turn(
         if primary is not None:
             await quiet(here, wait_s, lambda now: worse(found, now))
         (of,) = (each.of for each in plans if each.name == name)
-        told = "it answers, and the cluster lacks nothing that it had before"
+        told = "the node answers, and the cluster is as healthy as before"
         took_s = time.monotonic() - began_s
         say(Progress(name, of, of, told, ended=True, took_s=took_s))
 

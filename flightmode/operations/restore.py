@@ -1,4 +1,4 @@
-"""Bringing back what was there at an earlier moment, beside the cluster that runs."""
+"""Restore the data of an earlier moment, beside the running cluster."""
 
 import asyncio
 import time
@@ -62,7 +62,9 @@ class Restoring:
         With tables it is deleted at the end; else it stays, and answers.  Raises RequestWrong.
         """
         if wanted.tables and not await _is_primary(self.server):
-            text = "a table comes back on the machine of the primary, and this is not it"
+            text = (
+                "tables can only be restored on the primary's machine, and this is not the primary"
+            )
             raise RequestWrong(text, hint="flightmode status")
         if wanted.tables and wanted.into is None:
             await self.scratch.check_before(wanted.tables, wanted.database)
@@ -92,7 +94,7 @@ class Restoring:
             raise MomentUnreachable("there is no backup from before that moment")
         is_primary = await _is_primary(self.server)
         if is_primary:
-            self.report("the changes until now are being stored")
+            self.report("archiving the latest changes")
             await self._stored(await self._last_segments(backup), wall_s)
         try:
             # First: what an earlier restore has left may take the room that this one needs.
@@ -105,17 +107,19 @@ class Restoring:
 
     async def _fill(self, wall_s: float | None, backup: Backup, *, is_marked: bool) -> None:
         size = backup.database_bytes / 1e9
-        self.report(f"restoring {size:.2f} GB from the backup {backup.label}")
+        self.report(f"restoring {size:.2f} GB from backup {backup.label}")
         await self.archive.restore(self.scratch.data_dir, Moment(wall_s), backup.label)
         self.scratch.check_apart(wall_s)
-        self.report("repeating all changes up to that moment")
+        self.report("replaying WAL up to that moment")
         try:
             await self.scratch.start()
         except MomentUnreachable as short:
             if is_marked or self.mark is None:
                 raise
             # Only now: most moments have a later commit in the storage, and need no primary.
-            self.report("no later commit is stored yet: the primary stores its last changes now")
+            self.report(
+                "no later commit is archived yet: asking the primary to archive its latest changes"
+            )
             try:
                 await self.mark(self.stored_s)
             except MomentUnreachable as failure:
@@ -147,10 +151,10 @@ class Restoring:
         until_s = time.monotonic() + self.stored_s
         while segments := segments - await self._stored_beside(segments):
             if time.monotonic() > until_s:
-                text = f"the last changes were not stored within {self.stored_s:g} s"
+                text = f"the latest changes were not archived within {self.stored_s:g} s"
                 if wall_s is None:
                     raise ArchiveUnreachable(text, hint="flightmode logs --steward")
-                self.report(f"{text}: going on with what is stored")
+                self.report(f"{text}: continuing with the WAL that is already archived")
                 return
             await asyncio.sleep(_POLL_S)
 

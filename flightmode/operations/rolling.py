@@ -1,4 +1,4 @@
-"""One machine after the other, and the cluster whole before and after each."""
+"""Change one machine at a time; the cluster must be healthy before and after each."""
 
 import asyncio
 import shlex
@@ -112,7 +112,9 @@ class Rolling:
                 if not plan.steps:
                     break
                 if rebooted and _reboots(plan):
-                    self.tell(f"{name} asks for a reboot after its reboot: look which kernel boots")
+                    self.tell(
+                        f"{name} still needs a reboot after rebooting: check which kernel it boots"
+                    )
                     break
                 if _reboots(plan):
                     before = (await remotes[name].run(_BOOT)).out
@@ -128,7 +130,7 @@ class Rolling:
 
     async def _back(self, host: Wanted, before: str) -> None:
         """Until it answers after its reboot.  Raises RequestUnfinished, HostKeyChanged."""
-        until_s, last = time.monotonic() + self._wait_s, "it has not begun"
+        until_s, last = time.monotonic() + self._wait_s, "the reboot has not started"
         while time.monotonic() < until_s:
             pause_s = _POLL_S
             try:
@@ -159,7 +161,7 @@ class Rolling:
             link = remotes[host.name]
             if (await link.run(command, within_s=self._wait_s + _ASK_WITHIN_S)).status != 0:
                 said = (await link.run(all_active)).out
-                text = f"{host.name}: not all of its units run: {units}: {said.split()}"
+                text = f"{host.name}: some units are not running: {units}: {said.split()}"
                 raise StepFailed(text, hint="flightmode logs")
         if host.name in self._here.config.nodes:
             await wait_until_agent_answers(self._here, host.name, self._wait_s)
@@ -181,7 +183,7 @@ class Rolling:
                 return status["writes"] not in (None, primary)
 
             wish = Asking("/switchover", {}, SWITCHOVER_WITHIN_S, led_by_another)
-            self.tell(f"switchover: {primary} is the primary, and the last database's turn")
+            self.tell(f"switchover: {primary} is the primary, and is next to be updated")
             await carry(cluster, wish)
         if (await self.status())["writes"] == primary:
             raise RequestRefused(f"{primary} is the primary again", hint="flightmode why")

@@ -35,7 +35,7 @@ def page(name: str) -> str:
     if kind is None:
         names = ", ".join(sorted(pages.keys() - {INDEX}))
         raise RequestWrong(
-            f"there is no page {name!r}; these are: {names}", hint="flightmode explain"
+            f"there is no page {name!r}; choose from: {names}", hint="flightmode explain"
         )
     meaning = " ".join((kind.__doc__ or "").split())
     return f"# {kind.code}\n\n{meaning}\n\n**Look**\n\n```\n{kind.hint}\n```\n"

@@ -1,4 +1,4 @@
-"""Bring an edited flightmode.toml to a cluster that serves: reload first, then the restarts."""
+"""Apply an edited flightmode.toml to a running cluster: reload first, then restart."""
 
 import shlex
 from collections.abc import Sequence
@@ -54,7 +54,7 @@ async def apply_settings(here: Place, *, wait_s: float, report: Report) -> Appli
         _runs_with_them(await rolling.status(), each.node, here.path)
     left = {name: names for name, names in _waiting(await rolling.status()).items() if names}
     if left:
-        text = f"these settings still wait for a restart: {left}; another run goes on from here"
+        text = f"these settings still need a restart: {left}; run the command again to continue"
         raise RequestUnfinished(text, hint="flightmode config apply")
     return Applied(steps, tuple(restarts))
 
@@ -63,8 +63,8 @@ def _runs_with_them(status: dict[str, Any], name: str, path: Path) -> None:
     """A server that did not come up has its old settings again.  Raises StepFailed."""
     refused = not_taken(status, name)
     if refused:
-        text = f"{name}: {'; '.join(refused)}; no other node was restarted. {path} still has them"
-        text += ": correct it there, or the next `flightmode config apply` tries them again"
+        text = f"{name}: {'; '.join(refused)}; no other node was restarted. {path} still has "
+        text += "these settings: fix them, or the next `flightmode config apply` tries them again"
         raise StepFailed(text, hint="flightmode logs")
 
 
@@ -97,6 +97,6 @@ async def _directions(here: Place, rolling: Rolling, primary: str) -> dict[str, 
     async with remotes_of(here, [host]) as remotes:
         answer = await remotes[primary].run(command, stdin=DIRECTIONS.encode())
     if answer.status != 0:
-        raise StepFailed(f"{primary} did not say which settings change: {answer.err.strip()}")
+        raise StepFailed(f"could not ask {primary} which settings change: {answer.err.strip()}")
     pairs = (line.split() for line in answer.out.splitlines())
     return {name: int(sign) for name, sign in pairs}

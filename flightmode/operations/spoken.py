@@ -1,4 +1,4 @@
-"""Amounts and moments as people say them."""
+"""Format sizes, durations and times for people."""
 
 import time
 
@@ -38,4 +38,4 @@ def size(count: float) -> str:
 def cost_of(stored: int, price: float) -> str:
     """`price`: of a gigabyte a month, as providers count it; 0: not known."""
     cost = f": {stored / 1e9 * price:.2f} a month" if price else ""
-    return f"all of it takes {size(stored)} in the storage{cost}"
+    return f"backups and WAL use {size(stored)} of storage{cost}"

@@ -80,14 +80,14 @@ class Copying:
         """
         port, proxy_port = order.port or self.port, order.proxy_port or self.proxy_port
         if port == proxy_port:
-            text = f"the copy and its proxy can't both listen at port {port}"
+            text = f"the copy and its proxy can't both listen on port {port}"
             raise RequestWrong(text, hint="flightmode staging up --help")
         began_s = time.monotonic()
         staged = Staged(order.until_wall_s, time.time(), port, order.wall_s, proxy_port=proxy_port)
         async with self.book.locked():
             before = self.book.read()
             if before is not None and before.open:
-                text = "there is a copy for staging already: delete it first"
+                text = "a staging copy already exists: delete it first"
                 raise RequestWrong(text, hint="flightmode staging list")
             scrubs = order.scrub is not None
             await self.copy.check_before((port, proxy_port), order.database, scrubs=scrubs)
@@ -111,7 +111,7 @@ class Copying:
 
     async def _make(self, order: Order, port: int, proxy_port: int) -> Ready:
         await self.restoring().bring_back(Wanted(order.wall_s))
-        self.report("reading all of it: this is also a rehearsal of your backups")
+        self.report("reading all the data: this is also a rehearsal of your backups")
         await self.copy.scratch.look_through()
         await self.copy.part()
         if order.scrub is not None:
@@ -137,7 +137,9 @@ class Copying:
                 _, writer = await asyncio.open_connection(self.host, port)
             except OSError:
                 if time.monotonic() > until_s:
-                    text = f"the copy is made, and the steward has not started it in {_OPENS_S:g} s"
+                    text = (
+                        f"the copy is ready, but the steward did not start it within {_OPENS_S:g} s"
+                    )
                     raise RequestUnfinished(text, hint="flightmode logs --steward") from None
                 await asyncio.sleep(_POLL_S)
             else:
@@ -214,7 +216,7 @@ def machines(here: Place) -> list[str]:
 def check_machine(here: Place, name: str) -> None:
     """Raises RequestWrong."""
     if name not in machines(here):
-        text = f"a copy needs PostgreSQL, and {name!r} has none: name {' or '.join(machines(here))}"
+        text = f"a copy needs PostgreSQL, and {name!r} has none: use {' or '.join(machines(here))}"
         raise RequestWrong(text, hint="flightmode staging up --help")
 
 
@@ -261,5 +263,5 @@ def scrubbing(path: str | None) -> str | None:
         return None
     text = sys.stdin.read() if path == "-" else text_of(Path(path))
     if not text.strip():
-        raise RequestWrong("the file of --scrub is empty", hint="flightmode staging up --help")
+        raise RequestWrong("the --scrub file is empty", hint="flightmode staging up --help")
     return text

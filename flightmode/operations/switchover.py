@@ -42,7 +42,7 @@ def refuse_while_silent(status: dict[str, Any]) -> None:
         return
     leader = next((each for each in status["nodes"] if each["name"] == state["leader"]), None)
     if leader is not None and not leader["heard"]:
-        text = f"nothing is heard of {leader['name']}, and only the primary can hand over"
+        text = f"{leader['name']} is silent, and only the primary can hand over"
         raise RequestRefused(f"{text}: nothing was done", hint="flightmode status")
 
 
@@ -57,13 +57,13 @@ async def costs_of(cluster: Cluster, target: str | None) -> list[str]:
     costs = [
         f"{there} does not have the slot {each['slot']} (database {each['database']}, "
         f"{each['plugin']}, {'connected' if each['active'] else 'not connected'}): its consumer "
-        "misses what is written from then on, and has to copy its tables again. "
-        f"`flightmode restart {target or 'STANDBY'}` takes the slot along."
+        "will miss all later writes, and must copy its tables again. `flightmode restart "
+        f"{target or 'STANDBY'}` copies the slot to that node."
         for each in found["consumers"]
         if target not in each["kept_on"]
     ]
     if found["unlogged"]:
-        costs.append(f"Unlogged tables will be empty, in {', '.join(found['unlogged'])}.")
+        costs.append(f"Unlogged tables will be empty in {', '.join(found['unlogged'])}.")
     return costs
 
 

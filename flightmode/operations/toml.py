@@ -15,7 +15,7 @@ def known(name: str, nodes: Mapping[str, object]) -> str:
     """The name, if there is such a node.  Raises NodeUnnamed."""
     if name in nodes:
         return name
-    raise NodeUnnamed(f"there is no node {name!r}; these are: {', '.join(nodes)}")
+    raise NodeUnnamed(f"there is no node {name!r}; choose from: {', '.join(nodes)}")
 
 
 def certificate_in(given: Path | None, said: Path, toml: Path) -> tuple[Path, str]:
@@ -31,7 +31,7 @@ def certificate_in(given: Path | None, said: Path, toml: Path) -> tuple[Path, st
                 return directory, stem
     for directory in places:
         if os.path.isdir(directory) and not os.access(directory, os.X_OK, effective_ids=True):
-            text = f"you may not look into {directory}, where the certificates are: its owner may"
+            text = f"no permission to read the certificates in {directory}: run this as its owner"
             raise FileMissing(text, hint=f"sudo flightmode status --config {toml}")
     return places[0], "client"
 
@@ -42,7 +42,7 @@ def text_of(path: Path) -> str:
         return decoded(path.read_bytes())
     except FileNotFoundError:
         if path == DEFAULT_CONFIG:
-            text = f"there is no {path}: name the cluster's by --config, or by FLIGHTMODE_CONFIG"
+            text = f"there is no {path}: give the path with --config or FLIGHTMODE_CONFIG"
             raise ConfigMissing(text, hint="find ~ -name flightmode.toml") from None
         raise ConfigMissing(f"there is no {path}") from None
     except ValueError as wrong:

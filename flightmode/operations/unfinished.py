@@ -1,4 +1,4 @@
-"""Nodes that are being exchanged: what was begun is written down beside flightmode.toml.
+"""Records of unfinished node replacements, kept beside flightmode.toml.
 
 `leaving/NAME.toml`: another machine comes in the place of NAME; the file as it was before.
 `leaving/NAME.anew`: the machine of NAME comes anew; the number of the etcd member that goes.
@@ -79,7 +79,7 @@ def nothing_is_unfinished(here: Place, but: Sequence[Path] = ()) -> None:
     begun = [*being_replaced(here.path), *being_reinstalled(here.path)]
     names = ", ".join(each.stem for each in begun if each not in but)
     if names:
-        text = f"the exchange of {names} was begun and is not finished"
+        text = f"the replacement of {names} was started but not finished"
         raise RequestWrong(text, hint=f"flightmode node finish --config {typed(here.path)}")
     if authority_before(here.path) in but or not authority_before(here.path).exists():
         return
@@ -90,5 +90,5 @@ def nothing_is_unfinished(here: Place, but: Sequence[Path] = ()) -> None:
             "first. If its machine is back, run `flightmode certs renew`"
         )
         raise RequestWrong(text, hint=f"flightmode node replace {lost[0]} {config}")
-    text = "the lost authority is still trusted: every machine needs a certificate of the new one"
+    text = "the lost authority is still trusted: each machine needs a certificate from the new one"
     raise RequestWrong(text, hint=f"flightmode certs renew {config}")

@@ -1,4 +1,4 @@
-"""Another version of Flightmode, or of Debian's packages, on one machine after the other."""
+"""Upgrade Flightmode or Debian's packages, one machine at a time."""
 
 import asyncio
 from collections.abc import Mapping
@@ -27,7 +27,7 @@ async def of_flightmode(here: Place, *, wait_s: float, report: Report) -> tuple[
     nothing_is_unfinished(here)
     # An unhealthy cluster is refused before the build, which may take a minute.
     await primary_of(here)
-    report("building the packages of Flightmode")
+    report("building the Flightmode packages")
     release = await asyncio.to_thread(build)
     planner = partial(plan_all, here.config, release=release, fence_too=True)
     return Rolling(here, planner, release, wait_s=wait_s, report=report), release.name

@@ -67,7 +67,7 @@ def check_private(path: Path) -> None:
         text = f"{path} can be read by others (mode {mode})"
         raise FileUnsafe(text, hint=f"chmod 600 {typed(path)}")
     if os.geteuid() != 0 and status.st_uid not in (0, os.geteuid()):
-        text = f"{path} belongs to somebody else (user id {status.st_uid})"
+        text = f"{path} belongs to another user (user id {status.st_uid})"
         raise FileUnsafe(text, hint=f"chown {os.geteuid()} {typed(path)}")
 
 

@@ -32,5 +32,5 @@ def read_secret(directory: Path, name: str) -> str:
     """One of them.  Raises FileMissing (also when it holds no single word), FileUnsafe."""
     value = private_text(directory / name)
     if len(value.split()) != 1 or not value.isprintable():
-        raise FileMissing(f"{directory / name} does not hold one word")
+        raise FileMissing(f"{directory / name} must contain exactly one word")
     return value

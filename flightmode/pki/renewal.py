@@ -1,4 +1,4 @@
-"""The command that renews a certificate which is no good any more."""
+"""The command that renews an invalid certificate."""
 
 import os
 import shlex

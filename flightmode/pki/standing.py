@@ -1,4 +1,4 @@
-"""Whether a certificate can be used: it fits its key, our authority signed it, it is in time."""
+"""Whether a certificate is usable: it matches its key, our authority signed it, it is current."""
 
 import time
 from dataclasses import dataclass
@@ -47,7 +47,7 @@ def check_certificate(directory: Path, stem: str, *, wall_s: float | None = None
     authority = _signer(certificate, path, directory)
     key = _key(directory / f"{stem}.key")
     if certificate.public_key() != key.public_key():
-        raise CertificateInvalid(f"{path} does not belong to the key beside it")
+        raise CertificateInvalid(f"{path} does not match the key beside it")
     for each, where in ((authority, directory / "ca.crt"), (certificate, path)):
         _in_time(each, where, now_s)
     expires_s = certificate.not_valid_after_utc.timestamp()
@@ -65,7 +65,7 @@ def _signer(certificate: x509.Certificate, path: Path, directory: Path) -> x509.
     for each in known:
         if _is_signed_by(certificate, each):
             return each
-    text = f"{path} is not signed by {directory / 'ca.crt'}: files of two clusters are mixed"
+    text = f"{path} is not signed by {directory / 'ca.crt'}: files of two clusters are mixed up"
     raise CertificateInvalid(text)
 
 
@@ -136,7 +136,7 @@ def _certificates(path: Path) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(path.read_bytes())
     except ValueError:
-        raise CertificateInvalid(f"{path} is not a certificate in PEM") from None
+        raise CertificateInvalid(f"{path} is not a PEM certificate") from None
 
 
 def _key(path: Path) -> PrivateKeyTypes:
@@ -144,7 +144,7 @@ def _key(path: Path) -> PrivateKeyTypes:
     try:
         return serialization.load_pem_private_key(path.read_bytes(), None)
     except (ValueError, TypeError):
-        raise CertificateInvalid(f"{path} is not a private key in PEM without a password") from None
+        raise CertificateInvalid(f"{path} is not an unencrypted PEM private key") from None
 
 
 def _hosts(certificate: x509.Certificate) -> frozenset[str]:

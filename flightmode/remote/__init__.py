@@ -1,1 +1,1 @@
-"""The hand that reaches other hosts: commands and files over SSH, their keys pinned."""
+"""Run commands and write files on other hosts over SSH, with pinned host keys."""

@@ -1,4 +1,4 @@
-"""What reaching a host promises."""
+"""The interface to a remote host."""
 
 from dataclasses import dataclass
 from typing import Protocol

@@ -31,8 +31,7 @@ REFUSED_AGAIN_S = 6.0
 """An address that sshd has refused is shut out for 5 s more each time, once that makes 15 s.
 Source: sshd_config(5), PerSourcePenalties, since OpenSSH 9.8."""
 _PENALTY = (
-    "it may shut this address out for a while, after logins that it refused (PerSourcePenalties of "
-    "its sshd): wait a minute"
+    "its sshd may be blocking this address after failed logins (PerSourcePenalties): wait a minute"
 )
 _USUAL_PORT = 22
 
@@ -79,12 +78,12 @@ class SshHost:
         except asyncssh.HostKeyNotVerifiable as wrong:
             where = _listed_as(host, login.port)
             raise HostKeyChanged(
-                f"{name} ({host}) shows another host key than before: {wrong}",
+                f"the host key of {name} ({host}) has changed: {wrong}",
                 hint=f"ssh-keygen -R '{where}' -f {typed(login.known_hosts)}",
             ) from None
         except asyncssh.PermissionDenied as wrong:
             door.pin()
-            text = f"{name} ({host}) lets {login.user} not in: {wrong}"
+            text = f"{name} ({host}) refused the login of {login.user}: {wrong}"
             raise HostRefused(text, hint=_typed("ssh-copy-id", host, login)) from None
         except asyncssh.ConfigParseError as wrong:
             text = f"~/.ssh/config can't be used: {wrong}"
@@ -101,13 +100,13 @@ class SshHost:
             done = await asyncio.wait_for(self._done(line, stdin or b""), within_s)
         except (asyncssh.Error, OSError, TimeoutError) as wrong:
             why = str(wrong) or type(wrong).__name__
-            text = f"{self.name}: the link broke during `{command[:80]}`: {why}"
+            text = f"{self.name}: lost the SSH connection during `{command[:80]}`: {why}"
             raise HostUnreachable(text) from None
         if done.exit_status is None:
             # Neither a status nor a signal: the other side has told of no end.
-            text = f"{self.name}: the link broke during `{command[:80]}`"
+            text = f"{self.name}: lost the SSH connection during `{command[:80]}`"
             raise HostUnreachable(text)
-        killed = f"\nended by SIG{done.exit_signal[0]}" if done.exit_signal else ""
+        killed = f"\nkilled by SIG{done.exit_signal[0]}" if done.exit_signal else ""
         return Ran(done.exit_status, _text(done.stdout), _text(done.stderr) + killed)
 
     async def _done(self, line: str, stdin: bytes) -> asyncssh.SSHCompletedProcess:
@@ -139,7 +138,7 @@ class SshHost:
         try:
             listener = await self._link.forward_local_port("127.0.0.1", 0, host, port)
         except (asyncssh.Error, OSError) as wrong:
-            raise HostRefused(f"{self.name} forwards nothing to {host}:{port}: {wrong}") from None
+            raise HostRefused(f"{self.name} can't forward to {host}:{port}: {wrong}") from None
         try:
             yield listener.get_port()
         finally:
@@ -207,7 +206,7 @@ def _private_key(path: Path) -> asyncssh.SSHKey:
         return asyncssh.read_private_key(str(path))
     except (OSError, ValueError) as wrong:
         if "passphrase" in str(wrong).lower():
-            text = f"{path} has a passphrase: give it to the ssh agent; then provision.ssh_key goes"
+            text = f"{path} has a passphrase: add it to the ssh agent, and remove provision.ssh_key"
             raise KeyUnusable(text, hint=f"ssh-add {shlex.quote(str(path))}") from None
         why = wrong.strerror if isinstance(wrong, OSError) else wrong
         text = f"{path} (provision.ssh_key) can't be used as a private key: {why}"

@@ -268,7 +268,7 @@ async def test_a_storage_that_hangs_and_one_that_refuses_are_told_apart(
     with pytest.raises(ArchiveRefused, match="SignatureDoesNotMatch"):
         await PgBackRest(replace(scene.config, secrets=wrong_key)).push(path)
     other_words = {**scene.config.secrets, PASSPHRASE: "lost"}
-    with pytest.raises(ArchiveRefused, match="another passphrase"):
+    with pytest.raises(ArchiveRefused, match="a different passphrase"):
         await PgBackRest(replace(scene.config, secrets=other_words)).contents()
     no_bucket = scene.config.place.model_copy(update={"bucket": "nowhere"})
     with pytest.raises(ArchiveRefused, match="NoSuchBucket"):
@@ -283,5 +283,5 @@ async def test_a_pgbackrest_without_sftp_is_told_apart_from_a_server_that_is_awa
     """That of Debian 12; `flightmode check` shows these words."""
     where = {"kind": Kind.SFTP, "host": "localhost", "user": "u", "host_fingerprint": "0" * 64}
     place = scene.config.place.model_copy(update=where)
-    with pytest.raises(ArchiveError, match="knows no SFTP: upgrade the database nodes to Debian"):
+    with pytest.raises(ArchiveError, match="support SFTP: upgrade the database nodes to Debian"):
         await PgBackRest(replace(scene.config, place=place)).contents()

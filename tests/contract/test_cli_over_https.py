@@ -378,7 +378,7 @@ def test_a_switchover_says_which_consumer_does_not_go_on(shell: Shell, nodes: No
     assert ran.status == 0
     assert "fra does not have the slot feed (database shop, pgoutput, connected)" in words
     assert "slot dwh" not in words
-    assert "Unlogged tables will be empty, in shop." in words
+    assert "Unlogged tables will be empty in shop." in words
 
 
 def test_a_switchover_that_is_refused_says_why(shell: Shell, nodes: Nodes) -> None:

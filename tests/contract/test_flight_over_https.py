@@ -56,7 +56,7 @@ def test_nothing_risky_begins_while_the_owner_flies(
     takes_off(nodes)
     ran = run_command(capsys, *words, "--config", nodes.toml)
     assert ran.status != 0
-    assert "operator flies, and nobody could help" in ran.err
+    assert "operator is flying, so nobody could help" in ran.err
     assert "--during-flight" in ran.err
 
 
@@ -86,8 +86,8 @@ def test_nothing_risky_begins_while_nobody_can_say_whether_the_owner_flies(
     silence_etcd(nodes, monkeypatch)
     ran = run_command(capsys, *words, "--config", nodes.toml)
     assert ran.status != 0
-    assert "nobody can tell whether the owner flies" in ran.err
-    assert "To repair the cluster all the same, add --during-flight" in ran.err
+    assert "can't check whether the owner is flying" in ran.err
+    assert "To repair the cluster anyway, add --during-flight" in ran.err
     assert "etcd did not answer" in ran.err
 
 
@@ -112,7 +112,7 @@ def brought(nodes: Nodes, *plans: Plan, during_flight: bool = False) -> list[str
 
 def test_a_provision_that_changes_something_waits_for_the_landing(nodes: Nodes) -> None:
     takes_off(nodes)
-    with pytest.raises(RequestWrong, match="operator flies"):
+    with pytest.raises(RequestWrong, match="operator is flying"):
         brought(nodes, TO_DO, NOTHING)
     assert brought(nodes, NOTHING) == []
     assert brought(nodes, TO_DO, during_flight=True) == ["write a file"]
@@ -130,7 +130,7 @@ def test_a_first_provision_is_not_asked_about_a_flight_that_nobody_can_know_of(
     assert brought(nodes, TO_DO) == ["write a file"], "nobody gets alerts of this cluster"
     add_owner(nodes)
     assert brought(nodes, BARE) == ["install etcd"]
-    with pytest.raises(RequestWrong, match="nobody can tell whether the owner flies"):
+    with pytest.raises(RequestWrong, match="can't check whether the owner is flying"):
         brought(nodes, BARE, TO_DO)
 
 

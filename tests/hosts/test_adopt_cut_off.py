@@ -31,7 +31,7 @@ ASK = 'cd /tmp && runuser -u postgres -- psql -XqAtc "SELECT count(*) FROM pg_re
 
 def typed(me: Founder, then: Callable[[subprocess.Popen[str]], object]) -> None:
     """`provision` until the old server is down; `then` something happens, and that run is over."""
-    process = begun(me, "looking at")
+    process = begun(me, "building the Flightmode packages")
     try:
         me.hosts.until_true("ams", CHANGES_OVER, within_s=400)
         then(process)

@@ -55,10 +55,10 @@ def test_a_run_that_is_cut_off_is_taken_up_by_the_next_one() -> None:
             me.hosts.heal("ams")
         print(rest)
         assert process.returncode == 69, rest
-        assert "ams: the link broke during" in rest
+        assert "ams: lost the SSH connection during" in rest
 
         # And Ctrl-C ends one.
-        process = begun(me, "looking at")
+        process = begun(me, "building the Flightmode packages")
         process.send_signal(signal.SIGINT)
         process.communicate(timeout=120)
         assert process.returncode == 130

@@ -82,7 +82,7 @@ async def the_standby_burns_down(me: Founder, page: Page, application: Applicati
     lost = standby(me)
     alive = await asyncio.to_thread(me.types, "node", "replace", lost, "--config", str(me.toml))
     assert alive.status == 64, alive.out
-    assert f"{lost} is still heard of" in alive.out
+    assert f"{lost} still responds" in alive.out
     await asyncio.to_thread(me.hosts.machines[lost].kill)
     await asyncio.to_thread(me.hosts.replace, lost)
     await asyncio.to_thread(me.hosts.boot, lost)

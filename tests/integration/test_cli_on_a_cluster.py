@@ -151,7 +151,7 @@ async def test_in_a_pause_a_person_can_replace_a_primary_whose_host_is_gone(pers
     await person.lab.power_loss("ams")
     await person.misses("ams", " is silent")
     forced = await person.done("failover", "--accept-data-loss", "--yes")
-    assert "fra holds whatever it acknowledged: nothing is lost" in " ".join(forced.err.split())
+    assert "fra has every acknowledged commit: nothing is lost" in " ".join(forced.err.split())
     await person.done("resume")
     status = (await person.done("status", "--json")).json
     assert (status["writes"], status["state"]["paused_until_wall_s"]) == ("fra", None)

@@ -249,7 +249,7 @@ async def test_the_commands_of_the_manual_s_page_do_what_it_says(bed: Bed) -> No
             assert "\nGO until " in ran.out
         if words[0] == "fly":
             refused = await bed.live.types("config", "apply")
-            assert (refused.status != 0, "operator flies" in refused.err) == (True, True)
+            assert (refused.status != 0, "operator is flying" in refused.err) == (True, True)
         if words[0] == "land":
             assert "welcome back" in ran.out
 

@@ -244,7 +244,7 @@ async def test_the_newest_moment_waits_for_a_segment_that_a_later_one_has_overta
     late = await restoring.server.finish_segment()
     steward = asyncio.create_task(stores(restoring.archive, restoring.server, late))
     try:
-        with pytest.raises(ArchiveUnreachable, match="were not stored within"):
+        with pytest.raises(ArchiveUnreachable, match="were not archived within"):
             await replace(restoring, stored_s=5.0).bring_back(Wanted(None))
         await restoring.archive.push(restoring.server.wal / late)
         await restoring.bring_back(Wanted(None))

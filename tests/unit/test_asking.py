@@ -42,7 +42,7 @@ async def test_nothing_is_raised_when_all_is_done() -> None:
 
 
 def test_a_switchover_is_refused_while_nobody_could_hand_over() -> None:
-    with pytest.raises(RequestRefused, match="nothing is heard of ams"):
+    with pytest.raises(RequestRefused, match="ams is silent"):
         refuse_while_silent(status("wit", leader_silent_s=60))
 
 

@@ -250,7 +250,7 @@ def test_what_needs_a_user_of_the_system_says_that_there_is_none(made: Path, ver
 def test_a_hint_is_about_the_cluster_that_was_named(made: Path, capsys: Capsys) -> None:
     path = made / "flightmode.toml"
     ran = flightmode(capsys, "logs", "--config", path)
-    assert "which node is this machine?" in ran.err
+    assert "can't tell which node this machine is" in ran.err
     assert f"hint: flightmode status --config {path}" in ran.err
 
 
@@ -300,9 +300,9 @@ def test_check_finds_an_address_that_is_not_this_machines(made: Path, capsys: Ca
 def test_a_node_is_named_or_found_and_never_guessed(made: Path) -> None:
     here = place(made / "flightmode.toml")
     assert here.node("fra") == "fra"
-    with pytest.raises(NodeUnnamed, match="these are: ams, fra, wit"):
+    with pytest.raises(NodeUnnamed, match="choose from: ams, fra, wit"):
         here.node("nobody")
-    with pytest.raises(NodeUnnamed, match="which node is this machine"):
+    with pytest.raises(NodeUnnamed, match="which node this machine is"):
         here.node(None)
 
 

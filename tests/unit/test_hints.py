@@ -35,7 +35,7 @@ def test_a_hint_that_leads_to_a_machine_has_the_login_of_the_file(made: Path) ->
 def test_without_a_file_it_is_said_how_to_name_one(capsys: Capsys) -> None:
     ran = flightmode(capsys, "status")
     assert ran.status == 66
-    assert "name the cluster's by --config, or by FLIGHTMODE_CONFIG" in ran.err
+    assert "give the path with --config or FLIGHTMODE_CONFIG" in ran.err
     assert "hint: find ~ -name flightmode.toml" in ran.err
 
 
@@ -78,7 +78,7 @@ def test_what_was_given_wrongly_is_given_anew_and_no_file_is_edited(
 ) -> None:
     ran = flightmode(capsys, "init", tmp_path / "c", *words, "--json")
     assert (ran.status, ran.error["code"]) == (78, "FM402")
-    assert ran.error["message"].startswith("what was given has 1 mistake:")
+    assert ran.error["message"].startswith("the command line has 1 mistake:")
     assert "(line " not in ran.error["message"]
     assert ran.error["hint"] == "flightmode init --help"
 
@@ -86,7 +86,7 @@ def test_what_was_given_wrongly_is_given_anew_and_no_file_is_edited(
 def test_where_nothing_can_be_made_init_says_where(made: Path, capsys: Capsys) -> None:
     ran = flightmode(capsys, "init", made / "below" / "it", "--json")
     assert (ran.status, ran.error["code"]) == (73, "FM404")
-    assert ran.error["message"].startswith(f"can't write into {made}/below/it: ")
+    assert ran.error["message"].startswith(f"can't write to {made}/below/it: ")
     assert ran.error["hint"] == f"ls -ld {made}"
     renewed = made.parent / "apps"
     renewed.write_text("in the way")
@@ -126,5 +126,5 @@ def test_certificates_that_one_may_not_see_are_not_taken_for_missing(capsys: Cap
             ran = flightmode(capsys, "status", "--config", toml, "--json")
         operator.chmod(0o700)
     assert (ran.status, ran.error["code"]) == (66, "FM411")
-    assert f"you may not look into {operator}" in ran.error["message"]
+    assert f"no permission to read the certificates in {operator}" in ran.error["message"]
     assert ran.error["hint"] == f"sudo flightmode status --config {toml}"

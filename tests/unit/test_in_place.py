@@ -80,7 +80,7 @@ async def test_ctrl_c_does_not_leave_half_of_it() -> None:
 def test_the_whole_cluster_goes_back_only_if_a_person_means_that() -> None:
     """`--in-place --table orders` is what somebody types who wants one table back where it was."""
     assert whole_at(100.0, None) == 100.0
-    with pytest.raises(RequestWrong, match="to get only orders back"):
+    with pytest.raises(RequestWrong, match="to restore only orders"):
         whole_at(100.0, ["orders"])
-    with pytest.raises(RequestWrong, match="by --at"):
+    with pytest.raises(RequestWrong, match="needs --at"):
         whole_at(None, None)

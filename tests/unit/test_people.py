@@ -71,7 +71,7 @@ def test_who_is_removed_is_forgotten(toml: Path) -> None:
     remove_person(place(toml), "jo")
     assert place(toml).config.people == {}
     assert list((toml.parent / "secrets").iterdir()) == []
-    with pytest.raises(RequestWrong, match="there is nobody"):
+    with pytest.raises(RequestWrong, match="it lists nobody"):
         remove_person(place(toml), "jo")
 
 

@@ -95,7 +95,7 @@ def test_a_certificate_of_another_cluster_is_refused(node: Path) -> None:
 
 def test_a_certificate_with_another_key_is_refused(authority: Authority, node: Path) -> None:
     write_private(node / "node.key", authority.issue_client("x").key)
-    with pytest.raises(CertificateInvalid, match="does not belong to the key"):
+    with pytest.raises(CertificateInvalid, match="does not match the key"):
         server_context(node, client_required=True)
 
 

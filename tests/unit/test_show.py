@@ -68,5 +68,5 @@ def test_what_span_no_backup_brings_back_is_said() -> None:
 
 
 def test_backups_cost_what_a_gigabyte_costs() -> None:
-    assert cost_of(250_000_000_000, 0.0225).endswith(" in the storage: 5.62 a month")
-    assert cost_of(1 << 30, 0.0) == "all of it takes 1.0 GiB in the storage"
+    assert cost_of(250_000_000_000, 0.0225).endswith(" of storage: 5.62 a month")
+    assert cost_of(1 << 30, 0.0) == "backups and WAL use 1.0 GiB of storage"

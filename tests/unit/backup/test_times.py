@@ -34,13 +34,13 @@ def test_a_time_is_read_in_the_zone_of_who_writes_it(text: str, utc: str) -> Non
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("2026-10-25 02:30", "came twice"),
-        ("2026-03-29 02:30", "never came"),
-        ("2026-13-01 10:00", "no time"),
-        ("12/11/2026 10:00", "no time"),
-        ("yesterday", "no time"),
-        ("2026-12-24 10:00", "has not come yet"),
-        ("", "no time"),
+        ("2026-10-25 02:30", "is ambiguous"),
+        ("2026-03-29 02:30", "does not exist"),
+        ("2026-13-01 10:00", "not a valid time"),
+        ("12/11/2026 10:00", "not a valid time"),
+        ("yesterday", "not a valid time"),
+        ("2026-12-24 10:00", "is in the future"),
+        ("", "not a valid time"),
     ],
 )
 def test_what_is_unclear_is_an_error(text: str, why: str) -> None:

@@ -74,7 +74,7 @@ async def test_a_machine_that_is_dead_by_then_keeps_no_other_from_its_certificat
     world = World(alive={"ams", "fra"}, away={"wit"})
     await renew_certificates(place(over), wait_s=0.5, report=news.append, access=world)
     assert world.told == ["provision ams fra"]
-    assert any("wit hears of it later" in str(each) for each in news)
+    assert any("skipped wit; update it later" in str(each) for each in news)
 
 
 async def test_after_a_step_that_fails_the_same_command_goes_on(over: Path) -> None:

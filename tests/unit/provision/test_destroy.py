@@ -144,7 +144,7 @@ def test_only_machines_that_there_are_can_be_left_out(
 ) -> None:
     ran = typed(made, capsys, monkeypatch, "shop\n", "--without", name)
     assert ran.status == 64, ran
-    assert "these are: ams, fra, wit" in " ".join(ran.err.split())
+    assert "choose from: ams, fra, wit" in " ".join(ran.err.split())
     assert door.knocks == 0
 
 
@@ -224,4 +224,4 @@ async def test_an_exchange_that_was_open_does_not_keep_out_the_next_cluster(made
     news: list[object] = []
     await take_down(place(made), World(), without=[], report=news.append)
     nothing_is_unfinished(place(made))
-    assert any("par was being exchanged" in str(each) for each in news)
+    assert any("par was being replaced" in str(each) for each in news)

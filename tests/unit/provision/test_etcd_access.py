@@ -46,7 +46,7 @@ async def test_who_follows_the_nodes_is_shut_out_of_etcd_and_who_does_not_is_nam
         "new": False,
     }
     (caution,) = (news for news in said if isinstance(news, Caution))
-    assert "shop can still write in etcd: wit does not tell" in caution.text
+    assert "shop can still write to etcd: wit does not tell" in caution.text
 
     async def all_follow(_: str) -> tuple[str, ...]:
         return ()

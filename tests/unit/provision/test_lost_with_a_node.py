@@ -58,7 +58,7 @@ def next_step(found: Path) -> str:
 
 async def test_a_renewal_that_misses_a_node_names_the_way_out(found: Path) -> None:
     world = lacking()
-    with pytest.raises(RequestWrong, match="nothing is heard of ams") as caught:
+    with pytest.raises(RequestWrong, match="ams is silent") as caught:
         await renews(found, world)
     assert caught.value.hint_text == f"flightmode certs renew --without ams --config {found}"
     assert world.written == {}
@@ -159,7 +159,7 @@ async def test_a_node_that_is_back_has_its_turn_and_is_left_out_no_longer(found:
 @pytest.mark.parametrize(
     ("world", "without", "why"),
     [
-        (World(), "ams", "ams is still heard of"),
+        (World(), "ams", "ams still responds"),
         (World(alive={"fra", "wit"}), "ams", "ams is still the primary"),
         (World(writes=None, alive={"fra", "wit"}), "ams", "not healthy"),
         (World(writes="fra", alive={"fra"}), "ams", "etcd does not answer"),

@@ -95,7 +95,7 @@ async def test_an_emptied_machine_is_not_brought_back_as_the_member_that_it_was(
     if not refused:
         await nobody_has_forgotten(here, known, {"fra": Disk("empty\n")})
         return
-    with pytest.raises(HostUnfit, match="fra has no data of etcd") as caught:
+    with pytest.raises(HostUnfit, match="fra was a member of etcd, but has no etcd data") as caught:
         await nobody_has_forgotten(here, known, {"fra": Disk("empty\n")})
     assert caught.value.hint_text == "flightmode node replace fra --config /x/flightmode.toml"
 

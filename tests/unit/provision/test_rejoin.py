@@ -321,7 +321,7 @@ def test_a_node_that_is_heard_of_is_replaced_only_by_force() -> None:
     node = {"name": "fra", "heard": True}
     nodes = [{"name": "ams", "heard": True}, node]
     status = {"writes": "ams", "route": "", "store_reachable": True, "nodes": nodes}
-    with pytest.raises(RequestWrong, match="fra is still heard of"):
+    with pytest.raises(RequestWrong, match="fra still responds"):
         may_be_replaced(status, "fra", force=False)
     may_be_replaced(status, "fra", force=True)
     node["heard"] = False
@@ -335,6 +335,6 @@ def test_a_primary_that_is_gone_is_replaced_only_after_another_one_leads() -> No
     """Nobody can switch over from it."""
     nodes = [{"name": "ams", "heard": False}, {"name": "fra", "heard": True}]
     status = {"writes": "ams", "route": "", "store_reachable": True, "nodes": nodes}
-    with pytest.raises(RequestWrong, match="nothing is heard of it") as refused:
+    with pytest.raises(RequestWrong, match="is the primary and is silent") as refused:
         may_be_replaced(status, "ams", force=True)
     assert refused.value.hint_text == "flightmode failover --help"

@@ -147,7 +147,7 @@ async def test_who_goes_and_leads_alone_is_let_go_by_nobody(toml: Path) -> None:
     world.writes = "ams"
     world.alive.remove("fra")
     members, text = world.members.known, text_of(toml)
-    with pytest.raises(RequestRefused, match=r"ams is to go, .* nobody can take over from it: no"):
+    with pytest.raises(RequestRefused, match=r"ams can't be removed .* no node can take over: no"):
         await exchanging(toml, world).finish()
     assert (world.told, world.members.known, text_of(toml)) == ([], members, text)
     world.alive.add("fra")
@@ -193,7 +193,7 @@ async def test_an_exchange_that_has_begun_is_not_forgotten_for_an_old_file(toml:
     await cut_off(toml, world, "wit hears of it")
     after = text_of(toml)
     replace_text(toml, before)
-    with pytest.raises(RequestWrong, match="put back the one that it wrote"):
+    with pytest.raises(RequestWrong, match="put back the file that the replacement wrote"):
         await exchanging(toml, world).finish()
     assert (world.told, replace_record(toml, "ams").exists()) == ([], True)
     replace_text(toml, after)
@@ -261,10 +261,10 @@ async def test_nobody_else_goes_meanwhile_and_nobody_comes_back(toml: Path) -> N
     world = World()
     await cut_off(toml, world, "etcd is asked")
     for out, name, host, told in (
-        ("fra", "osl", "10.0.0.5", "the exchange of ams was begun"),
-        ("par", "ams", "10.0.0.5", "ams is leaving"),
-        ("par", "osl", "10.0.0.1", "10.0.0.1 is where ams is"),
-        ("par", "osl", "10.0.0.4", "10.0.0.4 is where par is"),
+        ("fra", "osl", "10.0.0.5", "the replacement of ams was started"),
+        ("par", "ams", "10.0.0.5", "ams is being removed"),
+        ("par", "osl", "10.0.0.1", "10.0.0.1 is the address of ams"),
+        ("par", "osl", "10.0.0.4", "10.0.0.4 is the address of par"),
     ):
         away = Exchange(out, name, NodeSettings(host=host))
         with pytest.raises(RequestWrong, match=told):
@@ -384,7 +384,7 @@ async def test_a_machine_that_does_not_fit_costs_etcd_no_member(toml: Path) -> N
 async def test_one_that_was_cut_off_goes_on_and_nothing_else_begins(toml: Path, way: str) -> None:
     """Also while the node is heard of: its agent runs, and its etcd was struck off."""
     world = await anew_cut_off(toml, FOLLOW)
-    with pytest.raises(RequestWrong, match="the exchange of fra was begun") as refused:
+    with pytest.raises(RequestWrong, match="the replacement of fra was started") as refused:
         nothing_is_unfinished(place(toml))
     assert "node finish" in refused.value.hint_text
     nothing_is_unfinished(place(toml), [reinstall_record(toml, "fra")])
@@ -430,8 +430,8 @@ def test_a_node_that_an_edit_has_put_in_the_place_of_another_does_not_come_anew(
     replace_text(toml, edited)
     assert flightmode(capsys, "init", toml.parent, "--renew").status == 0
     world = World()
-    with pytest.raises(RequestWrong, match="an edit neither renames a node nor brings") as refused:
+    with pytest.raises(RequestWrong, match="an edit can't rename or add a node") as refused:
         asyncio.run(anew(toml, world, "par", force=True))
-    assert "put back what it said" in refused.value.message
+    assert "undo the edit" in refused.value.message
     assert (world.told, numbers(world)) == ([], [1, 2, 3])
     nothing_is_unfinished(place(toml))

@@ -42,9 +42,9 @@ def test_a_cluster_with_everything_is_healthy() -> None:
     [
         (status(writes=None), "why"),
         (status(store_reachable=False), "etcd does not answer ams"),
-        (with_node("wit", heard=False), "nothing is heard of wit"),
-        (with_node("ams", heard=False), "nothing is heard of ams"),
-        (with_node("fra", streaming=False), "fra does not follow"),
+        (with_node("wit", heard=False), "wit is silent"),
+        (with_node("ams", heard=False), "ams is silent"),
+        (with_node("fra", streaming=False), "fra is not streaming"),
         (with_node("fra", sync=False), "no standby holds every commit"),
     ],
 )
@@ -57,7 +57,7 @@ def test_of_two_standbys_one_holds_every_commit_and_both_follow() -> None:
     found["nodes"][2] = node("ber", streaming=True)
     assert lacks(found) == ()
     found["nodes"][2] = node("ber")
-    assert lacks(found) == ("ber does not follow",)
+    assert lacks(found) == ("ber is not streaming",)
 
 
 # ----------------------------------------------------------------------------- on the hosts

@@ -98,7 +98,7 @@ async def test_a_machine_that_does_not_answer_hears_of_the_new_one_later(toml: P
 @pytest.mark.parametrize(
     ("world", "error", "told"),
     [
-        (World(alive={"ams", "fra"}), RequestWrong, "nothing is heard of wit, and etcd can't lack"),
+        (World(alive={"ams", "fra"}), RequestWrong, "no answer from wit, and etcd can't lose"),
         (World(away={"ams"}), HostUnreachable, "ams"),
         (World(debian={"10.0.0.1": "11"}), HostUnfit, "ams"),
     ],
@@ -125,7 +125,7 @@ async def test_an_exchange_is_refused_while_a_machine_that_stays_does_not_answer
 async def test_while_nobody_decides_the_way_out_is_named(toml: Path, writes: str | None) -> None:
     """The last that is known may be that one of the lost led."""
     world = World(writes=writes, alive={"ams"})
-    with pytest.raises(RequestWrong, match="nothing is heard of fra and wit") as refused:
+    with pytest.raises(RequestWrong, match="fra and wit are silent") as refused:
         await anew(toml, world)
     page = refused.value.hint_text.removeprefix("flightmode explain ")
     assert "ETCD_FORCE_NEW_CLUSTER" in runbook.page(page)

@@ -180,7 +180,7 @@ async def test_a_door_that_closes_at_once_may_be_a_penalty(tmp_path: Path, key: 
 
     async with await asyncio.start_server(shuts, "127.0.0.1", 0) as server:
         there = login(tmp_path, key, port=server.sockets[0].getsockname()[1])
-        with pytest.raises(HostUnreachable, match="PerSourcePenalties of its sshd"):
+        with pytest.raises(HostUnreachable, match=r"its sshd .*PerSourcePenalties"):
             await SshHost.connect("ams", "127.0.0.1", there)
 
 

@@ -98,7 +98,7 @@ async def test_a_storage_that_stays_away_ends_it_and_the_request_stays(
     stage.repository.answers = False
     stage.server.write(written)
     person = Person(stage, [stage.steward])
-    with pytest.raises(RequestUnfinished, match=r"FM901: the storage .* does not answer") as ended:
+    with pytest.raises(RequestUnfinished, match=r"FM901: .* storage does not answer") as ended:
         await person.backs_up()
     assert ended.value.hint_text == "flightmode check"
     assert person.waited_s < 90
@@ -143,7 +143,7 @@ async def test_nodes_that_answer_no_more_end_it(stage: Stage) -> None:
 async def test_a_request_that_another_one_replaces_ends_with_that_one(stage: Stage) -> None:
     person = Person(stage, [stage.steward], rival=True)
     assert len((await person.backs_up())["backups"]) == 2
-    with pytest.raises(RequestUnfinished, match="not a full one"):
+    with pytest.raises(RequestUnfinished, match="did not make a full backup"):
         await person.backs_up(full=True)
 
 

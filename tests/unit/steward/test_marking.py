@@ -34,7 +34,7 @@ async def test_a_problem_of_the_storage_is_named(stage: Stage) -> None:
     stage.repository.answers = False
     stage.server.write(1)
     await stage.stored()
-    with pytest.raises(MomentUnreachable, match="the storage of the backups does not answer"):
+    with pytest.raises(MomentUnreachable, match="the backup storage does not answer"):
         await asks(stage, 0)
 
 
