@@ -36,7 +36,7 @@ _HISTORY = 200
 
 
 class Undone(AgentError):
-    """Certainly nothing was done, nor will be.  Of every other failure that is not known."""
+    """The action had no effect and never will. After any other failure, that is unknown."""
 
 
 class Stale(Undone):
@@ -97,14 +97,12 @@ class Executor:
                 await self._one(action, counted_s)
             except FlightmodeError as failure:
                 outcomes.append(Done(action, str(failure), isinstance(failure, Undone)))
-                _log.info("not done", action=type(action).__name__, why=str(failure))
+                _log.info("action failed", action=type(action).__name__, why=str(failure))
                 break
             except Exception as failure:
                 # A full disk under one file must not end the renewals of a healthy primary.
                 outcomes.append(Done(action, f"FM699: {type(failure).__name__}: {failure}"))
-                _log.exception(
-                    "not done, for a reason nobody foresaw", action=type(action).__name__
-                )
+                _log.exception("action failed unexpectedly", action=type(action).__name__)
                 break
             outcomes.append(Done(action, None))
         return tuple(outcomes)
@@ -130,7 +128,7 @@ class Executor:
                 async with self._leases.telling:
                     await self._fence.lift(action.term)
             case verbs.FencePostgres():
-                _log.warning("fencing Postgres", why=action.why, term=action.term)
+                _log.warning("fencing PostgreSQL", why=action.why, term=action.term)
                 await self._fence.void()
             case verbs.KillRemnants():
                 await self._fence.kill()
@@ -203,7 +201,7 @@ class Executor:
                 | verbs.Follow()
                 | verbs.Admit()
             ):
-                raise AssertionError(f"{type(action).__name__} is no job")
+                raise AssertionError(f"{type(action).__name__} is not a job")
             case never:
                 assert_never(never)
 
@@ -212,7 +210,7 @@ class Executor:
     def _still(self, term: int) -> None:
         state = self._tracker.state
         if state is None or state.term != term:
-            raise Stale(f"decided in term {term}, which is over")
+            raise Stale(f"the decision was made in term {term}, which has ended")
 
     def _leading(self, term: int) -> None:
         self._still(term)
@@ -229,7 +227,7 @@ class Executor:
     @property
     def _fence(self) -> Fence:
         if self._hands.fence is None:
-            raise AgentError("this node has no database, so no fence")
+            raise AgentError("this node has no database, so it has no fence")
         return self._hands.fence
 
     def _position_of(self, node: str) -> Lsn:
@@ -272,7 +270,7 @@ class Executor:
             self._tracker.doubted(action.expected_revision, ours)
             raise
         if not txn.succeeded:
-            raise Lost(f"{action.purpose}: the state was changed by somebody else")
+            raise Lost(f"{action.purpose}: the state in etcd changed in the meantime")
         self._tracker.wrote(state, txn.revision)
         if state.leader == self._me:
             self._tracker.renewed = Renewed(state.term, sent_s, state.mode is Mode.SOLO)
@@ -292,14 +290,14 @@ class Executor:
         ops = (Delete(key), Put(event, codec.dump(outcome)))
         txn = await self._hands.store.commit((same,), ops)
         if not txn.succeeded:
-            raise Lost(f"the {request.kind} request is not the one that was read")
+            raise Lost(f"the {request.kind} request changed after it was read")
         _log.info("request ended", kind=request.kind, ok=action.ok, why=action.why)
 
     # -------------------------------------------------------------- Postgres
 
     async def _refill(self, leader: str) -> None:
         if self._hands.refilling is None:
-            raise AgentError("this node has no way to the backups")
+            raise AgentError("this node has no access to the backups")
         await self._hands.refilling.refill(leader)
 
     async def _promote(self, action: verbs.Promote) -> None:
@@ -307,7 +305,7 @@ class Executor:
         try:
             await self._fence.set_role(Role.PRIMARY, action.term)
         except FenceError as failure:
-            raise Unguarded(f"Postgres is not promoted without its fence: {failure}") from None
+            raise Unguarded(f"PostgreSQL is not promoted without its fence: {failure}") from None
         await self._postgres.promote()
 
     async def _start(self, action: verbs.StartPostgres, counted_s: float) -> None:

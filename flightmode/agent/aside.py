@@ -13,6 +13,6 @@ async def keep_up(work: Callable[[], Awaitable[None]]) -> None:
         try:
             return await work()
         except Exception as broken:
-            told = {"message": "a task beside the loop has failed, and begins again"}
+            told = {"message": "a background task failed: restarting it"}
             asyncio.get_running_loop().call_exception_handler({**told, "exception": broken})
         await asyncio.sleep(_AGAIN_S)

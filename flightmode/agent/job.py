@@ -19,7 +19,7 @@ _log = structlog.get_logger("agent.job")
 
 
 class Busy(AgentError):
-    """Another job runs, so this one did not begin."""
+    """Another job is running, so this one did not start."""
 
     code = "FM620"
     retry = True
@@ -49,7 +49,7 @@ class JobRunner:
         """
         if self.running is not None:
             work.close()
-            raise Busy(f"{self.running.kind} is under way; {kind} has to wait")
+            raise Busy(f"{self.running.kind} is in progress; {kind} has to wait")
         self.running = Job(kind, term, self._clock.now_s(), source)
         self._given_up = None
         self._task = asyncio.create_task(self._run(self.running, work), name=f"job {kind}")
@@ -59,14 +59,14 @@ class JobRunner:
         try:
             await work
         except asyncio.CancelledError:
-            error = self._given_up or "FM620: it was cancelled"
-            _log.info("job given up", job=job.kind, term=job.term, why=error)
+            error = self._given_up or "FM620: the job was cancelled"
+            _log.info("job cancelled", job=job.kind, term=job.term, why=error)
         except FlightmodeError as failure:
             error = str(failure)
             _log.error("job failed", job=job.kind, term=job.term, error=error)
         except Exception as failure:
             error = f"FM699: {type(failure).__name__}: {failure}"
-            _log.exception("job failed in a way nobody foresaw", job=job.kind, term=job.term)
+            _log.exception("job failed unexpectedly", job=job.kind, term=job.term)
         finally:
             self._results[job.kind] = JobResult(job.kind, job.term, self._clock.now_s(), error)
             self.running = None
@@ -81,7 +81,7 @@ class JobRunner:
         if job is None or not job.source or job.source == leader or self._task is None:
             return
         if self._given_up is None:
-            self._given_up = f"FM620: {job.source} leads no more, so the {job.kind} was given up"
+            self._given_up = f"FM620: {job.source} no longer leads, so the {job.kind} was cancelled"
             self._task.cancel()
 
     async def cancel(self) -> None:

@@ -136,7 +136,7 @@ class LeaseBook:
             try:
                 await self._tell(fence)
             except FenceError as failure:
-                _log.info("the fence is not told until when", why=str(failure))
+                _log.info("could not give the fence its new deadline", why=str(failure))
 
     async def renewed(self, fence: Fence) -> None:
         """A renewal was confirmed: the fence hears of it at once.  At the next look, behind a store

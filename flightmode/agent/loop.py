@@ -189,7 +189,7 @@ class Agent:
             try:
                 async for event in self._hands.fence.events():
                     told = ""
-                    _log.info("the fence says", news=str(event))
+                    _log.info("event from the fence", news=str(event))
                     if not self._stop_will_tell(event):
                         self.bell.ring()
             except FenceError as failure:
@@ -216,7 +216,7 @@ def _decided(view: View) -> Decision:
         return decide(view)
     except Exception as broken:
         # An agent that dies of it tells nobody, and is started to die of it again.
-        _log.exception("no decision can be made; nothing is done")
+        _log.exception("could not make a decision: doing nothing")
         problem = f"FM698: a decision broke an invariant: {broken!r}"
         return Decision("bug: nothing", problem, (), view.memory, _BROKEN_S, problem)
 

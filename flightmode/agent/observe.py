@@ -116,5 +116,5 @@ class Observer:
             return seen, await postgres.observe(seen)
         except Exception:
             # Whatever is wrong with the look, the store has to be talked to all the same.
-            _log.exception("Postgres can't be looked at")
+            _log.exception("could not check PostgreSQL")
             return seen, Server(Run.SILENT)

@@ -35,6 +35,6 @@ async def keep_placed(placing: Placing, clock: Clock, last_view: Callable[[], Vi
                 continue
             moved_s = clock.now_s()
             await placing.move(target)
-            _log.info("etcd is led by another host than the primary's now", node=target)
+            _log.info("moved etcd's leader off the primary's host", node=target)
         except StoreError as failure:
-            _log.info("etcd's leader stays where it is", why=str(failure))
+            _log.info("could not check or move etcd's leader", why=str(failure))

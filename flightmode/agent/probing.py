@@ -56,11 +56,11 @@ class Prober:
             await postgres.probe()
         except ServerSilent as failure:
             if self.seen.failing_since_s is None:
-                _log.warning("Postgres fails its probe", why=str(failure))
+                _log.warning("PostgreSQL fails its probe", why=str(failure))
             self.seen = failed(self.seen, failure, began_s, self._clock.now_s())
             self._bell.ring()
         except FlightmodeError as failure:
-            _log.debug("Postgres refuses its probe", why=str(failure))
+            _log.debug("PostgreSQL refuses its probe", why=str(failure))
             self.seen = NOT_PROBED
         else:
             self.seen = Probe(passed_s=began_s)

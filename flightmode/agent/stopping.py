@@ -108,7 +108,7 @@ async def _settled(postgres: Postgres, within_s: float) -> None:
         await postgres.settle(within_s)
     except PostgresError as failure:
         # Whoever does not answer has to be stopped all the more.
-        _log.info("clients are not waited for", why=str(failure))
+        _log.info("not waiting for clients", why=str(failure))
 
 
 async def _stop(fence: Fence, clock: Clock, mode: str, patience_s: float) -> None:
@@ -116,7 +116,7 @@ async def _stop(fence: Fence, clock: Clock, mode: str, patience_s: float) -> Non
         return
     await fence.kill()
     if not await _gone(fence, clock, _KILLED_AFTER_S):
-        raise NotStopped("Postgres does not end, not even by SIGKILL: is its disk stalled?")
+        raise NotStopped("PostgreSQL does not exit, even after SIGKILL: is its disk stalled?")
 
 
 async def _stop_within(fence: Fence, clock: Clock, mode: str, patience_s: float) -> bool:

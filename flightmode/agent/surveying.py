@@ -84,14 +84,14 @@ class Surveyor:
     async def _readiness(self, view: View) -> Readiness | None:
         """None: it can't be told now."""
         try:
-            room = await self._disk.ask("the room of its own files", self._room)
+            room = await self._disk.ask("free space in the state directory", self._room)
             if view.me.kind is NodeKind.WITNESS:
                 return Readiness(room=room)
             if self._self_test is None or view.server.run not in (Run.PRIMARY, Run.STANDBY):
                 return None
             found = await self._self_test.readiness(view.policy.proxies)
         except (FlightmodeError, OSError) as failure:
-            _log.info("what a failover needs was not seen", why=str(failure))
+            _log.info("could not check readiness for a failover", why=str(failure))
             return None
         return replace(found, room=room)
 

@@ -36,14 +36,14 @@ class Keeper:
             try:
                 await self.step(view)
             except StoreError as failure:
-                _log.info("no room is made in etcd", why=str(failure))
+                _log.info("could not check or free space in etcd", why=str(failure))
 
     async def step(self, view: View) -> None:
         """One look, and the task that follows from it.  Raises StoreError."""
         self.seen = await self._upkeep.look()
         task = next_task(view, self.seen)
         if task is not None:
-            _log.info("making room in etcd", chore=str(task.chore), node=task.node)
+            _log.info("freeing space in etcd", chore=str(task.chore), node=task.node)
             await self._do(task)
 
     async def _do(self, task: Task) -> None:

@@ -152,5 +152,5 @@ def _zone(name: str) -> tzinfo:
     try:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError):
-        _log.warning("this time zone is not known here", zone=name)
+        _log.warning("unknown time zone: using UTC", zone=name)
         return ZoneInfo("UTC")

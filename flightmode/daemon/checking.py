@@ -50,13 +50,13 @@ def certificates(place: Place, node: str) -> Iterator[Finding]:
         return
     days = f"{standing.days_left:.0f} days"
     if standing.name != node:
-        text = f"the certificate in {directory} is that of {standing.name}, this node is {node}"
+        text = f"the certificate in {directory} belongs to {standing.name}, but this node is {node}"
         yield Finding("error", text, "flightmode init --help")
     elif standing.ends_soon:
-        text = f"the certificate of {node} ends in {days}"
+        text = f"the certificate of {node} expires in {days}"
         yield Finding("warning", text, "flightmode certs renew")
     else:
-        yield Finding("ok", f"the certificate of {node} is good for {days}")
+        yield Finding("ok", f"the certificate of {node} is valid for {days}")
 
 
 def passwords(place: Place, node: str) -> Iterator[Finding]:
@@ -70,7 +70,7 @@ def passwords(place: Place, node: str) -> Iterator[Finding]:
             wrong.append(_wrong(failure))
     yield from wrong
     if not wrong:
-        yield Finding("ok", f"all {len(SECRETS)} secrets are there, and private")
+        yield Finding("ok", f"all {len(SECRETS)} secrets exist and are private")
 
 
 def programs(place: Place, node: str) -> Iterator[Finding]:
@@ -78,7 +78,7 @@ def programs(place: Place, node: str) -> Iterator[Finding]:
     if place.config.nodes[node].kind is NodeKind.WITNESS:
         return
     try:
-        yield Finding("ok", f"the fence is {find_fence()}")
+        yield Finding("ok", f"the fence is installed at {find_fence()}")
     except FlightmodeError as wrong:
         yield _wrong(wrong)
     major = place.config.cluster.postgres_major
@@ -115,11 +115,11 @@ def parameters(place: Place, node: str) -> Iterator[Finding]:
         # Said already, of what is missing here.
         return
     except PermissionError:
-        text = "not root: whether PostgreSQL would run with its settings is not looked at"
+        text = "not root: skipped the check that PostgreSQL would run with its settings"
         yield Finding("warning", text, "sudo flightmode check")
         return
     except (trial.Silent, OSError) as silent:
-        yield Finding("warning", f"PostgreSQL does not judge its settings: {silent}", edit)
+        yield Finding("warning", f"PostgreSQL could not check its settings: {silent}", edit)
         return
     yield from (Finding("error", f"[postgres.parameters]: {each}", edit) for each in found)
     if not found:
@@ -157,7 +157,7 @@ def directories(place: Place, node: str) -> Iterator[Finding]:
     yield Finding(level, f"{parent}: {part:.0%} of the disk is free", f"df -h {typed(parent)}")
     data_dir = place.locations(node).data_dir
     if data_dir.is_dir() and data_dir.stat().st_mode & 0o077:
-        text = f"{data_dir} can be entered by others than its owner: PostgreSQL would not start"
+        text = f"{data_dir} is accessible to other users: PostgreSQL would not start"
         yield Finding("error", text, f"chmod 700 {typed(data_dir)}")
 
 
@@ -167,7 +167,7 @@ def names(place: Place, node: str) -> Iterator[Finding]:
         try:
             socket.getaddrinfo(each.host, each.api_port)
         except OSError as wrong:
-            text = f"the host of {name}, {each.host}, is not found: {wrong.strerror}"
+            text = f"can't resolve {each.host}, the host of {name}: {wrong.strerror}"
             yield Finding("error", text, f"getent hosts {each.host}")
 
 
@@ -178,7 +178,7 @@ def address(place: Place, node: str) -> Iterator[Finding]:
         with socket.create_server((host, 0), family=_family(host)):
             yield Finding("ok", f"this machine has the address {host}")
     except OSError as wrong:
-        text = f"this machine can't listen at {host}: {wrong.strerror}"
+        text = f"this machine can't listen on {host}: {wrong.strerror}"
         yield Finding("error", text, "ip address")
 
 
@@ -190,7 +190,7 @@ def privileges(place: Place, node: str) -> Iterator[Finding]:
     """What the fence can't do without root."""
     wants = place.config.fence
     if os.geteuid() != 0 and (wants.cgroup or wants.nft or wants.watchdog):
-        text = "not root: what the fence needs root for is not looked at"
+        text = "not root: skipped the fence checks that need root"
         yield Finding("warning", text, "sudo flightmode check")
     if wants.watchdog is not None and not wants.watchdog.exists():
         text = f"there is no {wants.watchdog} on this machine"
@@ -210,7 +210,7 @@ def backups(place: Place, node: str) -> Iterator[Finding]:
     except FlightmodeError as wrong:
         yield _wrong(wrong)
         return
-    yield Finding("ok", f"the storage of the backups can be written and read, and has {count}")
+    yield Finding("ok", f"the backup storage can be written and read; backups: {count}")
     yield from about_key(trial)
 
 
@@ -221,16 +221,16 @@ async def _tried(archive: Archive) -> tuple[int, Trial]:
 def about_key(trial: Trial) -> Iterator[Finding]:
     """The key lies on every database node, so a stolen node is a stolen key."""
     if not trial.deletes:
-        text = "the key of the backups may not delete there: old backups stay for ever, and cost"
+        text = "the storage key can't delete backups: old backups stay forever and cost money"
         yield Finding("warning", text)
     elif trial.keeps_versions is False:
         text = (
-            "the key of the backups may delete them, and the bucket keeps no old versions: a "
+            "the storage key can delete backups, and the bucket keeps no old versions: a "
             "stolen key can destroy all backups. Turn on versioning at your provider"
         )
         yield Finding("warning", text)
     elif trial.keeps_versions:
-        text = "the bucket keeps old versions: what the key deletes can be brought back"
+        text = "the bucket keeps old versions: deleted backups can be recovered"
         yield Finding("ok", text)
 
 

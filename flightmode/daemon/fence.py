@@ -46,7 +46,7 @@ def fence_argv(
     config, locations = place.config, place.locations(node)
     settings = config.nodes[node]
     if settings.kind is NodeKind.WITNESS:
-        raise RequestWrong(f"{node} is a witness: it has no Postgres to hold")
+        raise RequestWrong(f"{node} is a witness: it has no PostgreSQL, so it needs no fence")
     argv = [BINARY, "--socket", str(locations.fence_socket), "--node", node]
     if locations.heartbeat_key.exists():
         argv += ["--heartbeat-key", str(locations.heartbeat_key)]

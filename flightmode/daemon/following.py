@@ -33,7 +33,7 @@ async def _told(config: Config, tls: Path, name: str) -> str | None:
     try:
         await store.read(keys.prefix(config.cluster.name))
     except StoreUnknown as failure:
-        return f"{name} does not tell who leads: {failure.message}"
+        return f"{name} does not report the leader: {failure.message}"
     finally:
         await store.close()
     return None

@@ -50,7 +50,7 @@ class _Requests:
             if status["writes"] == self._me and status["state"]["term"] >= term:
                 return
             await asyncio.sleep(_POLL_S)
-        text = f"{self._me} has the data of that moment, and takes no writes yet"
+        text = f"{self._me} has the restored data, but does not accept writes yet"
         raise RequestUnfinished(text, hint="flightmode status")
 
 

@@ -102,7 +102,7 @@ async def serve(
             journal = FileJournal(places.state_dir)
             telling = Telling(journal)
             agent = Agent(identity, policy, hands, telling)
-            _log.info("agent begins", node=node, version=__version__, stands_in=stands_in)
+            _log.info("agent starting", node=node, version=__version__, stands_in=stands_in)
             try:
                 async with asyncio.TaskGroup() as tasks:
                     tasks.create_task(_run(agent, turn, hands.postgres), name="agent")

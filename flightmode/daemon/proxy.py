@@ -178,7 +178,7 @@ class Running:
         else:
             self._expose_if_possible()
         mine = config.proxy
-        _log.info("proxy begins", version=__version__, host=mine.host, port=mine.port)
+        _log.info("proxy starting", version=__version__, host=mine.host, port=mine.port)
         self._watching = asyncio.create_task(watcher.run())
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -207,11 +207,13 @@ class Running:
         urls = [api_url(self.config, name) for name in self.config.nodes]
         tls = client_context(self.places.tls_dir, self.places.tls_stem)
         if not await told(urls, tls, found):
-            _log.warning("clients are not served, and no node hears of it", **asdict(found))
+            _log.warning(
+                "clients are not being served, and no node got the report", **asdict(found)
+            )
 
     def start_heir(self) -> None:
         """A new process, from what is installed now, takes over."""
-        _log.info("a new process is started to take over")
+        _log.info("starting a new process to take over")
         task = asyncio.get_running_loop().create_task(start_heir())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -227,14 +229,14 @@ class Running:
                 _write_users(self.places)
             self.data_path.reload(json.dumps(settings))
         except (FlightmodeError, ValueError, OSError) as wrong:
-            _log.error("the settings were not read again", why=str(wrong))
+            _log.error("the settings were not reloaded", why=str(wrong))
             return
         self.config = config
         if self._watcher is not None:
             self._watcher.renew(way, policy_of(config))
-        _log.info("the settings were read again")
+        _log.info("the settings were reloaded")
         if stay := _unread(self._began_with, config):
-            _log.warning("some of them wait for a restart of the proxy", settings=stay)
+            _log.warning("some settings need a restart of the proxy", settings=stay)
 
     def _on_news(self, news: News) -> None:
         self.data_path.topology(json.dumps(news.as_json()))
@@ -319,7 +321,7 @@ class Running:
         try:
             self._expose()
         except PortTaken as wrong:
-            _log.error("there are no metrics", why=str(wrong))
+            _log.error("metrics are unavailable", why=str(wrong))
 
 
 async def _failure_of(task: asyncio.Task[None]) -> None:

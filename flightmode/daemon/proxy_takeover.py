@@ -59,8 +59,8 @@ async def first_news(config: Config, places: Places, clock: Callable[[], float])
             return await found
     except TimeoutError:
         raise TakeOverFailed(
-            f"nobody was seen to take writes for {_PRIMARY_WITHIN_S:g} s: "
-            "the proxy that runs keeps its clients",
+            f"found no primary that accepts writes within {_PRIMARY_WITHIN_S:g} s: "
+            "the running proxy keeps its clients",
             hint="flightmode status",
         ) from None
     finally:
@@ -102,9 +102,9 @@ class Place:
             giver = Giver(link, self.data_path, inherits=self.inherits)
             link.setblocking(True)
             if not is_trusted(link):
-                _log.warning("nobody else may take over", pid=pid, user=user)
+                _log.warning("refused a takeover by an untrusted process", pid=pid, user=user)
             elif await _in_thread(giver.offer, link):
-                _log.info("another proxy takes over", pid=pid)
+                _log.info("another proxy is taking over", pid=pid)
                 return giver
             link.close()
 
@@ -136,7 +136,7 @@ async def inherit(heir: Heir, data_path: _native.Proxy) -> None:
 
     def run() -> bool:
         count = heir.adopt_all(data_path, _native.check_parcel)
-        _log.info("the proxy that ran here has ended", clients=count)
+        _log.info("the previous proxy has exited", clients=count)
         return True
 
     await _in_thread(run, heir.link)

@@ -50,7 +50,8 @@ async def agents_turn(
             await turn.wait()
     except TimeoutError:
         raise PortTaken(
-            "another agent of this node runs here", hint="systemctl status flightmode-agent"
+            "another agent for this node is already running",
+            hint="systemctl status flightmode-agent",
         ) from None
     return await _bound(bind, _ENDS_WITHIN_S)
 
@@ -66,14 +67,14 @@ async def stand_ins_turn(
         return None
     await load()
     await until_quick(hands, policy)
-    tell_systemd("READY=1\nSTATUS=ready to go on when the agent ends")
+    tell_systemd("READY=1\nSTATUS=ready to stand in when the agent exits")
     try:
         async with asyncio.timeout(_NEEDED_WITHIN_S):
             await turn.wait()
             listening = await _bound(bind, _NEEDED_WITHIN_S)
     except (TimeoutError, PortTaken):
         return None
-    tell_systemd("STATUS=this is the node's agent until the next one has loaded")
+    tell_systemd("STATUS=standing in until the next agent has loaded")
     return listening
 
 
@@ -92,7 +93,7 @@ async def _bound(bind: Callable[[], socket.socket], within_s: float) -> socket.s
 async def until_quick(hands: Hands, policy: Policy) -> None:
     """Connect everything, and wait until this machine has time for a change of agents."""
     while (why := await _in_the_way(hands, policy)) is not None:
-        _log.warning("not yet", why=why)
+        _log.warning("restart delayed", why=why)
         tell_systemd(f"STATUS={why}")
         await asyncio.sleep(_AGAIN_S)
 
@@ -108,12 +109,12 @@ async def _in_the_way(hands: Hands, policy: Policy) -> str | None:
             return None
         await asyncio.gather(hands.store.read(keys.prefix(hands.cluster)), hands.postgres.greet())
     except FlightmodeError as failure:
-        return f"the agent waits with its restart: {failure.message}"
+        return f"the agent is delaying its restart: {failure.message}"
     took_s = hands.clock.now_s() - began_s
     most_s = policy.ttl_s * (1 - policy.margin) * PART / _LOOKS
     if took_s <= most_s:
         return None
     return (
-        f"the agent waits with its restart: this machine takes {took_s:.1f} s for a look at "
-        f"PostgreSQL and etcd, and the primary has time for {most_s:.1f} s"
+        f"the agent is delaying its restart: this machine takes {took_s:.1f} s to check "
+        f"PostgreSQL and etcd, but the primary can spare only {most_s:.1f} s"
     )

@@ -60,7 +60,7 @@ def this_machine(here: Place, node: str | None) -> str:
     if name in databases and here.locations(name).data_dir.parent.exists():
         return name
     login = login_at(here.config, here.config.nodes[databases[0]].host)
-    text = f"restored data need PostgreSQL and a disk: run this on {' or '.join(databases)}"
+    text = f"a restore needs PostgreSQL and a disk: run this on {' or '.join(databases)}"
     raise RequestWrong(text, hint=f"ssh {login} {PROGRAM} restore --help")
 
 

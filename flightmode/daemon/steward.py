@@ -68,7 +68,7 @@ async def _serve(config: "Config", node: str) -> None:
         work, alone = copies.work, copies.alone
         duty = Duty(staging.NAME, Where.EVERYWHERE, staging.EVERY_S, work, alone=alone)
         duties = (*duties, duty)
-    _log.info("steward begins", node=node, version=__version__, duties=[d.name for d in duties])
+    _log.info("steward starting", node=node, version=__version__, duties=[d.name for d in duties])
     try:
         clocks = Clocks(clock.now_s, clock.wall_s)
         await Steward(node, config.cluster.name, store, duties, clocks).run()
@@ -83,7 +83,7 @@ def duties_of(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
     try:
         backups = _of_backups(config, node)
     except FlightmodeError as failure:
-        _log.error("there will be no backups", code=failure.code, why=failure.message)
+        _log.error("no backups will be taken", code=failure.code, why=failure.message)
         backups = ()
     others = (*alert_duties(config, node, store), *_of_consumers(config, node, store))
     return (*backups, *others, _measuring(config, node, store))

@@ -132,7 +132,7 @@ class Answering:
                     status = await process.answer(listening, self._setup, telling)
                 finally:
                     await process.end()
-                _log.warning("the API has ended, and is started again", status=status)
+                _log.warning("the API exited: restarting it", status=status)
                 await asyncio.sleep(_AGAIN_S)
         finally:
             listening.close()
@@ -201,7 +201,7 @@ class _Process:
                 missed += 1
             except ConnectionError:
                 return
-        _log.warning("the API hangs, and is killed")
+        _log.warning("the API hangs: killing it")
         with contextlib.suppress(ProcessLookupError):
             self.process.kill()
 

@@ -55,7 +55,7 @@ def died_starting(view: View) -> str | None:
     if view.now_s - started.ended_s >= view.policy.job_retry_s:
         return None
     said = f": {view.server.last_words}" if view.server.last_words else ""
-    return f"FM612: Postgres was started and ended before it came up{said}"
+    return f"FM612: PostgreSQL was started and exited before it came up{said}"
 
 
 def recently_failed(view: View, *kinds: str) -> str | None:

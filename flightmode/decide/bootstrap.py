@@ -20,22 +20,26 @@ def bootstrap(view: View) -> Decision:
         why = f"waiting for the job: {view.job.kind}"
         return answer(view, "bootstrap: job", why)
     if view.policy.bootstrap != view.me.name:
-        return answer(view, "bootstrap: wait", f"waiting for {view.policy.bootstrap} to begin")
+        return answer(
+            view, "bootstrap: wait", f"waiting for {view.policy.bootstrap} to create the cluster"
+        )
     others = [name for name in view.policy.databases if name != view.me.name]
     unseen = [name for name in others if not fresh(view, name)]
     if unseen:
-        why = f"before a cluster is made, every database node must be up: {', '.join(unseen)}"
+        why = (
+            f"every database node must be up to create the cluster: waiting for {', '.join(unseen)}"
+        )
         return answer(view, "bootstrap: wait", why, wake_s=0.1)
     holders = [name for name in others if not _is_empty(view, name)]
     if holders:
-        problem = f"FM611: etcd holds no cluster, but {', '.join(holders)} has data, or may have"
-        why = "a store that lost its data must not lead to a new cluster; a person has to decide"
+        problem = f"FM611: etcd holds no cluster, but {', '.join(holders)} has or may have data"
+        why = "etcd may have lost its data, so no new cluster is created; a person has to decide"
         return answer(view, "bootstrap: refuse", why, problem=problem)
     failed = recently_failed(view, JobKind.INITDB)
     if failed is not None:
         return answer(view, "bootstrap: failed", "trying again shortly", problem=failed)
     if view.server.run is Run.ABSENT:
-        return answer(view, "bootstrap: initdb", "making a new database", Initdb(), wake_s=0.05)
+        return answer(view, "bootstrap: initdb", "creating a new database", Initdb(), wake_s=0.05)
     return _create(view)
 
 
@@ -48,12 +52,14 @@ def _is_empty(view: View, name: str) -> bool:
 def _create(view: View) -> Decision:
     data = view.server.data
     if data is None or data.pg_major != view.policy.pg_major or data.unfinished is not None:
-        found = "unreadable" if data is None else f"of Postgres {data.pg_major}"
+        found = "unreadable" if data is None else f"from PostgreSQL {data.pg_major}"
         problem = f"FM607: the data directory is {found}; this cluster needs {view.policy.pg_major}"
-        return answer(view, "bootstrap: unusable data", "cannot begin with this", problem=problem)
+        return answer(
+            view, "bootstrap: unusable data", "the data directory is unusable", problem=problem
+        )
     known = (max(seen.member.term, seen.member.fence_term) for seen in view.store.members)
     term = max([view.fence.term, *known]) + 1
-    why = "the database is there: recording this node as the leader of the first term"
+    why = "the database exists: recording this node as the leader of the first term"
     state = ClusterState(
         data.system_identifier,
         term,

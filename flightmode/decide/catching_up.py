@@ -39,13 +39,13 @@ def behind(view: View, target: str) -> str | None:
     """What it lacks; None: clients would not notice."""
     row, pace = view.server.replica(target), view.memory.pace
     if row is None:
-        return f"{target} does not stream"
+        return f"{target} is not streaming"
     to_get, to_replay = _left(view, row)
     gets, replays = (None, None) if pace is None else (pace.flushes, pace.replays)
     if to_get > max(_LITTLE_TO_GET, (gets or 0.0) * _MOMENT_S):
         return f"{target} lacks {_megabytes(to_get)} of WAL"
     if to_replay > max(_LITTLE_TO_REPLAY, (replays or 0.0) * _MOMENT_S):
-        stands = " and stands still: a query there may hold it up" if replays == 0 else ""
+        stands = " and is stalled: a query there may be blocking it" if replays == 0 else ""
         return f"{target} has {_megabytes(to_replay)} of WAL to replay{stands}"
     return None
 

@@ -36,7 +36,7 @@ def election(view: View) -> Decision | None:
     if reason is None or not _able(view):
         return None
     if view.server.following is not None or view.server.receiver is not None:
-        why = f"{reason}: first making sure that nothing more is acknowledged through this node"
+        why = f"{reason}: detaching first, so that the old primary can't acknowledge more commits"
         # A receiver that is still there ends when the server comes to it, and not by asking again.
         wake_s = SOON_S if view.server.following is None else _AT_ONCE_S
         return answer(view, "following: detach", why, Detach(view.memory.term), wake_s=wake_s)

@@ -6,8 +6,8 @@ from flightmode.model.view import View
 
 _WHY: Final = {
     "deadline": "no renewal was confirmed in time",
-    "clock jump": "this machine stood still, or a clock was set",
-    "void": "the agent gave it up",
+    "clock jump": "this machine was frozen, or its clock was changed",
+    "void": "the agent revoked it",
 }
 
 
@@ -17,5 +17,5 @@ def stopped_by_fence(view: View) -> str | None:
     ours = state is not None and fence.term == state.term
     if not (view.memory.fenced or (ours and fence.expired)):
         return None
-    why = _WHY.get(fence.ended_by or "", "no reason is known any more")
-    return f"the fence stopped Postgres here, because its permission had ended ({why})"
+    why = _WHY.get(fence.ended_by or "", "the reason is no longer known")
+    return f"the fence stopped PostgreSQL here, because its permission had ended ({why})"

@@ -47,11 +47,11 @@ def following(view: View) -> Decision:
             return election(view) or _request(view) or _standby(view)
         case Run.DYING if not view.fence.reachable:
             # So does every node that boots: its fence comes up after the agent's first look.
-            why = "the fence does not answer yet, and without it Postgres can't be started"
+            why = "the fence does not answer yet, and without it PostgreSQL can't be started"
             return answer(view, "following: no fence", why, wake_s=0.1)
         case Run.DYING:
             kill = KillRemnants(state_of(view).term)
-            why = "the postmaster is gone and some of its children are not: ending them"
+            why = "the postmaster is gone, but some of its child processes remain: killing them"
             return answer(view, "following: remnants", why, kill, wake_s=SOON_S)
         case Run.STARTING | Run.SILENT | Run.PRIMARY:
             return _reinit(view) or _starves(view) or _unresponsive(view)
@@ -60,7 +60,7 @@ def following(view: View) -> Decision:
 
 
 def _doubt(view: View) -> Decision:
-    why = "a claim of ours has an unknown outcome: doing nothing until it is known"
+    why = "the outcome of this node's claim is unknown: doing nothing until it is known"
     return answer(view, "following: settle", why, wake_s=0.05)
 
 
@@ -70,15 +70,17 @@ def _starves(view: View) -> Decision | None:
     starts = view.server.run is Run.STARTING and view.job is None
     if source is None or not starts or not _slot_lost(view, source):
         return None
-    why = f"{source.name} no longer has the WAL that this one recovers from: stopping it"
+    why = (
+        f"{source.name} no longer has the WAL that this node needs to recover: stopping PostgreSQL"
+    )
     return _stop(view, "following: slot lost", why)
 
 
 def _unresponsive(view: View) -> Decision:
     if view.server.run is Run.STARTING:
-        return answer(view, "following: starting", "waiting for Postgres to come up", wake_s=0.1)
-    problem = "FM601: Postgres runs here and does not answer"
-    return answer(view, "following: silent", "Postgres does not answer", problem=problem)
+        return answer(view, "following: starting", "waiting for PostgreSQL to come up", wake_s=0.1)
+    problem = "FM601: PostgreSQL is running but does not answer"
+    return answer(view, "following: silent", "PostgreSQL does not answer", problem=problem)
 
 
 # ------------------------------------------------------------------ it is a primary
@@ -98,7 +100,7 @@ def _step_down(view: View) -> Decision:
     state = state_of(view)
     holds = state.pause is not None and view.wall_s < state.pause.until_wall_s
     if holds and view.me.name not in state.passed_over:
-        problem = f"FM609: a primary runs here although {state.leader} leads; paused, so it stays"
+        problem = f"FM609: {state.leader} leads, but a primary keeps running here during the pause"
         return answer(view, "following: paused", "paused: nothing is fenced", problem=problem)
     why = f"{state.leader} leads term {state.term}: this node must not run a primary"
     return answer(view, "following: step down", why, FencePostgres(state.term, why), wake_s=SOON_S)
@@ -121,22 +123,20 @@ def _standby(view: View) -> Decision:
     # In a pause it would stay down; as it is it answers reads.
     source = None if paused(view) else leader
     if source is not None and _slot_lost(view, source):
-        why = f"{source.name} no longer has the WAL that this standby needs: stopping it"
+        why = f"{source.name} no longer has the WAL that this standby needs: stopping PostgreSQL"
         return _stop(view, "following: slot lost", why)
     if source is not None and _wal_gone(view, source):
-        why = f"{source.name} no longer has the WAL at which this standby stands"
+        why = f"{source.name} no longer has the WAL at this standby's position"
         memory = replace(view.memory, task=None, task_stage="clone", task_since_s=view.now_s)
         stop = planned_stop(view)
         return answer(view, "following: WAL gone", why, stop, memory=memory, wake_s=SOON_S)
     if source is not None and view.server.outgrown:
-        why = f"{source.name} was given more connections than this standby has: restarting it"
+        why = f"{source.name} allows more connections than this standby: restarting PostgreSQL"
         return _stop(view, "following: outgrown", why)
     if view.server.following != state.leader and _of_unknown_descent(view):
         return _passed_over(view, leader)
     if _may_have_claimed(view):
-        why = (
-            f"an agent before this one may have claimed the lead: first {state.leader} has to renew"
-        )
+        why = f"an earlier agent may have claimed the lead: waiting for {state.leader} to renew"
         return answer(view, "following: unsettled", why, wake_s=0.1)
     if view.server.following != state.leader:
         follow = Follow(state.term, state.leader)
@@ -160,7 +160,7 @@ def _led_by_a_stranger(view: View) -> Decision | None:
     leader = state_of(view).leader
     if leader in view.policy.databases:
         return None
-    why = f"{leader} leads, and no database node is called that in this node's flightmode.toml"
+    why = f"{leader} leads, but is not a database node in this node's flightmode.toml"
     return answer(view, "following: stranger", why, problem=f"FM613: {why}")
 
 
@@ -181,7 +181,7 @@ def _settled(view: View) -> Decision:
     why = f"standby of {state.leader}, not streaming for {away_s:.0f} s"
     problem = None
     if away_s > _ASTRAY_S and _ready_leader(view) is not None:
-        problem = f"FM610: {why} although it is up"
+        problem = f"FM610: {why} although the leader is up"
     return answer(view, "following: wait", why, memory=memory, wake_s=wake_s, problem=problem)
 
 
@@ -241,10 +241,10 @@ def _of_unknown_descent(view: View) -> bool:
 
 
 def _passed_over(view: View, leader: Member | None) -> Decision:
-    why = f"passed over for {state_of(view).leader}, and of a timeline that may be a namesake"
+    why = f"{state_of(view).leader} leads after a forced failover, and this node may have diverged"
     if leader is None:
-        return answer(view, "following: passed over", f"{why}: waiting for it", wake_s=0.1)
-    return _stop(view, "following: passed over", f"{why}: it has to be copied")
+        return answer(view, "following: passed over", f"{why}: waiting for the leader", wake_s=0.1)
+    return _stop(view, "following: passed over", f"{why}: it needs a new copy of the data")
 
 
 def _slot_lost(view: View, leader: Member) -> bool:
@@ -287,7 +287,7 @@ def _reinit(view: View) -> Decision | None:
             return None
         return _reinit_begins(view, request, planned_stop(view))
     memory = replace(view.memory, task=None, task_stage="")
-    finish = FinishRequest(request, True, "cloned again; the old directory is kept beside")
+    finish = FinishRequest(request, True, "cloned again; the old data directory is kept")
     return answer(view, "request: reinit done", "cloned as asked", finish, memory=memory)
 
 
@@ -328,7 +328,7 @@ def _down(view: View) -> Decision:
         return revived
     own_restart = view.memory.task is not None and view.memory.task_stage == "stop"
     if state.pause is not None and paused(view) and not own_restart:
-        why = "paused: Postgres stays down until `flightmode resume`"
+        why = "paused: PostgreSQL stays down until `flightmode resume`"
         return answer(view, "rejoin: paused", why)
     stranger = _led_by_a_stranger(view)
     if stranger is not None:
@@ -340,7 +340,7 @@ def _down(view: View) -> Decision:
     if failed is None and (leader is None or not refill_failed(view)):
         failed = died_starting(view)
     if failed is not None:
-        why = "the last try to come back failed; trying again shortly"
+        why = "the last attempt to rejoin failed; trying again shortly"
         return answer(view, "rejoin: failed", why, problem=failed)
     if view.server.run is Run.ABSENT or _must_clone(view, data, leader):
         return _clone(view, leader)
@@ -362,7 +362,7 @@ def _revived(view: View) -> Decision | None:
     if recently_failed(view, JobKind.START) or died_starting(view):
         return None
     start = StartPostgres(Role.STANDBY, state_of(view).term, None, None)
-    why = f"{reason}: starting Postgres, so that it can be promoted"
+    why = f"{reason}: starting PostgreSQL, so that it can be promoted"
     return answer(view, "rejoin: forced", why, start, wake_s=0.1)
 
 
@@ -397,20 +397,18 @@ def _rewind_failed(view: View) -> bool:
 def _clone(view: View, leader: Member | None) -> Decision:
     state = state_of(view)
     if leader is None:
-        why = f"a copy of {state.leader}'s data is needed, and it is not a running primary now"
+        why = f"this node needs a copy of the data, but {state.leader} is not running as primary"
         return answer(view, "rejoin: wait", why)
     if _counted_on(view):
         return _until_not_counted_on(view)
     if not any(slot.name == view.me.name for slot in leader.slots):
-        why = f"waiting until {leader.name} has made the roles and the slot that a copy needs"
+        why = f"waiting until {leader.name} has created the roles and the slot that a copy needs"
         return answer(view, "rejoin: wait", why, wake_s=0.2)
     of_use = not _asked_for(view) and not _rewind_failed(view)
     if of_use and _lacks_wal(view, leader) and lacks_only_wal(view, leader):
-        why = (
-            f"{leader.name} no longer has the WAL that is needed here: getting it from the backups"
-        )
+        why = f"{leader.name} no longer has the WAL that this node needs: fetching it from backups"
         return answer(view, "rejoin: refill", why, Refill(state.term, leader.name), wake_s=0.1)
-    why = f"copying {leader.name}'s data; what was here before is kept beside"
+    why = f"copying {leader.name}'s data; any old data directory is kept"
     if refill_failed(view):
         why = f"the WAL from the backups did not help: {why}"
     return answer(view, "rejoin: clone", why, Clone(state.term, leader.name), wake_s=0.1)
@@ -423,7 +421,7 @@ def _counted_on(view: View) -> bool:
 
 def _until_not_counted_on(view: View) -> Decision:
     """I5: a node that is being copied or rewound is never promotable.  Our silence tells."""
-    why = f"waiting until {state_of(view).leader} has recorded that it does not count on this node"
+    why = f"waiting until {state_of(view).leader} has removed this node from the sync set"
     return answer(view, "rejoin: counted on", why, wake_s=0.1)
 
 
@@ -435,14 +433,14 @@ def _rejoin(view: View, data: DataDirectory, leader: Member | None) -> Decision:
     if leader is not None and not fits and _counted_on(view):
         return _until_not_counted_on(view)
     if leader is not None and not fits:
-        why = f"this data directory parted from {leader.name}'s history: rewinding it"
+        why = f"this data directory diverged from {leader.name}'s history: rewinding it"
         return answer(view, "rejoin: rewind", why, Rewind(state.term, leader.name), wake_s=0.1)
     if leader is None and (data.was_primary or _of_unknown_descent(view)):
-        what = "was a primary" if data.was_primary else "was passed over"
-        why = f"this {what}; waiting for {state.leader} to be one, to compare histories"
+        what = "was a primary" if data.was_primary else "was passed over in a forced failover"
+        why = f"this node {what}; waiting for {state.leader} to be primary, to compare histories"
         return answer(view, "rejoin: wait", why, wake_s=0.1)
     start = StartPostgres(Role.STANDBY, state.term, None, state.leader)
-    why = f"starting Postgres as a standby of {state.leader}"
+    why = f"starting PostgreSQL as a standby of {state.leader}"
     return answer(view, "rejoin: start", why, start, wake_s=0.1)
 
 

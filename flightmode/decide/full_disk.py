@@ -41,7 +41,7 @@ def moves_out(view: View) -> Decision | None:
         asked_by=f"{view.me.name}, {DISK_FULL}",
         expires_wall_s=view.wall_s + _EXPIRES_S,
     )
-    why = f"the disk is full here and {successor} has room: asking for a switchover"
+    why = f"this disk is nearly full and {successor} has space: asking for a switchover"
     memory = replace(view.memory, moved_out_s=view.now_s)
     return answer(view, "leading: no room", why, Ask(request), memory=memory, wake_s=SOON_S)
 

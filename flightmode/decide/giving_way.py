@@ -30,7 +30,9 @@ def gives_way(view: View, wrong: str | None) -> Decision | None:
         return None
     if not _may_claim(view, request.node):
         return None
-    why = f"{request.asked_by} accepted a loss of data and named {request.node}: not renewing"
+    why = (
+        f"{request.asked_by} forced a failover to {request.node}, accepting data loss: not renewing"
+    )
     dying = view.memory.dying_since_s is not None and view.fence.reachable
     kill = (KillRemnants(state_of(view).term),) if dying else ()
     return answer(view, "leading: give way", why, *kill, wake_s=0.1)

@@ -41,8 +41,8 @@ def hung_primary(view: View) -> Decision | None:
     hangs_s = _deaf_s(view) if successor is None else _useless_s(view)
     if hangs_s < limit_s:
         return None
-    then = f"{successor} could serve at once" if successor else "nobody could take over"
-    why = f"Postgres hangs ({view.probe.why}) and {then}: ending it"
+    then = f"{successor} can take over at once" if successor else "no standby can take over"
+    why = f"PostgreSQL hangs ({view.probe.why}) and {then}: killing PostgreSQL"
     # From now on it counts as one that dies, whatever a look shows of it.
     memory = replace(memory, crashed=True, starting_since_s=None, dying_since_s=view.now_s)
     kill = KillRemnants(state_of(view).term)

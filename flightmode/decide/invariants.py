@@ -37,9 +37,11 @@ def check(view: View, decision: Decision) -> None:
 
 def _check_swap(view: View, decision: Decision, swap: SwapState) -> None:
     old, new = view.store.state, swap.state
-    assert swap.expected_revision == view.store.state_revision, "a swap of a state not seen"
+    assert swap.expected_revision == view.store.state_revision, (
+        "a swap must be based on the state that was read"
+    )
     alone = namesake(view) is None
-    assert alone or holds(view), "another machine has this name, and this one leads nothing (I1)"
+    assert alone or holds(view), "another machine has this name, and this one does not lead (I1)"
     if old is None:
         assert swap.purpose == "create" and new.mode is Mode.SOLO
         return
@@ -48,7 +50,7 @@ def _check_swap(view: View, decision: Decision, swap: SwapState) -> None:
     if new.leader == old.leader:
         assert new.term == old.term, "the term changes with the leader and only then (I4)"
         assert old.leader == view.me.name, "only the leader renews"
-        assert old.given or not new.given, "a term is given by who leads the one before it (S7)"
+        assert old.given or not new.given, "only the previous leader can give a term (S7)"
     else:
         _check_change_of_leader(view, old, new)
     if new.mode is Mode.SYNC and new.sync != old.sync:
@@ -57,20 +59,24 @@ def _check_swap(view: View, decision: Decision, swap: SwapState) -> None:
 
 def _check_change_of_leader(view: View, old: ClusterState, new: ClusterState) -> None:
     assert new.term == old.term + 1, "a term grows by exactly one (I1)"
-    assert new.mode is Mode.SOLO and not new.sync, "a new leader begins alone"
+    assert new.mode is Mode.SOLO and not new.sync, "a new leader starts in mode solo"
     if old.leader != view.me.name:
-        assert not new.given, "a term is given by who leads the one before it (S7)"
+        assert not new.given, "only the previous leader can give a term (S7)"
     if new.leader == old.previous and old.mode is Mode.SOLO and new.leader == view.me.name:
         clean = view.server.data is not None and view.server.data.shut_down_cleanly
         forced = new.leader not in new.passed_over and old.leader in new.passed_over
-        assert forced or (old.given and clean), "only what was not taken up is taken back (S7)"
+        assert forced or (old.given and clean), "only an unaccepted term can be taken back (S7)"
     if new.leader == view.me.name:
         assert view.server.following is None and view.server.receiver is None, "detach first (S3)"
 
 
 def _check_added(view: View, decision: Decision, new: ClusterState) -> None:
-    assert view.server.sync_names == new.sync, "named before recorded (S2)"
-    assert view.server.sync_since is not None, "proven before recorded (S2)"
+    assert view.server.sync_names == new.sync, (
+        "commits must wait for a standby before it joins the sync set (S2)"
+    )
+    assert view.server.sync_since is not None, (
+        "the wait must be proven before a standby is added (S2)"
+    )
     armed = not view.fence.lifted and view.fence.term == new.term
     arms = any(isinstance(action, ExtendFence) for action in decision.actions)
     assert armed or arms, "the fence has a deadline before anyone is promotable (S2)"
@@ -80,18 +86,22 @@ def _check_action(view: View, action: object) -> None:
     state = view.store.state
     match action:
         case LiftFence():
-            assert state is not None and state.mode is Mode.SOLO, "no deadline only in solo (I6)"
-            assert view.store.in_doubt is None, "nothing is built on a doubt (S1)"
+            assert state is not None and state.mode is Mode.SOLO, (
+                "only mode solo has no deadline (I6)"
+            )
+            assert view.store.in_doubt is None, "the outcome of a swap is still unknown (S1)"
         case SetSyncNames(names=()):
             assert state is not None and state.mode is Mode.SOLO, "recorded before cleared (S2)"
-            assert view.store.in_doubt is None, "nothing is built on a doubt (S1)"
+            assert view.store.in_doubt is None, "the outcome of a swap is still unknown (S1)"
         case Promote() | StartPostgres(role=Role.PRIMARY):
-            assert state is not None and state.leader == view.me.name, "only the leader (I1)"
+            assert state is not None and state.leader == view.me.name, (
+                "only the leader runs a primary (I1)"
+            )
             alone = namesake(view) is None
             assert alone or holds(view), "another machine has this name (I1)"
-            assert state.handover is None, "an offered handover stands"
-            assert not state.given, "taken up before anybody is promoted (S7)"
+            assert state.handover is None, "a handover is still on offer"
+            assert not state.given, "a given term must be accepted before a promotion (S7)"
             renewed = view.renewed is not None and view.renewed.term == state.term
-            assert renewed or view.store.saw_term_begin, "an unconfirmed term"
+            assert renewed or view.store.saw_term_begin, "the term is not confirmed"
         case _:
             pass

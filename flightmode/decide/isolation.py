@@ -46,18 +46,18 @@ def _agreed(view: View) -> tuple[Action, ...]:
 
 
 def _refused(view: View, for_s: float) -> Decision:
-    why = f"etcd answers and has taken no writes for {for_s:.0f} s"
+    why = f"etcd answers but has accepted no writes for {for_s:.0f} s"
     then = _until(view) if view.server.run is Run.PRIMARY else ""
-    problem = "FM103: etcd answers and takes no writes: nobody can take over until it does"
-    told = f"{why}: leaving all as it is{then}"
+    problem = "FM103: etcd answers but accepts no writes: no standby can take over until it does"
+    told = f"{why}: leaving everything as it is{then}"
     wake_s = _WAITING_S if for_s < _NEWLY_S else IDLE_S
     return answer(view, "isolation: refused", told, *_agreed(view), wake_s=wake_s, problem=problem)
 
 
 def _until(view: View) -> str:
     if view.fence.lifted:
-        return "; Postgres serves on, nobody else could be promoted"
+        return "; PostgreSQL keeps serving, because no other node can be promoted"
     if view.fence.deadline_s is None:
         return ""
     left_s = max(0.0, view.fence.deadline_s - view.now_s)
-    return f"; Postgres may serve for {left_s:.1f} s more"
+    return f"; PostgreSQL may serve for another {left_s:.1f} s"

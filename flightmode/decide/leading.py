@@ -62,7 +62,7 @@ _DYING_S = 1.0
 def leading(view: View) -> Decision:
     """What the leader does."""
     if view.store.in_doubt is not None:
-        why = "a change of the state has an unknown outcome: settling it before anything else"
+        why = "the outcome of a write to etcd is unknown: resolving that first"
         return answer(view, "leading: settle", why, renew(view), *_alone_again(view), wake_s=0.1)
     urgent = by_leader(view)
     way = gives_way(view, wrong_data(view, view.server.data))
@@ -126,7 +126,7 @@ def _by_run(view: View) -> Decision:
         return _remnants(view)
     if state_of(view).handover is not None and view.server.run in _UP:
         withdraw = swap(view, "withdraw", replace(state_of(view), handover=None))
-        why = "Postgres runs here, so the offered handover must not stand"
+        why = "PostgreSQL is running here: withdrawing the handover"
         return answer(view, "leading: withdraw", why, withdraw, wake_s=SOON_S)
     hung = hung_primary(view)
     if hung is not None:
@@ -139,8 +139,8 @@ def _by_run(view: View) -> Decision:
         case Run.STARTING:
             return _starting(view)
         case Run.SILENT:
-            problem = "FM601: Postgres runs here and does not answer"
-            why = "Postgres does not answer; the fence stops it if we lose our permission"
+            problem = "FM601: PostgreSQL is running but does not answer"
+            why = "PostgreSQL does not answer; the fence stops it if the permission ends"
             return answer(view, "leading: silent", why, *fence_actions(view), problem=problem)
         case Run.DYING if not view.fence.reachable:
             return _without_fence(view)
@@ -165,7 +165,7 @@ def _remnants(view: View) -> Decision:
     stuck, asked = _stuck(view), begins_or_ends(view) or view.memory.task is not None
     if free and successor is not None and (stuck or (_died(view) and not asked)):
         return before(_offer(view, successor, "does not end" if stuck else "died"), kill)
-    why = "Postgres is dead and some of its processes are not gone yet: ending them"
+    why = "PostgreSQL is dead, but some of its processes remain: killing them"
     return answer(view, "leading: remnants", why, kill, wake_s=SOON_S)
 
 
@@ -192,7 +192,7 @@ def _serving(view: View) -> Decision:
     if not confirmed(view):
         return answer(view, "leading: confirm", "confirming the term", renew(view), wake_s=SOON_S)
     if state_of(view).given:
-        why = "a primary runs here in the term that was given: taking it up"
+        why = "this node was given the lead and already runs a primary: accepting the lead"
         return answer(view, "leading: take up", why, take_up(view), wake_s=SOON_S)
     fence = fence_actions(view)
     task = switchover.drive(view) or own_task(view) or moves_out(view)
@@ -210,7 +210,7 @@ def _serving(view: View) -> Decision:
     if not view.server.admits_clients:
         return before(_admitting(view), *fence)
     if _unprepared(view) and view.job is None and not recently_failed(view, JobKind.PREPARE):
-        why = "making sure of our roles and of a slot for each standby"
+        why = "making sure that Flightmode's roles and a slot for each standby exist"
         prepare = Prepare(state_of(view).term, _slots(view))
         return answer(view, "leading: prepare", why, *fence, prepare)
     return answer(view, "leading: serve", _how_it_serves(view), *fence)
@@ -220,7 +220,9 @@ def _overruled(view: View, decision: Decision) -> Decision:
     """What only a person can take back keeps commits from waiting for a standby (I2)."""
     if decision.problem is not None or not view.memory.overruled:
         return decision
-    problem = "FM631: synchronous_standby_names is set by somebody else, so nobody can take over"
+    problem = (
+        "FM631: synchronous_standby_names was set outside Flightmode: no standby can take over"
+    )
     return replace(decision, problem=problem)
 
 
@@ -239,14 +241,14 @@ def _admitting(view: View) -> Decision:
     state = state_of(view)
     admit = Admit(state.term)
     if solo_confirmed(view):
-        return answer(view, "leading: admit", "clients may come in", admit, wake_s=SOON_S)
+        return answer(view, "leading: admit", "accepting clients", admit, wake_s=SOON_S)
     row = view.server.replica(state.sync[0]) if state.sync else None
     from_ = view.memory.admit_from
     waits = view.server.sync_names == state.sync and view.server.sync_since is not None
     if waits and row is not None and row.streaming and from_ is not None and row.flushed >= from_:
-        why = f"{row.name} holds all that recovery brought back: clients may come in"
+        why = f"{row.name} holds every recovered commit: accepting clients"
         return answer(view, "leading: admit", why, admit, wake_s=SOON_S)
-    why = "clients wait until a standby holds what recovery brought back, or its loss is recorded"
+    why = "clients wait until a standby holds every recovered commit, or mode solo is recorded"
     return answer(view, "leading: closed", why, wake_s=0.05)
 
 
@@ -280,12 +282,12 @@ def _starting(view: View) -> Decision:
     if waited_s > view.policy.start_patience_s and replaced and successor_of(view) is not None:
         # Also one that a person wanted: that was for a moment.
         memory = replace(view.memory, crashed=True, task=None, task_stage="")
-        why = f"recovery has taken {waited_s:.0f} s and {successor_of(view)} could serve at once"
+        why = f"recovery has taken {waited_s:.0f} s and {successor_of(view)} can take over at once"
         stop = StopPostgres(state_of(view).term, fast=False, patience_s=0)
         return answer(
             view, "leading: too slow", why, *fence, stop, *_no_restart(view), memory=memory
         )
-    why = f"waiting for Postgres to come up ({waited_s:.1f} s)"
+    why = f"waiting for PostgreSQL to come up ({waited_s:.1f} s)"
     wake_s = while_waiting(waited_s, least_s=0.05)
     return answer(view, "leading: starting", why, *fence, wake_s=wake_s)
 
@@ -309,8 +311,8 @@ def _stopped(view: View) -> Decision:
         # nobody else may serve meanwhile.
         return _start_in_place(view) if view.job is None else _until_job_ends(view)
     if state.pause is not None:
-        problem = "FM604: Postgres is down here and the cluster is paused"
-        why = "paused: nothing is started and nobody takes over until `flightmode resume`"
+        problem = "FM604: PostgreSQL is down here and the cluster is paused"
+        why = "paused: nothing is started and no standby takes over until `flightmode resume`"
         return answer(view, "leading: paused", why, problem=problem)
     if view.memory.promoting_since_s is not None:
         return promotion_ended(view)
@@ -349,7 +351,11 @@ def _no_restart(view: View) -> tuple[FinishRequest, ...]:
     request = wanted(view, RequestKind.RESTART)
     if request is None or not _own_restart(view):
         return ()
-    return (FinishRequest(request, False, "it took too long to come up: another node takes over"),)
+    return (
+        FinishRequest(
+            request, False, "PostgreSQL took too long to come up: another node takes over"
+        ),
+    )
 
 
 def _until_job_ends(view: View) -> Decision:
@@ -371,7 +377,7 @@ def _without_fence(view: View) -> Decision:
     back = unused(view) if _stuck(view) else None
     if back is not None:
         return back
-    why = "the fence does not answer, and without it Postgres cannot be started"
+    why = "the fence does not answer, and without it PostgreSQL cannot be started"
     return answer(view, "leading: no fence", why, wake_s=0.1)
 
 
@@ -382,8 +388,8 @@ def _no_data(view: View) -> Decision:
         return _offered(view, state.handover)
     if state.pause is None and successor is not None:
         return _offer(view, successor)
-    problem = "FM602: this node leads and its data directory is gone"
-    why = "the data of the leader is missing; a person has to decide"
+    problem = "FM602: this node leads, but its data directory is missing"
+    why = "the leader's data is missing; a person has to decide"
     return answer(view, "leading: no data", why, problem=problem)
 
 
@@ -405,7 +411,7 @@ def _offer(view: View, successor: str, what: str = "died") -> Decision:
     handover = Handover(successor, f"Postgres {ended}")
     offer = swap(view, "hand over", replace(state, handover=handover, crashes_wall_s=crashes))
     memory = replace(view.memory, offered_since_s=view.now_s)
-    told = fenced or f"Postgres {what} here"
+    told = fenced or f"PostgreSQL {what} here"
     why = f"{told}, and {successor} holds every acknowledged commit: handing over"
     return answer(view, "leading: hand over", why, offer, memory=memory, wake_s=0.1)
 
@@ -414,7 +420,7 @@ def _offered(view: View, handover: Handover) -> Decision:
     since_s = view.memory.offered_since_s
     if since_s is None:
         memory = replace(view.memory, offered_since_s=view.now_s)
-        why = f"a handover to {handover.to} stands: waiting for it"
+        why = f"a handover was offered to {handover.to}: waiting for it to take over"
         return answer(view, "leading: offered", why, memory=memory, wake_s=0.1)
     waited_s = view.now_s - since_s
     if waited_s < view.policy.handover_patience_s:
@@ -422,7 +428,7 @@ def _offered(view: View, handover: Handover) -> Decision:
         return answer(view, "leading: offered", why, wake_s=0.1)
     memory = replace(view.memory, offered_since_s=None, crashed=False)
     withdraw = swap(view, "withdraw", replace(state_of(view), handover=None))
-    why = f"{handover.to} did not take over in {waited_s:.1f} s: starting here again"
+    why = f"{handover.to} did not take over in {waited_s:.1f} s: starting PostgreSQL here again"
     return answer(view, "leading: withdraw", why, withdraw, memory=memory, wake_s=SOON_S)
 
 
@@ -430,12 +436,12 @@ def _start_in_place(view: View) -> Decision:
     state, data = state_of(view), view.server.data
     wrong = wrong_data(view, data)
     if wrong is not None:
-        why = "this node leads and cannot use its own data directory"
+        why = "this node leads but cannot use its own data directory"
         return answer(view, "leading: unusable data", why, problem=wrong)
     assert data is not None
     failed = _cannot_start(view)
     if failed is not None:
-        why = "Postgres did not start; trying again shortly"
+        why = "PostgreSQL did not start; trying again shortly"
         return answer(view, "leading: start failed", why, problem=failed)
     older = outdated(view)
     if older is not None:
@@ -446,12 +452,12 @@ def _start_in_place(view: View) -> Decision:
     if not confirmed(view) or lacking:
         return answer(view, "leading: confirm", "confirming the term", renew(view), wake_s=SOON_S)
     if state.given and role is Role.PRIMARY:
-        why = "the data here are a primary's, in the term that was given: taking it up"
+        why = "this node was given the lead and has a primary's data: accepting the lead"
         return answer(view, "leading: take up", why, take_up(view), wake_s=SOON_S)
     start = StartPostgres(role, state.term, end_s, following=None)
     memory = replace(view.memory, crashed=False, starting_since_s=view.now_s)
     reason = stopped_by_fence(view) or spared(view)
-    why = f"this node leads term {state.term}: starting Postgres"
+    why = f"this node leads term {state.term}: starting PostgreSQL"
     why = f"{reason}; {why}" if reason else why
     return answer(view, "leading: start", why, start, memory=memory, wake_s=0.05)
 
@@ -468,11 +474,11 @@ def wrong_data(view: View, data: DataDirectory | None) -> str | None:
         )
     if data.pg_major != view.policy.pg_major:
         return (
-            f"FM607: the data directory is of Postgres {data.pg_major}, "
+            f"FM607: the data directory is from PostgreSQL {data.pg_major}, "
             f"flightmode.toml says {view.policy.pg_major}"
         )
     if data.unfinished is not None:
-        return f"FM608: a {data.unfinished} was begun here and not finished"
+        return f"FM608: a {data.unfinished} was started here but did not finish"
     return None
 
 

@@ -79,7 +79,7 @@ def stand_back(view: View) -> Decision:
         why = f"another machine called {view.me.name} leads term {state.term}"
         end = FencePostgres(state.term, why)
         return answer(view, "namesake: step down", why, end, problem=problem, wake_s=SOON_S)
-    why = f"another machine is called {view.me.name}, or may be: leaving everything to it"
+    why = f"another machine may also be called {view.me.name}: this one stays idle"
     return answer(view, "namesake: stand back", why, problem=problem, wake_s=0.1)
 
 

@@ -43,12 +43,12 @@ def taking_over(view: View) -> Decision:
     if older is not None:
         return older
     if view.server.sync_names and solo_confirmed(view):
-        why = "the new primary must not wait for the old one: clearing what commits wait for"
+        why = "the new primary must not wait for the old one: clearing synchronous_standby_names"
         return answer(view, "leading: promote", why, SetSyncNames(state.term, ()), wake_s=SOON_S)
     memory = replace(view.memory, promoting_since_s=view.now_s, promote_asked=True)
     taken = (take_up(view),) if state.given else ()
     actions = (*fence_actions(view), *taken, Promote(state.term))
-    why = f"term {state.term} is ours ({state.reason}): promoting Postgres"
+    why = f"this node leads term {state.term} ({state.reason}): promoting PostgreSQL"
     return answer(view, "leading: promote", why, *actions, memory=memory, wake_s=SOON_S)
 
 
@@ -65,13 +65,13 @@ def _unguarded(view: View) -> Decision:
     since_s, previous = view.memory.unguarded_since_s, _handback_target(view)
     waited_s = 0.0 if since_s is None else view.now_s - since_s
     left_s = view.policy.promote_patience_s - waited_s
-    why = "the fence does not answer, and without it Postgres is not promoted"
+    why = "the fence does not answer, and without it PostgreSQL is not promoted"
     if left_s > 0:
         return answer(view, "leading: unguarded", why, wake_s=0.1)
     if previous is None or not _never_asked(view) or state_of(view).pause is not None:
         problem = f"FM603: the fence has not answered for {waited_s:.0f} s: nothing is promoted"
         return answer(view, "leading: unguarded", why, problem=problem)
-    return _hand_back(view, previous, f"{why}: {previous} gets the term back", view.memory)
+    return _hand_back(view, previous, f"{why}: {previous} gets the lead back", view.memory)
 
 
 def _never_asked(view: View) -> bool:
@@ -84,19 +84,19 @@ def _promoting(view: View, since_s: float) -> Decision:
     waited_s = view.now_s - since_s
     state = state_of(view)
     if waited_s < view.policy.promote_patience_s:
-        why = f"waiting for the promotion to end ({waited_s:.1f} s)"
+        why = f"waiting for the promotion to finish ({waited_s:.1f} s)"
         wake_s = while_waiting(waited_s)
         return answer(view, "leading: promoting", why, *fence_actions(view), wake_s=wake_s)
     stop = StopPostgres(state.term, fast=False, patience_s=0)
     if _handback_target(view) is None and _stands_still(view):
-        why = "the promotion stands still and nobody else could lead: restarting Postgres"
+        why = "the promotion is stuck and no other node can lead: restarting PostgreSQL"
         return answer(view, "leading: promote anew", why, stop, wake_s=0.1)
     if _handback_target(view) is None:
         memory = replace(view.memory, promoting_since_s=None)
-        why = "the promotion takes too long and nobody else could lead: asking once more"
-        problem = f"FM603: the promotion is not done after {waited_s:.0f} s"
+        why = "the promotion is taking too long and no other node can lead: trying again"
+        problem = f"FM603: the promotion has not finished after {waited_s:.0f} s"
         return answer(view, "leading: promote again", why, memory=memory, problem=problem)
-    why = "the promotion takes too long: stopping, so that the old leader can have the term back"
+    why = "the promotion is taking too long: stopping PostgreSQL to give the lead back"
     return answer(view, "leading: give up", why, stop, wake_s=0.1)
 
 
@@ -114,10 +114,10 @@ def promotion_ended(view: View) -> Decision:
     data, previous = view.server.data, _handback_target(view)
     memory: Memory = replace(view.memory, promoting_since_s=None)
     if data is not None and data.standby_signal and previous is not None:
-        why = f"Postgres was never promoted here: {previous} gets the term back"
+        why = f"PostgreSQL was never promoted here: {previous} gets the lead back"
         return _hand_back(view, previous, why, memory)
     return answer(
-        view, "leading: start over", "starting Postgres again", memory=memory, wake_s=SOON_S
+        view, "leading: start over", "starting PostgreSQL again", memory=memory, wake_s=SOON_S
     )
 
 
@@ -126,7 +126,7 @@ def unused(view: View) -> Decision | None:
     data, previous = view.server.data, _handback_target(view)
     if data is None or data.was_primary or previous is None or state_of(view).pause is not None:
         return None
-    why = f"Postgres is dead and was never promoted here: {previous} gets the term back"
+    why = f"PostgreSQL is dead and was never promoted here: {previous} gets the lead back"
     return _hand_back(view, previous, why, view.memory)
 
 

@@ -145,27 +145,27 @@ def _warnings(view: View) -> tuple[str, ...]:
     warnings += [f"FM206: {each}: {KEPT}" for each in refused]
     taken = ", ".join(view.server.taken_out)
     if taken:
-        warnings.append(f"FM646: somebody had set {taken}: taken out, Flightmode sets it")
+        warnings.append(f"FM646: removed a manual setting of {taken}: Flightmode manages it")
     if view.server.last_words and view.server.run in (Run.STARTING, Run.SILENT):
         warnings.append(f"FM211: PostgreSQL refuses logins: {view.server.last_words}")
     if view.probe.failing_since_s is not None:
-        warnings.append(f"FM644: Postgres fails its probe: {view.probe.why}")
-    unread = [f"etcd holds what this version cannot read: {key}" for key in view.store.unreadable]
+        warnings.append(f"FM644: PostgreSQL fails its probe: {view.probe.why}")
+    unread = [f"this version cannot read an entry in etcd: {key}" for key in view.store.unreadable]
     warnings += _few("FM110", unread)
     warnings += [f"FM647: {each}" for each in fills_up(view)]
     deaf = deaf_to(view)
     if deaf is not None:
-        warnings.append(f"FM645: a lost primary is missed only after the whole ttl; {deaf}")
+        warnings.append(f"FM645: detecting a lost primary takes the whole ttl; {deaf}")
     silence = unheard(view)
     if silence is not None:
-        warnings.append(f"FM645: an outage of etcd would stop the writes; {silence}")
+        warnings.append(f"FM645: an outage of etcd would stop writes; {silence}")
     return tuple(warnings)
 
 
 def _undone(stray: str) -> str:
     """Of `name = value`; the agent takes out only those settings that nobody may choose."""
     name = stray.partition(" ")[0]
-    return f"{stray}: safety rests on another value; remove it with ALTER SYSTEM RESET {name}"
+    return f"{stray}: this value is unsafe; remove it with ALTER SYSTEM RESET {name}"
 
 
 def _few(code: str, warnings: list[str]) -> list[str]:

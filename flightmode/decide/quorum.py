@@ -61,14 +61,14 @@ def _keep(view: View) -> Step:
         memory = replace(view.memory, removed=(*removed, (holder, view.now_s)))
         solo = replace(state_of(view), mode=Mode.SOLO, sync=())
         term = state_of(view).term
-        what = "is to go, and another one is ready" if relieved else "is silent"
-        why = f"{holder} {what}: recording that {view.me.name} alone holds what it acknowledges"
+        what = "is being replaced by another standby" if relieved else "is silent"
+        why = f"{holder} {what}: recording that {view.me.name} acknowledges commits alone"
         # What follows the swap is done only if that was confirmed: etcd may be gone at the next
         # look, and who is alone must neither be fenced (I6) nor wait for anybody.
         alone = (swap(view, "degrade", solo), LiftFence(term), SetSyncNames(term, ()))
         return why, alone, memory
     if (view.server.sync_names != (holder,) or _started_unproven(view)) and view.job is None:
-        why = f"commits must wait for {holder}, and Postgres does not say so: setting it again"
+        why = f"commits must wait for {holder}: setting synchronous_standby_names again"
         return why, (SetSyncNames(state_of(view).term, (holder,)),), view.memory
     return None
 
@@ -114,7 +114,7 @@ def _overruled(view: View, holder: str) -> Step:
     removed = tuple(pair for pair in view.memory.removed if pair[0] != holder)
     memory = replace(view.memory, removed=(*removed, (holder, view.now_s)))
     solo = replace(state_of(view), mode=Mode.SOLO, sync=())
-    why = f"Postgres does not wait for {holder} any more: recording that {view.me.name} is alone"
+    why = f"PostgreSQL no longer waits for {holder}: recording that {view.me.name} is alone"
     return why, (swap(view, "degrade", solo), LiftFence(state_of(view).term)), memory
 
 
@@ -146,7 +146,7 @@ def _grow(view: View) -> Step:
         if view.job is not None or _failed_lately(view):
             return None
         return (
-            f"{candidate} streams and is caught up: commits are to wait for it",
+            f"{candidate} is streaming and has caught up: making commits wait for it",
             (SetSyncNames(term, (candidate,)),),
             view.memory,
         )
@@ -158,7 +158,7 @@ def _grow(view: View) -> Step:
     passed_over = tuple(name for name in state_of(view).passed_over if name != candidate)
     sync = replace(state_of(view), mode=Mode.SYNC, sync=(candidate,), passed_over=passed_over)
     return (
-        f"{candidate} has flushed everything since commits wait for it: it becomes promotable",
+        f"{candidate} holds every acknowledged commit: it becomes promotable",
         (*fence_actions(view, adding=True), swap(view, "add", sync)),
         view.memory,
     )
@@ -168,7 +168,7 @@ def wait_for_nobody(view: View) -> Step:
     busy = view.job is not None and not _proving(view)
     if not view.server.sync_names or busy or not solo_confirmed(view):
         return None
-    why = "nobody else holds every commit, and that is recorded: commits need not wait"
+    why = "mode solo is recorded: commits no longer wait for a standby"
     return why, (SetSyncNames(state_of(view).term, ()),), view.memory
 
 

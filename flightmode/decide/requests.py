@@ -69,7 +69,7 @@ def _refused(view: View) -> Decision | None:
     restart = wanted(view, RequestKind.RESTART)
     begun = restart is None or restart.id == view.memory.task or view.server.run is not Run.PRIMARY
     if restart is not None and restart.standby_only and not begun:
-        why = f"{view.me.name} leads by now: only a standby was to be restarted"
+        why = f"{view.me.name} is now the leader: the restart was meant for a standby only"
         finish = FinishRequest(restart, False, why)
         return answer(view, "request: refused", why, finish, wake_s=SOON_S)
     return None
@@ -78,7 +78,7 @@ def _refused(view: View) -> Decision | None:
 def _expired(view: View) -> Decision | None:
     for request in view.store.requests:
         if request.id != view.memory.task and request.expires_wall_s < view.wall_s:
-            why = f"the {request.kind} asked for by {request.asked_by} has expired"
+            why = f"the {request.kind} requested by {request.asked_by} has expired"
             finish = FinishRequest(request, False, "expired before it could be carried out")
             return answer(view, "leading: expired request", why, finish, wake_s=SOON_S)
     return None
@@ -89,8 +89,8 @@ def _pause(view: View) -> Decision | None:
     if request is None:
         return None
     if request.until_wall_s is None or request.until_wall_s <= view.wall_s:
-        finish = FinishRequest(request, False, "the pause would be over already")
-        return answer(view, "leading: pause", "a pause without a future end", finish)
+        finish = FinishRequest(request, False, "the end of the pause is not in the future")
+        return answer(view, "leading: pause", "the requested pause has no future end", finish)
     if view.server.run not in (Run.PRIMARY, Run.SILENT) and successor_of(view) is not None:
         # Who could serve does so first: the pause would keep everybody from it.
         return None
@@ -114,8 +114,8 @@ def _resume(view: View) -> Decision | None:
     if pause is None:
         if request is None:
             return None
-        finish = FinishRequest(request, True, "the cluster is not paused any more")
-        return answer(view, "leading: resume", "not paused (any more)", finish, wake_s=SOON_S)
+        finish = FinishRequest(request, True, "the cluster is no longer paused")
+        return answer(view, "leading: resume", "the cluster is not paused", finish, wake_s=SOON_S)
     if request is None and view.wall_s < pause.until_wall_s:
         return None
     if request is not None and view.wall_s < pause.until_wall_s and _keeps_its_deadline(view):
@@ -158,10 +158,10 @@ def _reload(view: View) -> Decision | None:
         memory = replace(
             view.memory, task=request.id, task_stage="settings", task_since_s=view.now_s
         )
-        why, apply = "rendering the settings again", ApplySettings(view.memory.term)
+        why, apply = "rewriting the settings", ApplySettings(view.memory.term)
         return answer(view, "request: reload", why, apply, memory=memory, wake_s=SOON_S)
     memory = replace(view.memory, task=None, task_stage="")
-    why = result.error or "settings rendered and reloaded"
+    why = result.error or "settings rewritten and reloaded"
     finish = FinishRequest(request, result.error is None, why)
     return answer(view, "request: reloaded", why, finish, memory=memory)
 
@@ -183,8 +183,8 @@ def _restart(view: View) -> Decision | None:
         memory = replace(view.memory, task=None, task_stage="")
         result = view.result(JobKind.STOP)
         failed = None if result is None else result.error
-        finish = FinishRequest(request, failed is None, failed or "Postgres was restarted")
-        why = failed or "Postgres is up again after the restart that was asked for"
+        finish = FinishRequest(request, failed is None, failed or "PostgreSQL was restarted")
+        why = failed or "PostgreSQL is up again after the requested restart"
         return answer(view, "request: restarted", why, finish, memory=memory)
     return None
 
@@ -196,14 +196,14 @@ def _restart_begins(view: View, request: Request) -> Decision | None:
     if view.job is not None:
         return None
     memory = replace(view.memory, task=request.id, task_stage="checkpoint", task_since_s=view.now_s)
-    why = f"{request.asked_by} asked for a restart of Postgres here: first a checkpoint"
+    why = f"{request.asked_by} asked to restart PostgreSQL here: writing a checkpoint first"
     checkpoint = Checkpoint(view.memory.term)
     return answer(view, "request: checkpoint", why, checkpoint, memory=memory, wake_s=SOON_S)
 
 
 def _restart_stops(view: View, request: Request) -> Decision:
     memory = replace(view.memory, task=request.id, task_stage="stop", task_since_s=view.now_s)
-    why = f"{request.asked_by} asked for a restart of Postgres here"
+    why = f"{request.asked_by} asked to restart PostgreSQL here"
     return answer(view, "request: restart", why, planned_stop(view), memory=memory, wake_s=SOON_S)
 
 

@@ -91,7 +91,7 @@ def unwell(view: View) -> str | None:
     if state.leader == view.me.name:
         return _obstacle_here(view)
     if not streams(view, view.me.name):
-        return f"Postgres is {view.server.run} and does not stream from {state.leader}"
+        return f"PostgreSQL is {view.server.run} and is not streaming from {state.leader}"
     return None
 
 
@@ -99,11 +99,11 @@ def _obstacle_here(view: View) -> str | None:
     """What keeps this node, which the state names, from taking writes."""
     me = view.me.name
     if view.server.run is not Run.PRIMARY:
-        return f"{me} leads, and its Postgres is {view.server.run}"
+        return f"{me} leads, but its PostgreSQL is {view.server.run}"
     if not view.server.admits_clients:
-        return f"{me} leads, and lets no clients in yet"
+        return f"{me} leads, but does not accept clients yet"
     if not _permitted(view):
-        return f"the permission of {me} to lead is over"
+        return f"{me}'s permission to lead has expired"
     return None
 
 
@@ -121,16 +121,16 @@ def _permitted(view: View) -> bool:
 def _obstacle_there(view: Outlook, state: ClusterState) -> str | None:
     """What keeps the leader, another node, from taking writes as far as is known here."""
     if state.handover is not None:
-        return f"{state.leader} hands over to {state.handover.to}"
+        return f"{state.leader} is handing over to {state.handover.to}"
     seen = _seen(view, state.leader)
     if seen is None or seen.member.term != state.term:
-        return f"{state.leader} has said nothing in term {state.term} yet"
+        return f"{state.leader} has not reported in term {state.term} yet"
     if seen.member.run is not Run.PRIMARY:
-        return f"{state.leader} leads, and its Postgres is {seen.member.run}"
+        return f"{state.leader} leads, but its PostgreSQL is {seen.member.run}"
     if not seen.member.admits_clients:
-        return f"{state.leader} leads, and lets no clients in yet"
+        return f"{state.leader} leads, but does not accept clients yet"
     if _silent(view, state):
-        return f"{state.leader} leads, and has not been heard of for its ttl"
+        return f"{state.leader} leads, but has been silent for longer than its ttl"
     return None
 
 

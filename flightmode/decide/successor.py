@@ -26,8 +26,8 @@ def spared(view: View) -> str | None:
         return None
     crashes, window_s = view.policy.crashes_max + 1, view.policy.crash_window_s
     return (
-        f"crash {crashes} or later within {window_s / 60:g} minutes, so there is no failover: "
-        f"what ends Postgres here would end it on {successor_of(view)} too"
+        f"{crashes} or more crashes within {window_s / 60:g} minutes, so there is no failover: "
+        f"the same cause would crash PostgreSQL on {successor_of(view)} too"
     )
 
 

@@ -21,8 +21,8 @@ def superseded(view: View) -> bool:
 def stand_still(view: View) -> Decision:
     """Nothing but to say so."""
     state, fence = state_of(view), view.fence
-    why = f"etcd says that {state.leader} leads term {state.term}, and term {fence.term} has been"
-    problem = f"FM632: {why}: it came from a backup"
+    why = f"etcd says {state.leader} leads term {state.term}, but this node saw term {fence.term}"
+    problem = f"FM632: {why}: etcd was restored from a backup"
     return answer(view, "superseded: wait", f"{why}: leaving everything as it is", problem=problem)
 
 
@@ -73,11 +73,11 @@ def outdated(view: View) -> Decision | None:
     newer = newer_elsewhere(view)
     if newer is not None:
         term = state_of(view).term
-        problem = f"FM632: {newer}, and etcd says term {term}: it came from a backup"
-        why = f"{newer}: nothing is started here before a person has decided"
+        problem = f"FM632: {newer}, but etcd says term {term}: etcd was restored from a backup"
+        why = f"{newer}: nothing is started here until a person decides"
         return answer(view, "leading: superseded", why, problem=problem, wake_s=0.1)
     name = unheard(view)
     if name is None:
         return None
-    why = f"hearing {name} first: it may know that etcd came from a backup"
+    why = f"waiting to hear from {name}: it may know that etcd was restored from a backup"
     return answer(view, "leading: listen", why, wake_s=0.05)

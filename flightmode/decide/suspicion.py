@@ -77,7 +77,7 @@ def deaf_to(view: View) -> str | None:
         )
         if last_s is None
     ]
-    return f"{state.leader}: never heard {', '.join(never)}" if never else None
+    return f"{state.leader}: never heard from {', '.join(never)}" if never else None
 
 
 def unheard(view: View) -> str | None:
@@ -91,7 +91,7 @@ def unheard(view: View) -> str | None:
     renews = view.now_s - view.store.state_changed_s < view.policy.ttl_s
     if not renews or host_silence_s(view, state.leader) < _UNHEARD_S:
         return None
-    return f"no heartbeat comes from {state.leader} any more, as behind a firewall"
+    return f"heartbeats from {state.leader} no longer arrive; a firewall may block them"
 
 
 def second_observer(view: View) -> str | None:

@@ -44,7 +44,7 @@ def drive(view: View) -> Decision | None:
     memory = view.memory
     if request.node == view.me.name:
         finish = FinishRequest(request, True, f"{view.me.name} leads")
-        return answer(view, "switchover: done", "it leads already", finish, wake_s=SOON_S)
+        return answer(view, "switchover: done", "this node already leads", finish, wake_s=SOON_S)
     if memory.task != request.id:
         refusal = _refusal(view, request)
         if refusal is not None:
@@ -60,7 +60,7 @@ def drive(view: View) -> Decision | None:
 
 def _checkpoint(view: View, request: Request) -> Decision:
     memory = replace(view.memory, task=request.id, task_stage="checkpoint", task_since_s=view.now_s)
-    why = "a checkpoint first, so that the pause in writing stays short; writes go on"
+    why = "writing a checkpoint first, to keep the interruption short; writes continue"
     checkpoint = Checkpoint(state_of(view).term)
     return answer(view, "switchover: checkpoint", why, checkpoint, memory=memory, wake_s=SOON_S)
 
@@ -69,19 +69,19 @@ def _refusal(view: View, request: Request) -> str | None:
     """Why the switchover can't be begun; None: it can."""
     state = state_of(view)
     if state.pause is not None:
-        return "the cluster is paused; `flightmode resume` first"
+        return "the cluster is paused; run `flightmode resume` first"
     if state.mode is not Mode.SYNC:
         return "no standby holds every acknowledged commit now; `flightmode status` shows why"
     target = _target(view, request)
     if target not in state.sync:
         return f"{target} does not hold every acknowledged commit; only {state.sync[0]} does"
     if not alive(view, target):
-        return f"{target} does not answer its replication"
+        return f"{target} does not answer on its replication connection"
     member = view.store.member(target)
     if member is None or member.run is not Run.STANDBY:
         return f"{target} is not a running standby"
     if not fresh(view, target):
-        return f"nothing is heard of the agent of {target}"
+        return f"the agent of {target} is silent"
     if member.fence_level == NO_FENCE:
         return f"the fence of {target} does not answer"
     if member.disk_free < view.policy.disk_floor:
@@ -97,7 +97,9 @@ def _target(view: View, request: Request) -> str:
 def _after_checkpoint(view: View, request: Request) -> Decision | None:
     result = view.result(JobKind.CHECKPOINT)
     if request.expires_wall_s < view.wall_s:
-        return _refused(view, request, "the checkpoint before it did not end in time")
+        return _refused(
+            view, request, "the checkpoint before the switchover did not finish in time"
+        )
     if view.job is not None or result is None or result.ended_s < view.memory.task_since_s:
         return None
     if result.error is not None:
@@ -117,16 +119,16 @@ def _catching_up(view: View, request: Request) -> Decision | None:
         stale = view.now_s - view.memory.task_since_s > _STALE_S
         return _checkpoint(view, request) if stale else _stop(view, request, target)
     if request.expires_wall_s < view.wall_s:
-        return _refused(view, request, f"{lacks}, and did not catch up in time; writes went on")
+        return _refused(view, request, f"{lacks}, and did not catch up in time; writes continued")
     if step(view) is not None:
         return None
-    why = f"{lacks}: waiting until it has nearly caught up; writes go on"
+    why = f"{lacks}: waiting until it has nearly caught up; writes continue"
     return answer(view, "switchover: catch up", why, memory=view.memory, wake_s=SOON_S)
 
 
 def _stop(view: View, request: Request, target: str) -> Decision:
     memory = replace(view.memory, task_stage="stop", task_since_s=view.now_s, pace=None)
-    why = f"stopping Postgres so that {target} can take over"
+    why = f"stopping PostgreSQL so that {target} can take over"
     row = view.server.replica(target)
     most_s = view.policy.switchover_patience_s
     stop = planned_stop(view, None if row is None else Sending(target, row.pid, most_s))
@@ -143,7 +145,7 @@ def _stopping(view: View, request: Request) -> Decision | None:
     """Postgres is still up: the stop is under way, or it was undone and the request is over."""
     result = view.result(JobKind.STOP)
     if view.job is None and result is not None and result.ended_s >= view.memory.task_since_s:
-        why = result.error or "Postgres came up again here; the switchover was given up"
+        why = result.error or "PostgreSQL came up again here; the switchover was abandoned"
         memory = replace(view.memory, task=None, task_stage="")
         return answer(
             view, "switchover: failed", why, FinishRequest(request, False, why), memory=memory
@@ -160,7 +162,9 @@ def stopping(view: View) -> Decision | None:
 
 
 def _until_stopped(view: View, request: Request) -> Decision:
-    why = f"waiting until Postgres has stopped and {_target(view, request)} has the last of its WAL"
+    why = (
+        f"waiting until PostgreSQL has stopped and {_target(view, request)} has the last of its WAL"
+    )
     return answer(view, "switchover: stopping", why, *fence_actions(view), wake_s=SOON_S)
 
 
@@ -173,9 +177,9 @@ def stopped(view: View) -> Decision | None:
     target, data = _target(view, request), view.server.data
     waited_s = view.now_s - view.memory.task_since_s
     if data is None or data.control_state != "shut down":
-        return _undo(view, request, "Postgres did not stop cleanly")
+        return _undo(view, request, "PostgreSQL did not stop cleanly")
     if target not in state_of(view).sync:
-        return _undo(view, request, f"{target} dropped out while Postgres was stopping")
+        return _undo(view, request, f"{target} left the sync set while PostgreSQL was stopping")
     member = view.store.member(target)
     if member is not None and member.run is Run.STANDBY and member.position > data.position:
         return _give_away(view, request, target)
@@ -214,7 +218,7 @@ def _give_away(view: View, request: Request, target: str) -> Decision:
     history = HistoryEntry(given.term, target, view.me.name, reason, view.wall_s, data.position)
     swapped = replace(swap(view, "switch over", given), history=history)
     finish = FinishRequest(request, True, f"{target} leads term {given.term}")
-    why = f"{target} has flushed everything: the term goes to it"
+    why = f"{target} has flushed everything: giving it the lead"
     return answer(view, "switchover: give away", why, swapped, finish, wake_s=SOON_S)
 
 

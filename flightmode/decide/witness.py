@@ -11,6 +11,6 @@ def observing(view: View) -> Decision:
     state = view.store.state
     seen = "no cluster yet" if state is None else f"{state.leader} leads term {state.term}"
     if suspects(view) is not None:
-        why = f"{seen}, and nothing is heard of its host any more: saying so"
+        why = f"{seen}, but its host is silent: reporting that"
         return answer(view, "witness: suspect", why)
     return answer(view, "witness: observe", seen, wake_s=until_suspicion_s(view))

@@ -28,11 +28,11 @@ def in_words(action: Action) -> str:
             ended = "done" if action.ok else "refused"
             return f"end the {action.request.kind} request ({ended}): {action.why}"
         case verbs.ExtendFence():
-            return f"renew the deadline of the fence (at {action.deadline_s:.1f} s of uptime)"
+            return "extend the primary's permission to run"
         case verbs.LiftFence():
-            return "let Postgres lead without a deadline: nobody else could"
+            return "let PostgreSQL run without a deadline: no other node can take over"
         case verbs.FencePostgres():
-            return f"stop Postgres at once: {action.why}"
+            return f"stop PostgreSQL at once: {action.why}"
         case _:
             return _of_postgres(action)
 
@@ -40,7 +40,7 @@ def in_words(action: Action) -> str:
 def _of_swap(action: verbs.SwapState) -> str:
     state = action.state
     if action.purpose == "renew":
-        return f"renew term {state.term}"
+        return "renew the right to lead"
     synced = f", commits wait for {', '.join(state.sync)}" if state.sync else ""
     return f"{action.purpose}: {state.leader} leads term {state.term}, mode {state.mode}{synced}"
 
@@ -68,22 +68,22 @@ def _of_postgres(action: _OfPostgres) -> str:
     match action:
         case verbs.StartPostgres():
             whom = "" if action.following is None else f" of {action.following}"
-            return f"start Postgres as a {action.role}{whom}"
+            return f"start PostgreSQL as a {action.role}{whom}"
         case verbs.StopPostgres():
-            return "stop Postgres" if action.fast else "stop Postgres without waiting"
+            return "stop PostgreSQL" if action.fast else "stop PostgreSQL without waiting"
         case verbs.KillRemnants():
-            return "end what a dead Postgres left running"
+            return "kill the leftover processes of a dead PostgreSQL"
         case verbs.Detach():
             return "stop receiving from the old leader"
         case verbs.Follow():
             return f"follow {action.leader}"
         case verbs.Promote():
-            return f"promote Postgres to the primary of term {action.term}"
+            return f"promote PostgreSQL to the primary of term {action.term}"
         case verbs.SetSyncNames():
             names = ", ".join(action.names)
-            return f"let commits wait for {names}" if names else "let commits wait for nobody"
+            return f"make commits wait for {names}" if names else "stop waiting for a standby"
         case verbs.Admit():
-            return "let clients in"
+            return "accept clients"
         case _:
             return _of_data(action)
 
@@ -102,18 +102,18 @@ _OfData = (
 def _of_data(action: _OfData) -> str:
     match action:
         case verbs.Prepare():
-            return "make sure of our roles and slots"
+            return "make sure that Flightmode's roles and slots exist"
         case verbs.Checkpoint():
             return "write a checkpoint"
         case verbs.ApplySettings():
-            return "render the settings again and reload"
+            return "rewrite the settings and reload"
         case verbs.Initdb():
-            return "make a new data directory"
+            return "create a new data directory"
         case verbs.Clone():
             return f"copy the data of {action.leader}"
         case verbs.Refill():
-            return f"get from the backups the WAL that {action.leader} no longer has"
+            return f"fetch WAL from the backups, because {action.leader} no longer has it"
         case verbs.Rewind():
-            return f"take the data back to where they parted from {action.leader}"
+            return f"rewind the data to where it diverged from {action.leader}"
         case never:
             assert_never(never)

@@ -150,7 +150,9 @@ def _understood() -> Iterator[None]:
     try:
         yield
     except (KeyError, TypeError, ValueError) as error:
-        raise FenceUnreachable(f"the fence says what this version does not know: {error}") from None
+        raise FenceUnreachable(
+            f"this version does not understand the fence's message: {error}"
+        ) from None
 
 
 def _view(said: dict[str, Any]) -> FenceView:

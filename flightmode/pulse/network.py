@@ -57,7 +57,7 @@ class NetworkPulse:
         self._mailbox: Mailbox | None = None
         self._addresses: Mapping[str, Address] = {}
         self._links: dict[str, Speaking] = {}
-        self._deaf: str | None = "heartbeats are not heard yet"
+        self._deaf: str | None = "not listening for heartbeats yet"
 
     @property
     def targets(self) -> tuple[str, ...]:
@@ -76,12 +76,12 @@ class NetworkPulse:
                 await self._once()
             except* OSError as failures:
                 failure = failures.exceptions[0]
-                self._deaf = f"heartbeats can't be heard: {failure}"
+                self._deaf = f"can't listen for heartbeats: {failure}"
                 _log.warning("no heartbeats", why=str(failure))
             except* Exception as failures:
                 # A bug in what only informs must not end the agent, whose renewals keep a primary.
-                self._deaf = f"FM699: heartbeats can't be heard: {failures.exceptions[0]!r}"
-                _log.exception("no heartbeats, for a reason nobody foresaw")
+                self._deaf = f"FM699: can't listen for heartbeats: {failures.exceptions[0]!r}"
+                _log.exception("heartbeats failed unexpectedly")
             finally:
                 self._ears.stopped()
             await asyncio.sleep(_OPEN_AGAIN_S)

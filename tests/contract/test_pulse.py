@@ -203,7 +203,7 @@ async def test_a_port_that_is_taken_is_said_and_tried_again(nodes: tuple[Node, .
     with socket.socket(type=socket.SOCK_DGRAM) as taken:
         taken.bind(("127.0.0.1", ams.heartbeat_port))
         async with running(ams, nodes) as pulse:
-            await until(lambda: "can't be heard" in (pulse.listening().deaf or ""))
+            await until(lambda: "can't listen" in (pulse.listening().deaf or ""))
             assert pulse.listening().since_s is None
             taken.close()
             await until(lambda: pulse.listening().since_s is not None)

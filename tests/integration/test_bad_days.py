@@ -431,7 +431,7 @@ async def test_a_primary_that_dies_again_and_again_is_restarted_in_place(here: L
         after = await here.whole()
     assert (after.state.term, after.state.leader) == (before.state.term, before.state.leader)
     told = (await here.done("why", "--node", after.state.leader, "--count", "100")).out
-    assert "starting Postgres" in told
+    assert "starting PostgreSQL" in told
 
 
 # ------------------------------------------------------------------ somebody else's settings
@@ -450,7 +450,7 @@ async def test_names_that_somebody_else_sets_are_a_degrade_and_are_told(here: Li
         assert (after.state.term, after.state.leader) == (before.state.term, leader)
     shown = " ".join((await here.done("status")).out.split())
     assert "FM631" not in shown
-    assert "somebody had set synchronous_standby_names: taken out" in shown
+    assert "removed a manual setting of synchronous_standby_names" in shown
 
 
 async def test_a_standby_that_somebody_has_set_otherwise_still_takes_over(here: Live) -> None:
@@ -462,7 +462,7 @@ async def test_a_standby_that_somebody_has_set_otherwise_still_takes_over(here: 
 
         async def follows_again() -> bool:
             shown = " ".join((await here.types("status")).out.split())
-            return "somebody had set primary_conninfo: taken out" in shown
+            return "removed a manual setting of primary_conninfo" in shown
 
         await until(follows_again, "the standby to follow its primary again")
         await here.whole()

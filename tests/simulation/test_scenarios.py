@@ -78,7 +78,7 @@ def test_a_target_that_does_not_catch_up_costs_no_writes() -> None:
     assert leaders(result) == ["ams"]
     assert not list(result.history.of(Parted))
     (ended,) = result.history.of(Answered)
-    assert "did not catch up in time; writes went on" in ended.why
+    assert "did not catch up in time; writes continued" in ended.why
 
 
 def test_the_last_of_the_wal_may_take_longer_than_the_patience_with_others() -> None:

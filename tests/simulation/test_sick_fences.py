@@ -25,4 +25,4 @@ def test_a_new_cluster_raises_no_alarm_while_a_fence_comes_up() -> None:
     told = story(result)
     assert "bootstrap: create" in told, told
     assert "bootstrap: refuse" not in told, told
-    assert "end what a dead Postgres left running" not in told, told
+    assert "kill the leftover processes of a dead PostgreSQL" not in told, told

@@ -133,7 +133,7 @@ async def test_a_limit_that_is_no_number_is_refused(limit: str) -> None:
 
 async def test_a_sick_node_says_why() -> None:
     down = await Api(Face(view(server=Server(Run.STOPPED)))).get("/health")
-    assert (down.status, down.json["reason"]) == (503, "ams leads, and its Postgres is stopped")
+    assert (down.status, down.json["reason"]) == (503, "ams leads, but its PostgreSQL is stopped")
 
 
 async def test_a_load_balancer_may_ask_with_head() -> None:
@@ -198,8 +198,8 @@ async def test_why_tells_the_last_decisions_in_words() -> None:
     (last,) = (await Api(face).get("/why", "count=1")).json
     assert last["why"] == "because"
     assert last["did"] == [
-        "promote Postgres to the primary of term 5: FAILED: FM200: no",
-        "let clients in",
+        "promote PostgreSQL to the primary of term 5: FAILED: FM200: no",
+        "accept clients",
     ]
 
 

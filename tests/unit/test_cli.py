@@ -168,8 +168,8 @@ def findings(capsys: Capsys, path: Path) -> dict[str, list[str]]:
 
 def test_check_looks_at_the_machine(made: Path, capsys: Capsys) -> None:
     levels = findings(capsys, local(made))
-    assert "the certificate of ams is good for 825 days" in levels["ok"]
-    assert "all 6 secrets are there, and private" in levels["ok"]
+    assert "the certificate of ams is valid for 825 days" in levels["ok"]
+    assert "all 6 secrets exist and are private" in levels["ok"]
     assert "this machine has the address 127.0.0.1" in levels["ok"]
 
 
@@ -187,13 +187,13 @@ def test_check_finds_the_certificate_of_another_node(made: Path, capsys: Capsys)
     authority = Authority.load(made / "ca")
     authority.issue_node("fra", ["10.0.0.2"]).save(made / "nodes/ams/tls", "node")
     (found,) = [e for e in findings(capsys, local(made))["error"] if "certificate" in e]
-    assert "is that of fra, this node is ams" in found
+    assert "belongs to fra, but this node is ams" in found
 
 
 def test_check_warns_of_a_certificate_that_ends_soon(made: Path, capsys: Capsys) -> None:
     authority = Authority.load(made / "ca")
     authority.issue_node("ams", ["127.0.0.1"], days=10).save(made / "nodes/ams/tls", "node")
-    assert "the certificate of ams ends in 10 days" in findings(capsys, local(made))["warning"]
+    assert "the certificate of ams expires in 10 days" in findings(capsys, local(made))["warning"]
 
 
 def test_check_finds_missing_programs_and_users(made: Path, capsys: Capsys) -> None:
@@ -226,10 +226,10 @@ def test_check_finds_data_that_others_may_enter(made: Path, capsys: Capsys) -> N
     path = local(made)
     data = made / "nodes/ams/data"
     data.mkdir(mode=0o755, parents=True)
-    (found,) = [e for e in findings(capsys, path)["error"] if "can be entered" in e]
+    (found,) = [e for e in findings(capsys, path)["error"] if "is accessible to" in e]
     assert found.startswith(str(data))
     data.chmod(0o700)
-    assert not any("can be entered" in e for e in findings(capsys, path)["error"])
+    assert not any("is accessible to" in e for e in findings(capsys, path)["error"])
 
 
 @pytest.mark.parametrize("verb", ["agent", "fence", "steward"])
@@ -291,7 +291,7 @@ def test_what_nobody_thought_of_has_a_code_and_a_trace(tmp_path: Path, capsys: C
 def test_check_finds_an_address_that_is_not_this_machines(made: Path, capsys: Capsys) -> None:
     path = local(made)
     path.write_text(path.read_text().replace("127.0.0.1", "192.0.2.7"))
-    assert any("can't listen at 192.0.2.7" in e for e in findings(capsys, path)["error"])
+    assert any("can't listen on 192.0.2.7" in e for e in findings(capsys, path)["error"])
 
 
 # ------------------------------------------------------------------------- which node

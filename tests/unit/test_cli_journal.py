@@ -68,7 +68,7 @@ def test_a_replay_shows_what_would_be_different(journal: Path, capsys: Capsys) -
     ran = flightmode(capsys, "replay", journal)
     assert ran.status == 1
     assert f"line 1: leading: other -> {decide(seen).rule}" in ran.out
-    assert "then: let clients in" in ran.out
+    assert "then: accept clients" in ran.out
     assert "1 decisions, 1 would be different today" in ran.out
 
 
@@ -104,7 +104,7 @@ def test_why_leaves_out_what_a_healthy_node_does_all_the_time(
 ) -> None:
     seen = view()
     serves = decide(seen)
-    admits = replace(serves, rule="leading: admit", why="clients may come in", actions=(Admit(4),))
+    admits = replace(serves, rule="leading: admit", why="accepting clients", actions=(Admit(4),))
     story = [serves, serves, admits, serves, serves, serves]
     lines = [codec.dump(Record(seen, each, ())) + b"\n" for each in story]
     journal.write_bytes(b"".join(lines))
@@ -122,7 +122,7 @@ def test_why_leaves_out_what_a_healthy_node_does_all_the_time(
 
 
 def test_why_tells_of_writing_the_node_s_state_only_where_that_failed() -> None:
-    did = [PUBLISHED, "let clients in", f"{PUBLISHED}: FAILED: FM101"]
+    did = [PUBLISHED, "accept clients", f"{PUBLISHED}: FAILED: FM101"]
     (shown,) = that_matter([{"node": "ams", "rule": "leading: admit", "did": did}], 1)
     assert shown["did"] == did[1:]
 

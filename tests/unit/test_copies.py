@@ -34,4 +34,4 @@ async def test_who_copies_a_leader_does_not_wait_for_it_once_another_one_leads()
     assert jobs.running is not None
     jobs.give_up("ber")
     await bell.wait(5.0)
-    assert ["ams leads no more" in (result.error or "") for result in jobs.results] == [True]
+    assert ["ams no longer leads" in (result.error or "") for result in jobs.results] == [True]

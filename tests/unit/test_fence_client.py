@@ -55,7 +55,7 @@ async def odd(tmp_path: Path) -> AsyncIterator[Odd]:
 async def test_an_answer_of_another_version_is_no_answer(odd: Odd, answer: bytes) -> None:
     odd.answer = answer
     for ask in (odd.client.status, odd.client.report):
-        with pytest.raises(FenceUnreachable, match="does not know"):
+        with pytest.raises(FenceUnreachable, match="does not understand"):
             await ask()
 
 

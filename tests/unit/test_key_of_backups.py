@@ -9,9 +9,9 @@ from flightmode.model.archive import Trial
 @pytest.mark.parametrize(
     ("trial", "level", "words"),
     [
-        (Trial(deletes=False, keeps_versions=True), "warning", "old backups stay for ever"),
+        (Trial(deletes=False, keeps_versions=True), "warning", "old backups stay forever"),
         (Trial(deletes=True, keeps_versions=False), "warning", "Turn on versioning"),
-        (Trial(deletes=True, keeps_versions=True), "ok", "can be brought back"),
+        (Trial(deletes=True, keeps_versions=True), "ok", "can be recovered"),
     ],
 )
 def test_a_key_that_can_destroy_or_never_tidies_up_is_a_warning(

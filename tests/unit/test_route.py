@@ -53,13 +53,13 @@ def test_a_leader_whose_postgres_is_no_primary_takes_no_writes(run: Run) -> None
 def test_a_leader_that_lets_no_clients_in_takes_no_writes() -> None:
     closed = view(server=replace(view().server, admits_clients=False))
     assert not holds_primary(closed)
-    assert route(closed).reason == "ams leads, and lets no clients in yet"
+    assert route(closed).reason == "ams leads, but does not accept clients yet"
 
 
 def test_an_ended_permission_ends_the_writes() -> None:
     late = replace(view(), now_s=NOW_S + 4.01)
     assert not holds_primary(late)
-    assert route(late).reason == "the permission of ams to lead is over"
+    assert route(late).reason == "ams's permission to lead has expired"
 
 
 @pytest.mark.parametrize(
@@ -134,7 +134,7 @@ def test_a_leader_that_says_it_is_not_ready_takes_no_writes(about: dict[str, obj
 
 def test_a_leader_that_hands_over_takes_no_writes() -> None:
     offered = store(state=replace(STATE, handover=Handover("fra", "it died")))
-    assert route(view("wit", store=offered)).reason == "ams hands over to fra"
+    assert route(view("wit", store=offered)).reason == "ams is handing over to fra"
 
 
 def test_a_leader_that_never_spoke_takes_no_writes() -> None:
@@ -151,7 +151,7 @@ def test_without_a_standby_the_primary_takes_the_reads() -> None:
 
 def test_reads_go_on_where_nobody_takes_writes() -> None:
     down = view(server=Server(Run.STOPPED))
-    assert route(down) == Route(None, ("fra",), "ams leads, and its Postgres is stopped")
+    assert route(down) == Route(None, ("fra",), "ams leads, but its PostgreSQL is stopped")
 
 
 @pytest.mark.parametrize(
@@ -174,7 +174,7 @@ def test_a_standby_that_is_silent_takes_no_reads() -> None:
 def test_a_standby_knows_best_itself_whether_it_streams() -> None:
     cut = view("fra", server=replace(view("fra").server, receiver=None))
     assert not streams(cut, "fra")
-    assert unwell(cut) == "Postgres is standby and does not stream from ams"
+    assert unwell(cut) == "PostgreSQL is standby and is not streaming from ams"
 
 
 def test_the_leader_is_never_counted_as_a_standby() -> None:

@@ -110,7 +110,7 @@ async def changed(here: Live) -> AsyncIterator[Callable[[str, str], Awaitable[No
 
 def times_read(here: Live) -> int:
     """With those that were of no use."""
-    return len(re.findall("the settings were (?:not )?read again", here.log(APP, "proxy")))
+    return len(re.findall("the settings were (?:not )?reloaded", here.log(APP, "proxy")))
 
 
 async def test_settings_that_are_read_again_drop_no_client(here: Live) -> None:
@@ -131,7 +131,7 @@ async def test_settings_that_are_read_again_drop_no_client(here: Live) -> None:
             await until(is_full, "the new limit to hold")
             await link.execute("SELECT 1")
             await change(r"\[proxy\]", "[proxy]\nmax_clients = nonsense")
-            assert "were not read again" in here.log(APP, "proxy"), "the mistake is logged"
+            assert "were not reloaded" in here.log(APP, "proxy"), "the mistake is logged"
             assert await is_full(), "and changes nothing"
             await link.execute("SELECT 1")
         await until(is_open, "the old limit to hold again")

@@ -22,7 +22,7 @@ def test_a_start_that_failed_is_told_in_its_words() -> None:
     started = JobResult(JobKind.START, 3, NOW_S - 1, None)
     down = replace(CRASHED, last_words=WORDS)
     seen = view(FRA, server=down, fence=IDLE, results=(started,), memory=memory())
-    assert str(decide(seen).problem).endswith(f"ended before it came up: {WORDS}")
+    assert str(decide(seen).problem).endswith(f"exited before it came up: {WORDS}")
 
 
 def test_a_server_that_lets_nobody_in_is_told_in_its_words() -> None:

@@ -147,7 +147,7 @@ class TestAfterACrash:
         looping = store(replace(SYNC, crashes_wall_s=(WALL_S - 500, WALL_S - 60)))
         decision = decide(leader(server=CRASHED, fence=IDLE, store=looping, memory=DEAD))
         assert "StartPostgres" in verbs(decision)
-        assert "crash 3 or later within 10 minutes, so there is no failover" in decision.why
+        assert "3 or more crashes within 10 minutes, so there is no failover" in decision.why
         long_ago = store(replace(SYNC, crashes_wall_s=(WALL_S - 900, WALL_S - 60)))
         decision = decide(leader(server=CRASHED, fence=IDLE, store=long_ago, memory=DEAD))
         assert "hand over" in verbs(decision)

@@ -134,8 +134,8 @@ class TestIsolation:
             assert verbs(decide(replace(unheard, store=other))) == []
 
     def test_it_says_how_long_postgres_may_go_on(self):
-        assert "4.0 s more" in decide(leader(store=self.blind)).why
-        assert "serves on" in decide(solo_leader(store=self.blind)).why
+        assert "another 4.0 s" in decide(leader(store=self.blind)).why
+        assert "keeps serving" in decide(solo_leader(store=self.blind)).why
 
     def test_before_the_first_answer_it_says_so(self):
         never = store(None, reachable=False, read_s=-1.0)

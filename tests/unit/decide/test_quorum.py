@@ -393,7 +393,7 @@ class TestWhoIsToGo:
         decision = decide(self.leads(ber, replicas=(STREAMING, self.streaming)))
         (swap,) = (a for a in decision.actions if isinstance(a, SwapState))
         assert (swap.state.mode, swap.state.sync) == (Mode.SOLO, ())
-        assert "fra is to go" in decision.why
+        assert "fra is being replaced" in decision.why
 
     def test_it_is_held_on_to_while_it_is_the_only_copy(self):
         assert "degrade" not in verbs(decide(self.leads(replicas=(STREAMING,))))

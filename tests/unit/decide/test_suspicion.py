@@ -200,7 +200,7 @@ def test_who_hears_no_heartbeats_at_all_says_so() -> None:
 def test_who_hears_one_process_only_says_which_it_does_not() -> None:
     half = witness(listening=heard(fence_s=None, agent_tcp_s=None), memory=memory(published_s=-1e9))
     (warning,) = published(decide(half)).warnings
-    assert "ams: never heard its agent over TCP, its fence" in warning
+    assert "ams: never heard from its agent over TCP, its fence" in warning
 
 
 def test_the_leader_itself_warns_of_nothing() -> None:
@@ -213,6 +213,6 @@ def test_a_standby_that_hears_its_living_leader_no_more_says_so() -> None:
     silent = heard(agent_udp_s=NOW_S - 11, agent_tcp_s=NOW_S - 11, fence_s=NOW_S - 11)
     behind = follower(memory=memory(watched=(), published_s=-1e9), listening=silent)
     (warning,) = published(decide(behind)).warnings
-    assert "no heartbeat comes from ams any more" in warning
+    assert "heartbeats from ams no longer arrive" in warning
     lost = replace(behind, store=store(state_changed_s=NOW_S - 6))
     assert not any("firewall" in each for each in published(decide(lost)).warnings)

@@ -88,7 +88,7 @@ def test_writes_go_on_while_the_target_lacks_much():
     assert stop.sending == Sending("fra", 70, near.policy.switchover_patience_s)
     late = store(requests=(replace(ASKED, expires_wall_s=WALL_S - 1),))
     (finish,) = done(decide(replace(behind, memory=waits.memory, store=late)), FinishRequest)
-    assert "did not catch up in time; writes went on" in finish.why
+    assert "did not catch up in time; writes continued" in finish.why
 
 
 def test_at_the_pace_of_a_fast_line_more_is_little():

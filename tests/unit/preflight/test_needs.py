@@ -65,7 +65,7 @@ DEFECTS: dict[str, tuple[dict[str, object], str, str]] = {
     "the primary's Postgres is down": (
         {"store": told(member("ams", run=Run.STOPPED))},
         "FM652",
-        "its Postgres is stopped",
+        "its PostgreSQL is stopped",
     ),
     "alone": ({"store": told(state=SOLO)}, "FM654", "none takes over"),
     "a pause": ({"store": told(state=PAUSED)}, "FM655", "paused by ada"),

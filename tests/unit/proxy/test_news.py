@@ -56,7 +56,7 @@ def test_who_is_no_primary_any_more_parts_no_more() -> None:
 def test_during_a_handover_nobody_takes_writes() -> None:
     news = told(store(state=replace(STATE, handover=Handover("fra", "switchover"))))
     assert news.primary is None
-    assert news.reason == "ams hands over to fra"
+    assert news.reason == "ams is handing over to fra"
 
 
 def test_a_new_leader_is_told_once_it_takes_writes_in_its_term() -> None:
