@@ -13,17 +13,19 @@ import psutil
 import pytest
 
 from flightmode.agent.journal import FileJournal, Record
-from flightmode.agent.replay import records
+from flightmode.agent.replay import Replayed, records
 from flightmode.decide import decide
 from flightmode.decide.words import PUBLISHED
-from flightmode.model.action import Admit
+from flightmode.model.action import Admit, FencePostgres, Publish
 from flightmode.model.lsn import NOWHERE
+from flightmode.model.server import Run
 from flightmode.operations.decisions import that_matter
 from flightmode.operations.logs import log_file
 from flightmode.operations.place import place
 from flightmode.store import codec
 from tests.unit.commands import flightmode, local
-from tests.unit.sights import view
+from tests.unit.sights import member, store, view
+from tests.unit.sights import seen as seen_in_etcd
 
 Capsys = pytest.CaptureFixture[str]
 
@@ -70,6 +72,30 @@ def test_a_replay_shows_what_would_be_different(journal: Path, capsys: Capsys) -
     assert f"line 1: leading: other -> {decide(seen).rule}" in ran.out
     assert "then: accept clients" in ran.out
     assert "1 decisions, 1 would be different today" in ran.out
+
+
+@pytest.mark.parametrize(("old", "same"), [("FM601: it is mute", True), ("FM602: gone", False)])
+@pytest.mark.parametrize("published_ago_s", [0.1, 5.0], ids=["just published", "due"])
+def test_a_replay_ignores_the_wording_of_an_older_release(
+    old: str, same: bool, published_ago_s: float
+) -> None:
+    seen = view("fra")
+    memory = replace(seen.memory, published_s=seen.now_s - published_ago_s)
+    seen = replace(seen, server=replace(seen.server, run=Run.SILENT), memory=memory)
+    today = decide(seen)
+    (said,) = (each.member for each in today.actions if isinstance(each, Publish))
+    assert str(said.problem).startswith("FM601")
+    before = replace(said, problem=old)
+    seen = replace(seen, store=store(seen_in_etcd(member("ams")), seen_in_etcd(before)))
+    then = replace(today, problem=old, actions=(Publish(before),) if published_ago_s > 1 else ())
+    assert Replayed(1, Record(seen, then, ()), decide(seen)).same is same
+
+
+def test_a_replay_ignores_why_postgres_was_fenced_but_not_in_which_term() -> None:
+    then = replace(decide(view()), actions=(FencePostgres(term=4, why="old words"),))
+    for term, same in ((4, True), (5, False)):
+        now = replace(then, actions=(FencePostgres(term=term, why="new words"),))
+        assert Replayed(1, Record(view(), then, ()), now).same is same
 
 
 def test_a_journal_that_is_none_is_refused(made: Path, capsys: Capsys) -> None:
