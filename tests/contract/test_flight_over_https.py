@@ -2,11 +2,12 @@
 
 import asyncio
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from flightmode.alert.book import Alert, Book
+from flightmode.alert.book import Alert, Book, noted
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.signals import STOPPED
 from flightmode.alert.wishes import DUTY, FLIGHT, LOOKS, Flight
@@ -189,3 +190,15 @@ def test_status_names_the_stewards_that_could_call_nobody(
     (nodes.directory / "wit" / LOOKS).touch()
     nodes.see(state=STATE)
     assert shell("status", "--strict").status == 0
+
+
+@pytest.mark.parametrize(("cleared_wall_s", "status"), [(None, 1), (WALL_S + 60, 0)])
+def test_an_alarm_that_is_resolved_does_not_fail_the_list_of_all_alerts(
+    nodes: Nodes, capsys: pytest.CaptureFixture[str], cleared_wall_s: float | None, status: int
+) -> None:
+    signal = Signal("FM652", "", Level.ALARM, "Nothing can be saved.", "why", "flightmode why")
+    alert = replace(noted(Book(), (signal,), WALL_S).alerts[0], cleared_wall_s=cleared_wall_s)
+    put = Put(keys.report("main", DUTY), codec.dump(Book(alerts=(alert,))))
+    asyncio.run(MemoryStore(nodes.memory).commit((), (put,)))
+    ran = Shell(nodes, capsys)("alerts", "--all", "--json")
+    assert ([each["id"] for each in ran.json["alerts"]], ran.status) == (["A1"], status)

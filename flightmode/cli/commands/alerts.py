@@ -32,12 +32,13 @@ def alerts(
             return found
 
     found = asyncio.run(look())
-    shown = [each for each in found["alerts"] if every or each["cleared_wall_s"] is None]
+    current = [each for each in found["alerts"] if each["cleared_wall_s"] is None]
+    shown = found["alerts"] if every else current
     if json:
         as_json({**found, "alerts": shown})
     else:
         _show(found, shown)
-    if any(each["level"] == "alarm" and not each["acknowledged_by"] for each in shown):
+    if any(each["level"] == "alarm" and not each["acknowledged_by"] for each in current):
         raise typer.Exit(1)
 
 
