@@ -51,6 +51,15 @@ def test_certificates_that_are_no_good_are_renewed_in_the_cluster_that_was_named
     assert ran.error["hint"] == "flightmode init --help", "who can renew them is elsewhere"
 
 
+def test_a_moment_without_from_backup_is_refused_before_any_file_is_read(
+    tmp_path: Path, capsys: Capsys
+) -> None:
+    """Else somebody who has lost all machines would get an empty database."""
+    toml = tmp_path / "flightmode.toml"
+    ran = flightmode(capsys, "provision", "--at", "14:03", "--config", toml, "--json")
+    assert (ran.error["code"], ran.error["message"]) == ("FM502", "--at needs --from-backup")
+
+
 def test_an_upgrade_that_has_nobody_to_ask_says_so_before_it_makes_anything(
     tmp_path: Path, capsys: Capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:

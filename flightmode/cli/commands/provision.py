@@ -10,6 +10,7 @@ from flightmode.cli.moments import moment_of
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.reporting import reporter
 from flightmode.cli.show import as_json, out
+from flightmode.errors import RequestWrong
 from flightmode.operations.backup import check_configured
 from flightmode.operations.moments import written
 from flightmode.operations.place import DEFAULT_CONFIG, Place, place
@@ -54,6 +55,8 @@ def provision(
     names the settings that need a restart, and `flightmode config apply` performs it.
     Exit status: 0 done; 69 a host can't be reached; 75 a step failed; 78 a host is unsuitable.
     """
+    if at is not None and not from_backup:
+        raise RequestWrong("--at needs --from-backup", hint="flightmode provision --help")
     here = place(config)
     nothing_is_unfinished(here)
     names, report = here.chosen(only or here.machines), reporter(json=json)
