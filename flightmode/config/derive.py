@@ -1,12 +1,11 @@
 """Values that other rooms need, derived from the settings."""
 
-import shlex
 from dataclasses import dataclass
 from ipaddress import ip_network
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from flightmode.model.contact import Contact, bracketed
+from flightmode.model.contact import Contact, bracketed, ssh_login
 from flightmode.model.member import Node, NodeKind
 from flightmode.model.policy import Policy
 
@@ -14,7 +13,6 @@ if TYPE_CHECKING:
     from flightmode.config.schema import Config
 
 _PLACE = "{node}"
-_SSH = 22
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,9 +76,7 @@ def locations_of(config: "Config", node: str) -> Locations:
 def login_at(config: "Config", host: str) -> str:
     """What a person types after `ssh` to be let in there."""
     settings = config.provision
-    key = [] if settings.ssh_key is None else ["-i", str(settings.ssh_key)]
-    port = [] if settings.ssh_port == _SSH else ["-p", str(settings.ssh_port)]
-    return shlex.join([*key, *port, f"{settings.ssh_user}@{host}"])
+    return ssh_login(host, settings.ssh_user, settings.ssh_port, settings.ssh_key)
 
 
 def nodes_of(config: "Config") -> tuple[Node, ...]:

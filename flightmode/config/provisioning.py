@@ -4,6 +4,7 @@ from pydantic import Field
 
 from flightmode.config.section import Location, Section, seconds
 from flightmode.config.texts import HOST, LOGIN, Machine, Network
+from flightmode.model.contact import SSH_PORT, SSH_USER
 
 
 class App(Section):
@@ -21,11 +22,11 @@ class Provision(Section):
     """How `flightmode provision` connects to the machines, and which clients they accept."""
 
     ssh_user: str = Field(
-        default="root",
+        default=SSH_USER,
         pattern=LOGIN,
         description="The SSH user: root, or a user who may run sudo.",
     )
-    ssh_port: int = Field(default=22, ge=1, le=65535, description="The SSH port.")
+    ssh_port: int = Field(default=SSH_PORT, ge=1, le=65535, description="The SSH port.")
     ssh_key: Location | None = Field(
         default=None, description="The private SSH key. Default: the keys in your ssh agent."
     )

@@ -1,5 +1,6 @@
 """Where the API of a node answers."""
 
+import shlex
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -7,6 +8,8 @@ from typing import Final
 API_PORT: Final = 8008
 """Unless flightmode.toml says otherwise; so with the next one."""
 TLS_DIRECTORY: Final = Path("/etc/flightmode/tls")
+SSH_USER: Final = "root"
+SSH_PORT: Final = 22
 
 
 STALE_S: Final = 5.0
@@ -29,3 +32,10 @@ class Contact:
 def bracketed(host: str) -> str:
     """An IPv6 address as it stands in a URL."""
     return f"[{host}]" if ":" in host else host
+
+
+def ssh_login(host: str, user: str, port: int, key: Path | None) -> str:
+    """The words that a person types after `ssh` to log in to that host."""
+    with_key = [] if key is None else ["-i", str(key)]
+    at_port = [] if port == SSH_PORT else ["-p", str(port)]
+    return shlex.join([*with_key, *at_port, f"{user}@{host}"])

@@ -1,4 +1,4 @@
-"""Speaking to the nodes' APIs as an operator."""
+"""The client for the nodes' APIs, as an operator uses it."""
 
 import asyncio
 import json
@@ -17,7 +17,7 @@ _ANSWER_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What a node said."""
+    """One node's answer."""
 
     node: str
     status: int
@@ -46,7 +46,7 @@ class Cluster:
 
     @property
     def nodes(self) -> Sequence[str]:
-        """Whom it may ask."""
+        """The nodes that it may ask."""
         return tuple(self._nodes)
 
     async def __aenter__(self) -> Self:
@@ -58,7 +58,7 @@ class Cluster:
 
     async def get(self, node: str, path: str) -> Answer:
         """Ask one node.  Raises NodeUnreachable; an error that it answers is not raised."""
-        return await self._ask_one("GET", node, path, None)
+        return await self._ask("GET", node, path, None)
 
     async def best(self, path: str, better: Callable[[Answer], float] = lambda _: 0.0) -> Answer:
         """Ask all nodes at once and take the answer of 200 with the least `better`.
@@ -98,7 +98,7 @@ class Cluster:
         failures: list[FlightmodeError] = []
         for node in self._nodes:
             try:
-                answer = await self._ask_one("POST", node, path, body)
+                answer = await self._ask("POST", node, path, body)
             except NodeUnreachable as failure:
                 if not isinstance(failure.__cause__, NotSent):
                     raise
@@ -112,14 +112,6 @@ class Cluster:
             failures.append(failure_told)
         raise self._nobody(failures)
 
-    async def _ask_one(self, method: str, node: str, path: str, body: object) -> Answer:
-        """The same as `_ask`, and its error says where to look."""
-        try:
-            return await self._ask(method, node, path, body)
-        except NodeUnreachable as failure:
-            failure.hint_text = self._look_there(node)
-            raise
-
     async def _ask(self, method: str, node: str, path: str, body: object) -> Answer:
         url = self._nodes[node].url + path
         sent = b"" if body is None else json.dumps(body).encode()
@@ -131,13 +123,13 @@ class Cluster:
             return Answer(node, status, json.loads(answer))
         except TimeoutError as failure:
             text = f"{node} does not answer at {url} within {_ANSWER_S:g} s"
-            raise NodeUnreachable(text) from failure
+            raise NodeUnreachable(text, hint=self._look_there(node)) from failure
         except OSError as failure:
             reason = str(failure) or type(failure).__name__
             text = f"{node} does not answer at {url}: {reason}"
-            raise NodeUnreachable(text) from failure
+            raise NodeUnreachable(text, hint=self._look_there(node)) from failure
         except ValueError as failure:
-            raise WrongAnswer(f"{node} answers {url} with something else than JSON") from failure
+            raise WrongAnswer(f"{node} does not answer {url} with JSON") from failure
 
     def _nobody(self, failures: Sequence[FlightmodeError]) -> NodeUnreachable:
         self._doubt()
@@ -145,11 +137,7 @@ class Cluster:
         return NodeUnreachable(text, hint=self._look_there(next(iter(self._nodes))))
 
     def _look_there(self, node: str) -> str:
-        """The command that tells whether its machine is there, and its agent runs.
-
-        Not while other nodes are asked: `login` may load all settings.  That takes seconds on a
-        slow machine, and the time of the nodes that do answer would run out meanwhile.
-        """
+        """The command that shows whether the node's machine is up, and its agent runs."""
         login = self._login(self._nodes[node].host)
         return f"ssh {login} systemctl status flightmode-agent"
 

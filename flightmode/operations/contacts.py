@@ -4,12 +4,13 @@ Why: whoever looks at a cluster waits for that, and all settings take longer to 
 to answer.  And a look works while somebody edits the file.
 """
 
+import os
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Protocol
 
-from flightmode.model.contact import API_PORT, TLS_DIRECTORY, Contact
+from flightmode.model.contact import API_PORT, SSH_PORT, SSH_USER, TLS_DIRECTORY, Contact, ssh_login
 from flightmode.operations.toml import DEFAULT_CONFIG, certificate_in, known, text_of
 
 __all__ = ["DEFAULT_CONFIG", "Glance", "Reach"]
@@ -45,9 +46,10 @@ class Glance:
             self.calls_people = bool(data.get("people"))
             directory = Path(data.get("tls", {}).get("directory", TLS_DIRECTORY))
             self._tls = None if "{" in str(directory) else path.absolute().parent / directory
+            self._login = _login(data.get("provision", {}), Path(os.path.abspath(path)).parent)
         except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
             whole = self._whole()
-            self.contacts, self._tls = whole.contacts, None
+            self.contacts, self._tls, self._login = whole.contacts, None, whole.login
             self.makes_backups = whole.config.backup.kind is not None
             self.calls_people = bool(whole.config.people)
 
@@ -58,7 +60,7 @@ class Glance:
         return place(self.path)
 
     def login(self, host: str) -> str:
-        return str(self._whole().login(host))
+        return self._login(host)
 
     def known(self, name: str) -> str:
         """The name, if there is such a node.  Raises NodeUnnamed."""
@@ -78,3 +80,10 @@ def _contact(node: Mapping[str, Any]) -> Contact:
     if not isinstance(host, str) or not isinstance(port, int):
         raise TypeError(node)
     return Contact(host, port)
+
+
+def _login(provision: Mapping[str, Any], base: Path) -> Callable[[str], str]:
+    """Raises TypeError."""
+    user, port = provision.get("ssh_user", SSH_USER), provision.get("ssh_port", SSH_PORT)
+    key = base / provision["ssh_key"] if "ssh_key" in provision else None
+    return lambda host: ssh_login(host, user, port, key)

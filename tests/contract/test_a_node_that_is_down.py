@@ -5,21 +5,19 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.operations.contacts import Glance
 from tests.contract.test_cli_over_https import Nodes, Shell, let_be_off
 
 
-def test_status_does_not_load_all_settings_while_it_waits_for_other_nodes(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+def test_status_needs_no_valid_settings_to_name_a_node_that_is_down(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """On a slow machine that took longer than a connection may, and no node seemed to answer."""
-    loaded: list[str] = []
-    monkeypatch.setattr(Glance, "login", lambda _, host: loaded.append(host) or host)
+    """Loading all settings for a hint takes seconds on a slow machine, and the other nodes' time
+    would run out meanwhile.  With this unknown table, loading them would raise."""
     with Nodes(tmp_path) as nodes, socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))
         let_be_off(nodes, "fra", refusing.getsockname()[1])
-        shell = Shell(nodes, capsys)
-        assert shell("status", "--json").json["writes"] == "ams"
-        assert loaded == []
-        alone = shell("status", "--json", "--node", "fra")
-        assert alone.error["hint"] == "ssh 127.0.0.1 systemctl status flightmode-agent"
+        nodes.toml.write_text(f"{nodes.toml.read_text()}\n[half_typed]\n")
+        shell, tls = Shell(nodes, capsys), ("--tls", str(tmp_path / "operator"))
+        assert shell("status", "--json", *tls).json["writes"] == "ams"
+        alone = shell("status", "--json", "--node", "fra", *tls)
+        assert alone.error["hint"] == "ssh root@127.0.0.1 systemctl status flightmode-agent"

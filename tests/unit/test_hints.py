@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.config.derive import login_at
+from flightmode.operations.contacts import Glance
 from flightmode.operations.place import DEFAULT_CONFIG, place
 from tests.unit.commands import flightmode
 
@@ -25,10 +26,14 @@ def made(tmp_path: Path, capsys: Capsys) -> Path:
 
 def test_a_hint_that_leads_to_a_machine_has_the_login_of_the_file(made: Path) -> None:
     assert login_at(place(made).config, "10.0.0.1") == "root@10.0.0.1"
+    assert Glance(made).login("10.0.0.1") == "root@10.0.0.1"
     given = 'ssh_user = "ada"\nssh_port = 2222\nssh_key = "/home/ada/a key"\n'
     made.write_text(made.read_text().replace("[provision]\n", f"[provision]\n{given}"))
     told = login_at(place(made).config, "10.0.0.1")
     assert told == "-i '/home/ada/a key' -p 2222 ada@10.0.0.1"
+    assert Glance(made).login("10.0.0.1") == told
+    made.write_text(made.read_text().replace("/home/ada/a key", "keys/ada"))
+    assert Glance(made).login("10.0.0.1") == place(made).login("10.0.0.1")
 
 
 @pytest.mark.skipif(DEFAULT_CONFIG.exists(), reason="this machine is a node")
