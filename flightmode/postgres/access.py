@@ -1,4 +1,4 @@
-"""Who may come in: the file of access rules, which PostgreSQL judges before it goes by it.
+"""The access rules in pg_hba.conf.  PostgreSQL checks them before they take effect.
 
 With one line that it does not take it does not start.  At a reload it passes the whole file over,
 and after a failover every client would stay out.

@@ -1,4 +1,4 @@
-"""Whether a data directory that was made by others can be taken over, and what it brings along.
+"""Checks whether an existing data directory can be adopted, and which settings come with it.
 
 Nothing is changed here.  A server that runs may be looked at beforehand, so that it need not be
 down meanwhile; when it is taken over it has to be stopped, and cleanly.  Each reason to refuse is
@@ -64,11 +64,13 @@ def inspect(
     """Look at it.  Raises NotAdoptable, DataUnreadable, PostgresCommandFailed."""
     pid = _server_of(data_dir)
     if pid is not None and not may_run:
-        text = f"{data_dir}: its server seems to run (process {pid}); stop it first"
+        text = f"{data_dir}: its server seems to be running (process {pid}); stop it first"
         raise NotAdoptable(text, hint="systemctl stop postgresql")
     major = major_of(data_dir)
     if major not in _MAJORS:
-        text = f"{data_dir} is of PostgreSQL {major}; {_MAJORS[0]} to {_MAJORS[-1]} can be run"
+        text = (
+            f"{data_dir} is from PostgreSQL {major}; Flightmode runs {_MAJORS[0]} to {_MAJORS[-1]}"
+        )
         raise NotAdoptable(text, hint="pg_upgrade --help")
     programs = bin_dir or Path(f"/usr/lib/postgresql/{major}/bin")
     text = run_now([str(programs / "pg_controldata"), str(data_dir)])
@@ -115,7 +117,7 @@ Reason = Callable[[_Found], Iterator[tuple[str, str]]]
 
 def _a_standby(found: _Found) -> Iterator[tuple[str, str]]:
     if found.data.standby_signal:
-        text = "it is a standby, or a restore that is not finished; adopt its primary"
+        text = "it is a standby, or an unfinished restore; adopt its primary"
         yield text, "flightmode init --help"
 
 
@@ -129,20 +131,20 @@ def _half_made(found: _Found) -> Iterator[tuple[str, str]]:
     marker = unfinished(found.data_dir)
     if marker.exists():
         yield (
-            f"a {marker.read_text().strip()} was begun in it and not finished",
+            f"it has an unfinished {marker.read_text().strip()}",
             f"cat {typed(marker)}",
         )
 
 
 def _of_root(found: _Found) -> Iterator[tuple[str, str]]:
     if found.data_dir.stat().st_uid == 0:
-        text = "it belongs to root, whom Postgres never runs as"
+        text = "it belongs to root, and PostgreSQL never runs as root"
         yield text, f"chown -R postgres: {typed(found.data_dir)}"
 
 
 def _open_to_others(found: _Found) -> Iterator[tuple[str, str]]:
     if found.data_dir.stat().st_mode & 0o077:
-        yield "it can be entered by others than its owner", f"chmod 700 {typed(found.data_dir)}"
+        yield "users other than its owner have access", f"chmod 700 {typed(found.data_dir)}"
 
 
 def _parts_elsewhere(found: _Found) -> Iterator[tuple[str, str]]:
@@ -161,7 +163,7 @@ def _parts_elsewhere(found: _Found) -> Iterator[tuple[str, str]]:
 
 def _files_elsewhere(found: _Found) -> Iterator[tuple[str, str]]:
     for line in included_from_elsewhere(found.data_dir):
-        text = f"its postgresql.conf has `{line}`: no copy of the directory would have that file"
+        text = f"its postgresql.conf has `{line}`: a copy of the directory would lack that file"
         yield text, f"sensible-editor {typed(found.data_dir / 'postgresql.conf')}"
 
 
@@ -195,27 +197,27 @@ def _notes(
     data_dir: Path, control: str, brings: Brought, left_out: tuple[str, ...]
 ) -> Iterator[str]:
     yield (
-        "the service that started it until now must never start it again: `flightmode provision` "
-        "sees to that; by hand: systemctl disable --now postgresql && systemctl mask postgresql"
+        "its old service must never start it again: `flightmode provision` "
+        "ensures that; by hand: systemctl disable --now postgresql && systemctl mask postgresql"
     )
     yield f"a copy of the old directory needs room beside it, in {data_dir.absolute().parent}"
     if not _has_checksums(control):
-        yield "it has no data checksums: damage on a disk can stay unseen (pg_checksums --enable)"
+        yield "it has no data checksums: disk corruption can go unnoticed (pg_checksums --enable)"
     libraries = brings.parameters.get("shared_preload_libraries")
     if libraries:
-        yield f"install on every database node what it preloads: {libraries}"
+        yield f"install its preloaded libraries on every database node: {libraries}"
     yield from notes_on_rights(
         [brings.parameters.get("archive_command", ""), *_kept_inside(data_dir)]
     )
     for line in left_out:
-        yield f"this line of its pg_hba.conf has to be carried over by hand: {line}"
+        yield f"carry over this line of its pg_hba.conf by hand: {line}"
     jobs = past.cron_jobs() if any(line.endswith("trust") for line in left_out) else []
     if jobs:
-        yield f"without `trust`, look whether these jobs still get in: {', '.join(jobs)}"
+        yield f"without `trust`, check that these jobs can still log in: {', '.join(jobs)}"
     for name in brings.left:
-        yield f"{name} names a file of this machine, and is not taken over"
+        yield f"{name} names a file on this machine, so it is not carried over"
     if brings.clients_ca:
-        yield "the certificates of its clients go on being accepted, by the authority that it had"
+        yield "its client certificates stay valid: their certificate authority is carried over"
 
 
 def _kept_inside(data_dir: Path) -> Iterator[str]:
@@ -232,9 +234,9 @@ def notes_on_rights(archive_commands: Iterable[str]) -> Iterator[str]:
     names = sorted({name for each in archive_commands for name in _GAINS_RIGHTS.findall(each)})
     if names:
         yield (
-            f"its archive_command uses {', '.join(names)}, which fails under Flightmode: what "
-            "PostgreSQL starts gains no rights there (NoNewPrivileges); give the user postgres "
-            "the rights that it needs"
+            f"its archive_command uses {', '.join(names)}, which fails under Flightmode: "
+            "PostgreSQL's child processes can't gain privileges (NoNewPrivileges). Give the user "
+            "postgres the permissions that the command needs"
         )
 
 

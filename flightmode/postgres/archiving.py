@@ -87,7 +87,7 @@ class Archiving:
         system, position, timeline, size, settled, controlled, checkpoint_s = row
         known = history.read(self._config.data_dir, timeline)
         if known is None:
-            raise PostgresError(f"the history of timeline {timeline} is not there")
+            raise PostgresError(f"the history of timeline {timeline} is missing")
         checkpoint_s = checkpoint_s if controlled == timeline else None
         return Written(system, Lsn.parse(position), known, size, settled, checkpoint_s)
 

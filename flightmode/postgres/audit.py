@@ -1,4 +1,4 @@
-"""What is asked of a running server only now and then: whether something has won over ours."""
+"""Occasional checks of a running server: whether anything has overridden our settings."""
 
 from dataclasses import dataclass
 from typing import Final

@@ -85,10 +85,10 @@ async def bring(config: PostgresConfig, member: str) -> None:
             ]
         there = await in_thread(_put, config, copies, most)
     except (psycopg.Error, PostgresError, TimeoutError, OSError) as failure:
-        _log.warning("no slots were brought along", of=member, why=str(failure))
+        _log.warning("could not copy the logical slots", of=member, why=str(failure))
         return
     if there:
-        _log.info("slots were brought along", of=member, slots=there)
+        _log.info("copied the logical slots", of=member, slots=there)
 
 
 async def _has_wal(

@@ -1,4 +1,4 @@
-"""What a server that others made brings along: its settings, its rules of access, its environment.
+"""The settings, access rules and environment of a server that is being adopted.
 
 Settings are not parsed but asked for (`postgres -C`, manual, chapter 20.1 and `postgres`' own
 page); only their names are read from the files, with every file that these include.  Debian keeps
@@ -67,7 +67,7 @@ def config_of(data_dir: Path, programs: Path, major: int, debian: Path = DEBIAN)
                 return conf
     if (data_dir / "postgresql.conf").exists():
         return None
-    text = f"{data_dir}: it has no postgresql.conf, and no cluster below {debian}/{major} is there"
+    text = f"{data_dir}: it has no postgresql.conf, and no cluster in {debian}/{major} uses it"
     raise NotAdoptable(text, hint=f"ls {typed(data_dir)}")
 
 

@@ -1,4 +1,4 @@
-"""flightmode.conf of one server: what is configured, if PostgreSQL runs with it.
+"""One server's flightmode.conf: the configured settings, if PostgreSQL can run with them.
 
 Else it says what was in force before: a server with yesterday's settings is better than none.
 Before a start PostgreSQL judges them (`trial`); what only a start can tell is found out by that,
@@ -111,7 +111,7 @@ class ConfFile:
 
     def not_taken(self, wrong: tuple[str, ...]) -> SettingsRefused:
         """The error that says so."""
-        told = "PostgreSQL does not take its settings, and keeps those of before"
+        told = "PostgreSQL rejects the new settings and keeps the previous ones"
         return SettingsRefused(f"{self.config.name}: {told}: {'; '.join(wrong)}")
 
     # ---------------------------------------------------------------- starts
@@ -165,7 +165,7 @@ class ConfFile:
         """What is configured now, and was not before, is why it did not start."""
         self._takes, self._failed = False, self.config.parameters
         changed = ", ".join(sorted({name for name, _ in set(self._failed) ^ set(before)}))
-        self.refused = (f"{changed} in flightmode.toml: it did not start with that: {words}",)
+        self.refused = (f"{changed} in flightmode.toml: PostgreSQL failed to start: {words}",)
 
     def _recall(self) -> None:
         """A start that failed in an earlier life of the agent, if the same is configured still."""

@@ -102,7 +102,7 @@ async def _open(config: PostgresConfig, within_s: float, database: str) -> Conne
         async with asyncio.timeout(within_s):
             return await connecting
     except TimeoutError:
-        raise ServerSilent(f"Postgres did not answer within {within_s:g} s") from None
+        raise ServerSilent(f"PostgreSQL did not answer within {within_s:g} s") from None
     except psycopg.OperationalError as error:
         told = str(error).strip()
         if os.strerror(errno.EAGAIN) in told:
@@ -156,7 +156,7 @@ async def fetch(
     try:
         await asyncio.wait({asking}, timeout=within_s)
         if not asking.done():
-            raise ServerSilent(f"Postgres did not answer a query within {within_s} s")
+            raise ServerSilent(f"PostgreSQL did not answer a query within {within_s} s")
         return asking.result()
     except psycopg.Error as error:
         raise ServerUnwilling(str(error).strip(), sqlstate=error.sqlstate or "") from None

@@ -30,7 +30,7 @@ def parse(
             unfinished=unfinished,
         )
     except (KeyError, ValueError) as missing:
-        raise DataUnreadable(f"pg_controldata does not tell {missing}") from None
+        raise DataUnreadable(f"pg_controldata does not report {missing}") from None
 
 
 def fields(text: str) -> dict[str, str]:

@@ -120,11 +120,11 @@ async def _look(config: PostgresConfig, member: str) -> list[str]:
         ((needed,),) = await ask(config, member, queries.SIZE, _SIZE_S, role=MONITOR)
     except SourceNotReady as error:
         # A copy needs no ordinary connection, which clients may have used up.
-        _log.warning("whether there is room for a copy can't be told", why=str(error))
+        _log.warning("could not check the disk space for a copy", why=str(error))
         return []
     free = (await in_thread(shutil.disk_usage, config.data_dir.parent)).free
     if needed > free:
-        text = f"a copy of {member} takes {needed / 1e9:.1f} GB, and {free / 1e9:.1f} GB are free"
+        text = f"a copy of {member} needs {needed / 1e9:.1f} GB, but {free / 1e9:.1f} GB are free"
         raise NoRoomForCopy(f"{text} at {config.data_dir.parent}")
     return [str(place) for (place,) in found]
 
@@ -152,7 +152,7 @@ async def remote(
         async with await linked(where) as source:
             yield source
     except (psycopg.OperationalError, PostgresError) as error:
-        raise SourceNotReady(f"{member} can't be asked: {error}") from None
+        raise SourceNotReady(f"can't query {member}: {error}") from None
 
 
 async def rewind(config: PostgresConfig, member: str) -> None:
@@ -170,7 +170,7 @@ async def rewind(config: PostgresConfig, member: str) -> None:
     if control["Database cluster state"] == "shut down":
         # It found nothing to undo, and has first recovered: into the middle of a history that is
         # longer elsewhere.  So it is with an earlier image of the machine.
-        raise PostgresCommandFailed(f"pg_rewind finds no place where these data left {member}'s")
+        raise PostgresCommandFailed(f"pg_rewind can't find where this node diverged from {member}")
     await in_thread(_put_back, config, member, control)
     await in_thread(files.write, config, config.data_dir / SIGNAL, "")
     await in_thread(files.remove, marker)
@@ -190,7 +190,7 @@ def _put_back(config: PostgresConfig, member: str, control: dict[str, str]) -> N
     until = Lsn.parse(control["Minimum recovery ending location"])
     gap = segments.first_gap(config.data_dir, found, until, size)
     if gap is not None:
-        raise PostgresCommandFailed(f"{member} no longer has {gap}, which the rewound data need")
+        raise PostgresCommandFailed(f"{member} no longer has {gap}, which the rewound node needs")
     _log.info("rewound", timeline=timeline, segments_put_back=count)
 
 

@@ -64,7 +64,7 @@ class DataReader:
         try:
             control = os.stat(data_dir / "global" / "pg_control")
         except FileNotFoundError:
-            raise DataUnreadable(f"{data_dir} is not empty and holds no Postgres cluster") from None
+            raise DataUnreadable(f"{data_dir} is not empty and holds no PostgreSQL data") from None
         marker = unfinished(data_dir)
         begun = marker.read_text().strip() if marker.exists() else None
         identity = (control.st_dev, control.st_ino, control.st_mtime_ns)

@@ -1,4 +1,4 @@
-"""Questions to a file system that may hang with its disk: a look waits for none of them (S10)."""
+"""Calls to a file system that may hang: an observation never blocks on them (S10)."""
 
 import asyncio
 from collections.abc import Callable

@@ -94,10 +94,10 @@ def check_private(config: PostgresConfig, data_dir: Path) -> None:
     found = data_dir.stat()
     if os.geteuid() == 0 and found.st_uid != config.uid:
         owner = f"{config.user}:"
-        text = f"{data_dir} does not belong to {config.user}, whom Postgres runs as"
+        text = f"{data_dir} does not belong to {config.user}, the user that runs PostgreSQL"
         raise DataModes(text, hint=f"chown -R {typed(owner)} {typed(data_dir)}")
     if found.st_mode & 0o077:
-        text = f"{data_dir} can be entered by others than its owner"
+        text = f"{data_dir} is accessible to users other than its owner"
         raise DataModes(text, hint=f"chmod 700 {typed(data_dir)}")
 
 
@@ -148,9 +148,9 @@ def _exchange(one: Path, other: Path) -> bool:
 def fixed(data_dir: Path) -> str | None:
     """Why `set_aside` can't rename it, or would leave the data on another disk; None: it can."""
     if data_dir.is_symlink():
-        return f"is a link to {data_dir.readlink()}: name that one in postgres.data_dir"
+        return f"is a link to {data_dir.readlink()}: set postgres.data_dir to that path"
     if data_dir.is_mount():
-        return "is a mount point, so no copy can take its place: use a directory on that disk"
+        return "is a mount point, so a copy can't replace it: use a directory on that disk"
     return None
 
 

@@ -1,4 +1,4 @@
-"""Whether PostgreSQL takes the settings that are to be written, asked of itself beforehand.
+"""Asks PostgreSQL whether it accepts new settings, before they are written.
 
 One name that it does not know, and it takes up nothing of its files at a reload: neither whom to
 follow nor for whom commits wait.  One value that it can't read, and it does not start.

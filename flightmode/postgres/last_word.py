@@ -45,7 +45,9 @@ class LastWord:
         names = settings.ours_in(text)
         files.write(self._config, auto, settings.without_ours(text, refused))
         if names:
-            _log.warning("taken out of postgresql.auto.conf: ours to set", settings=names)
+            _log.warning(
+                "removed settings that Flightmode manages from postgresql.auto.conf", settings=names
+            )
             self._taken_out.update(dict.fromkeys(names, time.monotonic()))
 
     @property

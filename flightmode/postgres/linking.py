@@ -1,4 +1,4 @@
-"""Connections on which all that PostgreSQL says is text, whatever its encoding.
+"""Connections that decode all of PostgreSQL's text, whatever its encoding.
 
 The names of databases and roles are stored once for all databases, as the bytes that the encoding
 of some database had for them (manual, 24.3.3).  So a name may be no text in any other encoding.

@@ -22,6 +22,6 @@ def check_port_free(host: str, port: int) -> None:
                 trial.bind(address)
             except OSError as wrong:
                 if wrong.errno == errno.EADDRINUSE:
-                    text = f"another program listens at {host}:{port}, where Postgres should"
+                    text = f"another program is listening on {host}:{port}, which PostgreSQL needs"
                     hint = f"ss -ltnp 'sport = :{port}'"
                     raise PostgresPortTaken(text, hint=hint) from None

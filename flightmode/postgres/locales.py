@@ -1,4 +1,4 @@
-"""Locales that databases need, and this machine does not have or has otherwise.
+"""Locales that databases need, and that this machine lacks or has in another version.
 
 They are made on each machine by itself (locale-gen), and a standby replays the creation of a
 database without ever opening it: its clients would hear of it after the failover.
@@ -41,10 +41,10 @@ def changed(databases: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
     for name, theirs, ours in databases:
         sorted_by.setdefault((theirs, ours), []).append(name)
     return tuple(
-        f"{_named(names)} may not find all rows here: sorted by version {theirs} of the collation, "
-        f"and this machine has {ours}. Run one release of the system on all database nodes; after "
-        "a failover to here, REINDEX DATABASE CONCURRENTLY and ALTER DATABASE … REFRESH COLLATION "
-        "VERSION"
+        f"{_named(names)} may not find all rows here: the indexes use collation version {theirs}, "
+        f"but this machine has {ours}. Run the same OS release on all database nodes. After a "
+        "failover to this node, run REINDEX DATABASE CONCURRENTLY and "
+        "ALTER DATABASE … REFRESH COLLATION VERSION"
         for (theirs, ours), names in sorted_by.items()
     )
 

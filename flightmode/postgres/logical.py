@@ -1,4 +1,4 @@
-"""Logical slots on a standby: consumers go on there when it leads.
+"""Logical slots on a standby, so that consumers can continue there after a failover.
 
 PostgreSQL copies no slots to a standby.  So they are advanced here as their consumers get on, which
 a standby allows.  Until PostgreSQL 16 it allows nobody to make one: such a slot is copied as a file
@@ -96,7 +96,7 @@ class LogicalSlots:
                     continue
                 # It holds WAL for nobody: its consumer has gone, or goes on elsewhere.
                 await fetch(link, _DROP, (name,), within_s=_ANSWER_S)
-                _log.info("a slot that is of no use here was removed", slot=name)
+                _log.info("dropped an obsolete logical slot", slot=name)
                 del mine.slots[name]
         known = {name: known[name] for name in known if name in theirs.slots}
         for name, there in theirs.slots.items():
@@ -125,7 +125,7 @@ class LogicalSlots:
                 keeps = await fetch(link, _KEEPS, (name_of(self._config.name),), within_s=_ANSWER_S)
                 return await _slots(link), keeps[0][0] if keeps else None
         except psycopg.OperationalError as error:
-            raise SourceNotReady(f"{leader} can't be asked for its slots: {error}") from None
+            raise SourceNotReady(f"can't query the slots of {leader}: {error}") from None
 
     async def _follow(
         self,
@@ -145,7 +145,7 @@ class LogicalSlots:
                     await fetch(link, _MAKE, wanted, within_s=_DECODE_S)
                     known[there.name] = None
         except PostgresError as failure:
-            _log.warning("a slot can't be brought along", slot=there.name, why=str(failure))
+            _log.warning("could not sync a logical slot", slot=there.name, why=str(failure))
 
     async def _good(
         self, theirs: _Found, known: dict[str, int | None], keeps: int | None

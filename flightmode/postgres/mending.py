@@ -1,4 +1,4 @@
-"""Corrected settings for a server that refuses every login: by its files, and a signal."""
+"""Fixes the settings of a server that refuses every login, through its files and a signal."""
 
 import asyncio
 import time
@@ -34,7 +34,7 @@ class Mending:
         try:
             await self._mend()
         except (FlightmodeError, OSError) as failure:
-            _log.warning("its settings stay as they are", why=str(failure))
+            _log.warning("could not update PostgreSQL's settings", why=str(failure))
 
     async def close(self) -> None:
         """Nothing is under way afterwards."""

@@ -1,4 +1,4 @@
-"""A new session for looking at the server, which may take longer than a look."""
+"""Opens a session for observing the server.  That may take longer than one observation."""
 
 import asyncio
 

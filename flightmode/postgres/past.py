@@ -1,4 +1,4 @@
-"""A server that runs and is to be taken over is asked who would not find their way afterwards."""
+"""Asks a running server, before its adoption, which clients could not connect afterwards."""
 
 import json
 import os
@@ -56,14 +56,14 @@ def notes(past: Past) -> Iterator[str]:
     if past.md5:
         again = " and ".join(f"\\password {_typed(role)}" for role in past.md5)
         yield (
-            f"the proxy can't log in as {', '.join(past.md5)}: the password is kept as md5, "
-            "which is not safe. Set it again, and it may be the same one, in psql: "
+            f"the proxy can't log in as {', '.join(past.md5)}: the password is stored as md5, "
+            "which is not safe. Set it again in psql (the same password will do): "
             f"SET password_encryption = 'scram-sha-256'; then {again}"
         )
     if past.clients:
         yield (
-            f"these machines are connected now: {', '.join(past.clients)}. The firewall lets in "
-            "nodes, [provision.apps] and [provision] clients: name them there"
+            f"these machines are connected now: {', '.join(past.clients)}. The firewall only "
+            "accepts nodes, [provision.apps] and [provision] clients: add the machines there"
         )
 
 

@@ -1,4 +1,4 @@
-"""What the hand that touches the local Postgres promises.
+"""The interface to the local PostgreSQL.
 
 `server.py` is the real one; the simulator has its own.  Starting and stopping
 processes is the fence's: this hand only says *what* to start.

@@ -1,4 +1,4 @@
-"""The process of the local server, as the system has it."""
+"""The local server's process, as the operating system sees it."""
 
 import contextlib
 import os

@@ -1,4 +1,4 @@
-"""Which PostgreSQL this machine has, asked of itself."""
+"""Finds this machine's PostgreSQL programs and checks their version."""
 
 import re
 from pathlib import Path
@@ -27,13 +27,13 @@ def find_bin_dir(configured: Path | None, major: int) -> Path:
 def _problem(bin_dir: Path, major: int) -> str | None:
     missing = [name for name in _NEEDED if not (bin_dir / name).exists()]
     if missing:
-        return f"there is no PostgreSQL {major} in {bin_dir}: no {', '.join(missing)}"
+        return f"there is no PostgreSQL {major} in {bin_dir}: missing {', '.join(missing)}"
     try:
         said = _said(bin_dir)
     except PostgresCommandFailed as failure:
         return failure.message
     if _major(said) != major:
-        return f"PostgreSQL {major} is wanted, and in {bin_dir} is {said!r}"
+        return f"expected PostgreSQL {major}, but {bin_dir} has {said!r}"
     return None
 
 

@@ -1,4 +1,4 @@
-"""Who reads on a standby while it is promoted.
+"""Ends the queries that delay a standby's promotion.
 
 A promotion first replays what was received, and PostgreSQL lets a query that is in the way of that
 go on for `max_standby_streaming_delay`, 30 s by default (manual, 27.4.2 "Handling Query
@@ -38,11 +38,13 @@ class Readers:
                 while (await fetch(connection, queries.RECOVERS, within_s=_ACT_S))[0][0]:
                     ended = await fetch(connection, queries.END_READERS, within_s=_ACT_S)
                     if ended:
-                        _log.warning("ended who held up the promotion", sessions=len(ended))
+                        _log.warning(
+                            "ended the sessions that delayed the promotion", sessions=len(ended)
+                        )
                     await asyncio.sleep(_POLL_S)
         except PostgresError as failure:
             # It was stopped; or it takes nobody, and then there are no readers to end.
-            _log.info("nobody looks for readers in the way", why=str(failure))
+            _log.info("stopped checking for sessions that delay the promotion", why=str(failure))
 
     async def close(self) -> None:
         """Leave it to itself."""

@@ -1,4 +1,4 @@
-"""What this server will need on the day that it leads: asked for once or twice a minute.
+"""Checks, once or twice a minute, that this server has what it needs to become the primary.
 
 Over connections of its own, which it gives up again: some databases could not be dropped while
 somebody is connected to them.

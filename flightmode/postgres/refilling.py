@@ -105,7 +105,7 @@ class FromBackups:
         try:
             await self._refill(member)
         except OSError as failure:
-            raise PostgresError(f"WAL can't be put there: {failure}") from None
+            raise PostgresError(f"can't put the WAL in place: {failure}") from None
         finally:
             await in_thread(segments.forget, self._config.data_dir)
 
@@ -139,11 +139,11 @@ class FromBackups:
                 await self._fetch(backups, leader, lack)
         except TimeoutError:
             raise ArchiveError(
-                f"WAL was not there within {within_s:.0f} s: a copy is quicker"
+                f"WAL did not arrive within {within_s:.0f} s: a copy is quicker"
             ) from None
         await in_thread(_put, config, lack)
         took_s = round(time.monotonic() - began_s, 1)
-        _log.info("WAL came from the backups", segments=len(lack.segments), took_s=took_s)
+        _log.info("fetched WAL from the backups", segments=len(lack.segments), took_s=took_s)
 
     async def _worth(self, leader: Leader, lack: _Lack) -> float:
         """How long it may take: as long as a copy would.  Raises PostgresError.
@@ -163,7 +163,7 @@ class FromBackups:
         first, *others = lack.names
         if any(stored[name] < stored[first] - _BESIDE_S for name in others):
             raise ArchiveError(
-                f"WAL after {first} was stored before it: there may be two timelines {first[:8]}"
+                f"WAL after {first} was stored before it: two timelines may have the ID {first[:8]}"
             )
         place = segments.aside(self._config.data_dir)
         await in_thread(files.fresh_directory, self._config, place)
@@ -182,7 +182,7 @@ async def _check_timeline(leader: Leader, ours: int) -> None:
     """Raises PostgresError, also when the leader is gone: a person may want this node to lead."""
     written = await leader.timeline()
     if written != ours:
-        raise PostgresError(f"the leader writes timeline {written}, and these data are of {ours}")
+        raise PostgresError(f"the leader is on timeline {written}, but this node is on {ours}")
 
 
 async def _stored(backups: Backups, names: Sequence[str], within_s: float) -> dict[str, float]:
@@ -198,7 +198,7 @@ async def _stored(backups: Backups, names: Sequence[str], within_s: float) -> di
         later = sum(name > missing[0] for name in found)
         # The first ones are old.  Where nothing is stored, they are not on their way either.
         if not found or later >= _AT_ONCE or time.monotonic() >= until_s:
-            raise ArchiveError(f"{missing[0]} is not stored")
+            raise ArchiveError(f"{missing[0]} is not in the backups")
         await asyncio.sleep(_POLL_S)
 
 
@@ -220,7 +220,7 @@ def _last(wal: Path, redo: Segment, size: int) -> Segment:
     """The last one with WAL in it; recovery begins in `redo`.  Raises PostgresError."""
     names = [each.name for each in wal.iterdir() if _NAME.fullmatch(each.name)]
     if max(names, default="")[:8] > f"{redo.timeline:08X}":
-        raise PostgresError(f"{max(names)} is of a later timeline than these data")
+        raise PostgresError(f"{max(names)} is from a later timeline than this node's data")
     here = [
         Segment(redo.timeline, segment_of(name, size))
         for name in names
@@ -230,7 +230,7 @@ def _last(wal: Path, redo: Segment, size: int) -> Segment:
     for number in range(min(redo.number, last.number - 1), last.number + 1):
         each = Segment(redo.timeline, number)
         if not _is_written(wal, each, size):
-            raise PostgresError(f"{each.name(size)} is not here")
+            raise PostgresError(f"{each.name(size)} is missing on this node")
     return last
 
 
@@ -244,7 +244,7 @@ def _put(config: PostgresConfig, lack: _Lack) -> None:
     for each in lack.segments:
         path = place / each.name(size)
         if path.stat().st_size != size or not _is_written(place, each, size):
-            raise ArchiveError(f"{path.name} is stored, and is no whole segment")
+            raise ArchiveError(f"{path.name} in the backups is not a complete segment")
         # As PostgreSQL makes them; pgBackRest lets the group read.
         path.chmod(0o600)
         with path.open("rb") as file:
@@ -253,7 +253,7 @@ def _put(config: PostgresConfig, lack: _Lack) -> None:
     if not all(
         _same(wal / name, place / name, end) for name, end in ((whole, size), (cut, written))
     ):
-        raise ArchiveError(f"{whole} or {cut} is stored with another content than it has here")
+        raise ArchiveError(f"{whole} or {cut} differs between the backups and this node")
     for name in lack.names[1:]:
         (place / name).replace(wal / name)
     files.sync_directory(wal)

@@ -132,7 +132,7 @@ async def stay(connection: Connection, within_s: float) -> None:
     """
     ((shut_out, exists),) = await fetch(connection, queries.SHUT_OUT, within_s=within_s)
     if shut_out:
-        _log.warning("the role postgres could not log in any more, and Flightmode needs it")
+        _log.warning("the role postgres could no longer log in, and Flightmode needs it")
         with suppress(ServerUnwilling):
             # Somebody's transaction holds it, or we are no superuser: asked for again later.
             await fetch(

@@ -1,4 +1,4 @@
-"""What the disk of the data has left, and how much of it slots may hold."""
+"""Free space on the data disk, and how much of it slots may use."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""A server of its own for restored data: to look into it, and to take tables out of it.
+"""A separate server for restored data: to inspect it, and to copy tables out of it.
 
 It listens on a socket in its directory and nowhere else, archives nothing, and follows nobody.
 """
@@ -118,14 +118,14 @@ class Scratch:
             fcntl.flock(number, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             os.close(number)
-            text = "another restore is under way on this machine: wait until it has ended"
+            text = "another restore is running on this machine: wait until it finishes"
             raise RequestOpen(text) from None
 
     def check_room(self, needed: int) -> None:
         """Raises NoRoomForCopy: a database of that size does not fit, with the WAL beside it."""
         free, needed = shutil.disk_usage(self.room.parent).free, int(needed * _SPARE)
         if needed > free:
-            text = f"a restore takes {needed / 1e9:.1f} GB, and {free / 1e9:.1f} GB are free"
+            text = f"a restore needs {needed / 1e9:.1f} GB, but {free / 1e9:.1f} GB are free"
             raise NoRoomForCopy(f"{text} at {self.room.parent}")
 
     async def with_room(self, work: Coroutine[Any, Any, T]) -> T:
@@ -139,7 +139,7 @@ class Scratch:
                 disk = await asyncio.to_thread(shutil.disk_usage, self.room.parent)
                 if disk.free < disk.total * self._least_free:
                     text = f"the cluster needs the last {disk.free / 1e9:.1f} GB of the disk"
-                    raise NoRoomForCopy(f"{text} at {self.room.parent}: the restored data are gone")
+                    raise NoRoomForCopy(f"{text} at {self.room.parent}: deleted the restored data")
             return task.result()
         finally:
             task.cancel()
@@ -156,8 +156,8 @@ class Scratch:
         made = spaces.made_since(self._own.data_dir, self.data_dir, wall_s)
         if made:
             text = (
-                f"the tablespace at {made[0]} was made after the last backup from before that "
-                "moment: choose one after the next backup, or restore on another machine"
+                f"the tablespace at {made[0]} is newer than the last backup before that moment: "
+                "choose a moment after the next backup, or restore on another machine"
             )
             raise MomentUnreachable(text, hint="flightmode backup now")
 
@@ -189,7 +189,7 @@ class Scratch:
             except psycopg.OperationalError:
                 # It takes no connections before the end.
                 await asyncio.sleep(_POLL_S)
-        raise PostgresError("the restored server has ended")
+        raise PostgresError("the restored server has stopped")
 
     def _configure(self) -> None:
         """In the file that wins over all others: those that came along name the old server's."""
@@ -317,7 +317,7 @@ class Scratch:
             raise RequestWrong(f"there was no table {name!r} at that moment")
         if len(found) > 1:
             told = ", ".join(each.database for each in found)
-            text = f"several databases had a table {name!r}: name one by --database: {told}"
+            text = f"several databases had a table {name!r}: choose one with --database: {told}"
             raise RequestWrong(text, hint="flightmode restore --help")
         return found[0]
 
@@ -350,11 +350,11 @@ class Scratch:
         try:
             found = await _ask(self._own, table.database, _FOUND, table.written)
         except psycopg.OperationalError as refusal:
-            text = f"the database {table.database} can't be entered now: {refusal}"
+            text = f"can't connect to the database {table.database}: {refusal}"
             raise RequestWrong(text, hint="flightmode restore --help") from None
         if found:
             other = f"{table.schema}_2" if table.schema.startswith(_BESIDE) else _BESIDE
-            text = f"there is a table {table.written} now: add --into {other}, and compare"
+            text = f"the table {table.written} already exists: add --into {other}, and compare"
             raise RequestWrong(text, hint="flightmode restore --help")
 
     async def take(self, tables: Sequence[Table]) -> list[int]:
@@ -381,8 +381,8 @@ class Scratch:
             await run(self._config, (self._program("psql"), *into, *made, f"-f{dump}"))
         except PostgresCommandFailed as refusal:
             text = (
-                "nothing was changed, for what was there does not fit to what is there now: add "
-                f"--into {_BESIDE} to get the rows alone. {refusal.message}"
+                "nothing was changed, because the old tables do not fit the current database: add "
+                f"--into {_BESIDE} to restore only the rows. {refusal.message}"
             )
             raise RequestWrong(text, hint="flightmode restore --help") from None
         count = "SELECT count(*) FROM {}"
@@ -396,7 +396,7 @@ def _too_late(said: str) -> str:
     last = _LAST_COMMIT.search(said)
     commit = "" if last is None else f" Its last commit was at {last[1]}."
     return (
-        f"the stored log of changes ends before that moment.{commit} "
+        f"the stored WAL ends before that moment.{commit} "
         "Without --at you get everything that is stored"
     )
 

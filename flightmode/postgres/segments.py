@@ -47,7 +47,7 @@ def keep(data_dir: Path) -> None:
             if _NAME.fullmatch(segment.name):
                 os.link(segment, place / segment.name)
     except OSError as failure:
-        _log.warning("the WAL has no second name during the rewind", why=str(failure))
+        _log.warning("could not hard-link the WAL to keep it during the rewind", why=str(failure))
 
 
 def put_back(data_dir: Path, history: History, segment_bytes: int) -> int:

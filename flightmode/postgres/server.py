@@ -1,4 +1,4 @@
-"""The real hand: one local PostgreSQL, its data directory, and what this node remembers of it."""
+"""The real `port.Postgres`: one local PostgreSQL, its data directory, and its cached state."""
 
 import asyncio
 import time
@@ -245,12 +245,12 @@ class PostgresServer:
         self._audited_s = now_s
         try:
             self._audit = await audit(self._looking, self._config, self._answered, _LOOK_S)
-            await self._writing.at_once("its passwords", self._renew_passwords, WITHIN_S)
+            await self._writing.at_once("the passwords", self._renew_passwords, WITHIN_S)
             as_made = partial(roles.are_as_made, self._config, dict(self._audit.roles))
             if not await self._disk_of_data.ask("its roles", as_made):
                 self._prepared = ""
             if await self._disk_of_data.ask("its rules of access", self._access.waits):
-                await self._writing.at_once("who may come in", self._take_up_rules, WITHIN_S)
+                await self._writing.at_once("the access rules", self._take_up_rules, WITHIN_S)
                 await self._reload()
             ask = partial(is_outdated, self._config.data_dir)
             if await self._disk_of_data.ask("how much WAL slots may hold", ask):
@@ -309,7 +309,7 @@ class PostgresServer:
     ) -> None:
         """Write and reload, for the loop.  Raises PostgresError."""
         rewrite = partial(self._conf.rewrite, change)
-        await self._writing.at_once("its settings", rewrite, within_s)
+        await self._writing.at_once("the settings", rewrite, within_s)
         await self._reload()
 
     async def _reload(self) -> None:
@@ -341,7 +341,7 @@ class PostgresServer:
         await self._until_effective("primary_conninfo", "")
 
     async def follow(self, member: str) -> None:
-        await self._writing.at_once("its passwords", self._renew_passwords)
+        await self._writing.at_once("the passwords", self._renew_passwords)
         await self._change(lambda _: Changing(member, ()))
 
     async def _renew_passwords(self) -> None:
@@ -369,7 +369,9 @@ class PostgresServer:
             raise self._conf.not_taken(wrong)
         if self._reread is not None and self._reread.waits:
             changed = ", ".join(self._reread.waits)
-            raise AgentOutdated(f"{self._config.name}: {changed}: only a new agent reads this")
+            raise AgentOutdated(
+                f"{self._config.name}: {changed}: takes effect only after the agent restarts"
+            )
 
     async def _take_up(self, *, asked: bool) -> None:
         """What flightmode.toml says now, if PostgreSQL runs with it.  Raises PostgresError."""
@@ -396,7 +398,7 @@ class PostgresServer:
         await in_thread(self._access.write, admit=True)
 
     async def admit(self) -> None:
-        await self._writing.at_once("who may come in", self._let_in)
+        await self._writing.at_once("the access rules", self._let_in)
         await self._reload()
         self._admitted = True
 
@@ -414,7 +416,9 @@ class PostgresServer:
         wanted = settings.sync_names_text(tuple(sorted(names)))
         await self._until_effective("synchronous_standby_names", wanted)
         ours = ([settings.name_of(name) for name in names],)
-        await self._until(queries.OTHERS_COUNT, ours, 0, "commits still go by another standby")
+        await self._until(
+            queries.OTHERS_COUNT, ours, 0, "commits did not stop relying on another standby"
+        )
         async with local(self._config) as connection:
             started = str((await fetch(connection, queries.STARTED, within_s=_ACT_S))[0][0])
             await fetch(connection, queries.CHECKPOINT, within_s=None)

@@ -44,7 +44,7 @@ class Source:
             if name in held:
                 return Lsn.parse(held[name])
             if time.monotonic() >= until_s:
-                raise PostgresError(f"{member} has no slot {name} again")
+                raise PostgresError(f"could not recreate the slot {name} on {member}")
             await asyncio.sleep(_POLL_S)
 
     async def database_bytes(self) -> int:

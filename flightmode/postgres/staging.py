@@ -115,7 +115,7 @@ class Staging:
             await run(self._config, (*self._psql, entering(self._config, name), f"-f{path}"))
         except PostgresCommandFailed as failure:
             said = re.sub(rf"psql:{re.escape(str(path))}:(\d+): ", r"line \1: ", failure.message)
-            text = f"the file of --scrub has failed, and the copy was deleted: {said}"
+            text = f"the --scrub file failed, and the copy was deleted: {said}"
             raise RequestWrong(text, hint="flightmode staging up --help") from None
 
     async def make_ready(self, port: int, certificate: Mapping[str, bytes]) -> Ready:
@@ -214,12 +214,10 @@ def chosen(names: Sequence[str], wanted: str | None) -> str:
     if wanted is not None:
         if wanted in names:
             return wanted
-        text = f"there is no database {wanted!r}; these are: {', '.join(names)}"
+        text = f"there is no database {wanted!r}; the databases are: {', '.join(names)}"
         raise RequestWrong(text, hint="flightmode staging up --help")
     theirs = [name for name in names if name != HOME]
     if len(theirs) > 1:
-        text = (
-            f"there are several databases: name the one to scrub by --database: {', '.join(theirs)}"
-        )
+        text = f"several databases exist: choose one to scrub with --database: {', '.join(theirs)}"
         raise RequestWrong(text, hint="flightmode staging up --help")
     return theirs[0] if theirs else HOME

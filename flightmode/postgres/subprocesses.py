@@ -32,7 +32,7 @@ async def run(config: PostgresConfig, argv: Sequence[str], *, quiet: bool = Fals
     if quiet:
         return ""
     told = ended.complaint.strip()[-_SHOWN:]
-    raise PostgresCommandFailed(f"{os.path.basename(argv[0])} ended with {ended.status}: {told}")
+    raise PostgresCommandFailed(f"{os.path.basename(argv[0])} exited with {ended.status}: {told}")
 
 
 def run_now(argv: Sequence[str]) -> str:

@@ -1,4 +1,4 @@
-"""What writes files does so in threads, and a thread can't be called back.
+"""File writes run in threads, and a thread can't be cancelled.
 
 So whoever is cancelled meanwhile waits for its end: a copy that counts as given up must not be put
 in its place later, beside the next job.

@@ -128,11 +128,11 @@ class _Trial:
                 extra_groups=None if uid is None else [],
             )
         except subprocess.TimeoutExpired:
-            raise Silent(f"PostgreSQL has not judged its settings in {WITHIN_S:g} s") from None
+            raise Silent(f"PostgreSQL did not check its settings within {WITHIN_S:g} s") from None
         if done.returncode != 0:
             said = told(done.stderr)
             if not said:
-                raise Silent(f"postgres ended with {done.returncode} and judged nothing")
+                raise Silent(f"postgres exited with {done.returncode} and gave no reason")
             raise Refused(said)
         return done.stdout.strip()
 
@@ -151,7 +151,7 @@ class _Trial:
         least = self._asked["least"]
         values = {name: int(self._value(name)) for name in least}
         return [
-            f"{name}: {value} is too little: with these nodes Flightmode needs {least[name]}"
+            f"{name}: {value} is too low: with these nodes Flightmode needs {least[name]}"
             for name, value in values.items()
             if value < least[name]
         ]
@@ -163,7 +163,7 @@ class _Trial:
             return []
         most = int(self._value("max_replication_slots"))
         if len(states) > most:
-            return [f"max_replication_slots: {most} is too little: there are {len(states)} slots"]
+            return [f"max_replication_slots: {most} is too low: there are {len(states)} slots"]
         logical = logical_slots(self._data)
         if not logical or self._value("wal_level") == "logical":
             return []
@@ -196,7 +196,7 @@ class _Trial:
         needed = int(self._value("shared_memory_size")) << 20
         if self._value("huge_pages") == "on":
             there = _meminfo("HugePages_Free") + self._held_pages()
-            enough = f"{pages} huge pages are needed and this machine has {there}"
+            enough = f"{pages} huge pages are needed, but this machine has {there}"
             return [f"huge_pages: {enough} (vm.nr_hugepages)"] if pages > there else []
         # Strict about promises (mode 2), the kernel counts what runs too; else each request alone.
         strict = Path("/proc/sys/vm/overcommit_memory").read_text().strip() == "2"
@@ -204,7 +204,7 @@ class _Trial:
         try:
             mmap.mmap(-1, max(more, 1), mmap.MAP_SHARED | mmap.MAP_ANONYMOUS).close()
         except (OSError, OverflowError):
-            return [f"shared_buffers: this machine does not have the {needed >> 20} MB for it"]
+            return [f"shared_buffers: this machine can't allocate the {needed >> 20} MB needed"]
         return []
 
     def _of_server(self, name: str) -> str:

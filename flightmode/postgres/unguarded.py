@@ -1,4 +1,4 @@
-"""What is left of a Postgres whose fence does not answer: it dies with it, and may not have yet."""
+"""The state of a PostgreSQL whose fence is silent: it dies with the fence, but maybe not yet."""
 
 from functools import partial
 

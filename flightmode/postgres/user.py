@@ -1,4 +1,4 @@
-"""Whom Postgres runs as."""
+"""The system user that runs PostgreSQL."""
 
 import pwd
 

@@ -1,4 +1,4 @@
-"""Files that the loop itself has written: it renews meanwhile, and waits for no disk (S10)."""
+"""File writes from the agent's loop, which must keep renewing and can't wait for a disk (S10)."""
 
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -10,7 +10,7 @@ from flightmode.postgres.threads import until_over
 
 Work = Callable[[], Coroutine[Any, Any, None]]
 
-_LATE: Final = "the disk has not taken yet what was written"
+_LATE: Final = "the disk has not finished"
 
 
 class Writing:
@@ -26,7 +26,7 @@ class Writing:
         not begun.
         """
         if self._last is not None and not self._last.done():
-            raise DiskSilent(f"{_LATE} before: {what} has to wait")
+            raise DiskSilent(f"{_LATE} an earlier write: {what} must wait")
         self._last = writing = asyncio.create_task(work())
         try:
             await asyncio.wait({writing}, timeout=within_s)
@@ -36,7 +36,7 @@ class Writing:
             raise
         if not writing.done():
             writing.add_done_callback(_forget)
-            raise DiskSilent(f"{_LATE} within {within_s:g} s: {what}")
+            raise DiskSilent(f"{_LATE} a write within {within_s:g} s: {what}")
         writing.result()
 
     async def over(self) -> None:

@@ -5,6 +5,6 @@
 - `plan`: the difference, as steps in their order (pure)
 - `apply`: the steps, on all hosts at once
 - `turns`: restarts on a cluster that serves, one host after the other
-- `spent`: what of a run's time went where (pure)
+- `timing`: where the time of a run went (pure)
 - `wheels`: Flightmode itself, as wheels that need no package index on the host
 """

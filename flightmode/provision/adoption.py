@@ -1,4 +1,4 @@
-"""A look at a PostgreSQL on another machine, by the Flightmode that is going to run it there."""
+"""Inspects a PostgreSQL on another machine, with the Flightmode that will run it there."""
 
 import asyncio
 import json
@@ -22,7 +22,7 @@ _TAIL = 1200
 async def is_nobody_s(host: str, link: Remote) -> None:
     """Raises NotAdoptable: it is a node, whose agent would next start with another release."""
     if (await link.run(f"[ ! -e {TOML} ] || echo node")).out.strip() == "node":
-        text = f"{host} is a machine of a Flightmode cluster already"
+        text = f"{host} already belongs to a Flightmode cluster"
         raise NotAdoptable(text, hint="flightmode provision --help")
 
 

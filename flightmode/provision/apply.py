@@ -1,4 +1,4 @@
-"""Look at all hosts, say what is to be done, and do it, on all of them at once."""
+"""Inspects all hosts, plans the steps, and runs them on all hosts at once."""
 
 import asyncio
 import shlex
@@ -42,7 +42,7 @@ async def look(remote: Remote, wanted: Wanted) -> tuple[Facts, Clock]:
     answered_s = time.time()
     facts = read(answer.out)
     if facts is None:
-        raise HostRefused(f"{wanted.name} did not say what it has: {answer.err.strip()[-_TAIL:]}")
+        raise HostRefused(f"could not inspect {wanted.name}: {answer.err.strip()[-_TAIL:]}")
     ahead = Ahead(facts.clock_s - answered_s, facts.clock_s - asked_s)
     # Only where it matters: the question starts a service there.
     said = (await remote.run(SYNCHRONISED, within_s=LOOK_WITHIN_S)).out if ahead.differs else ""
@@ -84,10 +84,10 @@ async def plan_all(
     problems += [f"{name} {problem}" for name, problem in obstacles(config, looked)]
     asked = (refusals(config, each, facts, remotes[each.name]) for each, facts in looked)
     for (each, _), refused in zip(looked, await asyncio.gather(*asked), strict=True):
-        problems += [f"{each.name} does not run with {words}" for words in refused]
+        problems += [f"{each.name} can't run with {words}" for words in refused]
     if release is None:
         problems += [
-            f"{each.name} has no Flightmode yet: `flightmode provision` brings it"
+            f"{each.name} has no Flightmode yet: `flightmode provision` installs it"
             for each, facts in looked
             if not facts.release
         ]
@@ -207,7 +207,7 @@ async def _one_step(
     if done.status != 0:
         said = (done.err.strip() or done.out.strip())[-_TAIL:]
         raise StepFailed(
-            f"{name}: {step.title}: status {done.status}: {said}; another run goes on from here"
+            f"{name}: {step.title}: status {done.status}: {said}; run the command again to continue"
         )
     return done.out
 
@@ -232,6 +232,6 @@ async def _unpacking(name: str, remote: Remote, release: Release) -> tuple[str, 
     asked = 'import sys; print("%d.%d" % sys.version_info[:2])'
     answer = await remote.run(f"python3 -c '{asked}' && uname -m")
     if answer.status != 0 or len(answer.out.split()) != 2:
-        raise HostUnfit(f"{name} has no Python that works: {answer.err.strip()[-_TAIL:]}")
+        raise HostUnfit(f"{name} has no working Python: {answer.err.strip()[-_TAIL:]}")
     kind = Kind(*answer.out.split())
     return unpack_command(release.name), await asyncio.to_thread(release.archive_for, kind)

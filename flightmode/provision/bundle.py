@@ -1,4 +1,4 @@
-"""What `flightmode init` made, read from the operator's directory; and what it did not make yet."""
+"""Reads a host's files from the directory of `flightmode init`, and creates missing ones."""
 
 from collections.abc import Iterable
 from ipaddress import ip_address
@@ -35,7 +35,7 @@ def bundle_of(config: Config, toml: Path, name: str) -> Bundle:
     mine = home / "nodes" / name
     files = {f"tls/{path.name}": path.read_bytes() for path in sorted((mine / "tls").glob("*"))}
     if not {"tls/ca.crt", "tls/node.crt", "tls/node.key"} <= files.keys():
-        text = f"{mine}/tls does not hold ca.crt, node.crt and node.key"
+        text = f"{mine}/tls must contain ca.crt, node.crt and node.key"
         raise BundleMissing(text, hint=f"flightmode init {typed(home)} --renew")
     apps = applications.public_part(home)
     if apps is not None:
@@ -69,7 +69,7 @@ def _of_backups(config: Config, secrets: Path) -> dict[str, bytes]:
     found = {}
     for name in all_secrets(config.backup.kind):
         if not (secrets / name).exists():
-            text = f"{secrets / name} is not there: the key for where backups are kept"
+            text = f"{secrets / name} is missing: the key for the backup storage"
             raise BundleMissing(text, hint=f"sensible-editor {secrets / name}")
         found[f"secrets/{name}"] = f"{private_text(secrets / name)}\n".encode()
     return found
@@ -84,7 +84,7 @@ def _of_alerts(config: Config, secrets: Path) -> dict[str, bytes]:
     for person in config.people:
         path = secrets / people_secret(person)
         if not path.exists():
-            text = f"{path} is missing: the addresses at which {person} gets alerts"
+            text = f"{path} is missing: it holds the alert addresses of {person}"
             raise BundleMissing(text, hint=f"flightmode people add {person} --help")
         found[f"secrets/{path.name}"] = f"{private_text(path)}\n".encode()
     heartbeat = secrets / HEARTBEAT_SECRET
@@ -100,8 +100,8 @@ def to_keep(config: Config, toml: Path) -> str | None:
     if config.backup.kind is None or path.exists():
         return None
     return (
-        f"all backups are encrypted with {path}, which is made now: keep a copy of it where no "
-        "machine of yours can lose it. Without it nobody can read them"
+        f"all backups are encrypted with {path}, which is being created now. Keep a copy somewhere "
+        "other than your machines: without it, nobody can read the backups"
     )
 
 
@@ -119,14 +119,14 @@ def end_soon(config: Config, toml: Path, names: Iterable[str]) -> list[str]:
         if name in config.nodes:
             _serves(standing, config.nodes[name].host, toml, name)
         if standing.ends_soon:
-            told.append(f"the certificate of {name} ends in {standing.days_left:.0f} days")
+            told.append(f"the certificate of {name} expires in {standing.days_left:.0f} days")
     return told
 
 
 def _serves(standing: Standing, host: str, toml: Path, name: str) -> None:
     """Raises CertificateInvalid: everybody would refuse whoever shows it there."""
     if str(ip_address(host)) not in standing.hosts:
-        text = f"nodes/{name}/tls is not for {host}, where flightmode.toml has {name}"
+        text = f"nodes/{name}/tls is not valid for {host}, the address of {name} in flightmode.toml"
         hint = f"flightmode init {typed(toml.parent)} --renew"
         raise CertificateInvalid(text, hint=hint)
 
@@ -135,12 +135,12 @@ def _app(home: Path, toml: Path, name: str) -> Bundle:
     tls = home / "apps" / name / "tls"
     if not (tls / "client.crt").exists():
         if not (home / "ca" / "ca.key").exists():
-            text = f"{name} has no certificate in {tls}, and {home}/ca is not here to make one"
+            text = f"{name} has no certificate in {tls}, and issuing one needs {home}/ca"
             raise BundleMissing(text)
         applications.issue_app(home, name)
     files = {f"tls/{path.name}": path.read_bytes() for path in sorted(tls.glob("*"))}
     secret = home / "secrets" / APP_SECRET
     if not secret.exists():
-        raise BundleMissing(f"{secret} is not there")
+        raise BundleMissing(f"{secret} is missing")
     files[f"secrets/{APP_SECRET}"] = secret.read_bytes()
     return Bundle({"flightmode.toml": decoded(toml.read_bytes()).encode(), **files})

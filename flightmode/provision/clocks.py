@@ -1,4 +1,4 @@
-"""Whose clock is wrong, where that of a host and ours differ.  Pure."""
+"""Decides which clock is wrong when a host's clock differs from ours.  Pure."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -58,9 +58,11 @@ def right_ones(clocks: Sequence[Clock]) -> Sequence[Clock]:
 def ours_is_wrong(right: Sequence[Clock]) -> str:
     """In words, with what to type.  `right`: as `right_ones` has them."""
     off_s, names = right[0].ahead.surely_s, ", ".join(each.name for each in right)
-    why = "They agree with each other"
+    why = "Their clocks agree"
     if right[0].synchronised:
-        why = f"A time server keeps {'theirs' if len(right) > 1 else 'that one'} right"
+        why = (
+            f"{'Their clocks are' if len(right) > 1 else 'Its clock is'} synced with a time server"
+        )
     return (
         f"the clock of this machine, where you typed the command, is {abs(off_s):.1f} s "
         f"{'behind' if off_s > 0 else 'ahead of'} the time on {names}. {why}, so set the clock "

@@ -1,4 +1,4 @@
-"""A PostgreSQL of Debian's that becomes node one: whether it does, and what forbids it.  Pure.
+"""Whether a Debian PostgreSQL becomes the first node, and what prevents that.  Pure.
 
 It is stopped for good before the cluster is made of it, so everything that would keep the cluster
 from being made has to be found before (FM611: another node has data).
@@ -45,8 +45,8 @@ def _without_return(host: Wanted, old: DebianCluster) -> list[tuple[str, str]]:
         return []
     start = start_conf(old)
     told = (
-        f"runs {old.unit}, which could not come back: Debian does not start it again, by {start}. "
-        f"Allow it: `echo auto > {quote(start)}`"
+        f"runs {old.unit}, which could not restart if the adoption fails: {start} disables it. "
+        f"Enable it: `echo auto > {quote(start)}`"
     )
     return [(host.name, told)]
 
@@ -60,9 +60,9 @@ def _unseen(
     if not left_out:
         return []
     told = (
-        f"has {old.unit} ({old.data_dir}), of which a cluster can only be made when every database "
-        f"node is looked at too, and this leaves out {left_out}: `flightmode provision` without "
-        f"--only; or, where there is a cluster already, move it away: `{away(old, old.data_dir)}`"
+        f"has {old.unit} ({old.data_dir}). Adopting it needs a check of every database node, "
+        f"but this run leaves out {left_out}: run `flightmode provision` without --only. "
+        f"If the cluster already exists, move the data away: `{away(old, old.data_dir)}`"
     )
     return [(host.name, told)]
 
@@ -79,16 +79,16 @@ def _with_data(
 
 def _in_its_way(first: str, old: DebianCluster, other: Wanted, facts: Facts) -> str:
     told = (
-        f"has something in {other.data_dir}, and no cluster is made of the PostgreSQL on {first} "
+        f"has files in {other.data_dir}, and the PostgreSQL on {first} can't be adopted "
         "while another node has data"
     )
     if facts.runs(FENCE):
         return (
-            f"{told}; if it is that one's standby already, say on {first} that Debian is not to "
-            f"start it: `echo disabled > /etc/postgresql/{old.major}/{old.name}/start.conf`"
+            f"{told}. If this node is already its standby, disable Debian's service on {first}: "
+            f"`echo disabled > /etc/postgresql/{old.major}/{old.name}/start.conf`"
         )
     its = next((each for each in facts.clusters if each.data_dir == other.data_dir), None)
-    return f"{told}: move it away first, if nobody needs it: `{away(its, other.data_dir)}`"
+    return f"{told}. If nobody needs the files, move them away: `{away(its, other.data_dir)}`"
 
 
 def away(cluster: DebianCluster | None, data_dir: str) -> str:

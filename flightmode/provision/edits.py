@@ -1,4 +1,4 @@
-"""Edits of flightmode.toml that a machine which serves can't follow.  Pure.
+"""Edits of flightmode.toml that can't be applied to a running machine.  Pure.
 
 They would be found out one restart after the other: an agent that looks for its PostgreSQL, or its
 cluster, where there is none neither leads nor follows.
@@ -17,16 +17,16 @@ from flightmode.provision.wanted import AGENT, AGENT_S, AUTHORITY, OWN_USER, Rol
 def impossible(config: Config, wanted: Wanted, facts: Facts) -> Iterator[str]:
     """Each with what to put back."""
     if config.backup.kind is Kind.SFTP and PROGRAM in wanted.packages and facts.version == "12":
-        yield "has Debian 12, whose pgBackRest knows no SFTP: choose another backup.kind"
+        yield "has Debian 12, whose pgBackRest lacks SFTP: choose another backup.kind"
     if _serves_another(wanted, facts):
         yield ANOTHER_S
     elif wanted.role is Role.APP:
         return
     elif facts.member_of is not None and facts.member_of[0] != config.cluster.name:
         yield (
-            f"is a node of the cluster {facts.member_of[0]}, and flightmode.toml says "
-            f"{config.cluster.name}: put back cluster.name, which stays what it is. Another "
-            "cluster has machines of its own; to start again with these, `flightmode destroy` them"
+            f"is a node of the cluster {facts.member_of[0]}, but flightmode.toml says "
+            f"{config.cluster.name}: put back cluster.name, which can't change. A new cluster "
+            "needs its own machines; to reuse these, run `flightmode destroy` first"
         )
     elif (agent := _agent(wanted, facts)) is not None:
         yield agent
@@ -35,11 +35,12 @@ def impossible(config: Config, wanted: Wanted, facts: Facts) -> Iterator[str]:
         yield from _port(config, wanted, facts)
 
 
-ANOTHER_S = "belongs to another authority than the `ca/` beside this flightmode.toml"
+ANOTHER_S = "trusts a different certificate authority from the `ca/` beside this flightmode.toml"
 WHOSE = (
-    "That would replace the certificates, passwords and firewall of a cluster. Use the directory "
-    "that it was made with. If that is lost: `flightmode regain`, as root on a database node. If "
-    "nobody needs what runs there: `flightmode destroy --lost-directory` first"
+    "Continuing would replace the certificates, passwords and firewall of a cluster. Use the "
+    "directory that the cluster was created from. If that directory is lost, run "
+    "`flightmode regain` as root on a database node. If nobody needs that cluster, run "
+    "`flightmode destroy --lost-directory` first"
 )
 """Told once, for all machines that are another's."""
 
@@ -65,8 +66,8 @@ def _data_elsewhere(config: Config, wanted: Wanted, serves: tuple[str, str]) -> 
     if wanted.data_dir and serves != there:
         major, home = serves
         yield (
-            f"has its data in {home}, of PostgreSQL {major}, and flightmode.toml says "
-            f"{there[1]} and PostgreSQL {there[0]}: an edit can't move or upgrade them. Put back "
+            f"has PostgreSQL {major} data in {home}, but flightmode.toml says "
+            f"{there[1]} and PostgreSQL {there[0]}: an edit can't move or upgrade data. Put back "
             "postgres.data_dir and cluster.postgres_major"
         )
 
@@ -76,8 +77,8 @@ def _port(config: Config, wanted: Wanted, facts: Facts) -> Iterator[str]:
     port = config.nodes[wanted.name].postgres_port
     if facts.member_of is not None and facts.member_of[1] != port:
         yield (
-            f"has its PostgreSQL at port {facts.member_of[1]}, and flightmode.toml says {port}: an "
-            f"edit can't move it. Put back nodes.{wanted.name}.postgres_port"
+            f"runs PostgreSQL on port {facts.member_of[1]}, but flightmode.toml says {port}: an "
+            f"edit can't change the port. Put back nodes.{wanted.name}.postgres_port"
         )
 
 
@@ -96,6 +97,6 @@ def _agent(wanted: Wanted, facts: Facts) -> str | None:
     if wanted.role is Role.DATABASE:
         kind, way = "witness", "flightmode node add NAME=HOST"
     return (
-        f"runs as {kind}, and flightmode.toml says {wanted.role}: an edit can't change that. Put "
-        f"back nodes.{wanted.name}.kind. Another machine becomes a {wanted.role} by `{way}`"
+        f"runs as {kind}, but flightmode.toml says {wanted.role}: an edit can't change that. Put "
+        f"back nodes.{wanted.name}.kind. To make another machine a {wanted.role}, run `{way}`"
     )

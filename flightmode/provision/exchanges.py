@@ -1,4 +1,4 @@
-"""Which machine makes room for which, when a cluster moves.  Pure.
+"""The order in which machines are replaced when a cluster moves.  Pure.
 
 A cluster is three nodes before, between and after each exchange, as [three_voters] of
 flightmode.toml has it.  The witness goes first, for a database node: until the last exchange
@@ -32,12 +32,14 @@ def next_exchange(now: Nodes, wanted: Nodes, primary: str) -> Exchange | None:
     """
     for name in now.keys() & wanted.keys():
         if now[name] != wanted[name]:
-            text = f"{name} is another machine or kind there: give the new one a name of its own"
+            text = f"{name} would change its machine or kind: give the new node a different name"
             raise RequestWrong(text, hint="flightmode move --help")
     leave = [name for name in now if name not in wanted]
     come = [name for name in wanted if name not in now]
     if len(leave) != len(come):
-        raise RequestWrong(f"{len(leave)} nodes leave and {len(come)} come: a cluster has three")
+        raise RequestWrong(
+            f"{len(leave)} nodes would leave and {len(come)} would join: a cluster has three nodes"
+        )
     exchanges = [Exchange(out, name, wanted[name]) for out, name in product(leave, come)]
     allowed = [each for each in exchanges if _databases(now, each) >= 2]
     return min(

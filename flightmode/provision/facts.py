@@ -1,4 +1,4 @@
-"""What a host has: one script that only looks, and the reading of its answer.  Pure."""
+"""A host's current state: a read-only script, and the parser of its output.  Pure."""
 
 import base64
 import shlex

@@ -1,4 +1,4 @@
-"""A PostgreSQL of Debian's gives way to ours, and comes back by itself unless ours serves.  Pure.
+"""Takes over from a Debian PostgreSQL, which restarts by itself unless ours serves.  Pure.
 
 At every moment only one of the two may start, and neither the link to the host nor a reboot changes
 that (`guarding`):
@@ -106,7 +106,7 @@ tee {fence} {agent} >/dev/null
 printf %s {quote(for_old)} > {quote(its)}
 systemctl daemon-reload
 """
-    return Step(f"{old.unit} starts at boot until Flightmode serves", command, for_ours.encode())
+    return Step(f"start {old.unit} at boot until Flightmode serves", command, for_ours.encode())
 
 
 def rehearsing(config: Config, wanted: Wanted, old: DebianCluster) -> Step:
@@ -158,9 +158,9 @@ done
     return [
         rehearsing(config, wanted, old),
         # A first primary also waits for the others to say that they have no data.
-        Step("etcd answers, and the others are ready", f"systemctl start {ETCD}", last=True),
+        Step("wait for etcd and the other hosts", f"systemctl start {ETCD}", last=True),
         Step(
-            f"{old.unit} gives way, and comes back unless Flightmode serves",
+            f"take over from {old.unit}, and restart it if Flightmode does not serve",
             command,
             script(config, wanted, old).encode(),
             meets=True,

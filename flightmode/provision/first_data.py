@@ -23,7 +23,7 @@ def from_backup(config: Config, plans: list[Plan], at: str | None) -> list[Plan]
 def _restoring(config: Config, plan: Plan, at: str | None) -> Plan:
     starts = [step.title for step in plan.steps]
     if f"start {FENCE}" not in starts:
-        text = f"{plan.name} runs already, and a cluster begins only once"
+        text = f"{plan.name} is already running: only a new cluster can start from a backup"
         raise RequestWrong(text, hint="flightmode restore --help")
     place = starts.index(f"start {FENCE}")
     steps = (*plan.steps[:place], restore_step(config, plan.name, at), *plan.steps[place:])

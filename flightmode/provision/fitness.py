@@ -24,17 +24,17 @@ def reasons_against(config: Config, wanted: Wanted, facts: Facts, now_s: float) 
     problems = []
     if (facts.distribution, facts.version) not in SUPPORTED:
         problems.append(
-            f"runs {facts.distribution} {facts.version}; Flightmode is made for Debian 12 and 13"
+            f"runs {facts.distribution} {facts.version}; Flightmode supports Debian 12 and 13"
         )
     if facts.machine not in MACHINES:
-        problems.append(f"is a {facts.machine}; there are no programs for it")
+        problems.append(f"has the architecture {facts.machine}, which Flightmode does not support")
     problems += _unknown(wanted, facts)
     problems += impossible(config, wanted, facts)
     problems += _no_home(wanted, facts)
     if wanted.role is not Role.APP and not facts.forwards:
         problems.append(
-            "has an sshd that forwards nothing (AllowTcpForwarding, DisableForwarding in "
-            "sshd_config): its etcd is asked through ssh. Allow it for your login"
+            "has an sshd that forbids port forwarding (AllowTcpForwarding, DisableForwarding in "
+            "sshd_config): Flightmode reaches etcd through ssh. Allow forwarding for your login"
         )
     # Who serves already goes on doing so: it must not be in the way of what helps the others.
     needed_mb = FREE_MB if not facts.release else ROOM_MB
@@ -47,14 +47,14 @@ def reasons_against(config: Config, wanted: Wanted, facts: Facts, now_s: float) 
     if slow and wanted.role is not Role.APP:
         limit = config.provision.fsync_max_ms
         problems.append(
-            f"takes {facts.fsync_ms:.1f} ms to make 8 kB durable; the limit is {limit:g} ms "
-            "(provision.fsync_max_ms). Each commit waits so long: use a faster disk, or raise "
+            f"takes {facts.fsync_ms:.1f} ms to fsync 8 kB; the limit is {limit:g} ms "
+            "(provision.fsync_max_ms). Each commit waits that long: use a faster disk, or raise "
             "the limit"
         )
     if abs(facts.clock_s - now_s) > CLOCK_OFF_S:
         off = facts.clock_s - now_s
         problems.append(
-            f"has a clock that is off by {off:+.1f} s, so certificates will not hold: run "
+            f"has a clock that is off by {off:+.1f} s, so certificate checks may fail: run "
             "`timedatectl set-ntp true` there"
         )
     ours = {"etcd", "postgres", "flightmode", "python", "python3"}
@@ -68,7 +68,7 @@ def reasons_against(config: Config, wanted: Wanted, facts: Facts, now_s: float) 
                 "another port in flightmode.toml"
             )
     if facts.changes_over:
-        problems.append("changes over to Flightmode just now: try again in two minutes")
+        problems.append("is switching to Flightmode right now: try again in two minutes")
     problems += [_somebody_s(each, wanted) for each in _in_the_way(wanted, facts)]
     return tuple(problems)
 
@@ -83,7 +83,7 @@ def _unknown(wanted: Wanted, facts: Facts) -> Iterator[str]:
             if major != own:
                 yield (
                     f"has no {name} to install: Debian {facts.version} has PostgreSQL {own}. Add "
-                    f"the package source that the others have {major} from, and `apt-get update`"
+                    f"the apt source that the other nodes use for {major}, and run `apt-get update`"
                 )
 
 
@@ -96,20 +96,20 @@ def _no_home(wanted: Wanted, facts: Facts) -> Iterator[str]:
         closed = taken_over(wanted, facts) is None
     if has_own_home(wanted) and closed and facts.serves is None:
         yield (
-            f"has other things in {above}, where {user} may not write: give postgres.data_dir a "
+            f"has other files in {above}, and {user} can't write there: give postgres.data_dir a "
             f"directory of its own, like {above}/flightmode/postgres"
         )
 
 
 def _somebody_s(cluster: DebianCluster, wanted: Wanted) -> str:
     told = (
-        f"runs a PostgreSQL of somebody's own, {cluster.unit} "
-        f"({cluster.data_dir or 'data unknown'}), which Debian could not start any more"
+        f"runs another PostgreSQL, {cluster.unit} "
+        f"({cluster.data_dir or 'data unknown'}), which Debian could no longer start afterwards"
     )
     if cluster.data_dir == wanted.data_dir:
-        return f"{told}: move it away first, if nobody needs it: `{away(cluster, wanted.data_dir)}`"
+        return f"{told}. If nobody needs it, move it away: `{away(cluster, wanted.data_dir)}`"
     return (
-        f"{told}: let it be adopted, or elsewhere (`pg_dropcluster --stop {cluster.major} "
+        f"{told}: adopt it, or move it elsewhere (`pg_dropcluster --stop {cluster.major} "
         f"{cluster.name}` deletes it)"
     )
 

@@ -1,4 +1,4 @@
-"""Archives of wheels that a run before has made, in the user's cache.
+"""Caches the archives of wheels from earlier runs in the user's cache directory.
 
 At the next run they cost no time; and a lost host can be replaced while no package index answers.
 """

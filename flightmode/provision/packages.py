@@ -1,4 +1,4 @@
-"""Shell commands that install Debian's packages, whoever else does so at the same time.  Pure."""
+"""Shell commands that install Debian packages, even while another apt is running.  Pure."""
 
 import shlex
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""[postgres.parameters] are judged by the PostgreSQL of the host, before they are written there."""
+"""Has the host's PostgreSQL check [postgres.parameters] before they are written there."""
 
 import inspect
 import json

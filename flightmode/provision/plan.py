@@ -77,10 +77,10 @@ def _home(wanted: Wanted, facts: Facts) -> list[Step]:
     if has_own_home(wanted) and facts.above_data is Above.ROOT_S and facts.serves is None:
         # Copies are made beside the data; with the sticky bit nobody touches what is another's.
         add = f"chgrp {quote(user)} {quote(above)} && chmod 1775 {quote(above)}"
-        return [Step(f"{user} may add to {above}", add)]
+        return [Step(f"let {user} create files in {above}", add)]
     if not has_own_home(wanted) or facts.above_data is not Above.BARE:
         return []
-    return [Step(f"the directory {above}", _made(above, Owned(0o755, f"{user}:{user}")))]
+    return [Step(f"set up the directory {above}", _made(above, Owned(0o755, f"{user}:{user}")))]
 
 
 def _made(path: str, owned: Owned) -> str:
@@ -103,7 +103,7 @@ def _masks(wanted: Wanted, facts: Facts) -> list[Step]:
         # Beside createcluster.conf: who has another package source has that file already.
         home = "/etc/postgresql-common/createcluster.d"
         write = f"echo 'create_main_cluster = false' > {home}/flightmode.conf"
-        steps.append(Step("no cluster of Debian's own", f"mkdir -p {home} && {write}"))
+        steps.append(Step("skip Debian's default cluster", f"mkdir -p {home} && {write}"))
     return steps
 
 
@@ -124,7 +124,7 @@ def _user(facts: Facts) -> list[Step]:
     if OWN_USER in facts.users:
         return []
     make = f"useradd --system --user-group --no-create-home --shell /usr/sbin/nologin {OWN_USER}"
-    return [Step(f"the user {OWN_USER}", f"getent passwd {OWN_USER} >/dev/null || {make}")]
+    return [Step(f"add the user {OWN_USER}", f"getent passwd {OWN_USER} >/dev/null || {make}")]
 
 
 def _directories(wanted: Wanted, facts: Facts) -> list[Step]:
@@ -132,7 +132,7 @@ def _directories(wanted: Wanted, facts: Facts) -> list[Step]:
     for path, owned in wanted.directories.items():
         held = facts.held.get(path)
         if held is None or (held.mode, held.owner) != (owned.mode, owned.owner):
-            steps.append(Step(f"the directory {path}", _made(path, owned)))
+            steps.append(Step(f"set up the directory {path}", _made(path, owned)))
     return steps
 
 
@@ -141,7 +141,7 @@ def _parameters(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
     nothing at a reload, and does not start."""
     if not changes(wanted, facts) or not config.postgres.parameters:
         return []
-    title = "PostgreSQL takes the settings of flightmode.toml"
+    title = "check that PostgreSQL accepts the settings in flightmode.toml"
     return [Step(title, judging(config), judged(config, wanted.data_dir))]
 
 
@@ -164,7 +164,7 @@ def _certificates(wanted: Wanted, facts: Facts) -> list[Step]:
     pid = f"pid=$(head -n 1 {home}/postmaster.pid 2>/dev/null) || exit 0"
     # The file outlives a postmaster that was killed, and its number may be somebody else's by now.
     ours = f'[ "$(readlink /proc/$pid/cwd)" != "$(realpath {home})" ] || kill -HUP $pid'
-    return [Step("PostgreSQL reads its certificates", f"{pid}; {ours}")]
+    return [Step("reload PostgreSQL's certificates", f"{pid}; {ours}")]
 
 
 def _written(files: tuple[File, ...]) -> Step:
@@ -200,14 +200,14 @@ def _kernel(wanted: Wanted, facts: Facts) -> list[Step]:
         defaults += " net.ipv4.tcp_retries2=15"
         # In a container they were never set.
         back = f"rm {KERNEL}; sysctl -q {defaults} && sysctl -q --system || true"
-        return [Step("settings of the kernel as they were", back)]
+        return [Step("reset the kernel settings", back)]
     if all(facts.kernel.get(name, value) == value for name, value in wanted.kernel.items()):
         return []
     # In a container some may not be set from there.
     ours = " ".join(
         f"{name}={wanted.kernel[name]}" for name in wanted.kernel if name in facts.kernel
     )
-    return [Step("settings of the kernel", f"{MEMORY_FITS} && sysctl -q {ours}")]
+    return [Step("apply the kernel settings", f"{MEMORY_FITS} && sysctl -q {ours}")]
 
 
 def _release(facts: Facts, release: str) -> list[Step]:
@@ -218,7 +218,7 @@ def _units(config: Config, wanted: Wanted, facts: Facts, release: str) -> list[S
     changed = {file.path for file in wanted.files if _differs(file, facts)}
     steps = []
     if facts.unread or any(path.startswith("/etc/systemd/") for path in changed):
-        steps.append(Step("systemd reads its units", "systemctl daemon-reload"))
+        steps.append(Step("reload systemd's units", "systemctl daemon-reload"))
     stopped = [
         name
         for name in wanted.units
@@ -249,7 +249,7 @@ def _restart(wanted: Wanted, facts: Facts, name: str) -> Step:
         command = (
             f"systemctl stop {both}; systemctl start {PROXY_SOCKET} && systemctl start {PROXY}"
         )
-        return Step(f"restart {PROXY}, which listens elsewhere", command)
+        return Step(f"restart {PROXY} on its new port", command)
     if name == FIREWALL:
         # A restart would leave the ports open in between, and for good if it failed.
         return Step(f"reload {name}", f"systemctl reload {name}")
@@ -266,7 +266,7 @@ def agent_restart() -> Step:
 def proxy_takeover() -> Step:
     """Nobody is disconnected.  Its turn is after the nodes': the new one has to hear from them who
     takes writes, and can't while their agents show an old certificate, or listen at an old port."""
-    title = f"{PROXY}: a new one takes its clients over"
+    title = f"{PROXY}: hand the clients over to a new process"
     return Step(title, take_over_proxy(), in_turn=True)
 
 
@@ -282,7 +282,7 @@ def fence_restart(config: Config, wanted: Wanted) -> Step:
     asked = ["runuser", "-u", user, "--", "psql", "-h", wanted.socket_dir, "-p", str(port)]
     wait = f"until {join([*asked, '-qAtc', 'SELECT 1'])} >/dev/null 2>&1; do sleep 0.2; done"
     command = f"systemctl restart {FENCE} && timeout 120 sh -c {quote(wait)}"
-    return Step("PostgreSQL restarts, under a new fence", command)
+    return Step("restart PostgreSQL under a new fence", command)
 
 
 def _start(name: str) -> str:

@@ -1,4 +1,4 @@
-"""etcd's members follow the nodes: who is gone is struck off, who comes is announced first.
+"""Keeps etcd's members in line with the nodes: removes old members, announces new ones first.
 
 A member whose disk is gone is both: it gets a new life, and starts empty.
 
@@ -69,7 +69,7 @@ async def _announce(
     for each in await members.list():
         if url in each.peer_urls:
             return each.id
-    raise RequestRefused(f"etcd did not take {url} as a new member", hint="flightmode status")
+    raise RequestRefused(f"etcd did not accept {url} as a new member", hint="flightmode status")
 
 
 async def get_votes(
@@ -92,7 +92,7 @@ async def get_votes(
             if not waiting:
                 return
             for each in waiting:
-                last = f"nothing has come from {', '.join(each.peer_urls)}"
+                last = f"no contact from {', '.join(each.peer_urls)}"
                 if each.name:
                     await members.promote(each.id)
         except StoreUnknown as unknown:
@@ -100,8 +100,8 @@ async def get_votes(
         if time.monotonic() > until_s:
             text = (
                 f"etcd on {', '.join(names)} has not joined the others after {within_s:.0f} s, and "
-                f"they go on without it: {last}. The machines must reach each other at "
-                f"{', '.join(urls)}: look at your provider's firewall"
+                f"they continue without it: {last}. The machines must reach each other at "
+                f"{', '.join(urls)}: check your provider's firewall"
             )
             raise RequestUnfinished(text, hint="flightmode node finish")
         await asyncio.sleep(_AGAIN_S)
@@ -170,12 +170,12 @@ def moved(known: Sequence[EtcdMember], config: Config) -> Mapping[str, str]:
         if at.get(url) in (name, "") or name in gone:
             continue
         if name in where:
-            found[name] = f"{name} is at {where[name]} by etcd, and at {url} by flightmode.toml"
+            found[name] = f"etcd has {name} at {where[name]}, but flightmode.toml says {url}"
         elif url in at:
-            found[name] = f"who is at {url} is {at[url]} by etcd, and {name} by flightmode.toml"
+            found[name] = f"etcd has {at[url]} at {url}, but flightmode.toml has {name} there"
         else:
             told = ", ".join(f"{each} at {there}" for each, there in where.items())
-            found[name] = f"etcd knows no {name} at {url}; it knows {told}"
+            found[name] = f"etcd has no member {name} at {url}; it has {told}"
     return found
 
 
@@ -239,7 +239,7 @@ aside={ETCD_DATA}.old-$(date +%Y%m%dT%H%M%S)
 mv -T {ETCD_DATA} "$aside"
 echo "$aside"
 """
-    return Plan(name, (), (Step("etcd's data of an earlier life go aside", command, tells=True),))
+    return Plan(name, (), (Step("move etcd's old data aside", command, tells=True),))
 
 
 OFFERED = """
@@ -262,8 +262,8 @@ def too_old(offered: str, members: Iterable[str]) -> str | None:
     if _minor(offered) >= least:
         return None
     return (
-        f"would get etcd {offered.strip()}, and the others have {least[0]}.{least[1]}, which takes "
-        "no older member: take a machine with the Debian that they have, or a newer one"
+        f"would get etcd {offered.strip()}, but the others have {least[0]}.{least[1]} and accept "
+        "no older member: use a machine with the same Debian release as theirs, or a newer one"
     )
 
 

@@ -49,9 +49,9 @@ def removal(wanted: Wanted) -> Plan:
     steps = [
         Step("stop everything", stop_command(units)),
         *_opening(wanted),
-        *([Step("keep the data aside", aside_command(data_dir))] if data_dir else []),
+        *([Step("move the data aside", aside_command(data_dir))] if data_dir else []),
         Step(
-            "remove the programs and settings of Flightmode",
+            "remove Flightmode's programs and settings",
             f"rm -rf {' '.join(map(quote, ours))} {OF_OLD} && systemctl daemon-reload",
         ),
         Step(KEPT, kept_command(data_dir), tells=True),
@@ -70,7 +70,7 @@ def _opening(wanted: Wanted) -> list[Step]:
     if wanted.role is Role.APP:
         return []
     there = "nft list table inet flightmode_firewall >/dev/null 2>&1"
-    return [Step("take the firewall away", f"! {there} || {FIREWALL_OFF}")]
+    return [Step("remove the firewall rules", f"! {there} || {FIREWALL_OFF}")]
 
 
 def stop_command(units: tuple[str, ...]) -> str:

@@ -1,4 +1,4 @@
-"""How a process of ours is replaced, and nobody notices.  Shell commands; pure."""
+"""Shell commands that replace the agent or the proxy without an interruption.  Pure."""
 
 from shlex import quote
 

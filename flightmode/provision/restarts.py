@@ -1,4 +1,4 @@
-"""Settings of Postgres that need a restart: who restarts when.  Pure, but for one question in SQL.
+"""The order of restarts for PostgreSQL settings that need one.  Pure, except for one query.
 
 Some settings may not be lower on a standby than on its primary (Postgres manual, 27.4.3): a growing
 one has to be on the standbys first, a shrinking one on the primary.
@@ -49,8 +49,8 @@ def shrinks(directions: Mapping[str, int]) -> bool:
     down = sorted(name for name, sign in directions.items() if sign < 0)
     if up and down:
         raise RequestWrong(
-            f"{', '.join(up)} would grow and {', '.join(down)} shrink: one has to be on the "
-            "standbys first and the other on the primary; change them one after the other in "
+            f"{', '.join(up)} would grow and {', '.join(down)} shrink: an increase must reach the "
+            "standbys first, and a decrease the primary. Change them one after the other in "
             "flightmode.toml (nothing was restarted)",
             hint="flightmode config apply --plan",
         )

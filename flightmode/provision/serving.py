@@ -1,4 +1,4 @@
-"""Whether what runs on a host also serves: asked there, of systemd and of the proxy.  Pure.
+"""Checks that a host's services work, by asking systemd and the proxy there.  Pure.
 
 Of etcd, systemd knows no more than that it runs: its members are asked themselves, elsewhere.
 """
@@ -69,4 +69,4 @@ def probe(config: Config) -> str:
 def read(answer: str) -> tuple[str, ...]:
     """What does not serve, in words."""
     *lines, last = answer.splitlines() or [""]
-    return tuple(lines) if last == "end" else (*lines, "it did not say what serves there")
+    return tuple(lines) if last == "end" else (*lines, "the check of its services did not finish")

@@ -1,4 +1,4 @@
-"""Debian's own packages: what is old on a host, what still runs old files, and what to do.
+"""Finds a host's outdated Debian packages and stale processes, and plans the upgrade.
 
 A package's new files serve nobody until the programs that have the old ones open start again; the
 kernel's, until the host does.
@@ -129,5 +129,5 @@ async def look(remote: Remote, wanted: Wanted) -> Age:
     age = read(answer.out)
     if age is None:
         said = answer.err.strip()[-_TAIL:]
-        raise StepFailed(f"{wanted.name}: apt did not say what is old: {said}")
+        raise StepFailed(f"{wanted.name}: could not list the outdated packages: {said}")
     return age

@@ -63,7 +63,7 @@ def worse(before: Mapping[str, Any] | None, now: Mapping[str, Any]) -> tuple[str
         return (str(now["route"]),)
     found = []
     if before["store_reachable"] and not now["store_reachable"]:
-        found.append(f"etcd does not answer {now['node']}")
+        found.append(f"{now['node']} gets no answer from etcd")
     nodes = {node["name"]: node for node in now["nodes"]}
     for old in before["nodes"]:
         new = nodes.get(old["name"])
@@ -71,9 +71,9 @@ def worse(before: Mapping[str, Any] | None, now: Mapping[str, Any]) -> tuple[str
             continue
         served = old["streaming"] or old["name"] == before["writes"]
         if old["heard"] and not new["heard"]:
-            found.append(f"nothing is heard of {new['name']}")
+            found.append(f"{new['name']} is silent")
         elif served and not new["streaming"] and new["name"] != now["writes"]:
-            found.append(f"{new['name']} does not follow")
+            found.append(f"{new['name']} is not streaming")
     if _is_held_twice(before) and not _is_held_twice(now):
         found.append("no standby holds every commit")
     return tuple(found)
@@ -110,5 +110,5 @@ async def one_by_one(
         except RequestUnfinished as failure:
             text = f"{turn} was restarted, and {failure.message}{spared}"
             raise RequestUnfinished(
-                f"{text}; another run goes on from here", hint=failure.hint_text
+                f"{text}; run the command again to continue", hint=failure.hint_text
             ) from None

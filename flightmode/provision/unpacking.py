@@ -1,4 +1,4 @@
-"""A release comes to a host, and is believed to be there only when it is whole.  Pure.
+"""Installs a release on a host.  The release counts only once it is complete.  Pure.
 
 A run may be cut off anywhere, by a lost link, after which its command goes on there, or by a loss
 of power, after which a file may have its name and no content; and two operators may run it at once.

@@ -1,4 +1,4 @@
-"""What a host shall have.  Pure: texts in, texts out."""
+"""The desired state of a host.  Pure: texts in, texts out."""
 
 import os.path
 import shlex

@@ -138,8 +138,9 @@ def _source_in(told: dict[str, Any], record: str) -> Path:
     if usable and path.is_file() and _was_installed(path, record):
         return path
     text = (
-        f"hosts get the Flightmode that runs here, and it was installed from {told['url']}: "
-        "that is gone, has changed since, or is no wheel for Linux. Install one, and keep the file"
+        f"hosts get the Flightmode that runs here, which was installed from {told['url']}. "
+        "That source is gone, has changed, or is not a Linux wheel. Install a Linux wheel, and "
+        "keep the file"
     )
     raise StepFailed(text, hint="pip install --force-reinstall dist/flightmode-*.whl")
 
@@ -166,7 +167,7 @@ def _made(checkout: Path) -> Path:
     """The wheel of a checkout.  It keeps to Python's stable interface: one for every Python."""
     if sys.platform != "linux":
         text = (
-            "Flightmode is run from its sources here, and a host's programs are made on Linux: "
+            "Flightmode runs from source here, and only Linux can build it for the hosts: "
             "run it from a Linux machine, or install a release"
         )
         raise StepFailed(text, hint="pip install flightmode")
@@ -245,8 +246,8 @@ def _copied(checkout: Path) -> Path:
 def _gathered(own: Path | None, kind: Kind) -> bytes:
     if own is not None and kind.machine != HERE.machine:
         text = (
-            f"the sources here make programs for {HERE.machine}, and a host is a {kind.machine}: "
-            "run it from a machine of that kind, or install a release"
+            f"Flightmode is built for {HERE.machine} here, but a host is {kind.machine}: "
+            "run it from a machine with that architecture, or install a release"
         )
         raise StepFailed(text, hint="pip install flightmode")
     with tempfile.TemporaryDirectory(prefix="flightmode-wheels-") as directory:
@@ -266,7 +267,7 @@ def _pip(argv: list[str], **environment: str) -> None:
         command, capture_output=True, text=True, env={**os.environ, **environment}
     )
     if done.returncode != 0:
-        raise StepFailed(f"the wheels can't be made: {done.stderr.strip()[-1500:]}")
+        raise StepFailed(f"could not build the wheels: {done.stderr.strip()[-1500:]}")
 
 
 def _pins() -> str:

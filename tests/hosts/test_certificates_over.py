@@ -49,7 +49,7 @@ def test_certificates_that_are_over_are_renewed_by_typing_one_command_until_it_i
             time.sleep(5)
 
         # The laptop is closed once the first files are there.
-        process = begun(me, "PostgreSQL reads its certificates", verb=("certs", "renew"))
+        process = begun(me, "reload PostgreSQL's certificates", verb=("certs", "renew"))
         process.kill()
         process.communicate(timeout=20)
 

@@ -40,7 +40,7 @@ def test_a_run_that_is_cut_off_is_taken_up_by_the_next_one() -> None:
         me.begins()
 
         # Packages are being unpacked on the database nodes when the command is killed.
-        process = begun(me, "no cluster of Debian's own")
+        process = begun(me, "skip Debian's default cluster")
         me.hosts.until_true("ams", "pgrep -x dpkg", within_s=120)
         process.kill()
         process.communicate(timeout=20)

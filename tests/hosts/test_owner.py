@@ -38,7 +38,7 @@ async def another_laptop_takes_nothing(me: Founder, application: Application) ->
     ran = await asyncio.to_thread(other.types, "provision", "--config", str(other.toml))
     assert ran.status == 78
     for name in (*NODES, APP):
-        assert f"{name} belongs to another authority" in ran.out
+        assert f"{name} trusts a different certificate authority" in ran.out
     assert {name: trusted(me, name) for name in before} == before
     await acknowledged(application, 20)
 

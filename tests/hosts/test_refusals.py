@@ -65,10 +65,10 @@ def slow_disk(me: Founder) -> Iterator[None]:
 
 Refusal = Callable[[Founder], AbstractContextManager[None]]
 REFUSALS: tuple[tuple[Refusal, str], ...] = (
-    (unsupported, "fra runs debian 11; Flightmode is made for Debian 12 and 13"),
+    (unsupported, "fra runs debian 11; Flightmode supports Debian 12 and 13"),
     (port_in_use, "ams has another program, sshd, listening on port 5432"),
     (no_space, "MB free in /var/lib; 2048 MB are needed"),
-    (slow_disk, "to make 8 kB durable; the limit is 0.1 ms (provision.fsync_max_ms)"),
+    (slow_disk, "to fsync 8 kB; the limit is 0.1 ms (provision.fsync_max_ms)"),
 )
 
 

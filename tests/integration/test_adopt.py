@@ -98,13 +98,13 @@ def test_settings_outside_the_directory_are_brought_along(data_dir: Path, tmp_pa
     assert found.brings.parameters == wanted
     assert found.brings.port == 6543
     assert found.hba[0]["address"] == "10.0.0.0/8"
-    assert any("what it preloads: pg_stat_statements" in note for note in found.notes)
+    assert any("every database node: pg_stat_statements" in note for note in found.notes)
     assert any("its archive_command uses sudo" in note for note in found.notes)
 
 
 def test_a_directory_without_settings_anywhere_is_refused(data_dir: Path) -> None:
     (data_dir / "postgresql.conf").unlink()
-    assert "no cluster below /etc/postgresql/15 is there | ls " in refusal(data_dir)
+    assert "no cluster in /etc/postgresql/15 uses it | ls " in refusal(data_dir)
 
 
 def test_debian_is_asked_which_cluster_has_this_directory(data_dir: Path, tmp_path: Path) -> None:
@@ -158,7 +158,7 @@ def test_a_running_server_is_refused(data_dir: Path) -> None:
     options = f"-c listen_addresses='' -c unix_socket_directories='{data_dir}'"
     run("pg_ctl", "start", "--wait", "-D", data_dir, "-o", options, "-l", data_dir / "log")
     try:
-        assert "seems to run" in refusal(data_dir)
+        assert "seems to be running" in refusal(data_dir)
     finally:
         run("pg_ctl", "stop", "--wait", "-D", data_dir, "--mode=immediate")
     assert "not stopped cleanly ('in production')" in refusal(data_dir)
@@ -185,7 +185,7 @@ def test_half_a_rewind_is_refused(data_dir: Path) -> None:
     marker = data_dir.with_name(f"{data_dir.name}.unfinished")
     marker.write_text("rewind")
     try:
-        assert "a rewind was begun in it and not finished" in refusal(data_dir)
+        assert "it has an unfinished rewind" in refusal(data_dir)
     finally:
         marker.unlink()
 
@@ -196,7 +196,7 @@ def test_all_reasons_are_told_at_once(data_dir: Path, tmp_path: Path) -> None:
     (data_dir / "pg_tblspc" / "16384").symlink_to(tmp_path)
     told = refusal(data_dir)
     assert "it is a standby" in told
-    assert "entered by others" in told
+    assert "users other than its owner have access" in told
     assert "it has tablespaces" in told
 
 
@@ -225,7 +225,7 @@ def test_settings_that_follow_the_cluster_do_not_matter(data_dir: Path) -> None:
 @pytest.mark.parametrize("version", ["9.6", "13", "19"])
 def test_an_unknown_version_is_refused(data_dir: Path, version: str) -> None:
     (data_dir / "PG_VERSION").write_text(f"{version}\n")
-    assert "14 to 18 can be run" in refusal(data_dir)
+    assert "Flightmode runs 14 to 18" in refusal(data_dir)
 
 
 def test_what_is_no_data_directory_is_said(tmp_path: Path) -> None:
@@ -285,7 +285,7 @@ def test_a_server_that_runs_says_who_would_stay_out(
         run("psql", *asks, old)
         told = flightmode(capsys, "adoptable", data_dir, "--json")
         (note,) = (note for note in told.json["notes"] if "md5" in note)
-        assert "can't log in as shop: the password is kept as md5" in note
+        assert "can't log in as shop: the password is stored as md5" in note
         assert note.endswith("SET password_encryption = 'scram-sha-256'; then \\password shop")
         run("psql", *asks, "CREATE ROLE root SUPERUSER LOGIN")
         run("psql", *asks[:3], "root", *asks[4:], "ALTER ROLE postgres RENAME TO admin")

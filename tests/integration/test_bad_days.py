@@ -110,7 +110,7 @@ async def test_an_agent_does_not_start_with_another_version_of_postgres(here: Li
     for verb in ("agent", "check"):
         ran = await command(verb, "--config", str(wrong), "--node", "fra")
         assert ran.status == 78
-        assert f"PostgreSQL 15 is wanted, and in {other} is 'postgres (PostgreSQL) 18" in (
+        assert f"expected PostgreSQL 15, but {other} has 'postgres (PostgreSQL) 18" in (
             ran.out + ran.err
         )
     assert "FM402" in (await command("agent", "--config", str(wrong), "--node", "fra")).err

@@ -216,10 +216,10 @@ async def test_a_node_whose_address_was_edited_is_refused_before_anything_is_cha
         for verb, *words in verbs:
             person.toml.write_text(moved)
             refused = await person.types(verb, *words)
-            assert f"fra is at https://{fra}:" in refused.err, refused.err
-            assert "and at https://127.99.0.2:" in refused.err
+            assert f"etcd has fra at https://{fra}:" in refused.err, refused.err
+            assert "but flightmode.toml says https://127.99.0.2:" in refused.err
             assert "node replace fra --by NEW=HOST" in refused.err
             assert person.toml.read_text() == moved
         person.toml.write_text(right)
         # It goes on to what this test has none of: files for the hosts.
-        assert "by flightmode.toml" not in (await person.types("provision")).err
+        assert "but flightmode.toml" not in (await person.types("provision")).err

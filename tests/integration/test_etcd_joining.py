@@ -50,7 +50,7 @@ async def test_one_member_that_is_left_becomes_three_and_takes_writes_all_the_wh
         for i in (1, 2):
             await announce(store.members, config, NODES[i])
             before = written
-            with pytest.raises(RequestUnfinished, match="nothing has come from"):
+            with pytest.raises(RequestUnfinished, match="no contact from"):
                 await get_votes(store.members, config, [NODES[i]], within_s=1.0)
             assert written > before, "a member that never starts is in nobody's way"
             cluster.join(i, [*range(i)])

@@ -67,7 +67,7 @@ async def test_a_copy_that_would_not_fit_is_not_begun(
     await fra.stop()
     usage = shutil.disk_usage(fra.config.data_dir)
     monkeypatch.setattr(copying.shutil, "disk_usage", lambda _: usage._replace(free=1_000_000))
-    with pytest.raises(NoRoomForCopy, match=r"a copy of ams takes 0\.0 GB, and 0\.0 GB are free"):
+    with pytest.raises(NoRoomForCopy, match=r"a copy of ams needs 0\.0 GB, but 0\.0 GB are free"):
         await fra.server.clone("ams")
     assert (await fra.observe()).run is Run.STOPPED
     await fra.start(Role.STANDBY, ams)

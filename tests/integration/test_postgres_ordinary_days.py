@@ -152,7 +152,7 @@ async def test_an_earlier_image_of_a_machine_is_not_rewound(machine: Machine) ->
     await takes_over(fra)
     shutil.rmtree(data)
     image.rename(data)
-    with pytest.raises(PostgresCommandFailed, match="finds no place"):
+    with pytest.raises(PostgresCommandFailed, match="can't find where this node diverged"):
         await ams.server.rewind("fra")
     left = (await ams.observe()).data
     assert left is not None

@@ -405,7 +405,7 @@ async def test_locales_that_are_other_than_the_databases_are_told(machine: Machi
     expected = ["far cannot be opened here: this machine has no locale tlh_QO"]
     if ams.config.pg_major >= 15:
         await ams.sql("UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'far'")
-        expected.append("far may not find all rows here: sorted by version 1.0")
+        expected.append("far may not find all rows here: the indexes use collation version 1.0")
     again = PostgresServer(ams.config)  # One that has looked does so again in 30 s only.
     told = (await ams.observe(again)).unfit_locales
     await again.close()

@@ -97,7 +97,7 @@ async def test_a_table_comes_back_as_it_was_or_beside_what_is_there_now(scene: S
     await scene.primary.sql("ALTER TABLE orders OWNER TO app")
     moment_s = await scene.now_s()
     await scene.primary.sql("DELETE FROM orders WHERE id > 100")
-    with pytest.raises(RequestWrong, match="there is a table"):
+    with pytest.raises(RequestWrong, match=r"the table .* already exists"):
         await scene.restoring.bring_back(Wanted(moment_s, ("orders",)))
     (taken,) = await scene.restoring.bring_back(Wanted(moment_s, ("orders",), into="restored"))
     assert taken.rows == await scene.count("restored.orders") == 500
@@ -205,7 +205,7 @@ async def test_a_table_that_fits_no_more_is_refused_with_the_way_to_its_rows(sce
     moment_s = await scene.now_s()
     await scene.primary.sql("DROP TABLE orders")
     await scene.primary.sql("DELETE FROM customers WHERE id = 7")
-    with pytest.raises(RequestWrong, match="--into restored to get the rows alone"):
+    with pytest.raises(RequestWrong, match="--into restored to restore only the rows"):
         await scene.restoring.bring_back(Wanted(moment_s, ("orders",)))
     assert await scene.primary.sql("SELECT to_regclass('orders')") == [(None,)]
     (taken,) = await scene.restoring.bring_back(Wanted(moment_s, ("orders",), into="restored"))

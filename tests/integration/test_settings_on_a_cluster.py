@@ -73,4 +73,4 @@ async def test_what_only_a_new_agent_reads_is_said(here: Live) -> None:
     with edited(here, "stable_after_flap_s = 1.0", "stable_after_flap_s = 2.0"):
         ran = await here.types("reload", "ams")
     assert ran.status != 0
-    assert "[timing]: only a new agent reads this" in ran.err
+    assert "[timing]: takes effect only after the agent restarts" in ran.err

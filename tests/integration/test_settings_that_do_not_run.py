@@ -53,7 +53,7 @@ async def test_a_slot_that_is_there_keeps_what_it_needs(machine: Machine) -> Non
     (told,) = await judged(ams, wal_level="replica")
     assert told == 'wal_level: it has to be "logical" while there are logical slots: cdc'
     (told,) = await judged(ams, max_replication_slots="1")
-    assert told.startswith("max_replication_slots: 1 is too little")
+    assert told.startswith("max_replication_slots: 1 is too low")
 
 
 def besides(node: Node, parameters: Mapping[str, str], reread: object = None) -> PostgresServer:
@@ -77,7 +77,7 @@ async def test_a_server_that_does_not_come_up_gets_its_old_settings_back(machine
     assert seen.last_words == NOT_THERE
     path.write_text(path.read_text().partition("\n")[2])
     seen = await ams.start(Role.PRIMARY)
-    refused = f"work_mem in flightmode.toml: it did not start with that: {NOT_THERE}"
+    refused = f"work_mem in flightmode.toml: PostgreSQL failed to start: {NOT_THERE}"
     assert seen.refused_settings == (refused,)
     assert await ams.sql("SHOW work_mem") != [("7MB",)]
     await ams.server.close()

@@ -55,7 +55,7 @@ async def test_restored_data_write_into_no_tablespace_of_the_server_that_runs(
     primary, restoring = scene.primary, scene.restoring
     await space(primary, "fast")
     await primary.sql("CREATE TABLE orders TABLESPACE fast AS SELECT generate_series(1, 100)")
-    with pytest.raises(MomentUnreachable, match="fast was made after the last backup"):
+    with pytest.raises(MomentUnreachable, match="fast is newer than the last backup"):
         await restoring.bring_back(Wanted(await scene.now_s()))
     assert isinstance(restoring.archive, PgBackRest)
     await restoring.archive.back_up(BackupKind.INCREMENTAL)

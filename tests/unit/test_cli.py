@@ -201,7 +201,7 @@ def test_check_finds_missing_programs_and_users(made: Path, capsys: Capsys) -> N
     text = path.read_text().replace("#bin_dir = …", 'bin_dir = "nowhere"')
     path.write_text(text.replace('#user = "postgres"', 'user = "nobody_of_that_name"'))
     errors = findings(capsys, path)["error"]
-    assert any("nowhere: no postgres, initdb, pg_basebackup" in each for each in errors)
+    assert any("nowhere: missing postgres, initdb, pg_basebackup" in each for each in errors)
     assert "postgres.user: there is no user 'nobody_of_that_name' on this machine" in errors
 
 
@@ -217,7 +217,7 @@ def test_check_finds_programs_of_another_major_version(made: Path, capsys: Capsy
     path.write_text(path.read_text().replace("#bin_dir = …", f'bin_dir = "{programs}"'))
     told = [e for e in findings(capsys, path)["error"] if "bin_dir" in e]
     said = "'postgres (PostgreSQL) 14.9 (Debian 14.9-1)'"
-    assert told == [f"postgres.bin_dir: PostgreSQL 15 is wanted, and in {programs} is {said}"]
+    assert told == [f"postgres.bin_dir: expected PostgreSQL 15, but {programs} has {said}"]
     postgres.write_text("#!/bin/sh\necho 'postgres (PostgreSQL) 15.9'\n")
     assert f"PostgreSQL 15 is in {programs}" in findings(capsys, path)["ok"]
 

@@ -154,7 +154,7 @@ async def test_a_segment_that_is_on_its_way_to_the_storage_is_waited_for(scene: 
 async def test_a_storage_that_is_empty_is_not_waited_for(scene: Scene) -> None:
     """Its disk may not be mounted.  Meanwhile the cluster has no standby."""
     scene.late, scene.repository.stored = scene.repository.stored, {}
-    with pytest.raises(ArchiveError, match="is not stored"):
+    with pytest.raises(ArchiveError, match="is not in the backups"):
         await scene.refill(within_s=20.0)
 
 

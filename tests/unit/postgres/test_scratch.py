@@ -38,6 +38,6 @@ def test_a_second_restore_does_not_take_the_place_of_the_first(tmp_path: Path) -
     config = replace(CONFIG, uid=os.getuid(), gid=os.getgid())
     first, second = (Scratch(config, tmp_path / "restored") for _ in range(2))
     first.claim()
-    with pytest.raises(RequestOpen, match="another restore is under way"):
+    with pytest.raises(RequestOpen, match="another restore is running"):
         second.claim()
     Scratch(config, tmp_path / "restored.rehearsal").claim()

@@ -68,8 +68,8 @@ def test_certificates_that_end_soon_are_named_before_anything_is_done(toml: Path
     authority.issue_node("fra", ["10.0.0.2"], days=10).save(home / "nodes/fra/tls", "node")
     authority.issue_client("web", days=3).save(home / "apps/web/tls", "client")
     assert end_soon(config, toml, NAMES) == [
-        "the certificate of fra ends in 10 days",
-        "the certificate of web ends in 3 days",
+        "the certificate of fra expires in 10 days",
+        "the certificate of web expires in 3 days",
     ]
     assert end_soon(config, toml, ["ams"]) == []
 
@@ -93,7 +93,9 @@ def test_a_certificate_for_another_address_is_brought_to_nobody_until_what_the_h
     """All others would refuse who shows it; an IPv6 address may be written in several access."""
     toml.write_text(toml.read_text().replace('"10.0.0.2"', f'"{host}"'))
     assert end_soon(config_of(toml), toml, ["ams", "wit"]) == []
-    with pytest.raises(CertificateInvalid, match=f"nodes/fra/tls is not for {host}, ") as refused:
+    with pytest.raises(
+        CertificateInvalid, match=f"nodes/fra/tls is not valid for {host}, "
+    ) as refused:
         end_soon(config_of(toml), toml, ["ams", "fra"])
     assert flightmode(capsys, *refused.value.hint_text.split()[1:]).status == 0
     assert end_soon(config_of(toml), toml, NAMES[:3]) == []

@@ -39,7 +39,7 @@ def test_data_on_the_other_node_forbid_it_whoever_made_them() -> None:
     for clusters in ((), (STOPPED,), (replace(STOPPED, start="disabled"),)):
         ((name, told),) = found(ams=OLD, fra=replace(BARE, clusters=clusters, has_data=True))
         assert name == "fra"
-        assert f"has something in {DATA}" in told
+        assert f"has files in {DATA}" in told
         assert f"`mv -T {DATA} {DATA}.before`" in told
     ((_, told),) = found(ams=OLD, fra=OLD)
     assert f"`systemctl stop postgresql@15-main.service && mv -T {DATA} {DATA}.before`" in told
@@ -121,7 +121,7 @@ async def plans(fra: str) -> list[Plan]:
 
 async def test_it_is_told_before_anything_is_done_anywhere() -> None:
     assert [each.unfit for each in await plans("")] == [(), ()]
-    with pytest.raises(HostUnfit, match=f"nothing was changed:\n  fra has something in {DATA}"):
+    with pytest.raises(HostUnfit, match=f"nothing was changed:\n  fra has files in {DATA}"):
         await plans("data")
 
 
@@ -152,8 +152,8 @@ def test_data_in_a_place_of_nobody_s_own_are_adopted_where_they_are() -> None:
         update={"postgres": CONFIG.postgres.model_copy(update={"data_dir": Path("/srv/pgdata")})}
     )
     facts = replace(BARE, above_data=Above.ROOT_S)
-    assert "has other things in /srv" in planned("ams", facts, config).unfit[0]
+    assert "has other files in /srv" in planned("ams", facts, config).unfit[0]
     old = DebianCluster("15", "shop", "auto", True, "/srv/pgdata")
     found = planned("ams", replace(facts, clusters=(old,)), config)
-    (step,) = (step for step in found.steps if step.title == "postgres may add to /srv")
+    (step,) = (step for step in found.steps if step.title == "let postgres create files in /srv")
     assert step.command == "chgrp postgres /srv && chmod 1775 /srv"

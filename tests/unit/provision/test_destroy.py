@@ -200,7 +200,7 @@ async def test_a_directory_of_the_same_name_and_addresses_is_no_proof(
     world = World(authority=Authority.create("shop").pem)
     with pytest.raises(HostUnfit, match="nothing was done") as refused:
         await take_down(place(made), world, without=[], report=ignore)
-    assert "ams (127.0.0.1) belongs to another authority" in refused.value.message
+    assert "ams (127.0.0.1) trusts a different certificate authority" in refused.value.message
     assert refused.value.hint_text == f"flightmode destroy --lost-directory --config {made}"
     assert world.told == []
     await take_down(place(made), world, without=[], directory_is_lost=True, report=ignore)

@@ -47,7 +47,7 @@ def moved(now, wanted, primary):
 def test_every_move_ends_where_it_should(before, then, primary, names):
     now, wanted = cluster("abc", before), cluster(names, then)
     if any(now[name] != wanted[name] for name in now.keys() & wanted.keys()):
-        with pytest.raises(RequestWrong, match="a name of its own"):
+        with pytest.raises(RequestWrong, match="a different name"):
             next_exchange(now, wanted, primary)
         return
     nodes, exchanges = moved(now, wanted, primary)
@@ -73,5 +73,5 @@ def test_a_cluster_that_is_there_has_nothing_to_exchange():
 
 def test_a_name_stands_for_one_machine():
     wanted = {**cluster("abc", TWO), "b": NodeSettings(kind=DATABASE, host="elsewhere.example")}
-    with pytest.raises(RequestWrong, match="b is another machine"):
+    with pytest.raises(RequestWrong, match="b would change its machine"):
         next_exchange(cluster("abc", TWO), wanted, "a")

@@ -23,7 +23,7 @@ def test_the_backup_is_restored_on_the_first_node_before_its_postgres_can_start(
 
 
 def test_a_cluster_that_runs_is_not_begun_again() -> None:
-    with pytest.raises(RequestWrong, match="runs already"):
+    with pytest.raises(RequestWrong, match="is already running"):
         from_backup(CONFIG, [planned("ams", done(want("ams")))], None)
 
 
@@ -43,5 +43,5 @@ def test_debian_12_is_told_that_it_has_no_sftp() -> None:
     backup = Backup(kind=Kind.SFTP, host="h", user="u", host_fingerprint="0" * 64)
     config = CONFIG.model_copy(update={"backup": backup})
     (problem,) = planned("ams", BARE, config).unfit
-    assert "knows no SFTP" in problem
+    assert "lacks SFTP" in problem
     assert planned("wit", BARE, config).unfit == ()

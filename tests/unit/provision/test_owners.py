@@ -103,5 +103,5 @@ async def test_an_emptied_machine_is_not_brought_back_as_the_member_that_it_was(
 async def test_a_node_is_not_adopted_by_another_init() -> None:
     """Looking at it brings another release of Flightmode there."""
     await is_nobody_s("db1", Disk(""))
-    with pytest.raises(NotAdoptable, match="db1 is a machine of a Flightmode cluster already"):
+    with pytest.raises(NotAdoptable, match="db1 already belongs to a Flightmode cluster"):
         await is_nobody_s("db1", Disk("node\n"))

@@ -16,7 +16,7 @@ from flightmode.remote.port import Ran
 from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done, titles, want
 
 BIN = Path("/usr/lib/postgresql/15/bin/postgres")
-STEP = "PostgreSQL takes the settings of flightmode.toml"
+STEP = "check that PostgreSQL accepts the settings in flightmode.toml"
 
 
 def with_parameters(lines: str) -> str:

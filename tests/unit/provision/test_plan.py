@@ -101,7 +101,7 @@ def test_of_all_steps_only_the_packages_are_debian_s(name: str) -> None:
 def test_a_bare_database_host_gets_everything_and_debian_s_services_never_start() -> None:
     told = titles("ams", BARE)
     masked = told.index("mask etcd.service postgresql.service")
-    aside = told.index("no cluster of Debian's own")
+    aside = told.index("skip Debian's default cluster")
     installed = told.index(
         "install etcd-server nftables python3 python3-venv postgresql-15 logrotate "
         "systemd-timesyncd"
@@ -140,7 +140,7 @@ def test_an_edited_file_is_written_and_the_agent_begins_anew_but_never_the_fence
     ]
     unit = "/etc/systemd/system/flightmode-fence.service"
     other = replace(facts, held={**facts.held, unit: Held(0o644, "root:root", "0")})
-    assert titles("ams", other) == [f"write {unit}", "systemd reads its units"]
+    assert titles("ams", other) == [f"write {unit}", "reload systemd's units"]
 
 
 def test_members_of_etcd_restart_one_after_the_other_and_are_waited_for() -> None:
@@ -197,7 +197,7 @@ def test_no_file_makes_a_fence_begin_anew() -> None:
 
 def test_a_unit_that_was_written_and_not_read_by_systemd_is_read_by_the_next_run() -> None:
     facts = replace(done(want("ams")), unread=frozenset({"flightmode-fence.service"}))
-    assert titles("ams", facts) == ["systemd reads its units"]
+    assert titles("ams", facts) == ["reload systemd's units"]
 
 
 def test_a_key_that_others_may_read_is_put_right() -> None:
@@ -239,15 +239,15 @@ def test_a_service_that_has_stopped_is_started() -> None:
     ("facts", "words"),
     [
         (replace(BARE, distribution="ubuntu", version="24.04"), "runs ubuntu 24.04"),
-        (replace(BARE, machine="riscv64"), "is a riscv64"),
+        (replace(BARE, machine="riscv64"), "has the architecture riscv64"),
         (replace(BARE, free_mb=100), "has 100 MB free"),
-        (replace(BARE, fsync_ms=80.0), "takes 80.0 ms to make 8 kB durable"),
+        (replace(BARE, fsync_ms=80.0), "takes 80.0 ms to fsync 8 kB"),
         (replace(BARE, clock_s=NOW_S - 60), "has a clock that is off by -60.0 s"),
         (replace(BARE, listeners={5432: "postgres"}), "another program, postgres, listening"),
-        (replace(BARE, serves=("15", "/data")), "has its data in /data, of PostgreSQL 15"),
-        (replace(BARE, serves=("14", DATA)), "an edit can't move or upgrade them"),
-        (replace(BARE, member_of=("shop", 5432)), "is a node of the cluster shop, and flight"),
-        (replace(BARE, serves=("15", DATA), member_of=("main", 5433)), "PostgreSQL at port 5433"),
+        (replace(BARE, serves=("15", "/data")), "has PostgreSQL 15 data in /data"),
+        (replace(BARE, serves=("14", DATA)), "an edit can't move or upgrade data"),
+        (replace(BARE, member_of=("shop", 5432)), "is a node of the cluster shop, but flight"),
+        (replace(BARE, serves=("15", DATA), member_of=("main", 5433)), "PostgreSQL on port 5433"),
         (replace(BARE, forwards=False), "AllowTcpForwarding"),
     ],
 )
@@ -261,8 +261,8 @@ def test_a_host_that_does_not_fit_is_left_alone(facts: Facts, words: str) -> Non
 @pytest.mark.parametrize(
     ("name", "before", "told"),
     [
-        ("wit", "postgres", "runs as database, and flightmode.toml says witness"),
-        ("ams", "flightmode", "a database by `flightmode node add NAME=HOST`"),
+        ("wit", "postgres", "runs as database, but flightmode.toml says witness"),
+        ("ams", "flightmode", "a database, run `flightmode node add NAME=HOST`"),
         ("ams", "pg", "put back postgres.user"),
     ],
 )
@@ -279,13 +279,13 @@ def test_an_agent_does_not_become_another_user_s_by_an_edit(
 def test_a_new_volume_becomes_postgresql_s_and_one_with_other_things_does_not() -> None:
     volume = parse(f'{TEXT}[postgres]\ndata_dir = "/data/postgres"\n', name="it")
     bare = planned("ams", replace(BARE, above_data=Above.BARE), volume)
-    (made,) = (step for step in bare.steps if step.title == "the directory /data")
+    (made,) = (step for step in bare.steps if step.title == "set up the directory /data")
     assert made.command == "install -d -m 0755 -o postgres -g postgres /data"
     assert bare.steps.index(made) > next(n for n, each in enumerate(bare.steps) if each.debian)
     (problem,) = planned("ams", replace(BARE, above_data=Above.CLOSED), volume).unfit
-    assert "has other things in /data, where postgres may not write" in problem
+    assert "has other files in /data, and postgres can't write there" in problem
     theirs = planned("ams", replace(BARE, above_data=Above.THEIRS), volume)
-    assert "the directory /data" not in [step.title for step in theirs.steps]
+    assert "set up the directory /data" not in [step.title for step in theirs.steps]
     # Where it is one of ours it is made as always.
     assert planned("ams", replace(BARE, above_data=Above.CLOSED)).unfit == ()
 
@@ -304,7 +304,7 @@ def test_who_serves_already_is_not_in_the_way_of_an_exchange_of_another() -> Non
 def test_settings_of_the_kernel_that_are_not_wanted_any_more_are_taken_back() -> None:
     plain = parse(TEXT.replace("[provision]", "[provision]\ntune_kernel = false"), name="it")
     *_, step = planned("ams", done(want("ams")), plain).steps
-    assert step.title == "settings of the kernel as they were"
+    assert step.title == "reset the kernel settings"
 
 
 def test_a_slow_disk_does_not_matter_to_an_application_s_host() -> None:
@@ -433,7 +433,7 @@ ADOPTING = CONFIG.model_copy(
     }
 )
 DEBIAN_S = DebianCluster("15", "main", "auto", True, "/var/lib/postgresql/15/main")
-GIVES_WAY = "postgresql@15-main.service gives way, and comes back unless Flightmode serves"
+GIVES_WAY = "take over from postgresql@15-main.service, and restart it if Flightmode does not serve"
 
 
 def test_a_server_that_is_taken_over_goes_on_until_all_is_there_and_stops_once() -> None:
@@ -444,18 +444,18 @@ def test_a_server_that_is_taken_over_goes_on_until_all_is_there_and_stops_once()
     told = list(steps)
     assert "mask etcd.service" in told, "a reboot on the way has to bring the old server back"
     stop = told.index(GIVES_WAY)
-    assert told[stop - 1] == "etcd answers, and the others are ready"
+    assert told[stop - 1] == "wait for etcd and the other hosts"
     assert found.steps[stop - 1].last
     assert told[stop - 2] == "try PostgreSQL with these settings, beside postgresql@15-main.service"
     assert told[stop + 1 :] == []
-    guarded = told.index("postgresql@15-main.service starts at boot until Flightmode serves")
+    guarded = told.index("start postgresql@15-main.service at boot until Flightmode serves")
     assert guarded < told.index("enable at boot")
-    assert "the directory /var/lib/postgresql/15" in told
+    assert "set up the directory /var/lib/postgresql/15" in told
 
 
 def test_a_host_that_changes_over_is_left_alone_by_another_run() -> None:
     (told,) = planned("ams", replace(BARE, changes_over=True), ADOPTING).unfit
-    assert told == "changes over to Flightmode just now: try again in two minutes"
+    assert told == "is switching to Flightmode right now: try again in two minutes"
 
 
 def test_another_server_on_our_port_is_left_alone_and_so_is_its_host() -> None:
@@ -473,7 +473,7 @@ def test_somebody_s_own_server_on_another_port_is_never_stopped_by_a_mask(
     found = planned("ams", replace(BARE, clusters=(*beside, other)), ADOPTING)
     assert found.steps == ()
     (problem,) = found.unfit
-    assert "runs a PostgreSQL of somebody's own, postgresql@15-theirs.service (/srv/thei" in problem
+    assert "runs another PostgreSQL, postgresql@15-theirs.service (/srv/thei" in problem
     assert planned("wit", replace(BARE, clusters=(other,))).unfit == ()
     stopped = replace(other, active=False)
     assert planned("ams", replace(BARE, clusters=(*beside, stopped)), ADOPTING).unfit == ()
@@ -494,7 +494,7 @@ def test_a_path_with_a_space_is_one_word_of_every_command() -> None:
     )
     host = want("ams", spaced)
     steps = {step.title: step.command for step in planned("ams", BARE, spaced).steps}
-    made = shlex.split(steps["the directory /var/lib/postgresql/two words"])
+    made = shlex.split(steps["set up the directory /var/lib/postgresql/two words"])
     assert made[-1] == "/var/lib/postgresql/two words"
     (fence,) = (word for word in shlex.split(fence_restart(spaced, host).command) if "psql" in word)
     assert "/run/two words" in shlex.split(fence)
@@ -515,7 +515,7 @@ def test_a_fence_is_replaced_only_when_that_is_asked_for_and_after_everything_el
         f"install {RELEASE}",
         AGENT,
         STEWARD,
-        "PostgreSQL restarts, under a new fence",
+        "restart PostgreSQL under a new fence",
     ]
     new = replace(done(host), fence=RELEASE)
     assert plan(CONFIG, host, new, RELEASE, NOW_S, fence_too=True).steps == ()
@@ -527,7 +527,7 @@ def test_a_proxy_s_clients_go_over_to_the_new_one_unless_it_listens_elsewhere() 
     (*_, last) = planned("web", old).steps
     assert "USR2" in last.command
     (*_, last) = planned("web", replace(old, listeners={})).steps
-    assert last.title == "restart flightmode-proxy.service, which listens elsewhere"
+    assert last.title == "restart flightmode-proxy.service on its new port"
     begun = [words for words in last.command.split(" && ") if "start" in words]
     assert begun[-1] == "systemctl start flightmode-proxy.service", "after its socket"
     named = parse(f"{TEXT}[proxy]\nhost = 'localhost'\n", name="it")
@@ -550,9 +550,9 @@ def test_a_proxy_of_before_sockets_keeps_its_port_until_it_ends() -> None:
     assert told == [
         f"write {socket}",
         f"write {unit}",
-        "systemd reads its units",
+        "reload systemd's units",
         "enable at boot",
-        "flightmode-proxy.service: a new one takes its clients over",
+        "flightmode-proxy.service: hand the clients over to a new process",
     ]
     units["flightmode-proxy.socket"] = Unit("enabled", "inactive")
     assert titles("web", replace(facts, units=units)) == []
@@ -583,7 +583,7 @@ def test_a_clock_is_kept_right_by_whoever_does_it_already() -> None:
 def test_the_kernel_is_told_where_it_may_be_told() -> None:
     as_it_comes = {"vm.overcommit_memory": "0", "vm.overcommit_ratio": "50", "vm.dirty_bytes": "0"}
     whole = done(want("ams"))
-    assert "settings of the kernel" in titles("ams", replace(whole, kernel=as_it_comes))
+    assert "apply the kernel settings" in titles("ams", replace(whole, kernel=as_it_comes))
     assert titles("ams", replace(whole, kernel={})) == [], "a container may not"
     assert "vm.overcommit_memory" not in want("wit").kernel, "only PostgreSQL needs that"
     left = parse(f"{TEXT}tune_kernel = false\nwatchdog = false\n", name="it")

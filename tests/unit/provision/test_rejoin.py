@@ -144,7 +144,7 @@ async def test_only_who_is_not_in_the_file_is_struck_off_and_nobody_is_announced
 async def test_who_comes_has_no_vote_before_it_has_started() -> None:
     members = three()
     await announce(members.calls, CONFIG, "fra")
-    with pytest.raises(RequestUnfinished, match=r"etcd on fra has not joined .* nothing has come"):
+    with pytest.raises(RequestUnfinished, match=r"etcd on fra has not joined .* no contact"):
         await get_votes(members.calls, CONFIG, ["fra"], within_s=0.0)
     assert [each.learner for each in members.known] == [False, False, True]
     *others, new = members.known
@@ -199,8 +199,8 @@ def test_a_node_with_another_host_in_the_file_is_told_with_both_addresses() -> N
     members = three()
     members.known = (members.known[0], member(2, "fra", "10.0.0.77"), members.known[2])
     assert moved(members.known, CONFIG) == {
-        "fra": "fra is at https://10.0.0.77:2380 by etcd, and at https://10.0.0.2:2380 "
-        "by flightmode.toml"
+        "fra": "etcd has fra at https://10.0.0.77:2380, but flightmode.toml says "
+        "https://10.0.0.2:2380"
     }
 
 
@@ -211,14 +211,14 @@ def test_another_port_of_its_etcd_is_another_address_too() -> None:
 
 def test_a_node_with_another_name_is_told_as_well() -> None:
     config = parse(TEXT.replace("nodes.fra", "nodes.par"), name="it")
-    told = "who is at https://10.0.0.2:2380 is fra by etcd, and par by flightmode.toml"
+    told = "etcd has fra at https://10.0.0.2:2380, but flightmode.toml has par there"
     assert moved(three().known, config) == {"par": told}
 
 
 def test_a_node_with_another_name_and_another_host_is_unknown_to_etcd() -> None:
     text = TEXT.replace("nodes.fra", "nodes.par").replace("10.0.0.2", "10.0.0.77")
     (told,) = moved(three().known, parse(text, name="it")).values()
-    assert told.startswith("etcd knows no par at https://10.0.0.77:2380; it knows ams at ")
+    assert told.startswith("etcd has no member par at https://10.0.0.77:2380; it has ams at ")
 
 
 async def test_who_was_announced_at_another_address_has_not_moved_before_it_starts_either() -> None:

@@ -42,7 +42,7 @@ def room(tmp_path: Path) -> Path:
 
 def test_every_copy_of_data_outlives_a_removal_and_is_named(room: Path) -> None:
     steps = removal(want("ams")).steps
-    texts = [step.command for step in steps if step.title in ("keep the data aside", KEPT)]
+    texts = [step.command for step in steps if step.title in ("move the data aside", KEPT)]
     for text in texts:
         done = sh(text, room)
         assert done.returncode == 0, done.stderr
@@ -162,8 +162,8 @@ esac
 def test_the_rules_of_the_firewall_go_once_everything_has_stopped(tmp_path: Path) -> None:
     """Its unit leaves them where they are."""
     told = [step.title for step in removal(want("wit")).steps]
-    assert told[:2] == ["stop everything", "take the firewall away"]
-    assert "take the firewall away" not in [s.title for s in removal(want("web")).steps]
+    assert told[:2] == ["stop everything", "remove the firewall rules"]
+    assert "remove the firewall rules" not in [s.title for s in removal(want("web")).steps]
     command = removal(want("ams")).steps[1].command
     (tmp_path / "nft").write_text(NFT)
     (tmp_path / "nft").chmod(0o755)

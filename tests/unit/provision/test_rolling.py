@@ -79,7 +79,7 @@ def test_what_runs_old_files_restarts_in_the_order_of_a_boot_and_is_waited_for()
     units = frozenset({"flightmode-agent.service", FENCE, "flightmode-etcd.service"})
     assert titles("fra", Age((), units, reboot=False)) == [
         "restart flightmode-etcd.service",
-        "PostgreSQL restarts, under a new fence",
+        "restart PostgreSQL under a new fence",
         "restart flightmode-agent.service",
     ]
     fence = plan(CONFIG, want("fra"), Age((), units, reboot=False)).steps[1]

@@ -94,8 +94,8 @@ def test_a_proxy_that_answers_nobody_is_named(tmp_path: Path) -> None:
 
 
 def test_an_answer_that_was_cut_off_is_no_good_news() -> None:
-    assert read("") == ("it did not say what serves there",)
-    assert read("a is b\nc is") == ("a is b", "it did not say what serves there")
+    assert read("") == ("the check of its services did not finish",)
+    assert read("a is b\nc is") == ("a is b", "the check of its services did not finish")
     assert read("end\n") == ()
 
 

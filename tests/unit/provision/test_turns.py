@@ -19,7 +19,7 @@ from tests.unit.provision.test_serving import node, status, with_node
 
 AGENT = "restart flightmode-agent.service"
 STEWARD = "restart flightmode-steward.service"
-HEIR = "flightmode-proxy.service: a new one takes its clients over"
+HEIR = "flightmode-proxy.service: hand the clients over to a new process"
 NODES = ("ams", "fra", "wit")
 
 
@@ -79,7 +79,7 @@ def test_where_etcd_does_not_answer_its_members_restart_apart_from_the_agents() 
     facts = replace(done(host), held={p: h for p, h in done(host).held.items() if p not in old})
     at_once, later = in_two(planned("fra", facts))
     etcd, others = etcd_apart(later)
-    assert at_once.steps[-2].title == "PostgreSQL reads its certificates"
+    assert at_once.steps[-2].title == "reload PostgreSQL's certificates"
     assert [step.title for step in etcd.steps] == ["restart flightmode-etcd.service"]
     assert [step.title for step in others.steps] == [AGENT]
     assert (at_once.done, etcd.done, others.done) == (0, 4, 5)
@@ -146,14 +146,14 @@ async def test_a_primary_that_became_it_meanwhile_is_last_as_well() -> None:
 
 async def test_after_one_that_does_not_come_back_nothing_restarts_and_the_error_says_so() -> None:
     lost = RequestUnfinished(
-        "the cluster is not healthy after 120 s: nothing is heard of fra", hint="flightmode status"
+        "the cluster is not healthy after 120 s: fra is silent", hint="flightmode status"
     )
     run = Run(["wit", "fra", "ams"], lost={"fra": lost})
     with pytest.raises(RequestUnfinished) as failure:
         await run.over(*NODES)
     assert failure.value.message == (
-        "fra was restarted, and the cluster is not healthy after 120 s: nothing is heard of fra; "
-        "not restarted: ams; another run goes on from here"
+        "fra was restarted, and the cluster is not healthy after 120 s: fra is silent; "
+        "not restarted: ams; run the command again to continue"
     )
     assert failure.value.hint_text == "flightmode status"
     assert run.told == [f"wit: {AGENT}", "wit is back", f"fra: {AGENT}"]
@@ -177,9 +177,9 @@ async def test_after_a_restart_that_fails_nothing_restarts_either(
     [
         (status(), ()),
         (status(writes=None), ("why",)),
-        (status(store_reachable=False), ("etcd does not answer ams",)),
-        (with_node("wit", heard=False), ("nothing is heard of wit",)),
-        (with_node("fra", streaming=False), ("fra does not follow",)),
+        (status(store_reachable=False), ("ams gets no answer from etcd",)),
+        (with_node("wit", heard=False), ("wit is silent",)),
+        (with_node("fra", streaming=False), ("fra is not streaming",)),
         (with_node("fra", sync=False), ("no standby holds every commit",)),
     ],
 )
@@ -192,14 +192,14 @@ def test_what_it_lacked_before_is_not_waited_for() -> None:
     assert worse(without, without) == ()
     both = with_node("fra", heard=False, streaming=False, sync=False)
     both["nodes"][2]["heard"] = False
-    assert worse(without, both) == ("nothing is heard of wit",)
+    assert worse(without, both) == ("wit is silent",)
     for before in (None, status(writes=None)):
         assert worse(before, status(writes=None)) == ()
 
 
 def test_after_a_failover_the_old_primary_follows_before_the_next_one_restarts() -> None:
     over = status(writes="fra")
-    assert worse(status(), over) == ("ams does not follow", "no standby holds every commit")
+    assert worse(status(), over) == ("ams is not streaming", "no standby holds every commit")
     over["nodes"][0] = node("ams", streaming=True, sync=True)
     assert worse(status(), over) == ()
 

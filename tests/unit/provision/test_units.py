@@ -152,7 +152,7 @@ def test_another_unit_of_the_firewall_s_takes_no_rule_away() -> None:
     facts.held[unit] = facts.held["/etc/flightmode/tls/ca.crt"]  # type: ignore[index]
     assert [step.title for step in planned("ams", facts).steps] == [
         f"write {unit}",
-        "systemd reads its units",
+        "reload systemd's units",
     ]
 
 
