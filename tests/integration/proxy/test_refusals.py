@@ -135,3 +135,16 @@ def test_a_server_that_is_restarted_is_a_lost_server_as_before(stage: Stage):
         assert rows == [(5_000_000,)]
         with pytest.raises(errors.SerializationFailure):
             writer.execute("SELECT 1")
+
+
+def test_a_client_that_waits_in_vain_at_a_limit_does_not_blame_the_primary():
+    times = {"hold_for_s": 2.0, "query_wait_s": 2.0}
+    with staged(databases={"*": {"max_db_connections": 1}}, times=times) as stage:
+        stage.server.sql("CREATE ROLE app LOGIN")
+        with stage.connect(user="app") as waiting, stage.connect() as busy:
+            busy.execute("BEGIN")
+            with pytest.raises(errors.CannotConnectNow) as raised:
+                waiting.execute("SELECT 1")
+    message = str(raised.value)
+    assert message.startswith("no server connection was available for ")
+    assert "max_db_connections is 1" in message

@@ -21,10 +21,14 @@ impl Relay {
         let held_s = now_s - self.held_since_s.take().unwrap_or(now_s);
         self.hub.on_waited(held_s, false);
         let failure = on_budget_over(self.source.has_again(), held_s);
+        let has_primary = self.hub.topology.borrow().serving().is_some();
         let message = match (self.pause(), self.pool.failure.borrow().as_ref()) {
             (Some(words), _) => words,
+            (None, Some(words)) if has_primary => {
+                format!("no server connection was available for {held_s:.0} s ({words})")
+            }
             (None, Some(words)) => format!("{} ({words})", failure.message),
-            (None, None) if self.hub.topology.borrow().serving().is_some() => {
+            (None, None) if has_primary => {
                 format!("all servers of this pool have been in use for {held_s:.0} s")
             }
             (None, None) => failure.message.to_string(),
