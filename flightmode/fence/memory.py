@@ -131,9 +131,9 @@ class MemoryFence:
     async def start(self, request: StartRequest) -> int:
         self._look()
         if self._pid is not None:
-            raise FenceRefused("already_running", f"postmaster {self._pid} runs already")
+            raise FenceRefused("already_running", f"postmaster {self._pid} is already running")
         if self._role is not None or not self._tree.empty():
-            raise FenceRefused("remnants", "something of an earlier Postgres still lives")
+            raise FenceRefused("remnants", "processes of an earlier PostgreSQL are still running")
         self._permit(request)
         pid = self._tree.start(request)
         self._pid, self._role, self._pid_started_s = pid, request.role, self._now()
@@ -147,7 +147,9 @@ class MemoryFence:
         if request.deadline_s is not None:
             self._permission.extend(term, request.deadline_s, now_s, request.counted_s)
         elif term < self._permission.term:
-            raise FenceRefused("older_term", f"term {self._permission.term} is known here")
+            raise FenceRefused(
+                "older_term", f"the fence is in term {self._permission.term}"
+            )
         self._allowed(term)
 
     def _allowed(self, term: int) -> None:
@@ -166,9 +168,11 @@ class MemoryFence:
     async def set_role(self, role: Role, term: int) -> None:
         self._look()
         if self._pid is None:
-            raise FenceRefused("not_running", "no postmaster runs")
+            raise FenceRefused("not_running", "no postmaster is running")
         if term < self._permission.term:
-            raise FenceRefused("older_term", f"term {self._permission.term} is known here")
+            raise FenceRefused(
+                "older_term", f"the fence is in term {self._permission.term}"
+            )
         if self._role is Role.PRIMARY and role is Role.STANDBY:
             raise FenceRefused("still_primary", "a primary becomes a standby only by a restart")
         if role is Role.PRIMARY:
@@ -180,7 +184,7 @@ class MemoryFence:
         if mode not in MODES:
             raise FenceRefused("bad_request", f"there is no mode {mode!r}")
         if self._pid is None:
-            raise FenceRefused("not_running", "no postmaster runs")
+            raise FenceRefused("not_running", "no postmaster is running")
         self._tree.signal(mode)
         self.tick()
 

@@ -84,16 +84,16 @@ class Permission:
     ) -> None:
         """`counted_s`: from when that was counted."""
         if not math.isfinite(deadline_s):
-            raise FenceRefused("bad_request", "the deadline is no finite number")
+            raise FenceRefused("bad_request", "the deadline is not a finite number")
         if counted_s is not None and counted_s < self._jumped_s:
             raise FenceRefused(
-                "stood_still", "this machine may have stood still since that counted"
+                "stood_still", "this machine may have been frozen since the deadline was computed"
             )
         self._may_grant(term)
         in_force = term == self.term and self.ended is None and self.grant is not Grant.NOTHING
         if deadline_s <= now_s and not in_force:
             late_s = now_s - deadline_s
-            raise FenceRefused("past_deadline", f"that deadline was {late_s:.3f} s ago")
+            raise FenceRefused("past_deadline", f"the deadline passed {late_s:.3f} s ago")
         self._set(term, Grant.ARMED, deadline_s)
 
     def lift(self, term: int) -> None:
@@ -122,6 +122,8 @@ class Permission:
 
     def _may_grant(self, term: int) -> None:
         if term < self.term:
-            raise FenceRefused("older_term", f"term {self.term} is known here")
+            raise FenceRefused("older_term", f"the fence is already in term {self.term}")
         if self.not_stopped:
-            raise FenceRefused("not_stopped", "what ran under the last permission is not gone yet")
+            raise FenceRefused(
+                "not_stopped", "the last permission's server has not stopped yet"
+            )

@@ -11,7 +11,7 @@ pub fn decoded(data: &[u8]) -> Result<String, Error> {
         plain => utf8(plain)?,
     };
     if text.contains('\0') {
-        return Err(wrong("it is not a text file: it has zero bytes"));
+        return Err(wrong("it is not a text file: it contains NUL bytes"));
     }
     if !text.contains('\r') {
         return Ok(text);
@@ -26,7 +26,7 @@ fn utf8(data: &[u8]) -> Result<String, Error> {
 }
 
 fn utf16(data: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Error> {
-    let damaged = || wrong("it begins like UTF-16 and is damaged: save it as UTF-8");
+    let damaged = || wrong("it looks like UTF-16 but is damaged: save it as UTF-8");
     let (pairs, left) = (data.chunks_exact(2), data.len() % 2);
     if left != 0 {
         return Err(damaged());
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn what_is_no_text_is_refused_by_its_cause() {
         let cases: [(&[u8], &str); 3] = [
-            (b"a\0b", "zero bytes"),
+            (b"a\0b", "NUL bytes"),
             (b"zo\xEB", "save it as UTF-8"),
             (b"\xFF\xFEa", "damaged"),
         ];
