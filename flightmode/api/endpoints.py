@@ -206,7 +206,7 @@ ENDPOINTS: Final = (
         "/deeds",
         "deeds",
         "The requests that people made, with their names, oldest first.",
-        {200: "A list of `DeedStatus`.", 403: _STRANGER, 503: _SILENT},
+        {200: "A list of objects with `who`, `what` and `wall_s`.", 403: _STRANGER, 503: _SILENT},
     ),
     Endpoint(
         "GET",

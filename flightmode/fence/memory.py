@@ -147,9 +147,7 @@ class MemoryFence:
         if request.deadline_s is not None:
             self._permission.extend(term, request.deadline_s, now_s, request.counted_s)
         elif term < self._permission.term:
-            raise FenceRefused(
-                "older_term", f"the fence is in term {self._permission.term}"
-            )
+            raise FenceRefused("older_term", f"the fence is in term {self._permission.term}")
         self._allowed(term)
 
     def _allowed(self, term: int) -> None:
@@ -170,9 +168,7 @@ class MemoryFence:
         if self._pid is None:
             raise FenceRefused("not_running", "no postmaster is running")
         if term < self._permission.term:
-            raise FenceRefused(
-                "older_term", f"the fence is in term {self._permission.term}"
-            )
+            raise FenceRefused("older_term", f"the fence is in term {self._permission.term}")
         if self._role is Role.PRIMARY and role is Role.STANDBY:
             raise FenceRefused("still_primary", "a primary becomes a standby only by a restart")
         if role is Role.PRIMARY:

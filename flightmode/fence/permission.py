@@ -124,6 +124,4 @@ class Permission:
         if term < self.term:
             raise FenceRefused("older_term", f"the fence is already in term {self.term}")
         if self.not_stopped:
-            raise FenceRefused(
-                "not_stopped", "the last permission's server has not stopped yet"
-            )
+            raise FenceRefused("not_stopped", "the last permission's server has not stopped yet")

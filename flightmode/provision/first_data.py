@@ -35,6 +35,6 @@ def restore_step(config: Config, name: str, at: str | None) -> Step:
     words = [PROGRAM, "restore", "--as-database", "--node", name]
     words += [] if at is None else ["--at", at]
     there = shlex.quote(str(locations_of(config, name).data_dir / "PG_VERSION"))
-    kept = f"echo 'there is a database already, which stays as it is: {name}'"
+    kept = f"echo 'a database already exists, and is kept: {name}'"
     command = f"if [ -e {there} ]; then {kept}; else {shlex.join(words)}; fi"
     return Step("restore the database from the backup", command, tells=True, lasts=True)

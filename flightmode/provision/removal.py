@@ -113,7 +113,7 @@ for home in /etc/postgresql/*/*; do
 done
 for process in /proc/[0-9]*; do
     if [ "$(readlink "$process/cwd" 2>/dev/null)" = "$real" ]; then
-        echo "process ${{process#/proc/}} works in $real still" >&2
+        echo "process ${{process#/proc/}} still uses $real" >&2
         exit 1
     fi
 done

@@ -31,7 +31,7 @@ def restart_agent() -> str:
     """
     comes = f'until systemctl is-active --quiet {AGENT} && [ "$(systemctl show --property='
     comes += f'ActiveState --value {STAND_IN})" = inactive ]; do sleep 0.1; done'
-    late = f"the new agent does not come, and the stand-in goes on: journalctl -u {AGENT}"
+    late = f"the new agent did not start; the stand-in keeps running: journalctl -u {AGENT}"
     return f"""{_FUNCTIONS}
 if ! is LoadState loaded; then
     systemctl restart "$agent"
@@ -46,7 +46,7 @@ while ! is ActiveState active; do
             systemctl restart "$agent"
             exit
         fi
-        echo "the agent was not restarted, for nothing can stand in: journalctl -u $stand_in" >&2
+        echo "the agent was not restarted, as nothing can stand in: journalctl -u $stand_in" >&2
         exit 1
     fi
     tries=$((tries + 1))
@@ -63,7 +63,7 @@ def take_over_proxy() -> str:
     main = f"$(systemctl show --property=MainPID --value {PROXY})"
     begin = f"systemctl kill --kill-whom=main --signal=USR2 {PROXY}"
     wait = f'until [ "{main}" != "$0" ]; do sleep 0.1; done'
-    told = f"no other took over, and the one that runs goes on: journalctl -u {PROXY}"
+    told = f"no new proxy took over; the old one keeps running: journalctl -u {PROXY}"
     return (
         f'old="{main}" && {begin} && timeout {TAKEN_OVER_S} sh -c {quote(wait)} "$old" || '
         f"{{ echo '{told}' >&2; false; }}"

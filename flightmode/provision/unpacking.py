@@ -24,7 +24,7 @@ def unpack_command(release: str) -> str:
     nothing is done; one that is current and not whole is made anew beside itself, for it may be in
     use.  The lock is taken when the wheels are there: nobody waits for a slow line.
     """
-    told = f"another run has been bringing a release for {_WAIT_S} s: {LOCK} is held"
+    told = f"another run has been installing a release for {_WAIT_S} s: {LOCK} is held"
     taken = f"flock -E {_HELD} -w {_WAIT_S} {LOCK} sh -c {shlex.quote(_unpacking(release))}"
     return f"""mkdir -p {RELEASES}
 find {RELEASES} -maxdepth 1 -name '.coming.*' -mmin +{2 * COMES_WITHIN_S // 60} -exec rm -rf {{}} +

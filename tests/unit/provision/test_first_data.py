@@ -36,7 +36,7 @@ def test_data_that_are_there_stay(tmp_path: Path) -> None:
     assert "--at 2026-12-21T13:03:00+00:00" in step.command
     (tmp_path / "PG_VERSION").write_text("15")
     ran = subprocess.run(["sh", "-c", step.command], capture_output=True, text=True)
-    assert (ran.returncode, "stays as it is" in ran.stdout) == (0, True)
+    assert (ran.returncode, "is kept" in ran.stdout) == (0, True)
 
 
 def test_debian_12_is_told_that_it_has_no_sftp() -> None:

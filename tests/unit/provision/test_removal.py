@@ -75,7 +75,7 @@ def test_data_that_a_process_works_in_are_not_moved(room: Path) -> None:
         finally:
             process.kill()
     assert done.returncode == 1
-    assert f"process {process.pid} works in" in done.stderr
+    assert f"process {process.pid} still uses" in done.stderr
     assert (room / "postgres").exists()
 
 

@@ -237,7 +237,7 @@ def test_a_proxy_s_step_ends_when_another_one_is_the_service_or_says_that_none_i
         env={"PATH": f"{tmp_path}:{os.environ['PATH']}", "HERE": str(tmp_path), "HEIR": heir},
     )
     assert told.returncode == ended
-    assert ("the one that runs goes on" in told.stderr) is bool(ended)
+    assert ("the old one keeps running" in told.stderr) is bool(ended)
 
 
 # ----------------------------------------------------------------------- an agent's stand-in
