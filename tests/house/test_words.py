@@ -1,5 +1,6 @@
 """Plain English where a person reads: help texts, errors, settings, and the README."""
 
+import ast
 import re
 from pathlib import Path
 
@@ -19,6 +20,9 @@ PATTERNS = {
     "a private word where the field has one": re.compile(
         r"\b(?:is|are|be|was) whole\b|\banew\b|\bmended\b|\bcomes? anew\b"
     ),
+    "a phrase that has a plain verb": re.compile(
+        r"\bput right\b|\bbe said again\b|\bis heard of\b|\bnot looked at\b|\belse than\b"
+    ),
     "a sentence that needs a noun": re.compile(r"\bis told of\b|\bgoes by (?:it|them|the)\b"),
 }
 PLANTED = (
@@ -29,7 +33,11 @@ PLANTED = (
     "It ends well only when the cluster is whole.",
     "The machine comes anew.",
     "Everybody goes by it.",
+    "Nothing is heard of the primary.",
+    "Something has to be put right first.",
 )
+STORED = {"leading: promote anew", ".anew", "*.anew"}
+"""The name of a rule in journals, and a file suffix: older releases wrote them, so they stay."""
 
 
 def found_in(text: str) -> list[str]:
@@ -50,6 +58,27 @@ def test_a_planted_sentence_is_found(sentence: str) -> None:
 @pytest.mark.parametrize("name", sorted(pages()))
 def test_texts_of_the_program_are_plain(name: str) -> None:
     assert found_in(pages()[name]) == []
+
+
+def messages_in(source: str) -> str:
+    """Every string of a module, one a line, except its docstrings."""
+    tree = ast.parse(source)
+    docstrings = {each.value for each in ast.walk(tree) if isinstance(each, ast.Expr)}
+    constants = (each for each in ast.walk(tree) if isinstance(each, ast.Constant))
+    texts = (each.value for each in constants if each not in docstrings)
+    return "\n".join(text for text in texts if isinstance(text, str) and text not in STORED)
+
+
+def test_a_planted_message_is_found() -> None:
+    assert found_in(messages_in('raise Lost(f"nothing is heard of {name}")'))
+
+
+def test_errors_and_log_lines_are_plain() -> None:
+    """The reference pages hold only the help texts, and one sentence for each error code."""
+    sources = sorted((README.parent / "flightmode").rglob("*.py"))
+    found = {str(path): found_in(messages_in(path.read_text())) for path in sources}
+    assert sources
+    assert {name: lines for name, lines in found.items() if lines} == {}
 
 
 def test_no_help_text_has_a_word_in_brackets() -> None:
