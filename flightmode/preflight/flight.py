@@ -320,7 +320,8 @@ def _nothing_waits(facts: FlightFacts) -> Iterator[Check]:
         elif readings.reboot:
             yield Check("updates", False, f"{name} needs a reboot: {readings.reboot}", remedy)
         elif readings.updates:
-            text = f"{name} has pending security updates: {readings.updates}"
+            noun = "update" if readings.updates == 1 else "updates"
+            text = f"{name} is missing {readings.updates} security {noun}"
             yield Check("updates", False, text, remedy)
         else:
             continue

@@ -155,7 +155,7 @@ DEFECTS = (
     Defect(
         "a security update is not installed",
         "updates",
-        "wit is missing 1 security",
+        "wit is missing 1 security update",
         lambda bed: _updates(bed, offered=True),
         lambda bed: _updates(bed, offered=False),
     ),
