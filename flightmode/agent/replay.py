@@ -11,6 +11,7 @@ from flightmode.agent.journal import Record
 from flightmode.decide import decide
 from flightmode.model.action import Action, FencePostgres, FinishRequest, Publish
 from flightmode.model.decision import Decision
+from flightmode.model.member import Member
 from flightmode.store import codec
 
 _CODE = re.compile(r"FM\d{3}")
@@ -28,16 +29,22 @@ class Replayed:
     def same(self) -> bool:
         """Whether today's code would do the same (the words may differ)."""
         then, now = self.record.decision, self.now
-        done = [_wordless(each) for each in then.actions]
-        would = [_wordless(each) for each in now.actions]
-        if self._rewords_its_problem() and not any(isinstance(each, Publish) for each in done):
-            would = [each for each in would if not isinstance(each, Publish)]
-        return (then.rule, done) == (now.rule, would)
+        would = now.actions
+        if not any(isinstance(each, Publish) for each in then.actions):
+            would = tuple(each for each in would if not self._rewords(each))
+        did = [_wordless(each) for each in then.actions]
+        return (then.rule, did) == (now.rule, [_wordless(each) for each in would])
 
-    def _rewords_its_problem(self) -> bool:
-        """Then the old text in etcd looks outdated, and today's code would replace it at once."""
-        then, now = self.record.decision.problem, self.now.problem
-        return then != now and _code(then) == _code(now)
+    def _rewords(self, action: Action) -> bool:
+        """Whether it replaces this node's report in etcd, in which an older release has put the
+        same problem and warnings in other words."""
+        view = self.record.view
+        old = view.store.member(view.me.name)
+        if old is None or not isinstance(action, Publish):
+            return False
+        new = action.member
+        differs = (old.problem, old.warnings) != (new.problem, new.warnings)
+        return differs and _coded(old) == _coded(new)
 
 
 def _wordless(action: Action) -> Action:
@@ -46,16 +53,19 @@ def _wordless(action: Action) -> Action:
         case FinishRequest() | FencePostgres():
             return replace(action, why="")
         case Publish(member=member):
-            warnings = tuple(_code(each) or "" for each in member.warnings)
-            return Publish(replace(member, problem=_code(member.problem), warnings=warnings))
+            problem, warnings = _coded(member)
+            return Publish(replace(member, problem=problem, warnings=warnings))
         case _:
             return action
 
 
-def _code(text: str | None) -> str | None:
-    """The error code at the start of a problem or a warning; empty if it has none."""
-    if text is None:
-        return None
+def _coded(member: Member) -> tuple[str | None, tuple[str, ...]]:
+    """The error codes of its problem and of its warnings."""
+    problem = None if member.problem is None else _code(member.problem)
+    return problem, tuple(_code(each) for each in member.warnings)
+
+
+def _code(text: str) -> str:
     found = _CODE.match(text)
     return found[0] if found else ""
 

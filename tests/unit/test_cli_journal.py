@@ -91,6 +91,15 @@ def test_a_replay_ignores_the_wording_of_an_older_release(
     assert Replayed(1, Record(seen, then, ()), decide(seen)).same is same
 
 
+@pytest.mark.parametrize(("old", "same"), [("FM644: old words", True), ("FM645: other", False)])
+def test_a_replay_ignores_a_report_that_only_rewords_a_warning(old: str, same: bool) -> None:
+    """During a switchover, any difference from the report in etcd causes a new report."""
+    seen = view(store=store(seen_in_etcd(member("ams", warnings=(old,)))))
+    then = replace(decide(seen), actions=())
+    now = replace(then, actions=(Publish(member("ams", warnings=("FM644: new words",))),))
+    assert Replayed(1, Record(seen, then, ()), now).same is same
+
+
 def test_a_replay_ignores_why_postgres_was_fenced_but_not_in_which_term() -> None:
     then = replace(decide(view()), actions=(FencePostgres(term=4, why="old words"),))
     for term, same in ((4, True), (5, False)):
