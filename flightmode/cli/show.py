@@ -161,9 +161,7 @@ def backups_view(found: dict[str, Any]) -> list[Text]:
     lines = []
     if found["newest_wall_s"] is not None:
         age_s = max(found["wall_s"] - found["newest_wall_s"], 0.0)
-        lines.append(
-            Text(f"backups: the newest moment that can be restored is {duration(age_s)} old")
-        )
+        lines.append(Text(f"backups: the latest restorable point is {duration(age_s)} old"))
     elif found["running"] is not None:
         lines.append(Text("backups: the first backup is running"))
     else:

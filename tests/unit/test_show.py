@@ -63,7 +63,7 @@ def test_what_span_no_backup_brings_back_is_said() -> None:
     found = {"wall_s": 9010.0, "newest_wall_s": 9000.0, "running": None, "problem": None}
     found |= {"spans": spans, "rehearsed_wall_s": None}
     newest, lost = (line.plain for line in backups_view(found))
-    assert newest == "backups: the newest moment that can be restored is 10 s old"
+    assert newest == "backups: the latest restorable point is 10 s old"
     assert lost == f"backups: no moment from {when(3600.0)} to {when(7200.0)} can be restored"
 
 

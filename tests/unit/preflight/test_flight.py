@@ -158,6 +158,11 @@ def test_each_defect_is_a_no_go_for_its_reason(
     assert found[0].remedy
 
 
+def test_one_security_update_is_counted_in_the_singular() -> None:
+    (found,) = against(replace(GOOD, readings=measured(ams=busy("ams", updates=1))))
+    assert found.evidence == "ams is missing 1 security update"
+
+
 def test_a_machine_that_is_not_measured_is_no_pass() -> None:
     found = against(replace(GOOD, readings={}))
     assert {each.name for each in found} == {"capacity", "disk", "updates"}
