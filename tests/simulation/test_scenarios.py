@@ -445,7 +445,7 @@ def test_a_hung_postmaster_is_replaced_within_eight_seconds() -> None:
     result = play(Fault(AT_S, "hang postmaster", "ams", 25.0), lasts_s=60.0)
     assert leaders(result) == ["ams", "fra"]
     assert 3.0 < began_s(result, 2) - AT_S < 8.0
-    assert "leading: hung" in {each.partition(": Postgres")[0] for each in rules(result, "ams")}
+    assert "leading: hung" in {each.partition(": PostgreSQL")[0] for each in rules(result, "ams")}
 
 
 def test_a_stalled_disk_is_replaced_within_eight_seconds() -> None:
