@@ -1,1 +1,1 @@
-"""The long-running service of a node: observe, decide, act, write it down."""
+"""The long-running service of a node: observe, decide, act, write the journal."""

@@ -1,7 +1,7 @@
-"""Lines of a journal that tell once where the timelines began, and not in each line anew.
+"""Shortens the journal: the timeline history is written once, not in every line.
 
-A cluster that has seen 300 changes of leader has a history of 300 switches, and each line holds it
-several times.  A line of its own says it, under a mark that the lines after it name instead.
+After 300 changes of leader, the history has 300 switches, and each line would hold it several
+times. So a separate line holds the history under a mark, and later lines refer to that mark.
 """
 
 import json

@@ -1,8 +1,8 @@
-"""Carry out what was decided: one match over every verb.
+"""Carries out a decision: one match over all action types.
 
-Before an act the world is asked again whether the act still fits: the term may have
-changed since the view was taken.  When one action of a decision fails, the ones after
-it are left out; the next look decides anew.
+The executor checks an action's precondition again, because the term may have changed since the view
+was taken. If an action fails, the remaining actions are skipped, and the next iteration decides
+again.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ from flightmode.store.tracker import Tracker
 
 _log = structlog.get_logger("agent.act")
 
-# How many changes of leader are kept.
+# How many changes of leader the history keeps.
 _HISTORY = 200
 
 
@@ -63,16 +63,16 @@ class Unguarded(Undone):
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """What became of one action: error None, it was carried out (a job: begun)."""
+    """The outcome of one action. `error` is None if it was carried out (for a job: started)."""
 
     action: Action
     error: str | None
     undone: bool = False
-    """It failed, and will certainly have no effect.  Otherwise a failed one may yet have it."""
+    """The action failed and will certainly have no effect. Any other failed action still may."""
 
 
 class Executor:
-    """The hands' one user."""
+    """Carries out actions on etcd, the fence and PostgreSQL."""
 
     def __init__(
         self, me: str, hands: Hands, tracker: Tracker, jobs: JobRunner, leases: LeaseBook
@@ -87,9 +87,9 @@ class Executor:
         self._parting_told = asyncio.Event()
 
     async def act(self, decision: Decision, counted_s: float) -> tuple[Done, ...]:
-        """Each action in order, up to the first that fails.
+        """Run the actions in order, and stop at the first failure.
 
-        `counted_s`: from when its deadlines count, as `View.counted_s` has it.
+        `counted_s`: the time from which the decision's deadlines count (see `View.counted_s`).
         """
         outcomes: list[Done] = []
         for action in decision.actions:
@@ -100,7 +100,7 @@ class Executor:
                 _log.info("action failed", action=type(action).__name__, why=str(failure))
                 break
             except Exception as failure:
-                # A full disk under one file must not end the renewals of a healthy primary.
+                # A file write that hits a full disk must not stop a healthy primary's renewals.
                 outcomes.append(Done(action, f"FM699: {type(failure).__name__}: {failure}"))
                 _log.exception("action failed unexpectedly", action=type(action).__name__)
                 break
@@ -150,7 +150,7 @@ class Executor:
                 self._begin(action, counted_s)
 
     def _begin(self, action: Action, counted_s: float) -> None:
-        """The verbs that take long: a job each."""
+        """Start a long-running action as a job."""
         postgres = self._postgres
         match action:
             case verbs.Initdb():
@@ -244,7 +244,7 @@ class Executor:
             self._parting_told.clear()
 
     async def _claim(self, action: verbs.SwapState) -> None:
-        """A promise to the leader of before may have been given since the view was taken (S6)."""
+        """Check again: this node may have promised not to claim since the view was taken (S6)."""
         state = self._tracker.state
         offered = state is not None and state.handover is not None
         if self._leases.promised and not offered:
@@ -253,7 +253,7 @@ class Executor:
             await self._swap(action)
 
     async def _swap(self, action: verbs.SwapState) -> None:
-        """One compare-and-swap; what it wrote is known to this node as soon as it is confirmed."""
+        """One compare-and-swap. The tracker gets the new state as soon as etcd confirms it."""
         state, cluster = action.state, self._hands.cluster
         ops: list[Put | Delete] = [Put(self._state_key, codec.dump(state))]
         if action.history is not None:
@@ -266,7 +266,7 @@ class Executor:
         try:
             txn = await self._hands.store.commit((compare,), tuple(ops))
         except Exception:
-            # Whatever went wrong after the sending: it may have been carried out (S1).
+            # Once the swap was sent, it may have been applied, whatever the error is (S1).
             self._tracker.doubted(action.expected_revision, ours)
             raise
         if not txn.succeeded:
@@ -280,7 +280,7 @@ class Executor:
             _log.info("state changed", purpose=action.purpose, term=state.term, leader=state.leader)
 
     async def _finish(self, action: verbs.FinishRequest) -> None:
-        """That very request: carried out late, this must not take away the next one of its kind."""
+        """Remove exactly this request: a late write must not delete a newer one of its kind."""
         request, cluster = action.request, self._hands.cluster
         wall_s = self._hands.clock.wall_s()
         outcome = Outcome(request.id, request.kind, request.node, action.ok, action.why, wall_s)

@@ -1,4 +1,4 @@
-"""What goes on beside the loop must not end it: the loop renews the permission of the primary."""
+"""Keeps a failing background task from ending the loop, which renews the primary's permission."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

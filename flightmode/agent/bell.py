@@ -1,4 +1,4 @@
-"""What wakes the loop before its time: a watch, an exit of the postmaster, the end of a job."""
+"""Wakes the loop early: on a watch event, an exit of the postmaster, or the end of a job."""
 
 import asyncio
 

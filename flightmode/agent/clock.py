@@ -1,4 +1,4 @@
-"""The clocks that a node goes by."""
+"""The clocks that a node uses."""
 
 import time
 from typing import Protocol

@@ -1,4 +1,4 @@
-"""What a loop needs to touch the world; the simulator passes its own."""
+"""The loop's interfaces to the outside world. The simulator passes its own."""
 
 from dataclasses import dataclass
 

@@ -1,7 +1,7 @@
-"""The one long job of a node: a clone, a rewind, a start, a stop.
+"""Runs a node's long jobs, one at a time: a clone, a rewind, a start, a stop.
 
-The loop goes on beside it (renewals must not wait), sees it in the next view, and
-learns how it ended from there.
+The loop keeps running meanwhile, because renewals must not wait. Later views show it the running
+job and its result.
 """
 
 import asyncio

@@ -1,9 +1,9 @@
-"""The flight recorder: every decision of weight, as a line of JSON.
+"""The flight recorder: one line of JSON for every significant decision.
 
-A quiet node decides the same thing several times a second; of those only one in
-`_QUIET_S` is kept.  Everything that changed something, failed, or followed another
-rule than the one before is kept.  Writing happens in a thread of its own: a stalled
-disk must not stall decisions, so what can't be written in time is dropped, and counted.
+A quiet node makes the same decision several times a second, and the journal keeps only one of them
+per `_QUIET_S`. It keeps every decision that changed something, failed, or followed a different rule
+than the previous one. A separate thread writes the lines, because a stalled disk must not stall
+decisions. Lines that can't be written in time are dropped and counted.
 """
 
 import os

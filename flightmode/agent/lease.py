@@ -1,8 +1,8 @@
-"""Keeps the peer lease: what this node has promised, and what was promised to it (S6).
+"""Keeps the peer lease: the promises that this node has given and received (S6).
 
-It answers beside the loop, because a look takes a second while etcd is silent and the fence's
-deadline comes nearer.  A promise and a claim never cross: who is about to claim, or in doubt
-of a claim, promises nothing, and who has promised does not send a claim.
+It answers outside the loop, because an iteration takes a second while etcd is silent, and the
+fence's deadline keeps approaching. A promise and a claim never overlap. A node promises nothing
+while it is about to claim or its claim is in doubt, and it sends no claim while it has promised.
 """
 
 import asyncio

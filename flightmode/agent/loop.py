@@ -1,4 +1,4 @@
-"""The main path: observe, decide, act, write it down; again."""
+"""The main loop: observe, decide, act, write the journal, repeat."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
@@ -37,15 +37,15 @@ from flightmode.store.tracker import Tracker
 
 _log = structlog.get_logger("agent.loop")
 
-# A listener that broke is set up again after so long; it only wakes the loop earlier.
+# Delay before a broken listener reconnects. A listener only wakes the loop early.
 _RELISTEN_S = 0.2
-# A fence that was started anew sends no heartbeats until it is told to whom.
+# A restarted fence sends no heartbeats until the agent gives it the targets again.
 _TELL_FENCE_S = 1.0
-# After an action that failed: soon, and never at once, for it may fail at once again.
+# Retry a failed action soon, but never at once: it may fail again immediately.
 _FAILED_S = 0.1
-# After a decision that broke an invariant.
+# Delay after a decision that broke an invariant.
 _BROKEN_S = 0.5
-# An agent that ends renews in one look and has the fence hear of it in the next.
+# An exiting agent renews in one iteration and passes the new deadline to the fence in the next.
 _LAST_LOOKS = 2
 
 
@@ -68,14 +68,14 @@ class Agent:
         self.executor = Executor(self._me, hands, self.tracker, self.jobs, self.leases)
         self.memory = Memory()
         self.looked = asyncio.Event()
-        """The first look is over, and what followed from it is done."""
+        """Set once the first iteration, including its actions, has finished."""
         self.view: View | None = None
         self.decision: Decision | None = None
         self._last_looks = 0
         self._ended = asyncio.Event()
 
     async def run(self) -> None:
-        """Until cancelled.  Postgres goes on without us: the fence holds it."""
+        """Run until cancelled. PostgreSQL outlives the agent: it is a child of the fence."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 for beside in self._beside():
@@ -87,7 +87,7 @@ class Agent:
             await self.jobs.cancel()
 
     def _beside(self) -> Iterator[Callable[[], Awaitable[None]]]:
-        """What goes on beside the loop."""
+        """The background tasks that run beside the loop."""
         hands = self._hands
         yield self._listen_to_fence
         yield self._beat
@@ -102,15 +102,17 @@ class Agent:
             yield partial(hands.keeper.run, lambda: self.view)
 
     async def end(self) -> None:
-        """Before `run` is cancelled for another agent to begin: that one has the longest time for
-        it, counted from now and not from a renewal of a while ago.
+        """Renew one last time. Call this before cancelling `run` to make way for another agent.
+
+        The next agent then has the longest possible time to start: the permission counts from now,
+        not from an earlier renewal.
         """
         self.observer.ending = True
         self.bell.ring()
         await self._ended.wait()
 
     async def step(self) -> Decision:
-        """One look, one decision, carried out."""
+        """One iteration: observe, decide, act."""
         view = await self.observer.view(self.memory)
         self.leases.alone = namesake(view) is None
         if view.store.state is not None:
@@ -137,10 +139,10 @@ class Agent:
             self._ended.set()
 
     async def _listen_to_store(self) -> None:
-        """News in the store wake the loop; they are never evidence (S1).
+        """Changes in etcd wake the loop, but no decision relies on a watch event (S1).
 
-        A witness takes up nothing, and is woken by the state alone: a renewal that it read late
-        would seem to be a later sign of life of the leader.
+        A witness handles no requests, so it watches only the state key. It needs that watch: a
+        renewal that it read late would look like a later sign of life of the leader.
         """
         cluster, witness = self._hands.cluster, self._hands.postgres is None
         prefix = keys.state(cluster) if witness else keys.prefix(cluster)
@@ -155,8 +157,11 @@ class Agent:
             await asyncio.sleep(_RELISTEN_S)
 
     def _is_news(self, change: Change) -> bool:
-        """Not what this node said itself, and not that a node is still there: each says so every
-        second, and who needs its positions looks often enough."""
+        """Whether a change should wake the loop.
+
+        This node's own record does not, nor does another node's routine update. Every node
+        publishes once a second, and a node that needs the WAL positions polls often enough.
+        """
         if change.key == self._member_key:
             return False
         before = self.tracker.member(change.key)
@@ -166,7 +171,7 @@ class Agent:
         return now is None or says_more(before, now)
 
     async def _beat(self) -> None:
-        """Heartbeats: ours, and those of the fence, which a new fence has to be told of."""
+        """Send the agent's heartbeats, and repeat the targets to the fence in case it restarted."""
         pulse = self._hands.pulse
         if pulse is None:
             return
@@ -193,40 +198,44 @@ class Agent:
                     if not self._stop_will_tell(event):
                         self.bell.ring()
             except FenceError as failure:
-                # Once: five lines a second would push all others out of sight.
+                # Log it only once: five lines a second would drown out everything else.
                 if str(failure) != told:
                     told = str(failure)
                     _log.info("the fence does not answer", why=told)
             await asyncio.sleep(_RELISTEN_S)
 
     def _stop_will_tell(self, event: FenceEvent) -> bool:
-        """A stop of ours waits for just that, and rings when it is over: a look before its end
-        could only wait for it, and would make the look that matters late."""
+        """Whether a running stop job waits for this event, and will wake the loop when it ends.
+
+        An iteration before then could only wait for the job, and would delay the iteration that
+        matters.
+        """
         job = self.jobs.running
         stops = job is not None and job.kind == JobKind.STOP
         return stops and isinstance(event, Exited | TreeEmpty)
 
 
 def _decided(view: View) -> Decision:
-    """What `decide` says; nothing, when it can't say, or breaks a rule of its own (a bug of ours).
+    """The result of `decide`, or no action if it raises or breaks an invariant (our bug).
 
-    A leader that does nothing is fenced at its deadline, and a standby takes over: the safe end.
+    Doing nothing is safe: the leader is fenced at its deadline, and a standby takes over.
     """
     try:
         return decide(view)
     except Exception as broken:
-        # An agent that dies of it tells nobody, and is started to die of it again.
+        # A crashed agent would report nothing, and would crash again after its restart.
         _log.exception("could not make a decision: doing nothing")
         problem = f"FM698: a decision broke an invariant: {broken!r}"
         return Decision("bug: nothing", problem, (), view.memory, _BROKEN_S, problem)
 
 
 def remembered(view: View, decision: Decision, outcomes: tuple[Done, ...]) -> Memory:
-    """What was decided is remembered only as far as it was done; what was seen is in any case.
+    """The next memory: it keeps all observations, but a decision only as far as it was carried out.
 
-    An act that failed may have been done all the same.  For most that does not matter: the next
-    look sees it, or asks for it once more.  But a promotion can come long after nobody waits for
-    it, and a standby that was taken out of the sync set would seem never to have been in it.
+    A failed action may still have taken effect. Usually that does not matter: the next iteration
+    sees the effect or repeats the action. There are two exceptions. A promotion can happen long
+    after the agent stopped waiting for it. And a standby that was removed from the sync set would
+    seem never to have been in it.
     """
     failed = [done.action for done in outcomes if done.error is not None]
     if not failed:

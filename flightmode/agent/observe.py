@@ -1,4 +1,4 @@
-"""Build a View: the store, the fence and Postgres, looked at together."""
+"""Builds a View by observing etcd, the fence and PostgreSQL together."""
 
 import asyncio
 from dataclasses import dataclass
@@ -35,13 +35,13 @@ class Identity:
     machine: str
     version: str
     certificate_ends_s: float | None = None
-    """Of the one that this agent speaks with (unix time); a new one comes with a new agent."""
+    """When this agent's certificate expires (Unix time). A new certificate needs a new agent."""
     authority_ends_s: float | None = None
-    """Of the one that has signed it."""
+    """When the CA certificate that signed it expires."""
 
 
 class Observer:
-    """Looks; never changes anything, never raises for a sick world."""
+    """Only observes. It changes nothing, and does not raise if something it observes is broken."""
 
     def __init__(
         self,
@@ -63,8 +63,8 @@ class Observer:
         self.ending = False
 
     async def view(self, memory: Memory) -> View:
-        """This moment, with what is remembered."""
-        # Before the looks: a job that ends during them is still under way in what they saw.
+        """The current observations, together with `memory`."""
+        # Read the job first: if it ends during the observations, they may still show it running.
         job, results = self._jobs.running, self._jobs.results
         clock, pulse = self._hands.clock, self._hands.pulse
         looked_s = clock.now_s()
@@ -115,6 +115,6 @@ class Observer:
         try:
             return seen, await postgres.observe(seen)
         except Exception:
-            # Whatever is wrong with the look, the store has to be talked to all the same.
+            # Whatever went wrong with this check, the agent must keep talking to etcd.
             _log.exception("could not check PostgreSQL")
             return seen, Server(Run.SILENT)

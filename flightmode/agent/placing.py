@@ -1,4 +1,4 @@
-"""Keeps etcd's leader off the primary's host, now and then and without haste."""
+"""Checks periodically, at low priority, that etcd's leader is not on the primary's host."""
 
 import asyncio
 from collections.abc import Callable

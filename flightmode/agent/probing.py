@@ -1,7 +1,7 @@
-"""The deep probe: does the primary take a new connection, and its disk a small write (S10)?
+"""The deep probe: does the primary accept a new connection, and its disk a small write (S10)?
 
-Looks over a kept connection see neither a hung postmaster nor a stalled disk: sessions that
-stand go on.  It runs beside the loop, and all it waits for has an end.
+A query over an existing connection detects neither a hung postmaster nor a stalled disk, because
+established sessions keep working. The probe runs beside the loop, and every wait has a timeout.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Decide again over a journal, with today's code, and compare."""
+"""Replays a journal through the current decision code, and compares the decisions."""
 
 import json
 import re

@@ -1,10 +1,10 @@
-"""Whether this machine has stood still: then what it was allowed before is over (S1).
+"""Detects that this machine was frozen, which invalidates its earlier permissions (S1).
 
-A virtual machine that is paused misses the time in which others count its silence, and
-CLOCK_BOOTTIME with it; the wall clock is put right when it wakes.  The fence sees that for
-itself: its deadline is earlier by as much, and it takes none any more that was counted before.
-Here it is for what the agent still has in hand, a renewal or a promise that was asked for before:
-it is of no more use, and a new one is asked for at once, while there is some time left.
+A paused virtual machine misses the time in which other nodes count its silence, and so does its
+CLOCK_BOOTTIME. The wall clock is corrected when it wakes. The fence detects this itself: it moves
+its deadline earlier by that amount, and refuses any deadline counted from before the freeze. This
+module covers what the agent still holds: a renewal or promise requested before the freeze. The
+agent discards it and requests a new one at once, while some time is left.
 """
 
 from flightmode.agent.clock import Clock

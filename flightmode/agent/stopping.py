@@ -1,12 +1,12 @@
-"""A planned stop of Postgres that cannot hang (S5).
+"""A planned stop of PostgreSQL that cannot hang (S5).
 
-Where clients are not to notice, the proxies are told first: they begin nothing more, and open
-transactions get a moment to end.  That moment begins when etcd has the news.
+If clients should not notice the stop, the proxies are told first. They start no new transactions,
+and open transactions get a moment to finish. That moment begins when etcd has stored the notice.
 
-Fast shutdown waits for walsenders that never confirm and for an archiver that never
-ends; after `patience_s` the former are ended, and after as long again Postgres is
-stopped the way a fence would.  The connection of the node that takes over lasts while that gets on:
-without the last of the WAL it can't.
+A fast shutdown can wait forever for a walsender or the archiver. After `patience_s` the walsenders
+are terminated, and after another `patience_s` PostgreSQL is stopped as the fence would stop it. The
+connection of the node that takes over stays open while it makes progress, because that node needs
+the last of the WAL.
 """
 
 import asyncio

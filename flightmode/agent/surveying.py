@@ -1,4 +1,4 @@
-"""Looks now and then for what the next failover will need, beside the loop (preflight/)."""
+"""A background task that periodically checks what the next failover will need (preflight/)."""
 
 import asyncio
 import shutil

@@ -1,4 +1,4 @@
-"""Looks now and then how full etcd is, and has room made in it; beside the loop."""
+"""A background task that periodically checks how full etcd is, and frees space in it."""
 
 import asyncio
 from collections.abc import Callable

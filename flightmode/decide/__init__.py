@@ -1,12 +1,11 @@
-"""From what is to what to do: pure functions of one frozen View.
+"""The decision logic: pure functions from one frozen View to a Decision.
 
-No clock, socket, file, environment or global is read in this package; the time is a
-field of the view, and what the node remembers is a value that comes in with the view
-and goes out with the decision.  The same code runs in production, in the simulator,
-and in `flightmode replay`.  What follows from a view depends on what is, not on what
-happened: every action may be lost or repeated.
+This package reads no clock, socket, file, environment or global. The time is a field of the view.
+The node's memory is a value that comes in with the view and goes out with the decision. The same
+code runs in production, in the simulator and in `flightmode replay`. A decision depends on the
+current state, not on past events, so any action may be lost or repeated.
 
-The rules and their numbers (S1-S10, I1-I10) are those of docs/invariants.md.
+docs/invariants.md defines the numbered rules (S1-S11, I1-I10).
 """
 
 from typing import assert_never
@@ -27,7 +26,7 @@ from flightmode.model.view import View
 
 
 def decide(view: View) -> Decision:
-    """What this node does now, and why.  Raises AssertionError only for a bug of ours."""
+    """Decide what this node does now, and why. An AssertionError always means a bug in our code."""
     view = refresh(view)
     match situation(view):
         case Situation.ISOLATION:

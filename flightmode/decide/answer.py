@@ -1,4 +1,4 @@
-"""Putting a Decision together."""
+"""Helpers that build a Decision."""
 
 from dataclasses import replace
 

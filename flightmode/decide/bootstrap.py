@@ -1,8 +1,8 @@
-"""There is no `state` key: a new cluster, or a store that lost its data.
+"""There is no `state` key: the cluster is new, or etcd has lost its data.
 
-Only the node that flightmode.toml names makes a cluster, and only when every other
-database node says that it has no data: an emptied etcd must never lead to a second,
-empty or older, truth (I2, I10).
+Only the node named in flightmode.toml creates a cluster, and only if every other database node
+reports that it has no data. An emptied etcd must never lead to a second cluster with empty or older
+data (I2, I10).
 """
 
 from flightmode.decide.answer import answer, recently_failed

@@ -1,7 +1,7 @@
-"""How far the target of a switchover is behind, and whether that would be seen by clients (S7).
+"""How far the target of a switchover lags, and whether clients would notice that lag (S7).
 
-From when writes stop until the target takes them, it has to get what it lacks, and to replay what
-it has.  So both have to be little before: at once, or in a moment at the pace that it shows.
+After writes stop, the target must receive the missing WAL and replay it before it accepts writes.
+So both backlogs must be small first: nearly zero, or quick to clear at the measured speed.
 """
 
 from dataclasses import replace

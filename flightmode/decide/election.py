@@ -1,10 +1,9 @@
-"""Whether this standby takes the lead, and in which order (S3).
+"""Decides whether this standby claims the lead, and orders the steps of the claim (S3).
 
-Why -> preconditions -> detach, verified -> one compare-and-swap.  Detaching is what
-makes the old primary unable to acknowledge anything more (I3): it waits for this node,
-and this node no longer listens.  Everything before the swap is undone by following
-again; after the swap the term is ours, or somebody changed the state first and nothing
-was lost.
+Reason -> preconditions -> detach and verify -> one compare-and-swap. After the detach, the old
+primary can't acknowledge another commit (I3): it waits for this node, which no longer receives its
+WAL. Following again undoes every step before the swap. After the swap, either this node holds the
+term, or another node changed the state first and nothing was lost.
 """
 
 from dataclasses import replace
@@ -22,14 +21,14 @@ from flightmode.model.member import NodeKind
 from flightmode.model.server import Run
 from flightmode.model.view import View
 
-# Nobody can write until the next look, and what it waits for is over when the action is.
+# No client can write until the next iteration, and the step is complete once its action returns.
 _AT_ONCE_S = 0.001
 
 
 def election(view: View) -> Decision | None:
     """The next step of a claim; None: this node has no reason, or no right, to claim."""
     reason = _reason(view) if newer_elsewhere(view) is None else None
-    # A person may have asked for a loss that is none: what loses nothing comes first.
+    # A forced failover may be unnecessary: prefer a claim that loses no data.
     forced = _forced(view) if reason is None else None
     if forced is not None:
         reason = _forced_reason(view, forced)
@@ -37,7 +36,7 @@ def election(view: View) -> Decision | None:
         return None
     if view.server.following is not None or view.server.receiver is not None:
         why = f"{reason}: detaching first, so that the old primary can't acknowledge more commits"
-        # A receiver that is still there ends when the server comes to it, and not by asking again.
+        # A remaining WAL receiver ends when PostgreSQL gets to it; asking again does not help.
         wake_s = SOON_S if view.server.following is None else _AT_ONCE_S
         return answer(view, "following: detach", why, Detach(view.memory.term), wake_s=wake_s)
     why = f"{reason}; detached at {view.server.position}: claiming the lead"
@@ -48,18 +47,18 @@ def election(view: View) -> Decision | None:
 
 
 def paused(view: View) -> bool:
-    """Others honour a pause longer than it lasts, because wall clocks differ (I7)."""
+    """Whether a pause applies. Followers add a grace period, because wall clocks differ (I7)."""
     pause = state_of(view).pause
     return pause is not None and view.wall_s < pause.until_wall_s + view.policy.pause_grace_s
 
 
 def promised(view: View) -> bool:
-    """S6: this node told the leader that it would not claim yet."""
+    """Whether this node's promise to the leader not to claim is still running (S6)."""
     return view.now_s < view.granted_until_s
 
 
 def _reason(view: View) -> str | None:
-    """S3.1; only for a node that the state calls promotable (I5)."""
+    """The reason to claim (S3.1). Only a node in the recorded sync set can have one (I5)."""
     state = state_of(view)
     if state.mode is not Mode.SYNC or view.me.name not in state.sync or paused(view):
         return None
@@ -73,10 +72,10 @@ def _reason(view: View) -> str | None:
 
 
 def _lost(view: View) -> str | None:
-    """The fast path: two nodes have lost every sign of life of the leader's host.
+    """The fast path: two nodes miss every sign of life of the leader's host.
 
-    It only saves the wait for the ttl; that the old primary acknowledges nothing more rests on
-    the detach and the swap, as on the slow path.
+    It only saves the wait for the ttl. As on the slow path, the detach and the swap are what stops
+    the old primary from acknowledging commits.
     """
     other = second_observer(view)
     if suspects(view) is None or other is None:
@@ -90,14 +89,14 @@ def _silence(view: View) -> str:
 
 
 def _able(view: View) -> bool:
-    """S3.2: what must hold of this node."""
+    """Whether this node meets the preconditions for a claim (S3.2)."""
     state, data = state_of(view), view.server.data
     ours = data is None or data.system_identifier == state.system_identifier
     return (
         view.server.run is Run.STANDBY
-        # Without its fence nothing is promoted here, and nobody could take the term back (S4).
+        # Without its fence this node can't promote, and no node could take the term back (S4).
         and view.fence.reachable
-        # What was acknowledged in this name may be on the other machine (I2).
+        # Commits acknowledged under this node's name may be on the other machine (I2).
         and namesake(view) is None
         and view.job is None
         and ours
@@ -110,7 +109,7 @@ def _claim(view: View, reason: str, forced: Request | None) -> SwapState:
     state = state_of(view)
     passed_over = {*state.passed_over}
     if forced is not None:
-        # A third node may hold more of what the leader acknowledged than this one.
+        # A third node may hold more acknowledged commits than this node.
         passed_over |= {state.leader, *view.policy.databases, *_that_have_published(view)}
     claimed = replace(
         state,
@@ -131,10 +130,10 @@ def _claim(view: View, reason: str, forced: Request | None) -> SwapState:
 
 
 def _that_have_published(view: View) -> set[str]:
-    """Database nodes, also those that are not in this node's flightmode.toml.
+    """All database nodes with a member record, including any not in this node's flightmode.toml.
 
-    In an exchange of machines that lacks who makes room, or who has only just come, and both hold
-    data (I10).  However old the record is: who is away may be the one that holds more.
+    While a machine is being replaced, that file lacks the outgoing or the incoming node, and both
+    hold data (I10). The age of a record does not matter: an absent node may hold the most data.
     """
     told = (seen.member for seen in view.store.members)
     return {member.name for member in told if member.kind is NodeKind.DATABASE}
@@ -155,10 +154,11 @@ def _forced(view: View) -> Request | None:
 
 
 def _forced_reason(view: View, request: Request) -> str | None:
-    """Also a forced claim waits until what the old leader may do by its renewals is over.
+    """Even a forced claim waits until the permission from the old leader's renewals has expired.
 
-    One that was alone has no deadline, and one on a peer's promise a later one (S6): they may
-    acknowledge until they hear of the claim.  The person was told (docs/guarantees.md).
+    A leader in mode solo has no deadline, and a leader with a standby's promise has a later one
+    (S6). Such a leader may acknowledge commits until it learns of the claim. The person was warned
+    of this (docs/guarantees.md).
     """
     if silent_for_s(view) < lease_s(view) or promised(view):
         return None

@@ -1,4 +1,4 @@
-"""Words for a Postgres that the fence has stopped: it did not die by itself."""
+"""Explains that the fence stopped PostgreSQL, so that the stop is not reported as a crash."""
 
 from typing import Final
 

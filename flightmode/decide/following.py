@@ -1,4 +1,4 @@
-"""The state names another node: this one is a standby of it, or becomes one."""
+"""Another node is the leader: this node is its standby, or becomes its standby."""
 
 from dataclasses import replace
 
@@ -30,14 +30,14 @@ from flightmode.model.server import DataDirectory, Role, Run
 from flightmode.model.timeline import History
 from flightmode.model.view import JobKind, View
 
-# A standby that should stream and has not for so long gets a person's attention.
+# A standby that should stream but has not for this long is reported as a problem.
 _ASTRAY_S = 30.0
-# Between two looks for the last of the WAL: nobody can write until it is seen here.
+# Poll interval for the last WAL of a switchover: no client can write until this node sees it.
 _LAST_WAL_S = 0.005
 
 
 def following(view: View) -> Decision:
-    """What a node does that does not lead."""
+    """Decide for a database node that is not the leader."""
     if _plays_primary(view):
         return _step_down(view)
     if view.store.in_doubt is not None and view.server.run is Run.STANDBY:
@@ -46,7 +46,7 @@ def following(view: View) -> Decision:
         case Run.STANDBY:
             return election(view) or _request(view) or _standby(view)
         case Run.DYING if not view.fence.reachable:
-            # So does every node that boots: its fence comes up after the agent's first look.
+            # This is normal at boot: the fence comes up after the agent's first iteration.
             why = "the fence does not answer yet, and without it PostgreSQL can't be started"
             return answer(view, "following: no fence", why, wake_s=0.1)
         case Run.DYING:
@@ -65,7 +65,7 @@ def _doubt(view: View) -> Decision:
 
 
 def _starves(view: View) -> Decision | None:
-    """It recovers, and the WAL that it waits for is gone: it would never come up."""
+    """Stop PostgreSQL if its recovery waits for WAL that is gone: it would never come up."""
     source = None if paused(view) else _ready_leader(view)
     starts = view.server.run is Run.STARTING and view.job is None
     if source is None or not starts or not _slot_lost(view, source):
@@ -92,10 +92,10 @@ def _plays_primary(view: View) -> bool:
 
 
 def _step_down(view: View) -> Decision:
-    """I1: only the leader may run a primary.
+    """Only the leader may run a primary (I1).
 
-    A pause keeps one running, but not beside a leader that a person has forced: it may have been
-    alone, and then nothing but this ends what it acknowledges to whoever reaches it.
+    A pause keeps the primary running, except after a forced failover. This primary may have been in
+    mode solo, and then only this step stops it from acknowledging commits to its clients.
     """
     state = state_of(view)
     holds = state.pause is not None and view.wall_s < state.pause.until_wall_s
@@ -120,7 +120,7 @@ def _standby(view: View) -> Decision:
     if leader is not None and _diverged(view, leader):
         why = f"this standby has WAL that is not in {leader.name}'s history: it has to be rewound"
         return _stop(view, "following: diverged", why)
-    # In a pause it would stay down; as it is it answers reads.
+    # Don't stop during a pause: the standby would stay down, and now it at least serves reads.
     source = None if paused(view) else leader
     if source is not None and _slot_lost(view, source):
         why = f"{source.name} no longer has the WAL that this standby needs: stopping PostgreSQL"
@@ -146,17 +146,17 @@ def _standby(view: View) -> Decision:
 
 
 def _may_have_claimed(view: View) -> bool:
-    """It was detached before this agent began, and a claim that was sent then may yet arrive (S1).
+    """Whether an earlier agent process detached, and its claim may still arrive (S1).
 
-    Whoever follows on confirms commits to the old leader, also as the new one (I3).  Each renewal
-    changes the revision that such a claim compares with.
+    If this node followed again, it could confirm commits to the old leader while being the new
+    leader (I3). The next renewal changes the revision that such a claim compares with.
     """
     promotable = view.me.name in state_of(view).sync
     return promotable and view.server.following is None and not view.store.saw_change
 
 
 def _led_by_a_stranger(view: View) -> Decision | None:
-    """Nodes are changed one after the other, and this one has not heard of the newest yet."""
+    """Nodes are reconfigured one at a time, so this node may not know the newest node yet."""
     leader = state_of(view).leader
     if leader in view.policy.databases:
         return None
@@ -165,7 +165,7 @@ def _led_by_a_stranger(view: View) -> Decision | None:
 
 
 def _settled(view: View) -> Decision:
-    """Following the right node: nothing to do but to notice when it does not work."""
+    """This node follows the right leader: only check that it streams."""
     state, receiver = state_of(view), view.server.receiver
     wake_s = _until_claim_s(view)
     if receiver is not None and receiver.streaming:
@@ -186,7 +186,7 @@ def _settled(view: View) -> Decision:
 
 
 def _until_claim_s(view: View) -> float:
-    """When to look again: just when the leader's silence would be long enough."""
+    """The delay until the next iteration, timed for when the leader's silence allows a claim."""
     state = state_of(view)
     leader = view.store.member(state.leader)
     stops = leader is not None and leader.job == JobKind.STOP and leader.run is not Run.PRIMARY
@@ -219,18 +219,18 @@ def _diverged(view: View, leader: Member) -> bool:
 
 
 def _namesake(mine: History | None, theirs: History) -> bool:
-    """Two timelines of one number that began elsewhere: two nodes were promoted apart."""
+    """Same timeline number, different ancestors: two nodes were promoted independently."""
     if mine is None or mine.timeline != theirs.timeline:
         return False
     return mine.ancestors != theirs.ancestors
 
 
 def _of_unknown_descent(view: View) -> bool:
-    """I2: passed over by a forced failover, and not copied since.
+    """Whether a forced failover passed over this node, and it has not been cloned since (I2).
 
-    Whoever was forced may begin a timeline of the number, and at the place, at which the leader
-    of before had begun one: neither number nor history tells those two apart, and streaming would
-    go on in the middle of the other one.  Only the first timeline has no namesake.
+    The forced leader may start a timeline with the same number and at the same position as the
+    previous leader did. Neither number nor history tells the two apart, and streaming would resume
+    in the middle of the wrong timeline. Only timeline 1 can't have such a duplicate.
     """
     if view.me.name not in state_of(view).passed_over:
         return False
@@ -248,7 +248,7 @@ def _passed_over(view: View, leader: Member | None) -> Decision:
 
 
 def _slot_lost(view: View, leader: Member) -> bool:
-    """Whether the leader says so, in a record newer than our last job that made a slot."""
+    """Whether the leader has reported our slot as lost since our last clone or refill."""
     jobs = (view.result(JobKind.CLONE), view.result(JobKind.REFILL))
     made_s = [job.ended_s for job in jobs if job is not None and job.error is None]
     if made_s:
@@ -259,9 +259,9 @@ def _slot_lost(view: View, leader: Member) -> bool:
 
 
 def _wal_gone(view: View, leader: Member) -> bool:
-    """Its slot is there, and began too late: a copy was cut off, or somebody else leads since.
+    """The slot exists but was created too late: a clone was interrupted, or the leader changed.
 
-    A standby first replays what it has, and is not where it will ask for more.
+    A standby first replays its own WAL. Only then is its position the one that it will ask for.
     """
     return view.server.starved and view.server.position < leader.oldest_wal
 
@@ -275,9 +275,9 @@ def _request(view: View) -> Decision | None:
 
 
 def _reinit(view: View) -> Decision | None:
-    """Clone again from the leader; finished when a clone begun after the request has ended well.
+    """Clone from the leader again. The request ends when a clone started after it has succeeded.
 
-    Postgres runs.  Without a primary to copy it goes on: it may be the one that is needed (I9).
+    PostgreSQL is running. Without a primary to copy it keeps running: it may be needed (I9).
     """
     request = _reinit_request(view)
     if request is None:
@@ -304,7 +304,7 @@ def _reinit_begins(view: View, request: Request, *actions: StopPostgres) -> Deci
 
 
 def _asked_for(view: View) -> bool:
-    """A person asked for a new copy, and it is not made yet."""
+    """Whether a new copy was requested and has not been made yet."""
     return view.memory.task_stage == "clone" and not _cloned(view)
 
 
@@ -319,7 +319,7 @@ def _cloned(view: View) -> bool:
 
 
 def _down(view: View) -> Decision:
-    """Bring it back as a standby: start, rewind or clone (S9)."""
+    """Bring this node back as a standby: start, rewind or clone (S9)."""
     state, data, leader = state_of(view), view.server.data, _ready_leader(view)
     if view.job is not None:
         return answer(view, "rejoin: job", f"waiting for the job: {view.job.kind}")
@@ -352,9 +352,9 @@ def _down(view: View) -> Decision:
 
 
 def _revived(view: View) -> Decision | None:
-    """A person wants this node to lead: whatever its data were, they have to run to be promoted.
+    """Start PostgreSQL for a forced failover: whatever its data is, it must run to be promoted.
 
-    As a standby of nobody, so that it is the promotion that begins a timeline of its own.
+    It starts as a standby without an upstream, so that the promotion begins a new timeline.
     """
     reason, data = forced_now(view), view.server.data
     if reason is None or view.server.run is Run.ABSENT or wrong_data(view, data) is not None:
@@ -367,7 +367,7 @@ def _revived(view: View) -> Decision | None:
 
 
 def _must_clone(view: View, data: DataDirectory | None, leader: Member | None) -> bool:
-    """Its data are of no use as they are: half made, too old for the leader's WAL, or unwanted."""
+    """Whether the data is unusable: incomplete, too old for the leader's WAL, or to be replaced."""
     state = state_of(view)
     if leader is not None and _asked_for(view):
         return True
@@ -382,9 +382,9 @@ def _lacks_wal(view: View, leader: Member) -> bool:
 
 
 def _rewind_failed(view: View) -> bool:
-    """In this term, and these are still the data that it failed on.
+    """Whether a rewind failed in this term, and the data has not been replaced since.
 
-    Not if it was never begun: a leader without a connection to spare has one another time.
+    A rewind that never began does not count: a leader with no free connection may have one later.
     """
     rewind, clone = view.result(JobKind.REWIND), view.result(JobKind.CLONE)
     if rewind is None or rewind.error is None or rewind.term != state_of(view).term:
@@ -420,7 +420,7 @@ def _counted_on(view: View) -> bool:
 
 
 def _until_not_counted_on(view: View) -> Decision:
-    """I5: a node that is being copied or rewound is never promotable.  Our silence tells."""
+    """A node must not be promotable during a clone or rewind (I5). Its silence gets it removed."""
     why = f"waiting until {state_of(view).leader} has removed this node from the sync set"
     return answer(view, "rejoin: counted on", why, wake_s=0.1)
 
@@ -445,14 +445,14 @@ def _rejoin(view: View, data: DataDirectory, leader: Member | None) -> Decision:
 
 
 def _beyond_rewinding(view: View, data: DataDirectory, leader: Member) -> bool:
-    """pg_rewind must not, or would do nothing.
+    """Whether pg_rewind must not run, or would do nothing.
 
-    It does nothing between two servers on timelines of one number (pg_rewind.c); nor will it
-    help a second time when it has ended well and the directory still does not fit.
+    It does nothing if both servers have the same timeline number (pg_rewind.c). Nor does a second
+    run help if the first succeeded and the directory still does not fit.
     """
     assert leader.history is not None
     if view.me.name in state_of(view).passed_over:
-        # What it acknowledged alone may be nowhere else: it is kept beside the copy (I10).
+        # Commits that it acknowledged alone may exist nowhere else, so keep its data (I10).
         return True
     rewind, clone = view.result(JobKind.REWIND), view.result(JobKind.CLONE)
     if data.timeline == leader.history.timeline:

@@ -1,7 +1,7 @@
-"""A leader whose disk is nearly full asks for a switchover to a standby with room.
+"""A leader whose disk is nearly full requests a switchover to a standby with free space.
 
-Once nothing is free every INSERT fails, and PostgreSQL may live on like that.  So it is asked for
-at the floor below which nobody is promoted, while a clean stop still finds room.
+On a full disk every INSERT fails, and PostgreSQL may keep running like that. So the leader asks at
+`disk_floor`, below which no node is promoted, while there is still space for a clean stop.
 """
 
 from dataclasses import replace

@@ -1,8 +1,8 @@
-"""A person has accepted a loss and named another node, and this leader cannot serve.
+"""A person has forced a failover to another node, and this leader cannot serve.
 
-Only a leader that has been silent for its whole lease can be followed by force (I8), so one
-whose agent lives has to fall silent, or its renewals would keep the person from it.  A leader
-that could still start has everything that it acknowledged: it starts, and the request is refused.
+A forced claim needs the leader to be silent for its whole lease (I8). So a leader whose agent is
+alive must stop renewing, or it would block the failover. A leader that can still start has every
+commit that it acknowledged: it starts, and the request is refused.
 """
 
 from flightmode.decide.answer import answer

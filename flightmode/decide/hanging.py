@@ -1,4 +1,4 @@
-"""A leader whose Postgres runs and is of no use (S10): it hangs, or its disk does."""
+"""Handles a leader whose PostgreSQL runs but is unusable, because it or its disk hangs (S10)."""
 
 from dataclasses import replace
 

@@ -1,8 +1,8 @@
-"""What must hold between a view and its decision, whatever the rules say.
+"""Checks each decision against its view, independently of the rules that made it.
 
-A second, independent statement of the order in S2 and S3: asserted on every decision
-in production and in simulation.  A failed assertion is a bug of ours; the agent then
-carries out nothing of that decision.
+This is a second statement of the order in S2 and S3, asserted on every decision in production and
+in simulation. A failed assertion is a bug in our code. The agent then runs none of that decision's
+actions.
 """
 
 from dataclasses import replace

@@ -1,8 +1,8 @@
-"""The store is silent, or takes no writes: nothing can be agreed on, so nothing changes (S1).
+"""etcd is unreachable or refuses writes: the nodes can't agree, so nothing changes (S1).
 
-A leader goes on until its permission ends; the fence sees to that end without us.  A
-standby goes on as it is.  Who is alone in mode solo goes on without an end (I6), and what the fence
-and Postgres have not heard of that, since an answer was lost, they are told now.
+A leader continues until its permission ends, and the fence enforces that without the agent. A
+standby continues as it is. A leader in mode solo continues without a deadline (I6). If a lost reply
+kept the fence or PostgreSQL from learning of mode solo, they are told now.
 """
 
 from flightmode.decide.answer import IDLE_S, answer

@@ -1,7 +1,7 @@
-"""The state names this node: it leads, so its Postgres has to be the primary of this term.
+"""This node is the leader, so its PostgreSQL must be the primary of this term.
 
-Each function answers one state of the local Postgres.  Renewals go on through all of
-them; whatever else happens in a look comes after the renewal is safe.
+Each function handles one state of the local PostgreSQL. Renewals continue in all of these states,
+and an iteration secures the renewal before its other work.
 """
 
 from dataclasses import replace
@@ -53,9 +53,9 @@ from flightmode.model.server import DataDirectory, Role, Run
 from flightmode.model.view import JobKind, View
 
 _UP = (Run.PRIMARY, Run.STANDBY, Run.STARTING)
-# Roles and slots of a new primary can wait for so long.
+# How long a new primary serves returning clients before it creates roles and slots.
 _CLIENTS_FIRST_S = 0.7
-# What SIGKILL has not ended by then waits for its disk.
+# A process that survives SIGKILL for this long is blocked on its disk.
 _DYING_S = 1.0
 
 
@@ -72,10 +72,10 @@ def leading(view: View) -> Decision:
     if any(isinstance(action, SwapState) for action in decision.actions):
         return decision
     if state_of(view).given:
-        # Its silence tells who gave it the term that it can't use it (S7).
+        # Don't renew: silence tells the previous leader that this node can't use the term (S7).
         return decision
     if state_of(view).handover is not None and view.server.run not in _UP:
-        # Each renewal is in the way of the claim that it asks for.
+        # Don't renew: each renewal could make the invited standby's claim fail.
         return decision
     due = renewal_due(view)
     wake_s = min(decision.wake_s, until_lost_s(view), until_grown_s(view))
@@ -85,9 +85,9 @@ def leading(view: View) -> Decision:
         decision = replace(decision, wake_s=wake_s)
     if due:
         if any(isinstance(action, Promote) for action in decision.actions):
-            # Nobody else can claim a new leader's term: the waiting clients come first.
+            # No other node can claim a new leader's term, so promote first: clients are waiting.
             return replace(decision, actions=(*decision.actions, renew(view)))
-        # The fence is next door: what is known goes there before a store that may be slow is asked.
+        # The fence is local and etcd may be slow, so give the fence the known deadline first.
         told = tuple(action for action in decision.actions if isinstance(action, ExtendFence))
         others = tuple(action for action in decision.actions if action not in told)
         return replace(decision, actions=(*told, renew(view), *others))
@@ -95,9 +95,9 @@ def leading(view: View) -> Decision:
 
 
 def _alone_again(view: View) -> tuple[Action, ...]:
-    """Once a renewal is confirmed, a swap of before that would have added a standby can't arrive.
+    """Lift the fence: after a confirmed renewal, no earlier swap can still add a standby.
 
-    Who is alone must not be fenced then (I6), and etcd may be gone at the next look.
+    A leader in mode solo must not be fenced (I6), and etcd may be gone by the next iteration.
     """
     state, fence = state_of(view), view.fence
     runs = view.server.run in (Run.PRIMARY, Run.SILENT)
@@ -107,7 +107,7 @@ def _alone_again(view: View) -> tuple[Action, ...]:
 
 
 def _fenced(view: View, urgent: Decision) -> Decision:
-    """With what the term allows, unless it sets the fence by itself: a pause that ends does."""
+    """Prepend the fence actions, unless `urgent` sets the fence itself, as when a pause ends."""
     sets = any(isinstance(action, ExtendFence | LiftFence) for action in urgent.actions)
     return urgent if sets else before(urgent, *fence_actions(view))
 
@@ -122,7 +122,7 @@ def _until_renewal_s(view: View) -> float:
 def _by_run(view: View) -> Decision:
     run, dying = view.server.run, view.memory.dying_since_s is not None
     if dying and run in (Run.SILENT, Run.STARTING):
-        # Also a postmaster may wait for a stalled disk, and outlive a SIGKILL until that answers.
+        # The postmaster too can block on a stalled disk, and survive SIGKILL until it responds.
         return _remnants(view)
     if state_of(view).handover is not None and view.server.run in _UP:
         withdraw = swap(view, "withdraw", replace(state_of(view), handover=None))
@@ -153,11 +153,11 @@ def _by_run(view: View) -> Decision:
 
 
 def _remnants(view: View) -> Decision:
-    """The postmaster is dead, so its processes are ended, and the standby need not wait for that:
-    it detaches before it claims, and from there on they can acknowledge nothing (I3).
+    """The postmaster is dead, so kill its child processes. The standby need not wait for that: it
+    detaches before it claims, and after the detach they can't acknowledge a commit (I3).
 
-    With a stalled disk they outlive even a SIGKILL until it answers.  Then the guard against a loop
-    of crashes does not matter: nothing can be restarted in place, and no query stalls a disk.
+    On a stalled disk they survive even SIGKILL until the disk responds. The crash-loop guard does
+    not apply then: PostgreSQL can't restart in place, and no query stalls a disk.
     """
     state, successor = state_of(view), successor_of(view)
     kill = KillRemnants(state.term)
@@ -170,13 +170,14 @@ def _remnants(view: View) -> Decision:
 
 
 def _died(view: View) -> bool:
-    """By itself, and not again and again (S10).  No query keeps one from coming up."""
+    """Whether PostgreSQL died by itself, and not in a crash loop (S10). A failed start is not a
+    crash loop, because no query can cause it."""
     goes_round = crashes_go_round(view) and not _came_not_up(view)
     return view.memory.crashed and not _own_restart(view) and not goes_round
 
 
 def _came_not_up(view: View) -> bool:
-    """It was started here, and has not been a primary since."""
+    """Whether PostgreSQL was started here and has not run as primary since."""
     return view.memory.starting_since_s is not None
 
 
@@ -202,7 +203,7 @@ def _serving(view: View) -> Decision:
     if change is not None:
         why, actions, memory = change
         if any(isinstance(action, SwapState) for action in actions):
-            # An added standby needs the deadline that these actions set, not the lifted one.
+            # Don't lift the fence: adding a standby needs the deadline that these actions set.
             fence = tuple(action for action in fence if not isinstance(action, LiftFence))
         return answer(
             view, "leading: sync set", why, *fence, *actions, memory=memory, wake_s=SOON_S
@@ -217,7 +218,7 @@ def _serving(view: View) -> Decision:
 
 
 def _overruled(view: View, decision: Decision) -> Decision:
-    """What only a person can take back keeps commits from waiting for a standby (I2)."""
+    """Report an outside setting that keeps commits from waiting (I2). Only a person can undo it."""
     if decision.problem is not None or not view.memory.overruled:
         return decision
     problem = (
@@ -234,9 +235,9 @@ def _how_it_serves(view: View) -> str:
 
 
 def _admitting(view: View) -> Decision:
-    """S8: what crash recovery made visible must be held as recorded before clients see it.
+    """Accept clients only once the recorded sync set holds everything recovery made visible (S8).
 
-    And what they commit then has to wait: that is proven anew in each life of Postgres.
+    Their commits must then wait for the standby. That is proven again after each PostgreSQL start.
     """
     state = state_of(view)
     admit = Admit(state.term)
@@ -257,7 +258,7 @@ def _slots(view: View) -> tuple[str, ...]:
 
 
 def _unprepared(view: View) -> bool:
-    """Not in the first moments: those belong to the clients that come back."""
+    """Whether roles or slots are missing. False at first, so that returning clients go first."""
     since_s = view.memory.primary_since_s
     if since_s is None or view.now_s - since_s < _CLIENTS_FIRST_S:
         return False
@@ -277,10 +278,10 @@ def _starting(view: View) -> Decision:
     fence = fence_actions(view)
     replaced = state_of(view).pause is None
     if _is_up(view):
-        # It only takes its time for a new session.
+        # PostgreSQL is up, and is only slow to open a new session.
         replaced = False
     if waited_s > view.policy.start_patience_s and replaced and successor_of(view) is not None:
-        # Also one that a person wanted: that was for a moment.
+        # This also ends a requested restart: the person expected only a short interruption.
         memory = replace(view.memory, crashed=True, task=None, task_stage="")
         why = f"recovery has taken {waited_s:.0f} s and {successor_of(view)} can take over at once"
         stop = StopPostgres(state_of(view).term, fast=False, patience_s=0)
@@ -293,7 +294,7 @@ def _starting(view: View) -> Decision:
 
 
 def _is_up(view: View) -> bool:
-    """A probe has got a session, and a write through, since it seems to be starting."""
+    """Whether a probe has connected and written since PostgreSQL began to look like starting."""
     since_s, passed_s = view.memory.starting_since_s, view.probe.passed_s
     return since_s is not None and passed_s is not None and passed_s >= since_s
 
@@ -307,8 +308,8 @@ def _stopped(view: View) -> Decision:
         return _start_hangs(view) or _until_job_ends(view)
     ours = view.memory.fenced or _own_restart(view)
     if state.pause is not None and ours and state.handover is None:
-        # A clock was set, or a person wanted a restart, say.  I7 keeps roles as they are, and
-        # nobody else may serve meanwhile.
+        # For example, the clock was changed or a person requested a restart. A pause keeps the
+        # roles as they are (I7), so no other node may serve meanwhile.
         return _start_in_place(view) if view.job is None else _until_job_ends(view)
     if state.pause is not None:
         problem = "FM604: PostgreSQL is down here and the cluster is paused"
@@ -330,7 +331,7 @@ def _stopped(view: View) -> Decision:
 
 
 def _start_hangs(view: View) -> Decision | None:
-    """A disk that stalls holds up what has to be written before a start."""
+    """Hand over if the start job hangs: a stalled disk blocks the writes that precede a start."""
     state, job = state_of(view), view.job
     if job is None or job.kind != JobKind.START or state.pause is not None:
         return None
@@ -346,7 +347,7 @@ def _start_hangs(view: View) -> Decision | None:
 
 
 def _no_restart(view: View) -> tuple[FinishRequest, ...]:
-    """What a person asked for ends with another leader: this node would restart once more as its
+    """Fail a requested restart if the leader changes, or this node would restart again as a
     standby."""
     request = wanted(view, RequestKind.RESTART)
     if request is None or not _own_restart(view):
@@ -365,9 +366,9 @@ def _until_job_ends(view: View) -> Decision:
 
 
 def _without_fence(view: View) -> Decision:
-    """The fence is gone and Postgres with it: nothing can be started or ended here (I9).
+    """The fence died and PostgreSQL with it, so this node can't start or stop anything (I9).
 
-    Whether the guard against a loop of crashes holds does not matter: no query kills a fence.
+    The crash-loop guard does not apply: no query kills a fence.
     """
     state, successor = state_of(view), successor_of(view)
     if state.pause is None and state.handover is not None:
@@ -382,7 +383,7 @@ def _without_fence(view: View) -> Decision:
 
 
 def _no_data(view: View) -> Decision:
-    """A leader that only renews would keep the one who has the data from leading (I9)."""
+    """Hand over: if this leader only renewed, the node with the data could never lead (I9)."""
     state, successor = state_of(view), successor_of(view)
     if state.pause is None and state.handover is not None:
         return _offered(view, state.handover)

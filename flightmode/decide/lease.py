@@ -1,12 +1,12 @@
-"""The peer lease (S6): an outage of all of etcd costs nothing while the database nodes talk.
+"""The peer lease (S6): a total etcd outage costs nothing while the database nodes can talk.
 
-Without etcd nobody can claim, so nobody needs the leader to stop; but the leader can't know
-that etcd is silent for the others too.  A promotable standby can tell it: "I will not claim
-before T on my clock".  In mode sync it is the only one who could.
+Without etcd no node can claim, so the leader need not stop. But the leader can't know that etcd is
+down for the other nodes too. A promotable standby can tell it: "I will not claim before T on my
+clock". In mode sync, no other node could claim.
 
-Why it holds: the standby's T counts from when it was asked or later, the leader's permission
-from when it asked, less the margin.  A claim that was sent before can't be carried out after,
-because nobody promises while a swap of its own may still arrive.
+Why this is safe: the standby's T counts from when it was asked, or later. The leader's permission
+counts from when it asked, less the margin. An earlier claim can't be applied after the promise,
+because a node never promises while one of its own swaps may still arrive.
 """
 
 from flightmode.model.cluster import ClusterState, Mode

@@ -1,4 +1,4 @@
-"""What the other nodes say of themselves, and whether that is still of use."""
+"""Checks whether another node's member record is still current."""
 
 from flightmode.model.view import View
 

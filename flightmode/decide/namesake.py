@@ -1,9 +1,9 @@
-"""Two machines carry this node's name, as after an edit of its address in flightmode.toml (R45).
+"""Two machines have this node's name, as after an edit of its address in flightmode.toml (R45).
 
-The state names a leader, and not its machine: both would read that they lead.  Whoever holds the
-term goes on as if nothing were (I9); nobody else claims, promotes, leads or starts anything (I1),
-nor does it write over what the other one says of itself.  A standby that runs goes on to stream
-and is not promoted: what was acknowledged in its name may be on the other machine (I2).
+The state names the leader but not its machine, so both machines would read that they lead. The
+machine that holds the term continues normally (I9). No other machine of that name claims, promotes,
+leads or starts anything (I1), or overwrites the other's member record. A running standby keeps
+streaming but is not promoted: commits acknowledged under its name may be on the other machine (I2).
 """
 
 from dataclasses import replace

@@ -1,7 +1,7 @@
-"""Until when this node may let Postgres run as primary (I8, S2, S6).
+"""Computes until when this node may run PostgreSQL as primary (I8, S2, S6).
 
-Permission counts from when the last renewal that the store confirmed was *sent*:
-others start their own count when they see that renewal, which is never earlier.
+The permission counts from when the last confirmed renewal was *sent*. The other nodes start
+counting when they see that renewal, which is never earlier.
 """
 
 from dataclasses import replace
@@ -14,21 +14,22 @@ from flightmode.model.view import View
 
 # A deadline that moved by less is not worth a datagram.
 _WORTH_A_DATAGRAM_S = 0.05
-# An agent that ends leaves the next one a permission that is no older.
+# An exiting agent renews if its last renewal is this old, so the next agent has a fresh permission.
 _LEFT_S = 0.2
 
 
 def state_of(view: View) -> ClusterState:
-    """The state, in situations that have one."""
+    """The cluster state. Call this only in situations that have one."""
     assert view.store.state is not None
     return view.store.state
 
 
 def confirmed(view: View) -> bool:
-    """No swap of ours from before can still change this state behind our back.
+    """Whether it is certain that no earlier swap of this node can still change this state.
 
-    Either the store confirmed a swap of ours in this term and none since is in doubt, or this
-    agent saw the term begin: then no swap of an earlier life of it compares with this state.
+    No swap may be in doubt. In addition, either etcd has confirmed a swap of ours in this term, or
+    this agent saw the term begin. In the second case, no swap by an earlier agent process can match
+    this state's revision.
     """
     if view.store.in_doubt is not None:
         return False
@@ -40,17 +41,17 @@ def _renewed_now(view: View) -> bool:
 
 
 def solo_confirmed(view: View) -> bool:
-    """Mode solo is recorded, and no swap of ours that says otherwise can still arrive.
+    """Whether mode solo is recorded, and no swap of ours that says otherwise can still arrive.
 
-    That it was read is enough, also when the answer to the swap that recorded it was lost: whatever
-    this agent sent before compares with an older revision, and what an earlier life of it sent with
-    one that is older still, or `confirmed` would not hold.
+    Having read the mode is enough, even if the reply to the swap that recorded it was lost. This
+    agent's earlier swaps compare with an older revision. The swaps of an earlier agent process
+    compare with a still older one, or `confirmed` would be false.
     """
     return state_of(view).mode is Mode.SOLO and confirmed(view)
 
 
 def deadline_s(view: View) -> float | None:
-    """Up to when (boottime) Postgres may run as primary in mode sync; None: no permission yet."""
+    """Until when (boottime) PostgreSQL may run as primary in mode sync; None: no permission yet."""
     renewed = view.renewed
     state = state_of(view)
     if renewed is None or renewed.term != state.term:
@@ -60,15 +61,15 @@ def deadline_s(view: View) -> float | None:
     if leased_s is not None:
         end_s = max(end_s, leased_s)
     if state.pause is not None:
-        # A pause is a long permission (I7): nobody claims before it is over, and grace with it.
+        # A pause is a long permission (I7): no node claims until it and its grace period end.
         end_s = max(end_s, view.now_s + state.pause.until_wall_s - view.wall_s)
     return end_s
 
 
 def fence_actions(view: View, *, adding: bool = False) -> tuple[Action, ...]:
-    """Bring the fence to what this term allows.
+    """The actions that set the fence to the permission that this term allows.
 
-    `adding`: a swap to mode sync follows, so the deadline is set although solo is recorded.
+    `adding`: a swap to mode sync follows, so set a deadline although mode solo is recorded.
     """
     term = state_of(view).term
     fence = view.fence
@@ -90,8 +91,11 @@ def fence_actions(view: View, *, adding: bool = False) -> tuple[Action, ...]:
 
 
 def _is_stopping(view: View) -> bool:
-    """The fence ends what ran: with a new permission it would forget why, and a leader has to know
-    that Postgres did not end by itself."""
+    """Whether the fence is stopping the primary.
+
+    A new permission would make the fence forget why, and the leader must know that PostgreSQL did
+    not exit by itself.
+    """
     fence = view.fence
     return fence.expired and fence.term == state_of(view).term and fence.role is Role.PRIMARY
 
@@ -105,21 +109,21 @@ def renewal_due(view: View) -> bool:
 
 
 def renew(view: View) -> SwapState:
-    """The renewal: nothing but a greater number (S1)."""
+    """The renewal: a swap that only increments the counter (S1)."""
     return swap(view, "renew", state_of(view))
 
 
 def swap(view: View, purpose: Purpose, state: ClusterState) -> SwapState:
-    """A swap of the state as seen for `state`; every one of them is a renewal too."""
+    """A swap that replaces the observed state with `state`. Every swap is also a renewal."""
     ttl_s = _ttl_to_record_s(view) if state.leader == view.me.name else state.ttl_s
     after = replace(state, renewal=state_of(view).renewal + 1, ttl_s=ttl_s)
     return SwapState(purpose, view.store.state_revision, after)
 
 
 def _ttl_to_record_s(view: View) -> float:
-    """Our own; or what is left of a longer permission that an earlier life of this agent had.
+    """This node's ttl, or the rest of a longer permission that an earlier agent process obtained.
 
-    The fence is told of a shorter one only after this swap; a pause has its own rule.
+    The fence gets the shorter permission only after this swap. A pause has its own rule.
     """
     state, fence = state_of(view), view.fence
     if not fence.reachable:
@@ -131,7 +135,7 @@ def _ttl_to_record_s(view: View) -> float:
 
 
 def lease_s(view: View) -> float:
-    """For how long the leader has to be silent: nodes may go by two `timing.ttl_s` for a while."""
+    """How long the leader must be silent. Nodes may briefly disagree on `timing.ttl_s`."""
     return max(view.policy.ttl_s, state_of(view).ttl_s)
 
 

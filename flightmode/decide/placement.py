@@ -1,7 +1,7 @@
-"""On which host etcd's leader should be: never on the primary's, or one loss would cost both.
+"""Chooses the host for etcd's leader: never the primary's, or one host failure would take both.
 
-When both go at once nobody can claim before etcd has elected again, a second or two.  Safety
-does not depend on it, so it is done only when there is nothing else to do.
+If both fail together, no node can claim until etcd has elected a new leader, in a second or two.
+Safety does not depend on this, so it is done only when there is nothing else to do.
 """
 
 from flightmode.model.member import NodeKind

@@ -1,7 +1,8 @@
-"""The term is ours and Postgres is still a standby: it is promoted, or the term goes back.
+"""This node holds the term but runs a standby: promote it, or hand the term back.
 
-A term that cannot be used is an outage for everybody, so whoever cannot promote gives it to the one
-who led before, as long as it is certain that nobody was or will be promoted in it (S3.6, S7).
+A term that can't be used is an outage for all clients. So a leader that can't promote hands the
+lead back to the previous leader, provided that no node was or will be promoted in this term (S3.6,
+S7).
 """
 
 from dataclasses import replace
@@ -25,12 +26,12 @@ from flightmode.model.memory import Memory
 from flightmode.model.server import Run
 from flightmode.model.view import View
 
-# How many times the patience with a promotion.
+# A promotion is stuck after this many times `promote_patience_s` without replay progress.
 _STANDS_STILL = 4
 
 
 def taking_over(view: View) -> Decision:
-    """The term is ours and Postgres still in recovery: promote it (S3.5)."""
+    """This node holds the term and PostgreSQL is still in recovery: promote it (S3.5)."""
     state = state_of(view)
     if not confirmed(view):
         return answer(view, "leading: confirm", "confirming the term", renew(view), wake_s=SOON_S)
@@ -53,14 +54,15 @@ def taking_over(view: View) -> Decision:
 
 
 def take_up(view: View) -> SwapState:
-    """S7: from here on nobody takes the term back.  BEFORE anything is promoted in it."""
+    """Accept a given term, so that it can't be taken back (S7). This comes BEFORE any promotion."""
     return swap(view, "take up", replace(state_of(view), given=False))
 
 
 def _unguarded(view: View) -> Decision:
-    """S4: nothing is promoted that no fence could stop; who led before may have the term back.
+    """Never promote without a fence (S4). The previous leader may get the lead back.
 
-    Postgres can't be stopped here, so it must be certain that it will not be promoted late.
+    Without the fence PostgreSQL can't be stopped, so handing back requires certainty that no
+    promotion is still pending.
     """
     since_s, previous = view.memory.unguarded_since_s, _handback_target(view)
     waited_s = 0.0 if since_s is None else view.now_s - since_s
@@ -75,7 +77,7 @@ def _unguarded(view: View) -> Decision:
 
 
 def _never_asked(view: View) -> bool:
-    """Neither this agent nor an earlier life of it has asked Postgres to promote in this term."""
+    """Whether neither this nor an earlier agent process has requested a promotion in this term."""
     first_life = view.store.saw_term_begin and not view.memory.promote_asked
     return first_life or state_of(view).given
 
@@ -101,7 +103,7 @@ def _promoting(view: View, since_s: float) -> Decision:
 
 
 def _stands_still(view: View) -> bool:
-    """For far longer than a slow disk takes, and not because there is much to replay."""
+    """Whether replay has stalled for far longer than a slow disk or a WAL backlog can explain."""
     since_s = view.memory.standing_since_s
     return (
         since_s is not None
@@ -110,7 +112,7 @@ def _stands_still(view: View) -> bool:
 
 
 def promotion_ended(view: View) -> Decision:
-    """A promotion was begun here and Postgres is down now."""
+    """A promotion was started here, and PostgreSQL is now down."""
     data, previous = view.server.data, _handback_target(view)
     memory: Memory = replace(view.memory, promoting_since_s=None)
     if data is not None and data.standby_signal and previous is not None:
@@ -122,7 +124,7 @@ def promotion_ended(view: View) -> Decision:
 
 
 def unused(view: View) -> Decision | None:
-    """Postgres is dead, can't be started, and was never a primary in this term: it goes back."""
+    """Hand the lead back if PostgreSQL is dead, can't start and was never primary in this term."""
     data, previous = view.server.data, _handback_target(view)
     if data is None or data.was_primary or previous is None or state_of(view).pause is not None:
         return None
@@ -131,7 +133,7 @@ def unused(view: View) -> Decision | None:
 
 
 def _handback_target(view: View) -> str | None:
-    """The old leader, if it is up and its data are as it left them (S3.6)."""
+    """The previous leader, if it is up and its data is as it left it (S3.6)."""
     previous = state_of(view).previous
     member = view.store.member(previous) if previous else None
     if member is None or not fresh(view, member.name):
@@ -142,7 +144,7 @@ def _handback_target(view: View) -> str | None:
 
 
 def _hand_back(view: View, previous: str, why: str, memory: Memory) -> Decision:
-    """Only when nobody was or will be promoted in this term (S3.6)."""
+    """Call this only if no node was or will be promoted in this term (S3.6)."""
     state = replace(
         state_of(view),
         term=state_of(view).term + 1,

@@ -1,4 +1,4 @@
-"""What the node says of itself in the store, and when."""
+"""Builds this node's member record, and decides when to publish it in etcd."""
 
 from dataclasses import fields, replace
 from operator import attrgetter

@@ -1,11 +1,12 @@
-"""The sync set: who besides the leader holds every acknowledged commit (S2).
+"""The sync set: the standbys that hold every acknowledged commit (S2).
 
-Two things must never part the wrong way: what Postgres waits for
-(synchronous_standby_names) and what the store says may be promoted (`state.sync`).
-Whoever may be promoted must be waited for, so the names are set and proven BEFORE the
-store records a standby, and cleared only AFTER the store has recorded its removal.
-(Patroni's quorum resolver and CloudNativePG's formula R + W > N say the same for
-larger sets; with one promotable standby it is this order and nothing more.)
+Two lists matter: the standbys that PostgreSQL waits for (synchronous_standby_names), and the
+standbys that etcd records as promotable (`state.sync`). Commits must wait for every promotable
+standby. So the names are set and proven BEFORE etcd records a standby, and cleared only AFTER etcd
+has recorded its removal. (Patroni's quorum resolver and CloudNativePG's formula R + W > N state the
+same rule for larger sets. With one promotable standby, it reduces to this order.)
+
+The *holder* in this module is the standby in `state.sync`.
 """
 
 from dataclasses import replace
@@ -28,17 +29,18 @@ from flightmode.model.memory import Memory, Watched
 from flightmode.model.server import Run
 from flightmode.model.view import JobKind, View
 
-# A standby further behind than this is not asked to be waited for: commits would stall on it.
+# A standby that lags by more than this is not made synchronous: commits would stall on it.
 _CAUGHT_UP_BYTES = 1 << 20
-# How long a holder may be unable to take over before another one takes its place.
+# How long the holder may be unable to take over before another standby replaces it.
 _UNFIT_S = 5.0
-# An added standby's swap needs this much permission left, or it waits for the next renewal.
+# The swap that adds a standby needs this much permission left, or it waits for the next renewal.
 _PERMISSION_LEFT_S = 0.5
-# The store answered that lately: it does not while its answers get lost.
+# That swap also needs a renewal confirmed within this many intervals. There is none while etcd's
+# replies are getting lost.
 _RENEWALS_AGO = 1.5
 
 Step = tuple[str, tuple[Action, ...], Memory] | None
-"""Why, what, and what to remember; None: the set is as it should be."""
+"""The reason, the actions and the new memory; None: the sync set needs no change."""
 
 
 def step(view: View) -> Step:
@@ -63,8 +65,9 @@ def _keep(view: View) -> Step:
         term = state_of(view).term
         what = "is being replaced by another standby" if relieved else "is silent"
         why = f"{holder} {what}: recording that {view.me.name} acknowledges commits alone"
-        # What follows the swap is done only if that was confirmed: etcd may be gone at the next
-        # look, and who is alone must neither be fenced (I6) nor wait for anybody.
+        # The actions after the swap run only if it is confirmed. They can't wait for the next
+        # iteration: etcd may be gone by then, and a leader in mode solo must neither be fenced (I6)
+        # nor wait for a standby.
         alone = (swap(view, "degrade", solo), LiftFence(term), SetSyncNames(term, ()))
         return why, alone, memory
     if (view.server.sync_names != (holder,) or _started_unproven(view)) and view.job is None:
@@ -74,10 +77,10 @@ def _keep(view: View) -> Step:
 
 
 def _may_be_sick(view: View, holder: str) -> bool:
-    """Whether it may be this node that is, and a holder that says that it is well could take over.
+    """Whether the fault may be on this node, while the holder reports that it could take over.
 
-    Who records that it is alone while its own disk takes nothing keeps everybody from serving.  A
-    hang is found and ended in less than twice its time (S10).
+    If the leader records mode solo while its own disk accepts no writes, no node can serve. A hang
+    is detected and ended within twice `hang_after_s` (S10).
     """
     watched, policy = _watched(view, holder), view.policy
     if watched is None or state_of(view).pause is not None or successor_of(view) != holder:
@@ -88,9 +91,9 @@ def _may_be_sick(view: View, holder: str) -> bool:
 
 
 def wants_probe(view: View) -> bool:
-    """Whether the holder may count as lost at the next look, and this node not know its own disk.
+    """Whether the holder may count as lost in the next iteration, with our own disk unchecked.
 
-    A probe that begins only then would make every commit that waits wait for it too.
+    If the probe started only then, every waiting commit would also have to wait for the probe.
     """
     state = view.store.state
     if state is None or state.leader != view.me.name or state.mode is not Mode.SYNC:
@@ -102,14 +105,14 @@ def wants_probe(view: View) -> bool:
 
 
 def _unseen(view: View, holder: Watched) -> bool:
-    """The last probe that found all well began before the holder's last word."""
+    """Whether the last successful probe started before the holder's last sign of life."""
     return view.probe.passed_s is not None and view.probe.passed_s < holder.spoke_s
 
 
 def _overruled(view: View, holder: str) -> Step:
-    """Somebody else has set the names, and commits are acknowledged that the holder lacks (I2).
+    """The names were changed outside Flightmode, so the holder may lack acknowledged commits (I2).
 
-    Once that is recorded, what it waits for is ours to set again.
+    Once mode solo is recorded, Flightmode may set the names again.
     """
     removed = tuple(pair for pair in view.memory.removed if pair[0] != holder)
     memory = replace(view.memory, removed=(*removed, (holder, view.now_s)))
@@ -119,10 +122,10 @@ def _overruled(view: View, holder: str) -> Step:
 
 
 def _relieved(view: View, holder: str) -> bool:
-    """It can't take over, or is no node of flightmode.toml any more; and its place can be filled at
-    once.
+    """Whether the holder should be replaced, and another standby can replace it at once.
 
-    Before that it is held on to: it may be the only other copy there is.
+    A holder should be replaced if it can't take over or is no longer in flightmode.toml. It stays
+    until there is a replacement, because it may be the only other copy of the data.
     """
     since_s = view.memory.unfit_since_s
     unfit = since_s is not None and view.now_s - since_s >= _UNFIT_S
@@ -132,7 +135,7 @@ def _relieved(view: View, holder: str) -> bool:
 
 
 def _started_unproven(view: View) -> bool:
-    """A start lets commits through until the checkpointer has taken up the names (syncrep.c)."""
+    """After a start, commits don't wait until the checkpointer has read the names (syncrep.c)."""
     return not view.server.admits_clients and view.server.sync_since is None
 
 
@@ -151,7 +154,7 @@ def _grow(view: View) -> Step:
             view.memory,
         )
     if not view.fence.reachable:
-        # Nobody becomes promotable before the fence has a deadline, and it can't be told.
+        # The fence must have a deadline before a standby becomes promotable.
         return None
     if _proving(view) or not _holds_everything(view, candidate) or not _permission_left(view):
         return None
@@ -173,9 +176,10 @@ def wait_for_nobody(view: View) -> Step:
 
 
 def alive(view: View, name: str) -> bool:
-    """Whether the standby streams and spoke within `standby_silent_s`.
+    """Whether the standby streams and gave a sign of life within `standby_silent_s`.
 
-    When its host is silent too, less is enough: to go on alone is always safe, once recorded.
+    If its host is silent too, a shorter silence counts as a loss: mode solo is always safe once it
+    is recorded.
     """
     watched = _watched(view, name)
     if watched is None or watched.gone_s is not None:
@@ -186,7 +190,7 @@ def alive(view: View, name: str) -> bool:
 
 
 def until_lost_s(view: View) -> float:
-    """When to look again, so that the loss of the holder's host does not pass unseen."""
+    """The delay until the next iteration, short enough to notice the loss of the holder's host."""
     lost_s, state = view.policy.standby_lost_s, state_of(view)
     if state.mode is not Mode.SYNC:
         return IDLE_S
@@ -195,7 +199,7 @@ def until_lost_s(view: View) -> float:
         return SOON_S
     if lost_s <= 0 or watched is None:
         return IDLE_S
-    # Both have to be silent: heartbeats alone may be blocked for good.
+    # Heartbeats and replication must both be silent: heartbeats may be blocked permanently.
     left_s = max(
         lost_s - host_silence_s(view, state.sync[0]),
         lost_s / 2 - (view.now_s - watched.spoke_s),
@@ -204,8 +208,10 @@ def until_lost_s(view: View) -> float:
 
 
 def until_grown_s(view: View) -> float:
-    """When to look again while a standby is about to have flushed all that it is to be counted on
-    for: until that is seen, a loss of this node is a loss of what it acknowledges."""
+    """The delay until the next iteration, short while a candidate flushes the last WAL it needs.
+
+    Until the leader sees that flush, losing the leader loses the commits that it acknowledges.
+    """
     if state_of(view).mode is Mode.SYNC or view.server.sync_since is None or _proving(view):
         return IDLE_S
     candidate = _candidate(view)
@@ -219,10 +225,10 @@ def _watched(view: View, name: str) -> Watched | None:
 
 
 def _just_gone(view: View, name: str) -> bool:
-    """It streams no more, and that may be the death of the Postgres here.
+    """Whether the standby has just stopped streaming, maybe because the local PostgreSQL is dying.
 
-    Only while its last word is not old: one that comes and goes is lost after as long a silence as
-    one that stays and says nothing.
+    This holds only while its last sign of life is recent. So a standby that keeps reconnecting
+    counts as lost after the same silence as a standby that stays connected.
     """
     watched = _watched(view, name)
     if watched is None or watched.gone_s is None:
@@ -231,7 +237,7 @@ def _just_gone(view: View, name: str) -> bool:
 
 
 def _just_started(view: View) -> bool:
-    """A primary that has just come up gives its standby the time to connect again."""
+    """A primary that has just started gives its standby time to reconnect."""
     since_s = view.memory.primary_since_s
     return since_s is None or view.now_s - since_s < view.policy.standby_silent_s
 
@@ -250,7 +256,7 @@ def _fit(view: View, name: str) -> bool:
     removed_s = dict(view.memory.removed).get(name)
     since_s, stable_s = watched.since_s, view.policy.stable_for_s
     if removed_s is not None and view.now_s - removed_s < view.policy.flap_window_s:
-        # It may have streamed all the while: what ended was that commits waited for it.
+        # Count from the removal: the standby may have kept streaming while commits did not wait.
         since_s, stable_s = max(since_s, removed_s), view.policy.stable_after_flap_s
     if view.now_s - since_s < stable_s:
         return False
@@ -273,15 +279,16 @@ def _holds_everything(view: View, name: str) -> bool:
 
 
 def _proving(view: View) -> bool:
-    """The names are being set right now: what is seen of them is not proven yet."""
+    """Whether a job is setting the names now, so that their observed value is not proven yet."""
     return view.job is not None and view.job.kind == JobKind.SYNC_NAMES
 
 
 def _permission_left(view: View) -> bool:
-    """Whether there is time to learn what became of the swap that ends mode solo.
+    """Whether there is time to learn the outcome of the swap that ends mode solo.
 
-    From when it is sent the fence has a deadline (I8), and while its outcome is unknown nobody can
-    lift that: a leader that was alone would be fenced, for a standby that was never recorded (I6).
+    The fence has a deadline from the moment that swap is sent (I8), and the deadline can't be
+    lifted while the outcome is unknown. A leader in mode solo could then be fenced because of a
+    standby that was never recorded (I6).
     """
     end_s, renewed = deadline_s(view), view.renewed
     if end_s is None or renewed is None or end_s - view.now_s < _PERMISSION_LEFT_S:

@@ -1,4 +1,4 @@
-"""Whether a standby that would be copied lacks nothing but WAL, which the backups may have."""
+"""Decides whether a standby needs no clone, but only WAL that the backups may have."""
 
 from typing import Final
 

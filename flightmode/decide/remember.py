@@ -1,6 +1,6 @@
-"""Bring what is remembered up to what is seen, before anything is decided.
+"""Updates the memory from the current observations, before anything is decided.
 
-A new term clears everything but what is measured on standbys that stream now.
+A new term clears everything except the last published record and what is known of a namesake.
 """
 
 from dataclasses import replace

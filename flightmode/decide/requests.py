@@ -1,4 +1,4 @@
-"""What people ask for, other than a change of leader."""
+"""Handles people's requests, other than a change of leader."""
 
 from dataclasses import replace
 

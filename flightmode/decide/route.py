@@ -1,9 +1,9 @@
-"""Who takes writes, who takes reads: the one answer for health checks, proxies and DNS.
+"""Which nodes serve writes and reads: the single answer for health checks, proxies and DNS.
 
-Rule: writes go to the node that holds the term and whose Postgres accepts them; a node
-answers for itself by its own permission, and for others by what they last said in the
-same term.  A wrong guess about another node costs a refused connection, never a lost
-commit: safety rests on the fence and the sync set, not on routing.
+Rule: writes go to the node that holds the term and whose PostgreSQL accepts writes. A node answers
+for itself from its own permission, and for other nodes from their last report in the same term. A
+wrong guess about another node costs a refused connection, never a lost commit: safety rests on the
+fence and the sync set, not on routing.
 """
 
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""Which situation a node is in: exhaustive, the first that holds."""
+"""Classifies a node's situation. The cases are exhaustive, and the first match wins."""
 
 from enum import Enum, auto
 
@@ -9,7 +9,7 @@ from flightmode.model.view import View
 
 
 class Situation(Enum):
-    """See the file of the same name for what follows from each."""
+    """The module of the same name handles each situation (OBSERVING: `witness.py`)."""
 
     ISOLATION = auto()
     OBSERVING = auto()
@@ -21,7 +21,7 @@ class Situation(Enum):
 
 
 def situation(view: View) -> Situation:
-    """The one situation that holds."""
+    """The first situation that applies."""
     if not view.store.reachable:
         return Situation.ISOLATION
     if view.me.kind is NodeKind.WITNESS:

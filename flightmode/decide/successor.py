@@ -1,4 +1,4 @@
-"""Who could take over from this leader at once, and whether that would help."""
+"""Finds the standby that could take over at once, and decides whether a takeover would help."""
 
 from flightmode.decide.members import fresh
 from flightmode.decide.permission import state_of

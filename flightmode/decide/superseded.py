@@ -1,8 +1,9 @@
-"""etcd holds an older truth than this cluster has lived: it came from a backup.
+"""etcd holds an older state than the cluster has reached: it was restored from a backup.
 
-A fence knows the highest term that it has served, whatever etcd says.  Whoever the older
-state names may lack what was acknowledged since, so nobody is stopped, started or promoted by
-it (I2, I10): what runs goes on as far as its fence lets it, and a person has to decide.
+A fence knows the highest term that it has served, whatever etcd says. The nodes that the older
+state names may lack commits acknowledged since. So no node is stopped, started or promoted because
+of that state (I2, I10). A running server continues as long as its fence allows, and a person has to
+decide.
 """
 
 from flightmode.decide.answer import answer

@@ -1,14 +1,15 @@
-"""Whether every sign of life of the leader's host is missing here (S3.1, the fast path).
+"""Detects that every sign of life of the leader's host is missing (S3.1, the fast path).
 
-Nothing in this file makes a claim safe; that is the detach and the swap.  It keeps a claim
-from being a false alarm, so every doubt counts as a sign of life:
+Nothing in this file makes a claim safe: the detach and the swap do that. This file prevents false
+alarms, so every doubt counts as a sign of life:
 
-- heartbeats of two processes (agent, fence) over two channels (UDP, TCP), each of which was
-  heard before: what was never heard has not fallen silent;
+- a heartbeat from either process (agent, fence) over either channel (UDP, TCP). Each source must
+  have been heard before: a source that was never heard has not fallen silent;
 - a renewal of the state, which only a leader that reaches etcd can make;
-- anything that its Postgres sent to this standby, so that the death or the upgrade of an
-  agent, or a firewall, is not taken for the death of a host;
-- a gap in our own listening: who slept can't say that others were silent.
+- anything that the leader's PostgreSQL sent to this standby, so that a dead agent, an agent upgrade
+  or a firewall is not mistaken for a dead host;
+- a gap in this node's own listening: a node that was not listening can't say that others were
+  silent.
 """
 
 from flightmode.decide.answer import IDLE_S, SOON_S
@@ -19,7 +20,7 @@ _UNHEARD_S = 10.0
 
 
 def silence_s(view: View) -> float | None:
-    """For how long nothing of the leader's host was heard; None: this node can't tell."""
+    """How long the leader's host has been silent; None: this node can't tell."""
     state, listening = view.store.state, view.listening
     if view.policy.suspect_after_s <= 0 or state is None or not view.store.reachable:
         return None
@@ -27,7 +28,7 @@ def silence_s(view: View) -> float | None:
         return None
     database = view.me.kind is NodeKind.DATABASE
     if database and view.now_s - listening.since_s < max(view.policy.ttl_s, state.ttl_s):
-        # What this agent promised in an earlier life is over by then, as on the slow path.
+        # Wait one ttl, as on the slow path, so that an earlier agent process's promise has expired.
         return None
     heard = listening.of(state.leader)
     beats = None if heard is None else heard.all_known
@@ -42,7 +43,7 @@ def silence_s(view: View) -> float | None:
 
 
 def host_silence_s(view: View, node: str) -> float:
-    """For how long no heartbeat of that host was heard; 0: it was, or this node can't tell."""
+    """How long ago that host's last heartbeat arrived; 0: just now, or this node can't tell."""
     heard = view.listening.of(node)
     beats = None if heard is None else heard.all_known
     if beats is None or view.listening.since_s is None:
@@ -51,7 +52,7 @@ def host_silence_s(view: View, node: str) -> float:
 
 
 def suspects(view: View) -> int | None:
-    """The term whose leader's host this node takes for lost."""
+    """The current term, if this node considers the leader's host lost."""
     silent_s, state = silence_s(view), view.store.state
     if state is None or silent_s is None or silent_s < view.policy.suspect_after_s:
         return None
@@ -59,7 +60,7 @@ def suspects(view: View) -> int | None:
 
 
 def deaf_to(view: View) -> str | None:
-    """Why a loss of the leader's host could not be noticed here before the ttl, for people."""
+    """A message on why this node could not detect the loss of the leader's host before the ttl."""
     state, listening = view.store.state, view.listening
     if view.policy.suspect_after_s <= 0 or state is None or state.leader == view.me.name:
         return None
@@ -81,9 +82,9 @@ def deaf_to(view: View) -> str | None:
 
 
 def unheard(view: View) -> str | None:
-    """Why an outage of etcd would stop the writes, for people: no promise reaches the leader (S6).
+    """A warning that an etcd outage would stop writes, because no promise reaches the leader (S6).
 
-    It renews, so its host is there, and no heartbeat of it has come for long.
+    The leader renews, so its host is up, but none of its heartbeats has arrived for a long time.
     """
     state = view.store.state
     if state is None or view.me.name not in state.sync:
@@ -95,7 +96,7 @@ def unheard(view: View) -> str | None:
 
 
 def second_observer(view: View) -> str | None:
-    """Another node that says the same of this term, and said so just now."""
+    """Another node that also suspects the leader of this term, and has just reported so."""
     state = view.store.state
     fresh_s = min(view.policy.member_fresh_s, 2 * view.policy.renew_every_s)
     for seen in view.store.members:
@@ -109,7 +110,7 @@ def second_observer(view: View) -> str | None:
 
 
 def until_suspicion_s(view: View) -> float:
-    """When to look again, so that a silence is noticed when it is long enough."""
+    """The delay until the next iteration, timed to notice as soon as a silence is long enough."""
     silent_s = silence_s(view)
     if silent_s is None:
         return IDLE_S

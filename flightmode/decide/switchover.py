@@ -1,10 +1,11 @@
-"""A planned change of leader (S7), on the leader's side.
+"""The leader's side of a planned change of leader (S7).
 
-Checkpoint -> wait until the target has nearly caught up, while writes go on -> the proxies hold,
-and what is under way ends -> stop Postgres cleanly -> see that the target has flushed the shutdown
-checkpoint -> swap the state to the target.  The target is promotable all the while, so the old
-leader's death in the middle is an ordinary failover.  A step that fails brings Postgres back up
-where it was.
+Checkpoint -> wait until the target has nearly caught up, while writes continue -> the proxies hold
+clients, and running transactions end -> stop PostgreSQL cleanly -> verify that the target has
+flushed the shutdown checkpoint -> swap the state to the target.
+
+The target stays promotable throughout, so if the old leader dies midway, an ordinary failover
+follows. If a step fails, PostgreSQL starts again on the old leader.
 """
 
 from dataclasses import replace
@@ -30,9 +31,9 @@ from flightmode.model.member import NO_FENCE
 from flightmode.model.server import DataDirectory, Role, Run
 from flightmode.model.view import JobKind, View
 
-# What has been written since a checkpoint of so long ago would hold up the stop.
+# After this long, checkpoint again: the writes since the last checkpoint would slow down the stop.
 _STALE_S = 15.0
-# What a standby says so long after its connection has ended is of after that.
+# A standby's report that arrives this long after its connection ended reflects its final state.
 _LAST_WORD_S = 0.3
 
 
@@ -66,7 +67,7 @@ def _checkpoint(view: View, request: Request) -> Decision:
 
 
 def _refusal(view: View, request: Request) -> str | None:
-    """Why the switchover can't be begun; None: it can."""
+    """Why the switchover can't start; None: it can."""
     state = state_of(view)
     if state.pause is not None:
         return "the cluster is paused; run `flightmode resume` first"
@@ -109,7 +110,7 @@ def _after_checkpoint(view: View, request: Request) -> Decision | None:
 
 
 def _catching_up(view: View, request: Request) -> Decision | None:
-    """Until then writes go on: what the target lacks when they stop is what clients wait for."""
+    """Writes continue while the target catches up: clients wait for any lag left at the stop."""
     refusal, target = _refusal(view, request), _target(view, request)
     if refusal is not None:
         return _refused(view, request, refusal)
@@ -142,7 +143,7 @@ def _refused(view: View, request: Request, why: str) -> Decision:
 
 
 def _stopping(view: View, request: Request) -> Decision | None:
-    """Postgres is still up: the stop is under way, or it was undone and the request is over."""
+    """PostgreSQL is still up: either the stop is in progress, or it failed and the request ends."""
     result = view.result(JobKind.STOP)
     if view.job is None and result is not None and result.ended_s >= view.memory.task_since_s:
         why = result.error or "PostgreSQL came up again here; the switchover was abandoned"
@@ -154,7 +155,7 @@ def _stopping(view: View, request: Request) -> Decision | None:
 
 
 def stopping(view: View) -> Decision | None:
-    """Postgres takes no connections any more, and sends the target the last of its WAL."""
+    """PostgreSQL no longer accepts connections, and sends the last of its WAL to the target."""
     request = asked(view, RequestKind.SWITCHOVER)
     mine = request is not None and view.memory.task == request.id
     ends = view.job is not None and view.job.kind == JobKind.STOP
@@ -169,7 +170,7 @@ def _until_stopped(view: View, request: Request) -> Decision:
 
 
 def stopped(view: View) -> Decision | None:
-    """The steps once Postgres is down: prove, then give the term away; or start again."""
+    """PostgreSQL is down: prove that the target has all WAL and give it the term, or restart."""
     request = asked(view, RequestKind.SWITCHOVER)
     mine = request is not None and view.memory.task == request.id
     if request is None or not mine or view.memory.task_stage != "stop":
@@ -190,7 +191,7 @@ def stopped(view: View) -> Decision | None:
 
 
 def _cut_off(view: View, target: str) -> bool:
-    """It has said since Postgres ended that it gets no more: what it lacks can't come now."""
+    """Whether the target reported after the stop that it isn't streaming: no more WAL can come."""
     result = view.result(JobKind.STOP)
     seen = next((seen for seen in view.store.members if seen.member.name == target), None)
     if result is None or seen is None or seen.member.streaming:
@@ -223,11 +224,12 @@ def _give_away(view: View, request: Request, target: str) -> Decision:
 
 
 def take_back(view: View, data: DataDirectory) -> Decision | None:
-    """The target has died before it took the term up: nobody was promoted in it, nor will be.
+    """The target died before it accepted the term, so no node was or will be promoted in that term.
 
-    Its own swap and this one compare with the same revision, so one of the two wins; and so does
-    one of two of ours: where the first has an unknown outcome, this is what settles it.  Postgres
-    ended cleanly here: what was acknowledged is all here, and nothing was since.
+    The target's swap and this swap compare with the same revision, so only one of them wins. The
+    same holds for two swaps of ours: if the first has an unknown outcome, the second settles it.
+    PostgreSQL stopped cleanly here, so this node has every acknowledged commit, and no commit was
+    acknowledged since.
     """
     state = state_of(view)
     mine = state.given and state.previous == view.me.name
@@ -253,7 +255,7 @@ def take_back(view: View, data: DataDirectory) -> Decision | None:
 
 
 def _undo(view: View, request: Request, why: str) -> Decision:
-    """Back to where it was: Postgres starts here again, and the request ends with the reason."""
+    """Undo the switchover: start PostgreSQL here again, and fail the request with the reason."""
     memory = replace(view.memory, task=None, task_stage="", crashed=False)
     finish = FinishRequest(request, False, f"{why}; Postgres was started again on {view.me.name}")
     actions: list[FinishRequest | StartPostgres] = [finish]

@@ -1,9 +1,9 @@
-"""Keeps etcd below its quota: beyond it etcd refuses writes, and nobody can take over.
+"""Keeps etcd below its quota: above it etcd refuses writes, and no standby can take over.
 
-etcd forgets old revisions by itself (`config/etcd.py`), which leaves gaps in the members' files.  A
-member that closes its gaps answers nobody for a moment.  So that is done while every member
-answers, to one at a time, and never to the one that leads etcd: another one leads it first.  An
-etcd that is full can't wait for a member that is away, or for a primary.
+etcd compacts old revisions by itself (`config/etcd.py`), which leaves gaps in the members' files. A
+member does not answer while it defragments. So members defragment one at a time, and only while all
+of them answer. etcd's leader never does: it hands its leadership to another member first. A full
+etcd can't wait for an absent member or for a primary.
 """
 
 from dataclasses import dataclass

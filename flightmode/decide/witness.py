@@ -1,4 +1,4 @@
-"""A witness has no database: it publishes that it is there, and watches."""
+"""A witness has no database: it only publishes that it is alive, and observes."""
 
 from flightmode.decide.answer import answer
 from flightmode.decide.suspicion import suspects, until_suspicion_s

@@ -1,4 +1,4 @@
-"""Every verb as a sentence for people: in `flightmode why`, in a replay, in the API."""
+"""Describes each action in a sentence, for `flightmode why`, replays and the API."""
 
 from typing import Final, assert_never
 

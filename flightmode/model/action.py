@@ -1,8 +1,8 @@
-"""Every verb of the system: a closed union of values.
+"""Every action that the system can take, as a closed union of values.
 
-Each carries the term it was decided in; the executor (`agent/act.py`) checks its
-precondition again before carrying it out, and each may be repeated safely.
-Order written in capitals is part of the contract.
+Most actions carry the term in which they were decided. The executor (`agent/act.py`) checks an
+action's precondition again before it runs the action. Every action is safe to repeat. An order
+written in capitals is part of the contract.
 """
 
 from dataclasses import dataclass
@@ -32,7 +32,7 @@ Purpose = Literal[
 
 @dataclass(frozen=True, slots=True)
 class SwapState:
-    """Compare-and-swap the `state` key: the one act by which roles change (I4)."""
+    """Compare-and-swap the `state` key: the only action that changes roles (I4)."""
 
     purpose: Purpose
     expected_revision: int
@@ -42,21 +42,21 @@ class SwapState:
 
 @dataclass(frozen=True, slots=True)
 class Publish:
-    """Write what this node says of itself."""
+    """Write this node's member record."""
 
     member: Member
 
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """Write down a request as a person would; nothing, if one of its kind is open."""
+    """File a request as a person would. Does nothing if a request of that kind is open."""
 
     request: Request
 
 
 @dataclass(frozen=True, slots=True)
 class FinishRequest:
-    """Remove a request and say how it ended."""
+    """Remove a request and record its outcome."""
 
     request: Request
     ok: bool
@@ -76,7 +76,7 @@ class ExtendFence:
 
 @dataclass(frozen=True, slots=True)
 class LiftFence:
-    """No deadline: nobody else can be promoted (I6).
+    """Remove the deadline, because no other node can be promoted (I6).
 
     Only AFTER a swap that records mode solo was confirmed (S2).
     """
@@ -86,7 +86,7 @@ class LiftFence:
 
 @dataclass(frozen=True, slots=True)
 class FencePostgres:
-    """Stop Postgres at once (SIGQUIT, then SIGKILL of all of it): another node leads."""
+    """Stop PostgreSQL at once (SIGQUIT, then SIGKILL to all its processes): another node leads."""
 
     term: int
     why: str
@@ -94,10 +94,10 @@ class FencePostgres:
 
 @dataclass(frozen=True, slots=True)
 class StartPostgres:
-    """Start Postgres through the fence; a job.
+    """Start PostgreSQL through the fence; a job.
 
-    As a primary only with `term` ours and fresh, with `deadline_s` (None: solo, no
-    deadline), and closed to clients (S8).
+    A primary starts only if this node holds `term` and the term is fresh. It starts with
+    `deadline_s` (None: mode solo, no deadline), and closed to clients (S8).
     """
 
     role: Role
@@ -109,13 +109,13 @@ class StartPostgres:
 
 @dataclass(frozen=True, slots=True)
 class Sending:
-    """The connection over which the node that takes over gets the last of the WAL."""
+    """The replication connection that sends the last WAL to the node that takes over."""
 
     to: str
     pid: int
-    """Of its walsender."""
+    """The pid of its walsender."""
     most_s: float
-    """How long it may last at most, also while it goes on."""
+    """The longest time that the connection may stay open, even while it makes progress."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,23 +126,23 @@ class StopPostgres:
     fast: bool
     patience_s: float
     settle_s: float = 0.0
-    """Before that, clients' transactions may take so long to end: the proxies begin no more."""
+    """How long open transactions get to finish before the stop. The proxies start no new ones."""
     sending: Sending | None = None
-    """That connection does not end after `patience_s`, but when its node gets no more by it."""
+    """This connection outlasts `patience_s`, and ends when its standby stops making progress."""
 
 
 @dataclass(frozen=True, slots=True)
 class KillRemnants:
-    """SIGKILL what a dead postmaster left behind."""
+    """SIGKILL the processes that a dead postmaster left behind."""
 
     term: int
 
 
 @dataclass(frozen=True, slots=True)
 class Detach:
-    """Clear primary_conninfo and reload, so that no commit is acknowledged here any more.
+    """Clear primary_conninfo and reload, so that this standby confirms no more commits.
 
-    The receiver may outlive the reload: it MUST be seen gone BEFORE a claim (S3, I3).
+    The WAL receiver may outlive the reload: it MUST be seen to be gone BEFORE a claim (S3, I3).
     """
 
     term: int
@@ -160,7 +160,7 @@ class Follow:
 class Promote:
     """Make the running standby the primary of `term`.
 
-    The term MUST be ours in the store and the fence armed or lifted for it BEFORE (I1).
+    BEFORE that, this node MUST hold the term in etcd, with the fence armed or lifted for it (I1).
     """
 
     term: int
@@ -176,14 +176,14 @@ class SetSyncNames:
 
 @dataclass(frozen=True, slots=True)
 class Admit:
-    """Let clients in (pg_hba).  Only when every commit they could see is held as recorded (S8)."""
+    """Accept clients (pg_hba), only once the recorded sync set holds every visible commit (S8)."""
 
     term: int
 
 
 @dataclass(frozen=True, slots=True)
 class Prepare:
-    """On a running primary: our roles, settings and slots for `slots`; a job, may be repeated."""
+    """Set up our roles, settings and `slots` on a running primary; a job, safe to repeat."""
 
     term: int
     slots: tuple[str, ...]
@@ -198,7 +198,7 @@ class Checkpoint:
 
 @dataclass(frozen=True, slots=True)
 class ApplySettings:
-    """Render the settings again and reload; a job, which fails where Postgres takes them not."""
+    """Render the settings again and reload; a job, which fails if PostgreSQL rejects them."""
 
     term: int
 
@@ -218,9 +218,9 @@ class Clone:
 
 @dataclass(frozen=True, slots=True)
 class Refill:
-    """Get from the backups the WAL that `leader` no longer has; the data stay as they are; a job.
+    """Fetch from the backups the WAL that `leader` no longer has, and keep the data; a job.
 
-    This is no copy: a directory that did not fit `leader`'s history does not fit it afterwards.
+    This is not a clone: a directory that did not fit `leader`'s history still does not fit it.
     """
 
     term: int
@@ -229,7 +229,7 @@ class Refill:
 
 @dataclass(frozen=True, slots=True)
 class Rewind:
-    """Take this data directory back to where it parted from `leader`'s history (S9); a job."""
+    """Rewind this data directory to where it diverged from `leader`'s history (S9); a job."""
 
     term: int
     leader: str

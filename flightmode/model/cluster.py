@@ -1,7 +1,7 @@
-"""What the cluster has agreed on: the one `state` key, and what people ask of it.
+"""The cluster's agreed state (the single `state` key), and the requests that people make.
 
-Invariants I1, I4: leader, term, mode and sync set change only together, by one
-compare-and-swap on this one value.
+Invariants I1, I4: leader, term, mode and sync set change only together, by one compare-and-swap on
+this one value.
 """
 
 from dataclasses import dataclass
@@ -17,12 +17,12 @@ class Mode(StrEnum):
     SYNC = "sync"
     """Only when a node of `ClusterState.sync` has flushed it."""
     SOLO = "solo"
-    """By the leader alone; nobody else is promotable."""
+    """By the leader alone; no other node is promotable."""
 
 
 @dataclass(frozen=True, slots=True)
 class Handover:
-    """The leader's Postgres is stopped, and stays so until this is withdrawn: `to` may claim."""
+    """Invites `to` to claim. The leader's PostgreSQL stays stopped until this is withdrawn."""
 
     to: str
     why: str
@@ -30,7 +30,7 @@ class Handover:
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """Until then no change of role and no fencing (I7).  Ends by itself."""
+    """No role changes and no fencing until `until_wall_s` (I7). A pause ends by itself."""
 
     until_wall_s: float
     asked_by: str
@@ -45,37 +45,37 @@ class ClusterState:
     leader: str
     mode: Mode
     sync: tuple[str, ...]
-    """Holders of every acknowledged commit besides the leader: the promotable nodes, sorted."""
+    """The standbys that hold every acknowledged commit, and are therefore promotable; sorted."""
     renewal: int
-    """Bumped by the leader every `renew_every_s`; others time its changes with their own clocks."""
+    """Incremented by the leader every `renew_every_s`. Other nodes time it on their own clocks."""
     reason: str
     """Why this term began."""
     since_wall_s: float
     previous: str | None = None
-    """Who led the term before."""
+    """The leader of the previous term."""
     handover: Handover | None = None
     pause: Pause | None = None
     crashes_wall_s: tuple[float, ...] = ()
-    """When a leader last handed over because its Postgres died (S10's guard); bounded."""
+    """The last few times that a leader handed over after a crash (S10's crash-loop guard)."""
     ttl_s: float = 0.0
-    """How long the leader's silence has to last before anybody takes over, if that is longer than
-    their own: no permission of the leader outlives it (0: of a version that did not say)."""
+    """How long the leader must be silent before a takeover, if longer than the standby's own ttl.
+    No permission of the leader lasts longer (0: written by a version without this field)."""
     passed_over: tuple[str, ...] = ()
-    """Nodes that a forced failover did not choose, the old leader first of all, sorted: what they
-    hold of acknowledged commits may be nowhere else, so they come back by a copy beside the old
+    """The nodes that a forced failover did not choose, above all the old leader; sorted. They may
+    hold the only copy of some acknowledged commits. So they rejoin by a clone beside the old
     directory, never by a rewind (I10)."""
     given: bool = False
-    """A switchover gave the term to the leader, which has not taken it up: nobody is promoted in it
-    before a swap of the leader's own has cleared this, and until then `previous` may take the term
-    back (S7).  A version that does not know it clears it with whatever it swaps."""
+    """A switchover gave this term to the leader, which has not accepted it yet. The leader must
+    clear this flag by its own swap before it promotes. Until then, `previous` may take the term
+    back (S7). A version without this field clears it with any swap."""
 
 
 DISK_FULL: Final = "whose disk is full"
-"""Behind the name of a node that asks for a switchover by itself."""
+"""Follows the name of a node that requests a switchover by itself."""
 
 
 def is_planned(reason: str) -> bool:
-    """Whether a person has asked for that change of leader."""
+    """Whether a person requested the change of leader that has this reason."""
     return "switchover" in reason and DISK_FULL not in reason
 
 
@@ -89,7 +89,7 @@ class HistoryEntry:
     reason: str
     wall_s: float
     lsn: Lsn | None
-    """Where the new leader stood when it took over."""
+    """The new leader's WAL position when it took over."""
 
 
 class RequestKind(StrEnum):
@@ -107,7 +107,7 @@ class RequestKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A wish with an expiry, kept at `requests/<kind>` or `requests/<kind>/<node>`."""
+    """A request with an expiry, kept at `requests/<kind>` or `requests/<kind>/<node>`."""
 
     id: str
     kind: RequestKind
@@ -116,9 +116,9 @@ class Request:
     asked_by: str
     expires_wall_s: float
     until_wall_s: float | None = None
-    """For a pause: until when."""
+    """For a pause: when it ends."""
     standby_only: bool = False
-    """Not if the node leads by the time that it would begin."""
+    """Refuse the request if the node has become the leader before the work starts."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,16 +8,16 @@ from flightmode.model.memory import Memory
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """The answer of `decide`."""
+    """The result of `decide`."""
 
     rule: str
-    """The situation's name, stable: "leading: renew", "following: claim", …"""
+    """The stable name of the rule that applied: "leading: serve", "following: claim", …"""
     why: str
     """One sentence for a person at 3 a.m."""
     actions: tuple[Action, ...]
-    """In this order; when one fails, the ones after it are left out."""
+    """Run in this order. If an action fails, the rest are skipped."""
     memory: Memory
     wake_s: float
-    """Look again after so long even when nothing happens."""
+    """The delay until the next iteration, unless an event wakes the loop earlier."""
     problem: str | None = None
     """`CODE: text` when a person is needed."""

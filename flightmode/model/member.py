@@ -1,4 +1,4 @@
-"""What one node publishes of itself at `members/<node>`, and how others see it."""
+"""The record that a node publishes at `members/<node>`, and how other nodes see it."""
 
 from dataclasses import dataclass
 from enum import StrEnum
@@ -10,10 +10,10 @@ from flightmode.model.survey import Readiness
 from flightmode.model.timeline import History
 
 OPERATOR: Final = "operator"
-"""The name on the certificate of whoever runs the cluster; no application's host has it."""
+"""The name on the cluster operator's certificate. No application host has this name."""
 
 NO_FENCE = "none"
-"""The `fence_level` of a node whose fence does not answer: it promotes, starts and ends nothing."""
+"""The `fence_level` of a node whose fence does not answer. It can't promote, start or stop."""
 
 
 class NodeKind(StrEnum):
@@ -23,7 +23,7 @@ class NodeKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A node as flightmode.toml has it."""
+    """A node as configured in flightmode.toml."""
 
     name: str
     kind: NodeKind
@@ -36,13 +36,13 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """What a node says of itself."""
+    """A node's report about itself."""
 
     name: str
     kind: NodeKind
     version: str
     machine: str
-    """The host's machine id: two agents must not carry one name (R45)."""
+    """The host's machine id, to detect two agents with the same name (R45)."""
     term: int
     """The term it last saw."""
     run: Run
@@ -56,34 +56,34 @@ class Member:
     admits_clients: bool
     job: str | None
     problem: str | None
-    """`CODE: text` of what keeps the node from doing its part, if anything does."""
+    """`CODE: text` of the problem that keeps the node from doing its job, if any."""
     disk_free: float
     fence_level: str
     pending_restart: tuple[str, ...]
     warnings: tuple[str, ...] = ()
     suspects: int | None = None
-    """The term whose leader's host this node has lost every sign of life of (S3.1)."""
+    """The current term, if this node misses every sign of life of the leader's host (S3.1)."""
     takes_up: bool = False
-    """It takes up a term that it was given by a swap, before it promotes (`ClusterState.given`);
-    False: it is of a version that promotes at once, so nobody could safely take the term back."""
+    """The node accepts a given term by a swap before it promotes (`ClusterState.given`). False: its
+    version promotes at once, so the term could not be taken back safely."""
     fence_term: int = 0
-    """The highest term that its fence has served: no state of an earlier one is the newest."""
+    """The highest term that its fence has served. A state with a lower term is outdated."""
     parting: bool = False
-    """It is a primary that is about to be stopped on purpose: nothing is to be begun there."""
+    """The node's primary is about to be stopped on purpose: start no new work there."""
     oldest_wal: Lsn = NOWHERE
-    """No standby whose own WAL ends before that can go on from this node."""
+    """A standby whose WAL ends before this position can't stream from this node."""
     readiness: Readiness | None = None
-    """None: nothing was found out within the last minute, or it is of a version that does not."""
+    """None: there is no result from the last minute, or the node's version does not report it."""
     certificate_ends_wall_s: float | None = None
     wall_s: float | None = None
-    """Its clock, in whole seconds, when this was written."""
+    """The node's wall clock when it wrote this record, in whole seconds."""
     replaced: tuple[str, ...] = ()
-    """Directories that hold its data of before a copy took their place (I10)."""
+    """Directories that hold the node's old data, which a clone has replaced (I10)."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberSeen:
-    """A member's record, with when its last change was first seen on the own clock."""
+    """A member's record, and when this node first saw its last change (own clock)."""
 
     member: Member
     revision: int

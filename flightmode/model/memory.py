@@ -8,24 +8,24 @@ from flightmode.model.member import Member
 
 @dataclass(frozen=True, slots=True)
 class Watched:
-    """A standby that streams from us: since when without a break, and when it last spoke."""
+    """A streaming standby: since when it has streamed without a break, and its last reply."""
 
     name: str
     since_s: float
     spoke_s: float
     marker: str
-    """Of its last reply."""
+    """The `reply_marker` of its last reply."""
     flushed: Lsn
-    """The furthest that it has said."""
+    """The highest flush position that it has reported."""
     pid: int
-    """Of the walsender that serves it: another one is another connection."""
+    """The pid of its walsender. A different pid means a new connection."""
     gone_s: float | None = None
-    """It streams no more, as the look that began then saw for the first time."""
+    """The start of the iteration that first saw it no longer streaming."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pace:
-    """How fast the target of a switchover gets on: where it was at `since_s`, and before that."""
+    """A switchover target's progress: its positions at `since_s`, and its speed until then."""
 
     since_s: float
     flushed: Lsn
@@ -37,57 +37,57 @@ class Pace:
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """All of it may be lost at a restart of the agent without harm to safety."""
+    """An agent restart may lose all of this without harm to safety."""
 
     term: int = 0
-    """The term that the rest of this value belongs to; a new term clears it."""
+    """The term of the other fields. A new term clears all but `published*` and `namesake*`."""
     primary_since_s: float | None = None
     """Since when Postgres has been seen running here as this term's primary."""
     crashed: bool = False
-    """It ran as this term's primary and died: a promotable standby is asked to take over."""
+    """PostgreSQL ran as this term's primary and died: a standby is asked to take over."""
     fenced: bool = False
-    """… and the fence's permission was over when it died: nobody here wanted it to be down."""
+    """… and the fence's permission had expired when it died: this node did not want it stopped."""
     promoting_since_s: float | None = None
     promote_asked: bool = False
     """This agent may have asked Postgres to promote in this term: it may yet become a primary."""
     standing_at: Lsn | None = None
     standing_since_s: float | None = None
-    """Since when a standby that was asked to promote has replayed no more than that."""
+    """Since when replay has stayed at `standing_at`, after a promotion was requested."""
     unguarded_since_s: float | None = None
-    """Since when the fence does not answer, while a standby here is to be promoted."""
+    """Since when the fence has not answered, while the local standby waits to be promoted."""
     starting_since_s: float | None = None
     dying_since_s: float | None = None
-    """Since when Postgres is dead, or was killed, and something of it is not gone."""
+    """Since when PostgreSQL has been dead or killed, while some of its processes remain."""
     started_anew_s: float | None = None
-    """When a Postgres that hung was last ended for a start in its place."""
+    """When a hung PostgreSQL was last stopped for a restart in place."""
     offered_since_s: float | None = None
     watched: tuple[Watched, ...] = ()
     removed: tuple[tuple[str, float], ...] = ()
-    """Standbys that were taken out of the sync set, and when: a flap has to wait (S2)."""
+    """Standbys removed from the sync set, and when. A flapping standby must wait longer (S2)."""
     unfit_since_s: float | None = None
-    """Since when the standby that commits wait for could not take over."""
+    """Since when the sync standby has been unable to take over."""
     overruled: bool = False
-    """Somebody else's synchronous_standby_names holds, and not ours."""
+    """A synchronous_standby_names set outside Flightmode overrides ours."""
     admit_from: Lsn | None = None
-    """A primary started closed: clients come in once a holder has flushed this position (S8)."""
+    """A primary starts closed to clients, and opens once the sync standby has flushed this (S8)."""
     moved_out_s: float | None = None
     """When this node last asked for a switchover because its disk is full."""
     task: str | None = None
     """The id of the request that is being carried out here …"""
     task_since_s: float = 0.0
     task_stage: str = ""
-    """… and how far: "checkpoint", "catch up", "stop", "start", "settings"."""
+    """… and its stage: "checkpoint", "catch up", "stop", "clone", "settings"."""
     pace: Pace | None = None
-    """While a switchover waits for its target."""
+    """Set while a switchover waits for its target."""
     namesake: str | None = None
     """The machine that was last seen to write under this node's name …"""
     namesake_s: float | None = None
-    """… and when; the silence of etcd does not count."""
+    """… and when. Time during which etcd is unreachable does not count."""
     published: Member | None = None
     published_s: float = -1e9
     wal_heard_s: float | None = None
     """When the leader's Postgres last sent this standby anything (S3.1's veto)."""
     wal_seen: Lsn = NOWHERE
-    """How far this standby's WAL went when it was last looked at."""
+    """This standby's WAL position at the last observation."""
     astray_since_s: float | None = None
-    """Since when this standby should stream and does not."""
+    """Since when this standby has not been streaming although it should."""

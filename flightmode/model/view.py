@@ -15,11 +15,11 @@ from flightmode.model.survey import NOT_SURVEYED, Survey
 
 @dataclass(frozen=True, slots=True)
 class StoreView:
-    """What is known of the store's content, and how well."""
+    """What this node knows of etcd's content, and how reliable that knowledge is."""
 
     reachable: bool
-    """The last linearizable read was answered, and etcd takes writes; all the rest is as of the
-    last answer."""
+    """The last linearizable read was answered, and etcd accepts writes. All other fields date from
+    the last answer."""
     read_s: float
     """When the last answered read was *sent* (own clock)."""
     state: ClusterState | None
@@ -28,26 +28,26 @@ class StoreView:
     state_changed_s: float
     """When this revision was first seen (own clock): S3's slow path counts from here."""
     in_doubt: int | None
-    """The revision that a swap of unknown outcome compared with, while `state_revision` is still
-    that one: the swap may yet be carried out, so nothing may be built on its absence (S1)."""
+    """The revision that a swap of unknown outcome compared with, as long as `state_revision` still
+    equals it. The swap may still be applied, so no decision may assume that it failed (S1)."""
     members: tuple[MemberSeen, ...] = ()
     requests: tuple[Request, ...] = ()
     first_read_s: float | None = None
     """When this agent's first answered read was sent."""
     unreadable: tuple[str, ...] = ()
     """Keys of members and requests that this version cannot read, without the cluster's prefix.
-    They are passed over: a newer version wrote them, or nobody of ours."""
+    They are ignored: a newer version or another program wrote them."""
     saw_change: bool = False
-    """The state has changed since this agent's first look: what an earlier life of it swapped
-    can no longer be carried out."""
+    """The state has changed since this agent's first read, so no swap of an earlier agent process
+    can still be applied."""
     saw_term_begin: bool = False
-    """An answer since this agent started was of an earlier term: no swap from before its start
-    can have compared with a revision of this one."""
+    """This agent has seen an earlier term, so no swap from before its start can have compared with
+    a revision of the current term."""
     answers_since_s: float = 0.0
-    """When it last began to answer (own clock): before that nobody could have renewed."""
+    """When etcd last resumed answering (own clock). No leader could have renewed before that."""
     refuses_since_s: float | None = None
-    """It answers reads, and nothing in it has changed since then (own clock), although every node
-    writes each second: it takes no writes.  Then it counts as one that does not answer."""
+    """Since when (own clock) etcd has answered reads without any change, although every node writes
+    each second. It is refusing writes, and counts as unreachable."""
 
     def member(self, name: str) -> Member | None:
         return next((seen.member for seen in self.members if seen.member.name == name), None)
@@ -55,13 +55,13 @@ class StoreView:
 
 @dataclass(frozen=True, slots=True)
 class Renewed:
-    """The last swap of ours that the store confirmed while we led in `term`."""
+    """This node's last swap that etcd confirmed while the node led `term`."""
 
     term: int
     sent_s: float
     """When that swap was *sent*: permission counts from here (I8)."""
     solo: bool
-    """It recorded mode solo."""
+    """That swap recorded mode solo."""
 
 
 class JobKind:
@@ -102,7 +102,7 @@ class JobResult:
 
     @property
     def code(self) -> str | None:
-        """Of the error: that of its class."""
+        """The code of the error's class."""
         return None if self.error is None else self.error.partition(":")[0]
 
 
@@ -115,7 +115,7 @@ class View:
     wall_s: float
     """Unix time: for people, and for expiries that people gave."""
     looked_s: float
-    """When the look at what runs here began; `now_s` is after the store's answer (own clock)."""
+    """When the local observation began (own clock). `now_s` is taken after etcd's answer."""
     me: Node
     machine: str
     version: str
@@ -129,28 +129,28 @@ class View:
     """The last result of each kind of job."""
     memory: Memory
     listening: Listening = NOT_LISTENING
-    """Heartbeats of the other nodes.  They inform and never make anything safe (S3)."""
+    """Heartbeats of the other nodes. They are only hints: safety never rests on them (S3)."""
     probe: Probe = NOT_PROBED
     leased: Leased | None = None
     """The promotable standby's promise to this leader (S6)."""
     granted_until_s: float = -1e9
-    """Until then this node has promised the leader not to claim (S6)."""
+    """This node has promised the leader not to claim before this time (S6)."""
     ending: bool = False
-    """This agent is about to end, as for another version: the next one goes by what it renews."""
+    """This agent is about to exit, as in an upgrade. The next agent relies on its last renewal."""
     certificate_ends_s: float | None = None
-    """By the wall clock; None: it has none."""
+    """When this node's certificate expires (wall clock); None: it has no certificate."""
     authority_ends_s: float | None = None
-    """The same of the certificate that has signed it."""
+    """When the CA certificate that signed it expires."""
     survey: Survey = NOT_SURVEYED
     store_room: StoreRoom = NOT_MEASURED
     """How full etcd is."""
 
     @property
     def counted_s(self) -> float:
-        """From when every deadline that follows from this counts: the sendings that allow them.
+        """This view's deadlines count from here: when the renewal or promise request was sent.
 
-        A promise that is over allows none.  It may be of before a jump of the clocks that only the
-        fence has seen, and that would then take no deadline ever again.
+        An expired promise allows no deadline, so it is left out. It may predate a clock jump that
+        only the fence has seen, and the fence would then refuse every later deadline.
         """
         sent = [] if self.renewed is None else [self.renewed.sent_s]
         if self.leased is not None and self.now_s < self.leased.sent_s + self.leased.for_s:

@@ -27,7 +27,7 @@ LOOK_WITHIN_S = 120.0
 STEP_WITHIN_S = 900.0
 LASTS_WITHIN_S = 7 * 86400.0
 TOLD_AFTER_S = 1.0
-"""A step that takes longer is told of before it has ended: people wait for it."""
+"""A step that takes longer is reported while it still runs, because a person is waiting."""
 _TAIL = 1200
 
 
@@ -36,7 +36,7 @@ T = TypeVar("T")
 
 
 async def look(remote: Remote, wanted: Wanted) -> tuple[Facts, Clock]:
-    """What the host has, and how its clock stands to ours.  Raises HostRefused, HostUnreachable."""
+    """The host's facts, and its clock's offset from ours. Raises HostRefused, HostUnreachable."""
     asked_s = time.time()
     answer = await remote.run(script(wanted), within_s=LOOK_WITHIN_S)
     answered_s = time.time()
@@ -44,7 +44,7 @@ async def look(remote: Remote, wanted: Wanted) -> tuple[Facts, Clock]:
     if facts is None:
         raise HostRefused(f"could not inspect {wanted.name}: {answer.err.strip()[-_TAIL:]}")
     ahead = Ahead(facts.clock_s - answered_s, facts.clock_s - asked_s)
-    # Only where it matters: the question starts a service there.
+    # Ask only if the clocks differ: the query starts a service on the host.
     said = (await remote.run(SYNCHRONISED, within_s=LOOK_WITHIN_S)).out if ahead.differs else ""
     return facts, Clock(wanted.name, ahead, synchronised=said.strip() == "yes")
 
@@ -57,15 +57,14 @@ async def plan_all(
     *,
     fence_too: bool = False,
 ) -> list[Plan]:
-    """What to do on each.  Without a release each host keeps the Flightmode that it has, and has
-    one.
+    """Plan every host. Without a release, each host must have Flightmode and keeps its version.
 
-    Raises HostUnfit with the problems of all hosts at once, also with those that one host makes
+    Raises HostUnfit with the problems of all hosts at once, including problems that one host causes
     for another.
     """
     found = await asyncio.gather(*(look(remotes[each.name], each) for each in hosts))
     right = right_ones([clock for _, clock in found])
-    # Where our own clock is wrong, a host is held against one that is right.
+    # If the local clock is wrong, compare each host with a host whose clock is right.
     true = right[0].ahead if right else Ahead(0.0, 0.0)
     plans = [
         plan(
@@ -100,14 +99,14 @@ async def plan_all(
 
 
 class _Together:
-    """What hosts that are brought along side by side have in common."""
+    """State shared by the hosts that are provisioned in parallel."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self.failed = asyncio.Event()
         self._ready = {name: asyncio.Event() for name in names}
 
     def ready(self, name: str) -> None:
-        """Nothing is left to do on this host but what comes last."""
+        """Note that this host has only `Step.last` steps left, if any."""
         self._ready[name].set()
 
     async def all_ready(self) -> None:
@@ -118,8 +117,10 @@ class _Together:
 async def carry_out(
     plans: Sequence[Plan], remotes: Mapping[str, Remote], release: Release, say: Say
 ) -> None:
-    """All hosts at once.  When one fails, the others end the step that they are at, unless it
-    waits for that host.  Raises the failures, in one."""
+    """Run the plans on all hosts in parallel, and raise all failures as one error.
+
+    If a host fails, the others finish their current step, unless that step waits for other hosts.
+    """
     together = _Together([each.name for each in plans])
     done = await asyncio.gather(
         *(_one_host(each, remotes[each.name], release, say, together) for each in plans),
@@ -170,7 +171,7 @@ def _tell(say: Say, begun: Progress, words: str) -> None:
 
 
 async def _unless(failed: asyncio.Event, doing: Coroutine[None, None, T]) -> T | None:
-    """What came of it; None: another host failed before it ended, and nobody waits for it now."""
+    """The result of `doing`; None: another host failed first, and `doing` was cancelled."""
     mine, other = asyncio.ensure_future(doing), asyncio.ensure_future(failed.wait())
     try:
         await asyncio.wait((mine, other), return_when=asyncio.FIRST_COMPLETED)
@@ -184,7 +185,7 @@ async def _unless(failed: asyncio.Event, doing: Coroutine[None, None, T]) -> T |
 async def _one_step(
     name: str, step: Step, remote: Remote, release: Release, tell: Callable[[str], None]
 ) -> str:
-    """What it printed.  `tell`: what it waits for, each time that it says so.
+    """Run the step and return its output. `tell` gets each report of what the step waits for.
 
     Raises StepFailed, HostUnreachable, HostRefused, HostUnfit.
     """
@@ -213,7 +214,7 @@ async def _one_step(
 
 
 async def drafted(files: Sequence[File], remote: Remote) -> str:
-    """Everything is there before anything is replaced: a command that only renames is left."""
+    """Upload all files as drafts before any is replaced. Returns the command that renames them."""
     for each in files:
         await _put(each, _draft(each), remote)
     return " && ".join(shlex.join(["mv", "-fT", _draft(each), each.path]) for each in files)

@@ -1,4 +1,4 @@
-"""The difference between what a host has and what it shall have, as steps in their order.  Pure."""
+"""Turns the difference between a host's actual and desired state into ordered steps. Pure."""
 
 import hashlib
 import os.path
@@ -47,9 +47,9 @@ def plan(
     *,
     fence_too: bool = False,
 ) -> Plan:
-    """What to do.  `release`: the name of Flightmode's wheels; `now_s`: our wall clock.
+    """Plan one host. `release`: the name of Flightmode's wheels; `now_s`: our wall clock.
 
-    `fence_too`: a fence of another release is replaced, which restarts Postgres.
+    `fence_too`: also replace a fence of another release, which restarts PostgreSQL.
     """
     unfit = reasons_against(config, wanted, facts, now_s)
     if unfit:
@@ -72,10 +72,10 @@ def plan(
 
 
 def _home(wanted: Wanted, facts: Facts) -> list[Step]:
-    """A new volume is root's, and whom it shall belong to exists only now."""
+    """A new volume belongs to root, and its future owner exists only at this point in the plan."""
     above, user = os.path.dirname(wanted.data_dir), wanted.postgres_user
     if has_own_home(wanted) and facts.above_data is Above.ROOT_S and facts.serves is None:
-        # Copies are made beside the data; with the sticky bit nobody touches what is another's.
+        # Clones are made beside the data directory. The sticky bit protects other users' files.
         add = f"chgrp {quote(user)} {quote(above)} && chmod 1775 {quote(above)}"
         return [Step(f"let {user} create files in {above}", add)]
     if not has_own_home(wanted) or facts.above_data is not Above.BARE:
@@ -84,23 +84,23 @@ def _home(wanted: Wanted, facts: Facts) -> list[Step]:
 
 
 def _made(path: str, owned: Owned) -> str:
-    """A shell command that makes a directory, or gives it these rights."""
+    """A shell command that creates a directory, or sets its owner and mode if it exists."""
     user, _, group = owned.owner.partition(":")
     return join(["install", "-d", "-m", f"{owned.mode:04o}", "-o", user, "-g", group, path])
 
 
 def _masks(wanted: Wanted, facts: Facts) -> list[Step]:
-    """Before the packages come: a package starts its service at once (R44)."""
+    """Mask units before installing packages: a package starts its service at once (R44)."""
     missing = unmasked(wanted, facts)
     if taken_over(wanted, facts) is not None:
-        # It goes on until the new one serves, also over a reboot (`fallback`).
+        # The old server runs until the new one serves, even across a reboot (`fallback`).
         missing = [name for name in missing if name != POSTGRESQL]
     steps = []
     if missing:
         names = " ".join(missing)
         steps.append(Step(f"mask {names}", f"systemctl mask --now {names} 2>&1"))
     if wanted.role is Role.DATABASE and f"postgresql-{_major(wanted)}" not in facts.packages:
-        # Beside createcluster.conf: who has another package source has that file already.
+        # Use a drop-in: a host with another package source already has createcluster.conf.
         home = "/etc/postgresql-common/createcluster.d"
         write = f"echo 'create_main_cluster = false' > {home}/flightmode.conf"
         steps.append(Step("skip Debian's default cluster", f"mkdir -p {home} && {write}"))
@@ -137,8 +137,8 @@ def _directories(wanted: Wanted, facts: Facts) -> list[Step]:
 
 
 def _parameters(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
-    """Before flightmode.toml is written: with a setting that it does not know PostgreSQL takes up
-    nothing at a reload, and does not start."""
+    """Check the settings before writing flightmode.toml. With an unknown setting, PostgreSQL
+    applies nothing on a reload and does not start."""
     if not changes(wanted, facts) or not config.postgres.parameters:
         return []
     title = "check that PostgreSQL accepts the settings in flightmode.toml"
@@ -154,27 +154,27 @@ def _files(wanted: Wanted, facts: Facts) -> list[Step]:
 
 
 def _certificates(wanted: Wanted, facts: Facts) -> list[Step]:
-    """At once: its standby can't connect to one that shows an expired certificate, and the cluster
-    would be waited for in vain."""
+    """Reload at once: a standby can't connect to a primary with an expired certificate, and the
+    wait for a healthy cluster would never succeed."""
     tls = [file for file in wanted.files if file.path.startswith(f"{ETC}/tls/")]
     changed = any(_differs(file, facts) for file in tls)
     if not (wanted.data_dir and changed and facts.runs(FENCE)):
         return []
     home = quote(wanted.data_dir)
     pid = f"pid=$(head -n 1 {home}/postmaster.pid 2>/dev/null) || exit 0"
-    # The file outlives a postmaster that was killed, and its number may be somebody else's by now.
+    # The pid file outlives a killed postmaster, and another process may have that pid by now.
     ours = f'[ "$(readlink /proc/$pid/cwd)" != "$(realpath {home})" ] || kill -HUP $pid'
     return [Step("reload PostgreSQL's certificates", f"{pid}; {ours}")]
 
 
 def _written(files: tuple[File, ...]) -> Step:
-    """Of files that belong together those that are right already stay."""
+    """One step for a group of files. Files that are already correct are not rewritten."""
     first, *others = (file.path for file in files)
     return Step(f"write {', '.join((first, *map(os.path.basename, others)))}", files=files)
 
 
 def _judged(files: Sequence[File]) -> list[Step]:
-    """Before anything is written: a file that is wrong would be found out at the next boot."""
+    """Validate files before writing any: otherwise a bad file would only show at the next boot."""
     return [
         Step(f"check that {file.path} is valid", file.judge, file.content)
         for file in files
@@ -193,9 +193,9 @@ def _differs(file: File, facts: Facts) -> bool:
 
 
 def _kernel(wanted: Wanted, facts: Facts) -> list[Step]:
-    """Not where more memory is promised already than there would be: nothing could start."""
+    """The step fails if more memory is committed than the new limit allows: nothing could start."""
     if not wanted.kernel and KERNEL in facts.held:
-        # They would be in force again after the next boot.
+        # Remove the file, or its settings would apply again after the next boot.
         defaults = "vm.overcommit_memory=0 vm.dirty_ratio=20 vm.dirty_background_ratio=10"
         defaults += " net.ipv4.tcp_retries2=15"
         # In a container they were never set.
@@ -203,7 +203,7 @@ def _kernel(wanted: Wanted, facts: Facts) -> list[Step]:
         return [Step("reset the kernel settings", back)]
     if all(facts.kernel.get(name, value) == value for name, value in wanted.kernel.items()):
         return []
-    # In a container some may not be set from there.
+    # A container may not allow some of them to be set.
     ours = " ".join(
         f"{name}={wanted.kernel[name]}" for name in wanted.kernel if name in facts.kernel
     )
@@ -241,7 +241,7 @@ def _units(config: Config, wanted: Wanted, facts: Facts, release: str) -> list[S
 
 
 def _restart(wanted: Wanted, facts: Facts, name: str) -> Step:
-    """A proxy is not restarted: a new one takes its clients over, unless it listens elsewhere."""
+    """A proxy is not restarted: a new process takes over its clients, unless the port changed."""
     if name == PROXY and all(port in facts.listeners for port in wanted.ports):
         return proxy_takeover()
     if name == PROXY and PROXY_SOCKET in wanted.units:
@@ -251,7 +251,7 @@ def _restart(wanted: Wanted, facts: Facts, name: str) -> Step:
         )
         return Step(f"restart {PROXY} on its new port", command)
     if name == FIREWALL:
-        # A restart would leave the ports open in between, and for good if it failed.
+        # A restart would leave the ports open for a moment, and permanently if it failed.
         return Step(f"reload {name}", f"systemctl reload {name}")
     if name == AGENT:
         return agent_restart()
@@ -259,13 +259,16 @@ def _restart(wanted: Wanted, facts: Facts, name: str) -> Step:
 
 
 def agent_restart() -> Step:
-    """Its primary goes on meanwhile, also on a slow machine."""
+    """Restart the agent. Its primary keeps serving meanwhile, even on a slow machine."""
     return Step(f"restart {AGENT}", restart_agent(), in_turn=True, meets=True, waits=True)
 
 
 def proxy_takeover() -> Step:
-    """Nobody is disconnected.  Its turn is after the nodes': the new one has to hear from them who
-    takes writes, and can't while their agents show an old certificate, or listen at an old port."""
+    """Replace the proxy without disconnecting any client.
+
+    This runs after the nodes' steps. The new proxy must ask the nodes which one is the primary, and
+    can't while their agents still use an old certificate or an old port.
+    """
     title = f"{PROXY}: hand the clients over to a new process"
     return Step(title, take_over_proxy(), in_turn=True)
 
@@ -277,7 +280,7 @@ def _fence(config: Config, wanted: Wanted, facts: Facts, release: str) -> list[S
 
 
 def fence_restart(config: Config, wanted: Wanted) -> Step:
-    """Ended when Postgres answers again."""
+    """Restart the fence. The step ends when PostgreSQL answers again."""
     port, user = config.nodes[wanted.name].postgres_port, config.postgres.user
     asked = ["runuser", "-u", user, "--", "psql", "-h", wanted.socket_dir, "-p", str(port)]
     wait = f"until {join([*asked, '-qAtc', 'SELECT 1'])} >/dev/null 2>&1; do sleep 0.2; done"
@@ -286,16 +289,16 @@ def fence_restart(config: Config, wanted: Wanted) -> Step:
 
 
 def _start(name: str) -> str:
-    """etcd waits for its neighbours, which wait for it: nobody waits for its first start."""
+    """The etcd members wait for each other, so the first start of etcd must not block."""
     block = "--no-block " if name == ETCD else ""
     if name == PROXY_SOCKET:
-        # One that fails and is tried again may listen at this very moment.
+        # A proxy that keeps failing and restarting may hold the port at this very moment.
         return f"systemctl stop {PROXY}; systemctl restart {name}"
     return f"systemctl reset-failed {name} 2>/dev/null; systemctl restart {block}{name}"
 
 
 def _restarted(wanted: Wanted, facts: Facts, changed: set[str], release: str) -> list[str]:
-    """What has to begin anew.  Never the fence: a new one comes with the next start of Postgres."""
+    """The units to restart. Never the fence: a new one comes with PostgreSQL's next start."""
     names = {
         name
         for file in wanted.files
@@ -303,7 +306,7 @@ def _restarted(wanted: Wanted, facts: Facts, changed: set[str], release: str) ->
         if file.path in changed or _is_older(name, file.path, facts)
     }
     if not facts.firewall:
-        # Somebody has flushed all rules: the unit is as active as before.
+        # The rules were flushed from outside, but the unit still shows as active.
         names.add(FIREWALL)
     names |= {
         name
@@ -314,7 +317,7 @@ def _restarted(wanted: Wanted, facts: Facts, changed: set[str], release: str) ->
 
 
 def _is_older(name: str, path: str, facts: Facts) -> bool:
-    """Whether the unit runs since before the file was written: a run was cut off in between."""
+    """Whether the unit started before the file was written, as after an interrupted run."""
     began_s, written_s = facts.began_s.get(name), facts.written_s.get(path)
     return began_s is not None and written_s is not None and written_s > began_s + CLOSE_S
 
@@ -324,7 +327,7 @@ def _told(step: Step) -> str:
 
 
 def summary(plans: Sequence[Plan]) -> list[str]:
-    """A line for each thing to do, with the hosts it concerns."""
+    """One line for each step, with the hosts that it applies to."""
     pairs = sorted(
         ((_told(step), plan.name) for plan in plans for step in plan.steps),
         key=lambda pair: pair[0],

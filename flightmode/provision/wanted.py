@@ -28,7 +28,7 @@ from flightmode.provision.units import (
 OWN_USER = "flightmode"
 """Runs etcd, the witness' agent and the proxy: a system user that owns nothing else."""
 ETCD = "flightmode-etcd.service"
-"""Of the type `notify`: a restart of it that is waited for ends when it answers again."""
+"""A unit of type `notify`: a blocking restart returns when etcd answers again."""
 FENCE = "flightmode-fence.service"
 AGENT = "flightmode-agent.service"
 STEWARD = "flightmode-steward.service"
@@ -42,7 +42,7 @@ TOML = f"{ETC}/flightmode.toml"
 AUTHORITY = f"{ETC}/tls/ca.crt"
 STATE = "/var/lib/flightmode"
 AGENT_S = f"{STATE}/agent.lock"
-"""Belongs to the user that the agent runs as, and is open to no other (`daemon/turn.py`)."""
+"""Owned by the agent's user, and closed to all other users (`daemon/turn.py`)."""
 UNITS = "/etc/systemd/system"
 KERNEL = "/etc/sysctl.d/60-flightmode.conf"
 LOGROTATE = "/etc/logrotate.d/flightmode"
@@ -59,7 +59,7 @@ MEMORY_FITS = (
     f"[ ! -w /proc/sys/vm/overcommit_memory ] || awk {shlex.quote(_FITS)} /proc/meminfo || "
     f"{{ echo '{_TOO_LITTLE}' >&2; false; }}"
 )
-"""A shell command that fails where more memory is promised already than there would be."""
+"""A shell command that fails if more memory is already committed than the new limit allows."""
 
 
 class Role(StrEnum):
@@ -70,7 +70,7 @@ class Role(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Owned:
-    """Who may do what with a file or directory."""
+    """The owner and mode of a file or directory."""
 
     mode: int
     owner: str
@@ -79,7 +79,7 @@ class Owned:
 
 @dataclass(frozen=True, slots=True)
 class File:
-    """A file as it shall be."""
+    """The desired state of a file."""
 
     path: str
     content: bytes
@@ -87,36 +87,36 @@ class File:
     restarts: tuple[str, ...] = ()
     """The units that read it only when they start."""
     judge: str = ""
-    """A shell command that reads it from standard input, and fails where it is not right."""
+    """A shell command that reads the content from standard input, and fails if it is invalid."""
     together: str = ""
-    """Files of one such name are of use only with each other: they are put in place at once."""
+    """Files with the same group name only work together, so they are put in place at once."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """Everything about one host."""
+    """The desired state of one host."""
 
     name: str
     host: str
     role: Role
     packages: tuple[str, ...]
     masked: tuple[str, ...]
-    """Units of those packages that must never start: ours run these programs (R44)."""
+    """The packages' units that must never start, because our units run these programs (R44)."""
     directories: Mapping[str, Owned]
     files: tuple[File, ...]
     units: tuple[str, ...]
-    """To be enabled and running, in the order of their start.  A socket may wait: it can't listen
-    where a proxy of before it does, and does so when that one ends."""
+    """The units to enable and run, in start order. A socket unit may have to wait: it can't listen
+    while a proxy that predates it holds the port, and it listens once that proxy exits."""
     ports: tuple[int, ...]
-    """Where ours will listen: nobody else may."""
+    """The ports that our services will listen on. No other program may use them."""
     kernel: Mapping[str, str] = field(default_factory=dict)
-    """Its settings, as sysctl(8) has them."""
+    """Kernel settings, named as in sysctl(8)."""
     data_dir: str = ""
-    """Of PostgreSQL; empty where there is none."""
+    """PostgreSQL's data directory; empty on a host without PostgreSQL."""
     postgres_user: str = ""
     socket_dir: str = ""
     bootstraps: bool = False
-    """A new cluster is made here, and nowhere else."""
+    """Whether this is the one host that creates a new cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,28 +125,29 @@ class Bundle:
 
     files: Mapping[str, bytes]
     let_into_etcd: frozenset[str] = frozenset()
-    """Applications whose proxies still ask etcd who leads, and not the nodes."""
+    """Application hosts whose proxies still ask etcd for the leader, instead of the nodes."""
     retired: bytes | None = None
     """Certificates that etcd refuses; None: there is no such list."""
 
 
 def wanted(config: Config, name: str, bundle: Bundle) -> Wanted:
-    """What this node, or application's host, shall have."""
+    """The desired state of this node or application host."""
     if name in config.provision.apps:
         return _app(config, name, bundle)
     return _node(config, name, bundle)
 
 
 def _kernel(config: Config, *, database: bool) -> dict[str, str]:
-    """A query that asks for too much memory gets an error, instead of PostgreSQL a kill -9; and
-    what waits to be written is written soon, since every fsync, also etcd's, waits for it.
+    """Kernel settings. A query that needs too much memory gets an error, instead of PostgreSQL
+    getting a kill -9. Dirty pages are written early, because every fsync waits for them, including
+    etcd's.
 
     Source: PostgreSQL's manual, "Linux Memory Overcommit"; the kernel's "sysctl/vm".
     """
     if not config.provision.tune_kernel:
         return {}
     memory = {"vm.overcommit_memory": "2", "vm.overcommit_ratio": "95"} if database else {}
-    # Who was sent something and is gone holds its locks for 50 s, instead of a quarter of an hour.
+    # A vanished client with unacknowledged data holds its locks for 50 s instead of 15 minutes.
     gone = {"net.ipv4.tcp_retries2": "7"} if database else {}
     return {
         **memory,
@@ -181,7 +182,7 @@ def _node(config: Config, name: str, bundle: Bundle) -> Wanted:
     if kernel:
         lines = "".join(f"{key} = {value}\n" for key, value in kernel.items())
         text = f"# Made by `flightmode provision`.\n{lines}".encode()
-        # In force after the next boot: so it is judged before it is written.
+        # The file applies at the next boot, so it is validated before it is written.
         files.append(File(KERNEL, text, _PUBLIC, judge=MEMORY_FITS if database else ""))
     ports = [me.etcd_client_port, me.etcd_peer_port, me.api_port, me.heartbeat_port]
     packages = ["etcd-server", "nftables", "python3", "python3-venv"]
@@ -195,7 +196,7 @@ def _node(config: Config, name: str, bundle: Bundle) -> Wanted:
         packages += [] if config.backup.kind is None else [PROGRAM]
         masked.append("postgresql.service")
         ports.append(me.postgres_port)
-        # Where Debian keeps data; a directory elsewhere is its owner's business.
+        # Manage only Debian's data location; a directory elsewhere is left to its owner.
         above = locations_of(config, name).data_dir.parent
         if above.is_relative_to("/var/lib/postgresql"):
             directories[str(above)] = Owned(0o755, f"{user}:{user}")
@@ -245,7 +246,7 @@ def _units_of_a_node(config: Config, name: str, user: str, bundle: Bundle) -> di
 def _app(config: Config, name: str, bundle: Bundle) -> Wanted:
     own = Owned(0o600, f"{OWN_USER}:{OWN_USER}")
     socket = proxy_socket(config)
-    # Its socket first: a proxy that runs already listens itself.
+    # The socket unit starts first: a proxy that is already running listens on the port itself.
     units = {} if socket is None else {PROXY_SOCKET: socket}
     units |= {PROXY: proxy_unit(config, OWN_USER)}
     files = [
@@ -279,9 +280,11 @@ AccuracySec=1min
 
 
 def _unit_files(units: Mapping[str, str]) -> list[File]:
-    """A fence is never restarted for a new unit file: Postgres would stop with it.  A firewall has
-    nothing to gain from it, and a socket that listens elsewhere comes with other settings of the
-    proxy, which is restarted then."""
+    """A changed unit file restarts its unit, with these exceptions.
+
+    Restarting the fence would stop PostgreSQL. The firewall gains nothing from a restart. A socket
+    with a new address comes with new proxy settings, and those restart the proxy.
+    """
     never = (FENCE, FIREWALL, PROXY_SOCKET, STAND_IN)
     return [
         File(
@@ -295,13 +298,14 @@ def _unit_files(units: Mapping[str, str]) -> list[File]:
 
 
 _READ_ANEW = frozenset(f"secrets/{name}" for name in OWN.values())
-"""An agent sees by itself that these have changed."""
+"""The agent notices changes to these files without a restart."""
 
 
 def _brought(bundle: Bundle, own: Owned, restarts: tuple[str, ...]) -> list[File]:
-    """A key without its certificate is a host that nobody can connect to.
+    """The bundle's files. TLS files change together: a key without its certificate makes the host
+    unreachable.
 
-    flightmode.toml names programs that root runs: who reads it MUST NOT write it.
+    flightmode.toml names programs that root runs, so the user who reads it MUST NOT write it.
     """
     read = Owned(0o640, f"root:{own.owner.partition(':')[2]}")
     return [
@@ -317,15 +321,17 @@ def _brought(bundle: Bundle, own: Owned, restarts: tuple[str, ...]) -> list[File
 
 
 def _copies_for_etcd(bundle: Bundle) -> list[File]:
-    """etcd runs as a user of its own, and a key is readable by its owner only.  It MUST NOT trust
-    the authority of applications: whoever can write there decides who leads."""
+    """etcd gets its own copies: it runs as its own user, and only a key's owner can read the key.
+
+    etcd MUST NOT trust the applications' CA: any client that can write to etcd decides who leads.
+    """
     own = Owned(0o600, f"{OWN_USER}:{OWN_USER}")
     copies = [
         File(f"{ETC}/etcd-{path}", content, own, (ETCD,), together="etcd-tls")
         for path, content in bundle.files.items()
         if _is_tls(path) and path not in (f"tls/{APPS}", f"tls/{CLIENTS}")
     ]
-    # Read again at each handshake.
+    # etcd rereads this file at each handshake, so it needs no restart.
     retired = [] if bundle.retired is None else [File(str(RETIRED), bundle.retired, own)]
     return [*copies, *retired]
 
@@ -335,9 +341,9 @@ def _is_tls(path: str) -> bool:
 
 
 def rotation(config: Config, name: str) -> str:
-    """Of Postgres' log; everything else speaks to journald.
+    """The logrotate configuration for PostgreSQL's log. Everything else logs to journald.
 
-    Copied and cut: Postgres keeps the file open for its whole life, at its end (O_APPEND).
+    It uses copytruncate, because PostgreSQL keeps the file open (O_APPEND) as long as it runs.
     """
     user = config.postgres.user
     log = _for_logrotate(str(locations_of(config, name).postgres_log))
@@ -358,7 +364,7 @@ def rotation(config: Config, name: str) -> str:
 
 
 def _for_logrotate(path: str) -> str:
-    """Of one file, whatever is in its name: logrotate takes wildcards (logrotate(8), glob(7))."""
+    """Escape a path to match one file: logrotate expands wildcards (logrotate(8), glob(7))."""
     plain = "".join(f"[{each}]" if each in "*?[" else each for each in path)
     if not any(mark in path for mark in " '\"\\{}#"):
         return plain
@@ -366,7 +372,7 @@ def _for_logrotate(path: str) -> str:
 
 
 def firewall(config: Config, name: str, let_into_etcd: Collection[str] = ()) -> str:
-    """Our ports are open to who needs them; other ports are not our business."""
+    """Open our ports only to the hosts that need them, and leave all other ports alone."""
     me = config.nodes[name]
     nodes = [node.host for node in config.nodes.values()]
     apps = [app.host for app in config.provision.apps.values()]

@@ -1,29 +1,30 @@
-//! What a client is told when its server is lost, and how long it is kept waiting.
+//! What a client is told when its server is lost, and how long it is held.
 //!
 //! Intuition: most clients lose nothing when a server dies, they only have to wait.  The others
-//! get the truth in an error that their driver can act on, and keep their connection.
+//! get an accurate error that their driver can act on, and keep their connection.
 //!
-//! The table (fault on the left, then what happens):
+//! A *standalone* statement runs outside a transaction block.
 //!
 //! | the client was | then |
 //! |---|---|
 //! | new, idle or waiting | held |
-//! | in a read of its own, no byte of the answer seen | run again, without the right to write |
-//! | in a read of its own, part of the answer seen | 08007: a view in it may have written; nothing is open |
+//! | in a standalone read, no byte of the answer seen | run again, read-only |
+//! | in a standalone read, answer partly seen | 08007 (a view may have written), nothing is open |
 //! | in a transaction | 40001, failed until its end |
 //! | in ROLLBACK, or in COMMIT after nothing but enforced reads | 40001, nothing is open |
-//! | in a write of its own, or in COMMIT | 08007, nothing is open |
+//! | in a standalone write, or in COMMIT | 08007, nothing is open |
 //! | held longer than the budget | 57P03; 08006 if something had been sent |
 //!
-//! Rules: never 08P01 (drivers do not take it for a lost server).  Only what provably left no
-//! trace is called safe to retry or run again; a write or COMMIT in flight is neither.
+//! Rules: never send 08P01, because drivers do not treat it as a lost server.  A statement is
+//! rerun, or reported as safe to retry, only if it provably had no effect.  That never holds for a
+//! write or COMMIT in flight.
 
 use std::borrow::Cow;
 
 use flightmode_wire::report::Report;
 use flightmode_wire::server::TxStatus;
 
-/// Where a client stood when its server was lost.
+/// What the client was doing when its server was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Moment {
     /// Logged in or logging in, with nothing sent to a server.
@@ -36,28 +37,28 @@ pub enum Moment {
     Write,
     /// COMMIT was sent and its answer did not come.
     Commit,
-    /// ROLLBACK was sent, or COMMIT of a transaction that the server kept from writing.
+    /// ROLLBACK was sent, or COMMIT of a transaction that the server kept read-only.
     HarmlessEnd,
 }
 
 /// What happens to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Wait for a server; nobody is told.
+    /// Wait for a server, without telling the client.
     Hold,
     /// Wait for a server and send the statement once more.
     RunAgain,
-    /// Tell the client; its connection stays.
+    /// Send the client an error, and keep its connection open.
     Tell(Failure),
 }
 
-/// An error of ours.
+/// An error that the proxy generates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub sqlstate: &'static str,
     pub message: Cow<'static, str>,
     pub hint: &'static str,
-    /// The state that the client is in afterwards, as its next `ReadyForQuery` says.
+    /// The client's transaction status afterwards, as its next `ReadyForQuery` reports it.
     pub after: TxStatus,
 }
 
@@ -68,12 +69,12 @@ impl Failure {
     }
 }
 
-/// The table, for a server that is lost: killed, cut off, fenced, or of an old term.
+/// Applies the table above to a lost server: killed, cut off, fenced, or of an old term.
 pub fn on_server_lost(moment: Moment) -> Verdict {
     match moment {
         Moment::Between => Verdict::Hold,
         Moment::Read { seen: false } => Verdict::RunAgain,
-        // Unless it is known that nothing of it was committed: see `Session`.
+        // `Session` overrides this if it knows that nothing was committed.
         Moment::Read { seen: true } => Verdict::Tell(half_read()),
         Moment::HarmlessEnd => Verdict::Tell(rolled_back(TxStatus::Idle)),
         Moment::Transaction => Verdict::Tell(rolled_back(TxStatus::Failed)),
@@ -82,8 +83,8 @@ pub fn on_server_lost(moment: Moment) -> Verdict {
     }
 }
 
-/// The same for a session that was ended while its client was idle, by a server that goes on: by a limit
-/// of time, or by somebody.
+/// The verdict when a running server ends the session of an idle client, because of a timeout or on
+/// request.
 pub fn on_ended_idle(moment: Moment) -> Verdict {
     match on_server_lost(moment) {
         Verdict::Tell(failure) if failure.sqlstate == "40001" => Verdict::Tell(Failure {
@@ -95,10 +96,9 @@ pub fn on_ended_idle(moment: Moment) -> Verdict {
     }
 }
 
-/// The same for a server that refused a write (25006) and is in recovery: it says so before
-/// anything is done, so a statement of its own left no trace, and a COMMIT behind it committed
-/// nothing.  On a primary the same code comes from a read-only transaction, and is the client's
-/// own affair.
+/// The verdict when a server in recovery refuses a write (25006). It refuses before it changes
+/// anything, so a standalone statement had no effect, and a following COMMIT committed nothing. On
+/// a primary, the same code comes from a read-only transaction and is the client's own error.
 pub fn on_write_refused(moment: Moment) -> Verdict {
     match moment {
         Moment::Write | Moment::Read { seen: false } => Verdict::RunAgain,
@@ -107,8 +107,8 @@ pub fn on_write_refused(moment: Moment) -> Verdict {
     }
 }
 
-/// The same for what ran again as a read, and was refused for it wanted to write: the server that
-/// was lost may have done so.
+/// The verdict when a statement was rerun read-only and then tried to write. The lost server may
+/// have carried out that write.
 pub fn on_write_found(moment: Moment) -> Verdict {
     match moment {
         Moment::Read { .. } => on_server_lost(Moment::Write),
@@ -116,8 +116,8 @@ pub fn on_write_found(moment: Moment) -> Verdict {
     }
 }
 
-/// What a client is told that was held for its whole budget.  `asked` is true when its statement
-/// had been sent to a server once (it is to run again).
+/// The error for a client that was held for its whole budget. `asked` is true if its statement had
+/// already been sent to a server once, and was waiting to be rerun.
 pub fn on_budget_over(asked: bool, held_s: f64) -> Failure {
     let message = format!("no primary has accepted writes for {held_s:.0} s");
     Failure {
@@ -137,7 +137,7 @@ fn rolled_back(after: TxStatus) -> Failure {
     }
 }
 
-/// Rows come before what they are of is committed.
+/// The outcome is unknown: a server sends rows before it commits the statement that returns them.
 fn half_read() -> Failure {
     Failure {
         message: "the server was lost in the middle of the answer".into(),
@@ -166,8 +166,8 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// It starts when the client first has to wait and is not renewed by a second fault while it
-    /// waits, so that a cluster that flaps can't hold anybody for ever.
+    /// The budget starts when the client first has to wait. A second fault during the wait does not
+    /// renew it, so a flapping cluster can't hold a client forever.
     pub fn new(now_s: f64, hold_for_s: f64) -> Self {
         Self {
             since_s: now_s,

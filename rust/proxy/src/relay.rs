@@ -1,8 +1,8 @@
-//! One client at work: what it says goes to the server it has, what that says comes back.
+//! Relays one client's messages to its current server, and the server's replies back.
 //!
-//! The machines of `pooler` decide; here bytes are moved.  One future waits for everything at
-//! once (both sockets, both directions, the shard's events, the clock), so that a side that does
-//! not read holds up nobody but itself, and makes us keep no more than `buffer` for it.
+//! The state machines in `pooler` decide; this module moves the bytes. One future waits for
+//! everything at once: both sockets, both directions, the shard's events and the clock. So a side
+//! that does not read blocks only itself, and the proxy buffers at most `buffer` bytes for it.
 
 mod beginning;
 mod ended;
@@ -51,7 +51,7 @@ pub use hearing::{Hearing, Listens, OnGap};
 pub use moving::{check, unpack, Entering};
 pub use phase::{Held, Nap, Phase, Right, Unconfirmed, Waiting, Work};
 
-/// See the module.
+/// One client's connection and its state. See the module documentation.
 pub struct Relay {
     pub id: ClientId,
     pub hub: Rc<Hub>,
@@ -64,31 +64,31 @@ pub struct Relay {
     pub wish: Wish,
     pub phase: Phase,
     pub rest: Rest,
-    /// Since when the client is held, or for how long it was for the same statement: a second
-    /// fault gives it no new budget.
+    /// Since when the client has been held, and how long it was already held for the same
+    /// statement. A second fault does not renew its budget.
     pub held_since_s: Option<f64>,
     pub was_held_s: f64,
-    /// When the client last said something.
+    /// When the client last sent something.
     pub heard_s: f64,
-    /// How often the same statement met a plan that had gone stale.
+    /// How often the current statement hit a stale plan.
     pub stale_plans: u32,
-    /// How often it was run again because its server was lost.
+    /// How often the current statement was rerun because its server was lost.
     pub reruns: u32,
-    /// The one that it had last.
+    /// The server that the client used last.
     pub last_server: Option<ServerId>,
     pub at: Rc<Whereabouts>,
     pub events_in: inbox::Sender<Event>,
     pub events: inbox::Receiver<Event>,
-    /// Bytes that are kept for it, as the shard has counted them.
+    /// Bytes buffered for this client, as last reported to the shard.
     pub kept: usize,
-    /// What it is told when it is sent away, once it is between two transactions.
+    /// The error that disconnects the client, sent once it is between two transactions.
     pub farewell: Option<(&'static str, &'static str)>,
-    /// Of a client that listens by the listener of its pool.
+    /// Set if the client gets notifications through its pool's listener.
     pub hearing: Option<Box<Hearing>>,
     pub on_gap: OnGap,
 }
 
-/// Whether its sockets were looked at since it was last woken.
+/// Whether the relay has polled its sockets since it was last woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rest {
     Awake,
@@ -107,7 +107,7 @@ enum Woken {
 }
 
 impl Relay {
-    /// Until the client leaves or is sent away.
+    /// Runs until the client leaves or the proxy disconnects it.
     #[expect(
         clippy::manual_async_fn,
         reason = "an async fn keeps room for its argument twice, and idle clients are many"
@@ -128,12 +128,12 @@ impl Relay {
         }
     }
 
-    /// What there is to do, up to the next wait.  Whether there is one.
+    /// Does all work that is possible without waiting. Returns whether the relay continues.
     fn turn(&mut self) -> bool {
         self.take_from_server();
         self.take_from_client();
         if self.phase.has_round() {
-            // Its answer is all that there is to come.
+            // Only the round's answer is still to come.
             return true;
         }
         self.give_back();
@@ -144,12 +144,12 @@ impl Relay {
         !((self.phase.is_ending() && self.has_told()) || self.moves())
     }
 
-    /// Whether the client's socket has all that the client is to get.
+    /// Whether all output for the client has been written to its socket.
     fn has_told(&self) -> bool {
         self.to_client.is_empty() && !self.stream.is_sending()
     }
 
-    /// Whether the client is still there.
+    /// Handles a wake-up. Returns whether the client is still connected.
     fn on_woken(&mut self, woken: Woken) -> bool {
         if !matches!(woken, Woken::FromServer) {
             self.catch_up();
@@ -173,7 +173,7 @@ impl Relay {
     }
 
     fn poll(&mut self, cx: &mut Context) -> Poll<Woken> {
-        // Two that never let up must leave the shard to the others now and then.
+        // A client and server that are always busy must yield the shard to others now and then.
         ready!(poll_proceed(cx)).made_progress();
         if std::mem::replace(&mut self.rest, Rest::Awake) == Rest::Asleep {
             if let Some(woken) = self.hears_round() {
@@ -217,7 +217,7 @@ impl Relay {
         Poll::Pending
     }
 
-    /// Whether a phase that has a time is over.
+    /// Polls the timer of the current phase, if it has one.
     fn poll_naps(&mut self, cx: &mut Context) -> Option<Woken> {
         let (nap, woken) = match &mut self.phase {
             Phase::Ending(patience) => {
@@ -254,12 +254,12 @@ impl Relay {
             if write(&mut server.stream, &mut server.unsent, cx).is_err() {
                 return Poll::Ready(Woken::ServerGone);
             }
-            // What was sent may free the server, or room for more.
+            // A finished write may free the server, or make room for more data.
             let has = server.unsent.len();
             let is_done = !had_sent && server.has_sent();
             let in_round = matches!(held.work, Work::Round(_));
             wrote |= is_done && !in_round && self.session.may_release();
-            // What the client sent behind a long message is here already, and nothing else wakes us.
+            // Data after a long message is already buffered, and nothing else would wake us.
             wrote |= had >= limit && has < limit;
         }
         if wrote {
@@ -271,27 +271,27 @@ impl Relay {
 
     // ------------------------------------------------------------------ servers come and go
 
-    /// A server is needed.  If there is one, it is here when this returns.
+    /// Requests a server. If one is available, the client has it when this returns.
     pub fn get_server(&mut self) {
         self.get_server_for(None);
     }
 
-    /// The same with what is known of the statement: see `on_granted`.
+    /// Like `get_server`, with what is known about the statement: see `on_granted`.
     fn get_server_for(&mut self, asks_value: Option<bool>) {
         if let Some(granted) = self.ask() {
             self.on_granted(granted, asks_value);
         }
     }
 
-    /// A server is needed, and comes as an event.
+    /// Requests a server, which always arrives as an event.
     pub fn ask_for_server(&mut self) {
         if let Some(granted) = self.ask() {
-            // Our own end of it is open for as long as we live.
+            // The send can't fail: this relay owns the receiver.
             let _ = self.events_in.send(Event::Granted(granted));
         }
     }
 
-    /// Once.
+    /// Asks the pool for a server. Does nothing unless the client is idle, so it never asks twice.
     fn ask(&mut self) -> Option<Granted> {
         if !matches!(self.phase, Phase::Idle) {
             return None;
@@ -305,7 +305,8 @@ impl Relay {
         let is_first = self.held_since_s.is_none();
         let since_s = *self.held_since_s.get_or_insert(now_s - self.was_held_s);
         let wait_s = since_s + self.budget_s() - now_s;
-        // It would be granted a server at once, and that one fail like those before.
+        // The budget is spent. The pool would grant a server at once, which would fail like the
+        // previous ones.
         if wait_s <= 0.0 && now_s > since_s {
             self.on_expired();
             return None;
@@ -328,7 +329,7 @@ impl Relay {
 
     fn on_event(&mut self, event: Event) {
         if self.phase.is_ending() {
-            // It needs nothing any more.
+            // A client that is ending needs nothing more.
             return self.refuse_event(event);
         }
         match event {
@@ -364,7 +365,7 @@ impl Relay {
         }
     }
 
-    /// Nobody wants what has come; a server goes back.
+    /// Drops an event. A granted server goes back to the pool.
     fn refuse_event(&self, event: Event) {
         if let Event::Granted(Granted { id, server, .. }) = event {
             self.pool.checkin(&self.hub, id, server);
@@ -378,7 +379,7 @@ impl Relay {
         }
     }
 
-    /// `asks_value`: whether the client's statement asks what a sequence has given, if that is known.
+    /// `asks_value`: whether the statement calls `lastval()` or `currval()`, if that is known.
     fn on_granted(&mut self, granted: Granted, asks_value: Option<bool>) {
         let Granted {
             id,
@@ -387,15 +388,15 @@ impl Relay {
         } = granted;
         let waited_s = self.on_waited();
         if waited_s > 0.0 && self.stream.socket().is_some_and(has_hung_up) {
-            // It has given up, and may have said the same again elsewhere.
+            // The client has given up, and may have sent the same statement again elsewhere.
             self.pool.checkin(&self.hub, id, server);
             return self.end();
         }
         self.pool.counts.on_waited(waited_s);
         self.hub.on_waited(waited_s, true);
         if !server.is_quiet() || self.pool.node_of(id).is_none() {
-            // It closed while it was idle, or there is a new term since it was granted: nothing was
-            // sent, so nobody is told.
+            // The server closed while idle, or a new term began since the grant. Nothing was sent,
+            // so the client gets no error.
             self.pool.lost(&self.hub, id);
             self.is_no_longer_held();
             self.get_server_for(asks_value);
@@ -434,7 +435,7 @@ impl Relay {
         self.begin_settling(&changes, asks_value);
     }
 
-    /// Give the server back if nothing binds it.
+    /// Returns the server to the pool, unless something binds it to this client.
     fn give_back(&mut self) {
         let is_open = |held: &Held| matches!(held.work, Work::Open);
         if !self.phase.held().is_some_and(is_open) || self.asks_what_is_left() {
@@ -447,7 +448,7 @@ impl Relay {
         self.check_in();
     }
 
-    /// Whether another client could use the server now, after an UNLISTEN maybe.
+    /// Whether another client could use the server now, possibly after an UNLISTEN.
     fn may_give_back(&self) -> bool {
         let is_free = self.session.may_release() && !self.source.is_inside();
         let is_open = |held: &Held| matches!(held.work, Work::Open) && held.is_quiet();
@@ -470,7 +471,7 @@ impl Relay {
     }
 }
 
-/// Bytes that are written to a `Vec` and go to the client when it is dropped.
+/// A `Vec` whose bytes are appended to the client's output when it is dropped.
 struct Appended<'a> {
     bytes: Vec<u8>,
     to: &'a mut BytesMut,
@@ -499,9 +500,9 @@ fn nap(how_long: Duration) -> Nap {
     Box::pin(tokio::time::sleep(how_long))
 }
 
-/// The same for a client that has gone: its server is closed after that.
+/// Time limit for cancelling the statement of a client that has gone. Its server is then closed.
 const CANCEL_ABANDONED: Duration = Duration::from_secs(1);
-/// A read that has lost so many servers may be what kills them.
+/// A read that has lost this many servers may be what crashes them.
 const MOST_RERUNS: u32 = 3;
-/// How long a client that is sent away may take to hear why.
+/// How long a client that is being disconnected may take to read the reason.
 const FAREWELL: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! What a client says, and what its server answers: one message at a time.
+//! Handles a client's messages and its server's replies, one message at a time.
 
 mod long;
 mod opening;
@@ -28,15 +28,15 @@ use opening::{opens, Opening};
 pub use round::Round;
 use stale::is_stale_plan;
 
-/// A longer row of a server goes on in parts.
+/// A longer row from the server is forwarded in parts.
 const WHOLE: usize = 64 << 10;
-/// So many messages may wait for their answers before the client is no longer read from.
+/// The proxy stops reading from a client once this many messages await their replies.
 const MOST_OWED: usize = 4 << 10;
 
 impl Relay {
     // ------------------------------------------------------------------ the client
 
-    /// As much as can be done with what the client has sent.
+    /// Processes as much of the client's input as possible.
     pub fn take_from_client(&mut self) {
         let has_nothing = self.source.is_empty() && !self.session.settings().has_strays();
         if has_nothing || self.begin_round() {
@@ -44,7 +44,7 @@ impl Relay {
         }
         let limit = self.limit();
         let owed_much = self.owes_much(limit);
-        // The message at hand.
+        // The current message.
         let mut raw = BytesMut::new();
         while self.phase.takes() && self.has_room(limit) {
             if self.source.is_inside() {
@@ -74,18 +74,18 @@ impl Relay {
             release(&mut raw);
         }
         if !owed_much && self.owes_much(limit) {
-            // The server may keep the answers that we wait for until it is told to send them.
+            // The server may buffer the replies that we wait for until it gets a Flush.
             self.send_ours(&FromClient::Flush);
         }
     }
 
-    /// Answers of ours that wait for their turn behind the server's are in no buffer, and take
-    /// their memory all the same.
+    /// Whether too many replies are outstanding. The proxy's own replies that queue behind the
+    /// server's are in no buffer, but still use memory.
     pub fn owes_much(&self, limit: usize) -> bool {
         self.session.flow().owed() >= MOST_OWED || self.statements.pending_bytes() >= limit
     }
 
-    /// What we answer ourselves counts as well: no server slows a client down that only says Sync.
+    /// The proxy's own replies count too: no server slows down a client that only sends Sync.
     fn has_room(&self, limit: usize) -> bool {
         self.to_client.len() < limit
             && !self.owes_much(limit)
@@ -95,7 +95,7 @@ impl Relay {
                 .is_none_or(|held| held.server.unsent.len() < limit)
     }
 
-    /// Whether it was taken; if not, it waits for a server.
+    /// Returns whether the message was consumed. If not, it waits for a server.
     fn take_next(&mut self, next: &Next, raw: &mut BytesMut) -> bool {
         let &Next::Whole {
             tag,
@@ -120,7 +120,7 @@ impl Relay {
             self.get_server();
             return !self.phase.is_waiting();
         }
-        // A clock costs more than to ask whether it is needed.
+        // Reading the clock costs more than checking whether the time is needed.
         if self.phase.held().is_some() && !self.at.pace.is_under_way() {
             self.at.pace.on_sent(self.hub.now_s());
         }
@@ -145,7 +145,7 @@ impl Relay {
         self.on_accepted(message, raw);
     }
 
-    /// A message that goes to the server, or has gone there already.
+    /// Handles a message that goes to the server, or was already sent there.
     fn on_accepted(&mut self, message: FromClient, raw: &[u8]) {
         match message {
             FromClient::Terminate => self.on_terminate(),
@@ -157,7 +157,7 @@ impl Relay {
             FromClient::Sync if self.phase.held().is_none() => {
                 self.send_local(&message, raw);
             }
-            // Who waits for what it has asked for by a Flush waits for it at the next server too.
+            // Record the Flush: the client would wait for those replies at the next server too.
             FromClient::Flush if self.phase.held().is_some() => {
                 self.tell_session(&message, raw, Whose::Clients);
                 self.forward(raw);
@@ -174,7 +174,7 @@ impl Relay {
                 if self.tell_session(&message, raw, Whose::Clients) == Sent::Forward {
                     self.forward_text(&message, raw);
                     if self.session.flow().is_in_group() && self.session.takes_names() {
-                        // What comes behind it in its group waits for its answer.
+                        // The later messages of its group wait for this reply.
                         self.send_ours(&FromClient::Flush);
                     }
                 }
@@ -199,14 +199,14 @@ impl Relay {
         if let Some(held) = self.phase.held_mut() {
             let unsent = &mut held.server.unsent;
             if unsent.is_empty() {
-                // Room for the whole group, so that it does not grow with each message.
+                // Reserve room for the whole group, so the buffer does not grow with each message.
                 unsent.reserve(bytes.len() + self.source.unread.len().min(WHOLE));
             }
             unsent.extend_from_slice(bytes);
         }
     }
 
-    /// A query, or anything else; but no text that makes the server keep its warnings.
+    /// Forwards a message. Rewrites a query that would make the server suppress its warnings.
     fn forward_text(&mut self, message: &FromClient, raw: &[u8]) {
         let louder = match message {
             FromClient::Query(sql) => self.session.with_warnings(sql),
@@ -220,20 +220,20 @@ impl Relay {
         self.forward(&bytes);
     }
 
-    /// Something that the proxy asks of the server for its client.
+    /// Sends a message of the proxy's own to the server, on behalf of the client.
     pub fn send_ours(&mut self, message: &FromClient) {
         let mut bytes = Vec::new();
         message.write(&mut bytes);
         if self.tell_session(message, &[], Whose::Ours) == Sent::Forward {
             self.forward(&bytes);
             if let (FromClient::Query(_), Some(held)) = (message, self.phase.held_mut()) {
-                // It ends the statement without a name.
+                // A simple query destroys the unnamed statement.
                 held.has_unnamed = false;
             }
         }
     }
 
-    /// Something that the server need not hear of.
+    /// Answers a message in the proxy, without sending it to the server.
     fn send_local(&mut self, message: &FromClient, raw: &[u8]) {
         if self.tell_session(message, raw, Whose::Local) != Sent::Answer {
             return;
@@ -253,7 +253,7 @@ impl Relay {
 
     // ------------------------------------------------------------------ the server
 
-    /// As much as can be done with what the server has sent.
+    /// Processes as much of the server's output as possible.
     pub fn take_from_server(&mut self) {
         if self.end_round() {
             return;
@@ -262,7 +262,7 @@ impl Relay {
             return;
         };
         let id = held.id;
-        // The messages are read where they are.
+        // Parse the messages in place, without copying them.
         let mut unread = std::mem::take(&mut held.server.unread);
         lend(&mut self.to_client);
         self.to_client.reserve(unread.len());
@@ -273,7 +273,7 @@ impl Relay {
         }
     }
 
-    /// How much of it was taken; it is of no use any more when the server is not ours any more.
+    /// Returns the bytes consumed. The count is meaningless once the server is no longer ours.
     fn take_replies(&mut self, id: ServerId, unread: &[u8]) -> usize {
         let rules = Rules::new(Talker::Server, Stage::Session);
         let (mut at, mut cleared) = (0, 0);
@@ -340,7 +340,7 @@ impl Relay {
         at
     }
 
-    /// The server says farewell, in `bytes`, before it has answered.
+    /// The server ends the session, with the error in `bytes`, before it has answered.
     fn on_void(&mut self, bytes: &[u8]) {
         let rules = Rules::new(Talker::Server, Stage::Session);
         let frame = rules.peek(bytes).ok().flatten();
@@ -351,7 +351,7 @@ impl Relay {
         }
     }
 
-    /// A message, or rows of which the first is `frame`: what is true of one is of all.
+    /// Handles one message, or a run of rows that starts with `frame`. All rows are treated alike.
     fn on_reply(&mut self, bytes: &[u8], frame: Frame) {
         let message = match FromServer::read(frame.tag, &bytes[HEADER..frame.len]) {
             Ok(message) => message,
@@ -361,7 +361,7 @@ impl Relay {
             FromServer::Error(report) if report.is_fatal() => {
                 return self.on_farewell(report);
             }
-            // It is about that server: its client stays, and hears what has become of its statement.
+            // This concerns only the server. The client stays, and gets its statement's outcome.
             FromServer::Notice(report) if report.is_quick_death() => {
                 return self.phase.on_farewell()
             }
@@ -380,7 +380,7 @@ impl Relay {
                     }
                 }
                 if self.phase.is_settling() {
-                    // It is told of them when they are all its own.
+                    // The client gets the parameters once they all match its own settings.
                     return;
                 }
             }
@@ -407,7 +407,7 @@ impl Relay {
         if let (FromServer::Error(report), false, true) =
             (&message, heard.reply.forward, is_settling)
         {
-            // Its settings can't be given to this server: no statement of its may run here.
+            // The server rejects the client's settings, so it must not run its statements.
             return self.on_settings_refused(report);
         }
         if heard.reply.forward && !self.is_unwanted(&message) {
@@ -437,10 +437,10 @@ impl Relay {
         }
     }
 
-    /// To the client; but a commit that its standby did not confirm is not called done.
+    /// Forwards a reply to the client, but never reports an unconfirmed commit as a success.
     ///
-    /// The server says so before the tag of what commits; but of a group that commits by its Sync
-    /// the tags are out by then, and the error comes behind them, as a constraint's would.
+    /// The server's warning precedes the tag of the committing statement. If a group commits at its
+    /// Sync, the tags are already sent, and the error follows them, as a constraint's error would.
     fn pass_on(&mut self, message: &FromServer, bytes: &[u8]) {
         let is_ready = matches!(message, FromServer::ReadyForQuery(_));
         let is_news = matches!(
@@ -486,12 +486,12 @@ impl Relay {
         }
     }
 
-    /// A notice that the client has turned off, and the server was told to send all the same.
+    /// Whether this is a notice that the client turned off, but the proxy made the server send.
     fn is_unwanted(&self, message: &FromServer) -> bool {
         let FromServer::Notice(report) = message else {
             return false;
         };
-        // An INFO is what the client has asked for, and can't be turned off.
+        // An INFO is output that the client asked for, and can't be turned off.
         report.field(b'V') != Some(b"INFO") && self.session.is_deaf()
     }
 
@@ -535,12 +535,12 @@ impl Relay {
             }
         }
         if let Some(held) = self.phase.held_mut() {
-            // It may be another client's: what was to take its place was skipped.
+            // The unnamed statement may be another client's: its replacement was skipped.
             held.has_unnamed = false;
         }
     }
 
-    /// What the server need not hear of, after what was owed before it.
+    /// Sends the proxy's own replies, now that the replies before them have been sent.
     fn answer_in_turn(&mut self, steps: &[Step]) {
         let mut bytes = Vec::new();
         let is_told = self.unconfirmed() == Unconfirmed::Told;
@@ -560,7 +560,7 @@ impl Relay {
         self.to_client.extend_from_slice(&bytes);
     }
 
-    /// The server has a statement yet that it was told to close, and nobody knows it.
+    /// The server kept a statement that it was told to close, and the proxy has forgotten it.
     fn on_left_open(&mut self) {
         if let Some(held) = self.phase.held_mut() {
             if held.server.prepared.on_left_open() {
@@ -575,7 +575,7 @@ impl Relay {
         }
     }
 
-    /// The server does not keep to the protocol: as good as lost.
+    /// The server violated the protocol: treat it as lost.
     fn on_nonsense(&mut self, wrong: &str) {
         let node = self
             .phase
@@ -586,7 +586,7 @@ impl Relay {
     }
 }
 
-/// How long the rows are that begin `bytes`, the whole ones in one stretch; `first`: of the first.
+/// The total length of the complete rows at the start of `bytes`. `first`: the first row's length.
 fn rows(rules: Rules, bytes: &[u8], first: usize) -> usize {
     let mut end = first;
     while let Ok(Some(frame)) = rules.peek(&bytes[end..]) {

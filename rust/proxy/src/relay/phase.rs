@@ -1,4 +1,4 @@
-//! Where a client is between its login and its end.  What is true in one phase only is kept there.
+//! The phases of a client from login to disconnect. Each phase owns the data that only it needs.
 //!
 //! ```text
 //!          needs a server            gets one              nothing binds it
@@ -7,7 +7,7 @@
 //!    |  Sync           an error |                 | the server ends its session
 //!    +------- Skipping <--------+                 +--> Judging --> Idle or Ending
 //!
-//!   any phase --> Ending: it is sent away or has said goodbye, and has no server any more
+//!   any phase --> Ending: the client is being disconnected or has quit, and has no server
 //! ```
 
 use std::pin::Pin;
@@ -21,20 +21,20 @@ use crate::server::Server;
 
 pub type Nap = Pin<Box<Sleep>>;
 
-/// See the module.
+/// The client's current phase. See the diagram in the module documentation.
 pub enum Phase {
-    /// It has no server.  What it says next may need one.
+    /// The client has no server. Its next message may need one.
     Idle,
-    /// It has asked for a server.
+    /// The client has asked for a server.
     Waiting(Waiting),
-    /// An error of ours has answered a part of its group: the rest, up to its Sync, goes nowhere.
+    /// The proxy answered part of a message group with an error, and drops the rest up to its Sync.
     Skipping,
-    /// It has a server.
+    /// The client has a server.
     Serving(Held),
-    /// Its server has ended its session, and why is not known yet: nothing goes on before it is.
+    /// The server has ended the session. Nothing is relayed until the reason is known.
     Judging(Box<Ended>),
-    /// It hears the last of what it is to hear.  A client that does not listen is left when this is
-    /// over; the time runs from the first moment in which it had not taken everything.
+    /// The client gets its last output. If it does not read, the proxy disconnects it when this
+    /// timer fires. The timer starts when output is first left unsent.
     Ending(Option<Nap>),
 }
 
@@ -42,7 +42,7 @@ pub enum Phase {
 #[derive(Clone, Copy, Debug)]
 pub struct Waiting {
     pub since_s: f64,
-    /// See `Pool::absent_s`; `None`: the last server has died of the client's settings, maybe.
+    /// See `Pool::absent_s`; `None`: the client's settings may have killed its last server.
     pub absent_s: Option<f64>,
 }
 
@@ -51,31 +51,31 @@ pub struct Held {
     pub id: ServerId,
     pub server: Box<Server>,
     pub work: Work,
-    /// A message of the server of which a part went on already: what is left, and whether the
-    /// client gets it.
+    /// A server message that is partly processed: the bytes left, and whether the client gets them.
     pub passing: Option<(usize, bool)>,
-    /// The client's unnamed statement is the one that the server has.
+    /// The server's unnamed statement is this client's.
     pub has_unnamed: bool,
-    /// A standby's old data, as the client was told.
+    /// The server is a standby with old data, and the client was told so.
     pub is_stale: bool,
-    /// Settings of its last client have to be taken back.
+    /// Settings of the server's previous client must be reset.
     pub undoes: bool,
     pub right: Right,
     pub listens: Listens,
     /// A commit was acknowledged without its standby.
     pub unconfirmed: Unconfirmed,
-    /// What it has said of what it stands on now.
+    /// The server's latest report of its `Ground`.
     pub ground: Option<Box<Ground>>,
 }
 
 /// What a server does for its client.
 pub enum Work {
-    /// It is brought to the client's settings, or is not known to take writes: nothing of the client
-    /// goes to it.  When this is over it is asked again, or given up if it has not answered.
+    /// The proxy is applying the client's settings, or does not know yet that the server accepts
+    /// writes. No client message goes to the server. When the timer fires, the proxy asks the
+    /// server again, or drops it if it has not answered.
     Settling(Nap),
-    /// It hears what the client says, message by message.
+    /// The server gets the client's messages one by one.
     Open,
-    /// It answers a round of which the session has not heard.
+    /// The server is answering a round that the session has not recorded.
     Round(Round),
 }
 
@@ -83,22 +83,22 @@ pub enum Work {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
     Writes,
-    /// And it serves nobody after this (see `rereading`).
+    /// The server may only read, and serves no other client afterwards (see `rereading`).
     OnlyReads,
 }
 
-/// Whether the client is told that its commit may not last.
+/// Whether the client must be told that its commit may be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unconfirmed {
     No,
-    /// The server said so: the next tag, or the end of the group, is not to be believed.
+    /// The server warned of it: don't trust the next command tag, or the end of the group.
     Noted,
-    /// The client was told, by an error: what the server says up to its end goes nowhere.
+    /// The client got an error. The server's output up to the end of the group is dropped.
     Told,
 }
 
 impl Held {
-    /// Whether nothing is on its way there, nor here.
+    /// Whether no data is pending in either direction.
     pub fn is_quiet(&self) -> bool {
         let server = &self.server;
         server.has_sent() && server.unread.is_empty() && self.passing.is_none()
@@ -108,14 +108,14 @@ impl Held {
         matches!(self.work, Work::Settling(_))
     }
 
-    /// Whether the client has a part of a message.
+    /// Whether the client has received only part of a message.
     pub fn has_part(&self) -> bool {
         matches!(self.passing, Some((_, true)))
     }
 }
 
 impl Phase {
-    /// The server ends at once: nobody gets it after this client.
+    /// The server is about to exit, so no other client gets it after this one.
     pub fn on_farewell(&mut self) {
         if let Some(held) = self.held_mut() {
             held.server.ends = true;
@@ -136,7 +136,7 @@ impl Phase {
         }
     }
 
-    /// The server, if there is one, which the client has no more.
+    /// Takes the server from the client, if it has one.
     pub fn take_held(&mut self) -> Option<Held> {
         self.held()?;
         match std::mem::replace(self, Self::Idle) {
@@ -145,7 +145,7 @@ impl Phase {
         }
     }
 
-    /// The round that is under way, of which the session hears now.
+    /// Takes the round in progress, so that the session can record it now.
     pub fn take_round(&mut self) -> Option<Round> {
         let held = self.held_mut()?;
         if !matches!(held.work, Work::Round(_)) {
@@ -174,7 +174,7 @@ impl Phase {
         matches!(self, Self::Ending(_))
     }
 
-    /// Whether what the client says is taken.
+    /// Whether the relay processes the client's messages in this phase.
     pub fn takes(&self) -> bool {
         match self {
             Self::Idle | Self::Waiting(_) | Self::Skipping => true,
@@ -183,7 +183,8 @@ impl Phase {
         }
     }
 
-    /// Whether the client has a part of a message, and whatever came next would be taken for its rest.
+    /// Whether the client has received only part of a message, and would read the next bytes as the
+    /// rest of it.
     pub fn is_in_message(&self) -> bool {
         match self {
             Self::Serving(held) => held.has_part(),
