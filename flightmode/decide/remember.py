@@ -134,7 +134,7 @@ def _as_leader(view: View, memory: Memory) -> Memory:
         # An agent before this one saw it run; the fence still knows why it does not.
         memory = replace(memory, fenced=True)
     # A server that is being stopped refuses connections as one that starts does.
-    stopping = view.job is not None and view.job.kind is JobKind.STOP
+    stopping = view.job is not None and view.job.kind == JobKind.STOP
     dying = memory.dying_since_s is not None
     starting = view.server.run is Run.STARTING and not stopping and not dying
     if starting and memory.starting_since_s is None:

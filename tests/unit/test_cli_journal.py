@@ -19,12 +19,13 @@ from flightmode.decide.words import PUBLISHED
 from flightmode.model.action import Admit, FencePostgres, Publish
 from flightmode.model.lsn import NOWHERE
 from flightmode.model.server import Run
+from flightmode.model.view import Job, JobKind
 from flightmode.operations.decisions import that_matter
 from flightmode.operations.logs import log_file
 from flightmode.operations.place import place
 from flightmode.store import codec
 from tests.unit.commands import flightmode, local
-from tests.unit.sights import member, store, view
+from tests.unit.sights import NOW_S, member, store, view
 from tests.unit.sights import seen as seen_in_etcd
 
 Capsys = pytest.CaptureFixture[str]
@@ -105,6 +106,15 @@ def test_a_replay_ignores_why_postgres_was_fenced_but_not_in_which_term() -> Non
     for term, same in ((4, True), (5, False)):
         now = replace(then, actions=(FencePostgres(term=term, why="new words"),))
         assert Replayed(1, Record(view(), then, ()), now).same is same
+
+
+def test_a_server_that_is_being_stopped_is_not_replayed_as_one_that_starts() -> None:
+    """A job's kind from a journal equals the constant, but is another object."""
+    seen = view(job=Job(JobKind.STOP, 4, NOW_S - 1))
+    seen = replace(seen, server=replace(seen.server, run=Run.STARTING))
+    recorded = codec.load(Record, codec.dump(Record(seen, decide(seen), ())))
+    assert recorded.decision.memory.starting_since_s is None
+    assert decide(recorded.view) == recorded.decision
 
 
 def test_a_journal_that_is_none_is_refused(made: Path, capsys: Capsys) -> None:
