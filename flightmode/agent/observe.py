@@ -97,7 +97,7 @@ class Observer:
         )
 
     async def _both(self) -> tuple[StoreView, tuple[FenceView, Server]]:
-        """At the same time: a store that does not answer makes nothing older that is here."""
+        """Read etcd and this node at the same time, so that their timeouts don't add up."""
         local = asyncio.create_task(self._local())
         try:
             return await self._tracker.read(), await local

@@ -130,7 +130,7 @@ def _ttl_to_record_s(view: View) -> float:
         return max(view.policy.ttl_s, state.ttl_s)
     if fence.lifted or fence.deadline_s is None or state.pause is not None:
         return view.policy.ttl_s
-    # A new term has a new leader, whose fence stands for none of its own before.
+    # A new term has a new leader, whose fence holds no earlier permission of its own.
     return max(view.policy.ttl_s, fence.deadline_s - view.now_s)
 
 
