@@ -87,7 +87,7 @@ async def test_the_certificate_of_an_application_s_host_may_look_and_change_noth
     web = client_context(tls / "app", "client")
     assert (await ask("GET", f"{url}/primary", web))[0] == 200
     status, _, body = await ask("POST", f"{url}/resume", web)
-    assert (status, b"that of web" in body) == (403, True)
+    assert (status, b"belongs to web" in body) == (403, True)
 
 
 async def test_a_steward_sees_what_a_proxy_has_told_any_node(url: str, tls: Path) -> None:
