@@ -16,6 +16,7 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+import psutil
 import pytest
 import pytest_asyncio
 from cryptography import x509
@@ -501,9 +502,12 @@ async def end_agent(here: Live, node: str) -> None:
 
 
 async def end_postgres(here: Live, node: str) -> None:
+    """Its children outlive it for a moment, and the WAL receiver still writes meanwhile."""
     pid = here.cluster.postmaster(node)
+    os.kill(pid, signal.SIGSTOP)
+    pids = [pid, *(child.pid for child in psutil.Process(pid).children())]
     os.kill(pid, signal.SIGKILL)
-    await until(lambda: not alive(pid), "the postmaster to be gone")
+    await until(lambda: not any(map(alive, pids)), "all processes of PostgreSQL to be gone")
 
 
 async def well(here: Live, node: str) -> bool:
