@@ -67,6 +67,7 @@ class MemoryArchive:
         self._data_dir = data_dir
         self._wall_s = wall_s
         self._position = position
+        self.prepared = False
 
     def _reach(self) -> MemoryRepository:
         if not self._shared.answers:
@@ -78,10 +79,12 @@ class MemoryArchive:
         return Trial(deletes=True, keeps_versions=None)
 
     async def prepare(self) -> None:
+        self.prepared = False
         shared = self._reach()
         if shared.owner not in (None, self._system):
             raise ArchiveTaken("another cluster with the same name has its backups there")
         shared.owner = self._system
+        self.prepared = True
 
     async def contents(self) -> Contents:
         shared = self._reach()

@@ -41,6 +41,7 @@ class PgBackRest:
         self._config = config
         self._answer_s = answer_s
         self._written = False
+        self.prepared = False
 
     async def _ask(self, argv: Sequence[str], given: bytes | None = None) -> str:
         return await self._run(argv, self._answer_s, given)
@@ -69,7 +70,9 @@ class PgBackRest:
         return Trial(deletes, keeps)
 
     async def prepare(self) -> None:
+        self.prepared = False
         await self._run(commands.prepare(self._config), _PREPARE_S)
+        self.prepared = True
 
     async def contents(self) -> Contents:
         # It quotes what it could not read, with control characters.

@@ -16,6 +16,9 @@ from flightmode.model.timeline import History
 class Archive(Protocol):
     """The backups and the WAL of one cluster."""
 
+    prepared: bool
+    """Whether the last `prepare` of this object has succeeded.  It can't run beside a backup."""
+
     async def try_out(self) -> Trial:
         """Write a small file beside the backups, read it back, and delete it."""
 

@@ -16,7 +16,8 @@ from flightmode.demo.command import run
 from flightmode.errors import RehearsalFailed
 
 ROWS: Final = 50_000
-_BACKED_UP_S: Final = 60.0
+_BACKED_UP_S: Final = 100.0
+"""A steward retries a backup that a failure has cut off after a minute, at its next turn."""
 _RESTORED_S: Final = 120.0
 
 

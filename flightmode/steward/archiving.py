@@ -94,7 +94,7 @@ class KeepArchive:
             before = Stored(scene.me, scene.wall_s, written.system_identifier, at)
         known = replace(before, node=scene.me, wall_s=scene.wall_s, problem=None, sought=())
         try:
-            if self._prepared != written.system_identifier:
+            if self._prepared != written.system_identifier or not self._archive.prepared:
                 await self._archive.prepare()
                 self._prepared = written.system_identifier
             if kept is None:

@@ -74,6 +74,10 @@ class BackUp:
                 # That one has ended with its steward, and nobody is to wait for it.
                 await scene.desk.publish(replace(before, running=None))
             return
+        if not self._archive.prepared:
+            # The report is from before this steward started.  The duty `archive` prepares the
+            # repository now, and needs the same lock of pgBackRest as a backup.
+            return
         wish = await scene.desk.wish(Wish, BACKUP_DUTY)
         if wish is not None and wish.id == before.wish:
             wish = None

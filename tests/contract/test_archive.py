@@ -150,8 +150,10 @@ async def test_whether_a_bucket_keeps_versions_is_asked(
 
 
 async def test_a_segment_that_was_pushed_is_listed(scene: Scene) -> None:
+    assert not scene.archive.prepared
     await scene.archive.prepare()
     await scene.archive.prepare()
+    assert scene.archive.prepared
     name = await scene.switched()
     path = scene.primary.config.data_dir / "pg_wal" / name
     await scene.archive.push(path)
