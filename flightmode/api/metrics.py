@@ -216,8 +216,10 @@ GAUGES: Final = (
 LOOP_AGE: Final = "flightmode_loop_age_seconds"
 LOOP_AGE_HELP: Final = "Age of the agent's last observation. More than a few seconds is a fault."
 DROPPED: Final = "flightmode_journal_dropped"
-DROPPED_HELP: Final = "Decisions that could not be written to the journal since the agent started, "
-"because the disk was full or stalled."
+DROPPED_HELP: Final = (
+    "Decisions that could not be written to the journal since the agent started, "
+    "because the disk was full or stalled."
+)
 PROBLEM: Final = "flightmode_problem"
 PROBLEM_HELP: Final = "1 while a problem needs a person; the label is the error code."
 

@@ -102,6 +102,21 @@ def test_no_room_has_a_name_without_a_meaning() -> None:
     assert named == []
 
 
+def test_no_text_is_cut_off_by_missing_parentheses() -> None:
+    """Its second line is then a statement of its own, which ruff takes for a docstring."""
+    stray = []
+    for path in tracked("*.py"):
+        source = path.read_text()
+        lines = source.splitlines()
+        for node in ast.walk(ast.parse(source)):
+            if not isinstance(node, ast.Expr):
+                continue
+            is_text = isinstance(node.value, ast.Constant | ast.JoinedStr)
+            if is_text and re.match(r'\s*f?"(?!"")', lines[node.lineno - 1]):
+                stray.append(f"{path}:{node.lineno}")
+    assert stray == []
+
+
 def test_nothing_is_put_off_in_a_comment() -> None:
     put_off = [
         f"{path.relative_to(ROOT)}:{number}: {line.strip()}"
