@@ -17,7 +17,7 @@ from flightmode.errors import RehearsalFailed
 
 ROWS: Final = 50_000
 _BACKED_UP_S: Final = 100.0
-"""A steward retries a backup that a failure has cut off after a minute, at its next turn."""
+"""Allows for one retry: a steward waits a minute after a backup has failed."""
 _RESTORED_S: Final = 120.0
 
 

@@ -1,4 +1,4 @@
-"""Where the API of a node answers."""
+"""How a person reaches a node: its API, and its SSH login."""
 
 import shlex
 from dataclasses import dataclass

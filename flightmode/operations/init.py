@@ -14,6 +14,7 @@ from flightmode.config import Config, parse
 from flightmode.config.reference import sample
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import AlreadyThere, ConfigInvalid, PlaceUnusable, RequestWrong, typed
+from flightmode.model.contact import SSH_PORT, SSH_USER
 from flightmode.model.member import OPERATOR, NodeKind
 from flightmode.operations.place import place
 from flightmode.operations.progress import Caution, Report
@@ -91,7 +92,7 @@ def _nodes(databases: list[str], witness: str) -> dict[str, dict[str, Any]]:
 
 def _login_given(login: Login) -> dict[str, Any]:
     """What of it differs from what is usual."""
-    usual = Login("root", 22, None, login.known_hosts)
+    usual = Login(SSH_USER, SSH_PORT, None, login.known_hosts)
     given = {
         "ssh_user": login.user if login.user != usual.user else None,
         "ssh_port": login.port if login.port != usual.port else None,

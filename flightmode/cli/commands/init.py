@@ -7,6 +7,7 @@ import typer
 
 from flightmode.cli.reporting import reporter
 from flightmode.cli.show import as_json, out
+from flightmode.model.contact import SSH_PORT, SSH_USER
 from flightmode.operations.init import Made, make_cluster, renew_cluster
 
 
@@ -34,8 +35,8 @@ def init(
     ] = None,
     ssh_user: Annotated[
         str, typer.Option("--ssh-user", help="The SSH user: root, or a user with sudo rights.")
-    ] = "root",
-    ssh_port: Annotated[int, typer.Option("--ssh-port", help="The hosts' SSH port.")] = 22,
+    ] = SSH_USER,
+    ssh_port: Annotated[int, typer.Option("--ssh-port", help="The hosts' SSH port.")] = SSH_PORT,
     ssh_key: Annotated[
         Path | None,
         typer.Option("--ssh-key", help="The private key. Default: keys in ssh-agent and ~/.ssh."),
