@@ -12,8 +12,8 @@ from socket import AF_INET, AF_INET6
 import psutil
 import pytest
 
-from flightmode.agent.journal import FileJournal, Record
-from flightmode.agent.replay import Replayed, records
+from flightmode.agent.journal import Record
+from flightmode.agent.replay import Replayed
 from flightmode.decide import decide
 from flightmode.decide.words import PUBLISHED
 from flightmode.model.action import Admit, FencePostgres, Publish
@@ -54,13 +54,6 @@ def test_what_a_power_loss_has_torn_is_left_out_of_a_journal(journal: Path, caps
     journal.write_bytes(b"\n".join((first, *holes, second)) + b"\n")
     ran = flightmode(capsys, "replay", journal, "--json")
     assert (ran.status, ran.json) == (0, {"records": 2, "different": []})
-
-
-def test_a_new_life_does_not_write_on_the_torn_line_of_the_last(journal: Path) -> None:
-    again = FileJournal(journal.parent)
-    again.write(view(), decide(view()), ())
-    again.close()
-    assert [number for number, _ in records(journal)] == [1, 2, 4]
 
 
 def test_a_replay_shows_what_would_be_different(journal: Path, capsys: Capsys) -> None:

@@ -71,12 +71,20 @@ def test_only_its_owner_reads_it_also_what_an_older_version_has_left(tmp_path: P
 
 
 def write_all(journal: FileJournal, wrote: list[Record]) -> None:
-    """Until the last of them is in the file."""
+    """Wait until the last record is in the file: `close` alone gives up on a slow disk."""
     for record in wrote:
         journal.write(record.view, record.decision, ())
     last = f'"rule":"{wrote[-1].decision.rule}"'.encode()
     until(lambda: journal.path.exists() and last in journal.path.read_bytes(), "the last record")
     journal.close()
+
+
+def test_a_restarted_agent_does_not_append_to_a_torn_line(tmp_path: Path) -> None:
+    old, new = (Record(view(), replace(decide(view()), rule=rule), ()) for rule in ("old", "new"))
+    journal = FileJournal(tmp_path)
+    journal.path.write_bytes(codec.dump(old) + b'\n{"torn')
+    write_all(journal, [new])
+    assert list(records(journal.path)) == [(1, old), (3, new)]
 
 
 def test_where_300_timelines_began_is_told_once_in_each_file(tmp_path: Path) -> None:
