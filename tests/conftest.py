@@ -1,5 +1,6 @@
 """Of every tier."""
 
+import gc
 import signal
 
 from hypothesis import settings
@@ -12,3 +13,13 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # How long an example takes says more of what else the machine does.
 settings.register_profile("flightmode", deadline=None)
 settings.load_profile("flightmode")
+
+
+def pytest_collection_finish() -> None:
+    """Keep the imported modules and the collected tests out of later garbage collections.
+
+    A full collection of them stops all threads of a test for a third of a second, and much longer
+    on a busy machine. Some deadlines in the code under test are only one second.
+    """
+    gc.collect()
+    gc.freeze()
