@@ -7,6 +7,7 @@ data (I2, I10).
 
 from flightmode.decide.answer import answer, recently_failed
 from flightmode.decide.members import fresh
+from flightmode.decide.unusable_data import wrong_data
 from flightmode.model.action import Initdb, SwapState
 from flightmode.model.cluster import ClusterState, HistoryEntry, Mode
 from flightmode.model.decision import Decision
@@ -15,7 +16,7 @@ from flightmode.model.view import JobKind, View
 
 
 def bootstrap(view: View) -> Decision:
-    """Make the cluster, or wait for the one who does."""
+    """Create the cluster, or wait for the node that creates it."""
     if view.job is not None:
         why = f"waiting for the job: {view.job.kind}"
         return answer(view, "bootstrap: job", why)
@@ -44,16 +45,15 @@ def bootstrap(view: View) -> Decision:
 
 
 def _is_empty(view: View, name: str) -> bool:
-    """It has looked, and found none.  Of a Postgres that does not answer yet it knows nothing."""
+    """Whether the node found no data. A PostgreSQL that does not answer yet may have some."""
     member = view.store.member(name)
     return member is not None and member.run is Run.ABSENT
 
 
 def _create(view: View) -> Decision:
     data = view.server.data
-    if data is None or data.pg_major != view.policy.pg_major or data.unfinished is not None:
-        found = "unreadable" if data is None else f"from PostgreSQL {data.pg_major}"
-        problem = f"FM607: the data directory is {found}; this cluster needs {view.policy.pg_major}"
+    problem = wrong_data(view, data)
+    if data is None or problem is not None:
         return answer(
             view, "bootstrap: unusable data", "the data directory is unusable", problem=problem
         )

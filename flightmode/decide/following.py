@@ -4,13 +4,13 @@ from dataclasses import replace
 
 from flightmode.decide.answer import IDLE_S, SOON_S, answer, died_starting, recently_failed
 from flightmode.decide.election import election, forced_now, paused
-from flightmode.decide.leading import wrong_data
 from flightmode.decide.members import fresh
 from flightmode.decide.permission import lease_s, silent_for_s, state_of
 from flightmode.decide.refilling import lacks_only_wal, refill_failed
 from flightmode.decide.requests import own_task, planned_stop, wanted
 from flightmode.decide.suspicion import until_suspicion_s
 from flightmode.decide.switchover import take_back
+from flightmode.decide.unusable_data import wrong_data
 from flightmode.errors import SourceNotReady
 from flightmode.model.action import (
     Clone,

@@ -34,6 +34,7 @@ from flightmode.decide.quorum import step, until_grown_s, until_lost_s
 from flightmode.decide.requests import by_leader, own_task, wanted
 from flightmode.decide.successor import crashes_go_round, spared, successor_of
 from flightmode.decide.superseded import outdated
+from flightmode.decide.unusable_data import wrong_data
 from flightmode.model.action import (
     Action,
     Admit,
@@ -49,7 +50,7 @@ from flightmode.model.action import (
 )
 from flightmode.model.cluster import Handover, Mode, RequestKind
 from flightmode.model.decision import Decision
-from flightmode.model.server import DataDirectory, Role, Run
+from flightmode.model.server import Role, Run
 from flightmode.model.view import JobKind, View
 
 _UP = (Run.PRIMARY, Run.STANDBY, Run.STARTING)
@@ -461,26 +462,3 @@ def _start_in_place(view: View) -> Decision:
     why = f"this node leads term {state.term}: starting PostgreSQL"
     why = f"{reason}; {why}" if reason else why
     return answer(view, "leading: start", why, start, memory=memory, wake_s=0.05)
-
-
-def wrong_data(view: View, data: DataDirectory | None) -> str | None:
-    """Why this data directory must not be used here; None: it may."""
-    state = state_of(view)
-    if data is None:
-        return "FM605: the data directory cannot be read"
-    if data.system_identifier != state.system_identifier:
-        return (
-            f"FM606: the data directory belongs to another cluster (system identifier "
-            f"{data.system_identifier}, the cluster's is {state.system_identifier})"
-        )
-    if data.pg_major != view.policy.pg_major:
-        return (
-            f"FM607: the data directory is from PostgreSQL {data.pg_major}, "
-            f"flightmode.toml says {view.policy.pg_major}"
-        )
-    if data.unfinished is not None:
-        return f"FM608: a {data.unfinished} was started here but did not finish"
-    return None
-
-
-__all__ = ["leading", "wrong_data"]

@@ -99,12 +99,15 @@ class TestBootstrap:
         assert verbs(decision) == []
         assert str(decision.problem).startswith("FM611")
 
-    def test_data_of_another_major_are_refused(self):
-        assert STOPPED.data is not None
-        other = replace(STOPPED, data=replace(STOPPED.data, pg_major=14))
-        decision = decide(view(server=other, store=self.nothing, **NEW))
+    @pytest.mark.parametrize(
+        ("changes", "code"),
+        [(None, "FM605"), ({"pg_major": 14}, "FM607"), ({"unfinished": "clone"}, "FM608")],
+    )
+    def test_unusable_data_is_refused_with_its_reason(self, changes, code):
+        data = None if changes is None else replace(STOPPED.data, **changes)
+        decision = decide(view(server=replace(STOPPED, data=data), store=self.nothing, **NEW))
         assert verbs(decision) == []
-        assert decision.problem is not None
+        assert str(decision.problem).startswith(code)
 
 
 class TestIsolation:
