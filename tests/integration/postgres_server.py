@@ -27,7 +27,7 @@ from ports import free_port
 from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
-from flightmode.demo.killing import remove
+from flightmode.demo.killing import kill_until_none, remove
 from flightmode.model.server import FenceView, Role, Run, Server
 from flightmode.pki import Authority, make_secrets
 from flightmode.postgres.port import StartCommand
@@ -337,10 +337,6 @@ class Node:
         """Nothing of it is left afterwards, whatever state it was in."""
         await self.server.close()
         if self.process is not None:
-            for each in self.living():
-                try:
-                    each.kill()
-                except psutil.NoSuchProcess:
-                    continue
+            kill_until_none(lambda: (each.pid for each in self.living()))
             self.process.wait(20)
             await self.gone()
