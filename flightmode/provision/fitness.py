@@ -82,8 +82,10 @@ def _unknown(wanted: Wanted, facts: Facts) -> Iterator[str]:
             major = name.rpartition("-")[2]
             if major != own:
                 yield (
-                    f"has no {name} to install: Debian {facts.version} has PostgreSQL {own}. Add "
-                    f"the apt source that the other nodes use for {major}, and run `apt-get update`"
+                    f"has no {name} to install: Debian {facts.version} has PostgreSQL {own}. For "
+                    f"a new cluster, set cluster.postgres_major = {own} in flightmode.toml. If the "
+                    f"cluster has data already, add the apt source that the other nodes use for "
+                    f"{major}, and run `apt-get update`"
                 )
 
 

@@ -18,8 +18,8 @@ async def test_a_cluster_on_debian_13_gets_over_the_death_of_its_primary() -> No
     with founder("trixie") as me:
         me.begins()
         refused = me.types("provision", "--config", str(me.toml))
-        assert refused.status == 75
-        assert "Debian 13 has 17 (cluster.postgres_major)" in refused.out
+        assert refused.status == 78
+        assert "set cluster.postgres_major = 17" in refused.out
         me.edits("#postgres_major = 15", "postgres_major = 17")
         assert "the cluster is healthy" in me.does("provision").out
         me.make_database()
