@@ -13,7 +13,7 @@ from tests.integration.test_backup_bad_days import (
     off_with_an_older_copy,
     with_small_disks,
 )
-from tests.integration.test_backups import backed_up, by_superuser, listed
+from tests.integration.test_backups import backed_up, by_superuser, listed, set_writable
 
 pytestmark = [
     pytest.mark.hosts,
@@ -36,9 +36,9 @@ async def test_a_storage_that_stays_away_fills_no_disk_and_the_gap_is_closed() -
         leader = (await here.whole()).state.leader
         served_s = time.time()
         await listed(here, lambda found: found["newest_wall_s"] > served_s, "a span of time")
-        repository = here.cluster.directory / "repository"
-        repository.chmod(0)
-        ((segment,),) = await here.sql(leader, "SELECT pg_walfile_name(pg_current_wal_lsn())")
+        set_writable(here, False)
+        # Without `+ 1`, PostgreSQL 15 names the previous segment at a boundary. That one is stored.
+        ((segment,),) = await here.sql(leader, "SELECT pg_walfile_name(pg_current_wal_lsn() + 1)")
         for _ in range(20):
             await by_superuser(here, leader, MUCH, "CHECKPOINT")
             await by_superuser(here, (await here.whole()).standby, "CHECKPOINT")
@@ -48,7 +48,7 @@ async def test_a_storage_that_stays_away_fills_no_disk_and_the_gap_is_closed() -
         else:
             raise AssertionError("nothing was given up")
         assert (await here.types("status")).status == 0, "writes go on"
-        repository.chmod(0o700)
+        set_writable(here, True)
         found = await listed(
             here,
             lambda found: found["problem"] is None and len(found["spans"]) == 2,
@@ -84,8 +84,7 @@ async def test_another_cluster_of_that_name_is_refused_and_spoils_nothing() -> N
 async def test_the_old_leader_stores_what_a_fresh_copy_lacks_when_it_leads() -> None:
     async with live(LoopbackLab, backups=True) as here:
         old, new = await off_with_an_older_copy(here)
-        repository = here.cluster.directory / "repository"
-        repository.chmod(0)
+        set_writable(here, False)
         for _ in range(3):
             await here.sql(new, "INSERT INTO orders SELECT generate_series(1, 1000)")
             await by_superuser(here, new, "SELECT pg_switch_wal()", "CHECKPOINT")
@@ -94,7 +93,7 @@ async def test_the_old_leader_stores_what_a_fresh_copy_lacks_when_it_leads() -> 
         assert await here.sql(old, "SELECT count(*) FROM orders") == [(4000,)]
         # A fresh copy lacks the WAL from before it: the other node has that, and stores it.
         assert (await here.types("switchover")).status == 0
-        repository.chmod(0o700)
+        set_writable(here, True)
         switched_s = time.time()
         found = await listed(
             here,

@@ -51,6 +51,15 @@ async def backed_up(live: Live) -> Any:
     return await listed(live, lambda found: found["newest_wall_s"] is not None, "a first backup")
 
 
+def set_writable(live: Live, writable: bool) -> None:
+    """Allow or refuse writes to the backup storage.
+
+    Closing the top directory is not enough: the nodes of a lab may read and enter any directory.
+    """
+    for folder, _, _ in os.walk(live.cluster.directory / "repository"):
+        os.chmod(folder, 0o700 if writable else 0o500)
+
+
 async def listed(live: Live, holds: Any, what: str, within_s: float = 90.0) -> Any:
     """What `flightmode backup list` shows, once it is as wanted."""
     until_s = time.monotonic() + within_s
@@ -90,9 +99,8 @@ async def test_what_the_old_primary_had_not_stored_is_stored_after_a_failover(
     await backed_up(here)
     whole = await here.whole()
     old, standby = whole.state.leader, whole.standby
-    repository = here.cluster.directory / "repository"
     await here.sql(old, "CREATE TABLE orders (id int PRIMARY KEY, words text)")
-    repository.chmod(0)
+    set_writable(here, False)
     for number in range(SEGMENTS):
         await here.sql(
             old,
@@ -102,9 +110,10 @@ async def test_what_the_old_primary_had_not_stored_is_stored_after_a_failover(
     for _ in range(2):
         await by_superuser(here, old, "SELECT pg_switch_wal()", "CHECKPOINT")
         await by_superuser(here, standby, "CHECKPOINT")
+    await listed(here, lambda found: found["problem"], "the storage to refuse WAL")
     await here.lab.power_loss(old)
     new = await here.cluster.until(lambda p: p.state.leader != old, "the standby to take over")
-    repository.chmod(0o700)
+    set_writable(here, True)
     leader = new.state.leader
     lost_s = time.time()
     found = await listed(
