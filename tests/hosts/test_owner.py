@@ -31,15 +31,20 @@ def trusted(me: Founder, name: str) -> frozenset[bytes]:
     return keys_of(me.hosts.ssh(name, f"cat {AUTHORITY}").encode())
 
 
+async def trusted_by_each(me: Founder) -> dict[str, frozenset[bytes]]:
+    """In a thread: the application's clients share this event loop, and their pauses count."""
+    return {name: await asyncio.to_thread(trusted, me, name) for name in (*NODES, APP)}
+
+
 async def another_laptop_takes_nothing(me: Founder, application: Application) -> None:
     other = replace(me, home=me.hosts.scratch / "another")
-    before = {name: trusted(me, name) for name in (*NODES, APP)}
-    other.begins()
+    before = await trusted_by_each(me)
+    await asyncio.to_thread(other.begins)
     ran = await asyncio.to_thread(other.types, "provision", "--config", str(other.toml))
     assert ran.status == 78
     for name in (*NODES, APP):
         assert f"{name} trusts a different certificate authority" in ran.out
-    assert {name: trusted(me, name) for name in before} == before
+    assert await trusted_by_each(me) == before
     await acknowledged(application, 20)
 
 
@@ -53,15 +58,16 @@ def regains(me: Founder, node: str) -> None:
 
 async def who_lost_the_directory_comes_back_in(me: Founder, application: Application) -> None:
     """As docs/how-to/lost-directory.md has it."""
-    first, lost = me.primary, trusted(me, "ams")
-    regains(me, "ams")
-    refused = me.types("provision", "--config", str(me.toml))
+    first = await asyncio.to_thread(lambda: me.primary)
+    lost = await asyncio.to_thread(trusted, me, "ams")
+    await asyncio.to_thread(regains, me, "ams")
+    refused = await asyncio.to_thread(me.types, "provision", "--config", str(me.toml))
     assert "certs renew" in refused.out
     await asyncio.to_thread(me.does, "certs", "renew")
-    now = {trusted(me, name) for name in (*NODES, APP)}
+    now = set((await trusted_by_each(me)).values())
     assert len(now) == 1
     assert not now.pop() & lost
-    assert me.primary == first
+    assert await asyncio.to_thread(lambda: me.primary) == first
     again = await asyncio.to_thread(me.does, "provision")
     assert "nothing to do" in again.out
     await acknowledged(application, 20)
