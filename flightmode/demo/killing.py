@@ -43,7 +43,8 @@ def kill_until_none(find: Callable[[], Iterable[int]], *, within_s: float = 30.0
 def segments_of(pid: int) -> set[Path]:
     """The files in /dev/shm that a process of PostgreSQL has mapped (proc(5), `maps`).
 
-    A killed server leaves them behind, a megabyte or more, until the machine reboots.
+    A killed server leaves them behind, a megabyte or more, until the machine reboots. A segment
+    that no process maps can't be found: a server that was just stopping or crashing may leave one.
     """
     try:
         mapped = _SEGMENT.findall(Path(f"/proc/{pid}/maps").read_text(errors="replace"))

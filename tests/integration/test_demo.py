@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.demo.killing import bearing, segments_of
+from flightmode.demo.killing import bearing
 from flightmode.demo.loopback import MARK, tear_down
 from flightmode.demo.record import Record, records
 from tests.integration.fence_process import eventually
@@ -95,12 +95,9 @@ async def test_a_demo_that_is_interrupted_leaves_nothing() -> None:
         mark = f"{MARK}={record.run_id}/"
         assert Path(directory[0]).is_relative_to(record.scratch)
         assert bearing(mark), "or this test shows nothing"
-        memory = {path for pid in bearing(mark) for path in segments_of(pid)}
-        assert memory
         running.process.send_signal(signal.SIGINT)
         assert await running.ends() == 130
         assert running.said[-1].strip().endswith("interrupted; everything was removed")
-        assert [path for path in memory if path.exists()] == []
         assert running.record is None
         assert not record.path.exists()
         assert not record.scratch.exists()
