@@ -27,17 +27,17 @@ from typing import Annotated, Any
 import ended
 import typer
 
-from flightmode.api.backups import Backups, backups_of
+from flightmode.api.routes.backups import Backups, backups_of
 from flightmode.config import etcd_endpoints
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.command import run
-from flightmode.demo.ledger import Attempt, Outcome, check
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import NODES
-from flightmode.demo.slow import Slow
-from flightmode.demo.workload import Workload
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import NODES
+from flightmode.demo.lab.commands import run
+from flightmode.demo.lab.cpu_throttle import Slow
+from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.load.direct import Workload
+from flightmode.demo.load.ledger import Attempt, Outcome, check
 from flightmode.pki import client_context
-from flightmode.postgres.user import system_user
+from flightmode.postgres.system.os_user import system_user
 from flightmode.provision.units import STEWARD_WEIGHT
 from flightmode.store.etcd import EtcdStore
 

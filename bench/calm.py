@@ -18,13 +18,13 @@ import ended
 import typer
 
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.lab import Lab
-from flightmode.demo.ledger import Outcome, Verdict, check, write_gap
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import NODES
-from flightmode.demo.namespaces import NamespaceLab
-from flightmode.demo.workload import Workload
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import NODES
+from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.lab.port import Lab
+from flightmode.demo.load.direct import Workload
+from flightmode.demo.load.ledger import Outcome, Verdict, check, write_gap
 from flightmode.model.cluster import ClusterState, Mode
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")

@@ -25,12 +25,9 @@ from rich.table import Table
 
 from chaos.lab import ChaosLab
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.lab import Lab
-from flightmode.demo.ledger import Verdict, check
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import NODES
-from flightmode.demo.rehearsals import (
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import NODES
+from flightmode.demo.failures import (
     AGENT_LOST,
     ETCD_LOST,
     HUNG,
@@ -45,7 +42,10 @@ from flightmode.demo.rehearsals import (
     Stage,
     rehearse,
 )
-from flightmode.demo.workload import Workload
+from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.port import Lab
+from flightmode.demo.load.direct import Workload
+from flightmode.demo.load.ledger import Verdict, check
 
 
 async def stall(stage: Stage, primary: str) -> str:

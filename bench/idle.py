@@ -19,9 +19,9 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import DATABASES, NODES
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import DATABASES, NODES
+from flightmode.demo.lab.loopback import LoopbackLab
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
 GOALS = {"agent": "1.5 %, 60 MB", "steward": "60 MB"}

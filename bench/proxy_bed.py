@@ -18,7 +18,7 @@ import psycopg
 from ports import free_port
 from psycopg.conninfo import make_conninfo
 
-from flightmode.demo.killing import remove
+from flightmode.demo.lab.kill import remove
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 HOST = "127.0.0.1"

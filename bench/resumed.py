@@ -22,11 +22,11 @@ import typer
 
 from chaos.lab import ChaosLab
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.ledger import Verdict, check, write_gap
-from flightmode.demo.names import APP, NODES
-from flightmode.demo.proxied import Application
-from flightmode.demo.rehearsals import POWER, Stage, rehearse
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import APP, NODES
+from flightmode.demo.failures import POWER, Stage, rehearse
+from flightmode.demo.load.ledger import Verdict, check, write_gap
+from flightmode.demo.load.proxied import Application
 
 GOAL_S = 0.25
 POSTGRES = Path("/usr/lib/postgresql/15/bin")

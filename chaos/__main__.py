@@ -31,10 +31,10 @@ from chaos.run import TIMING, Run, Stage
 from chaos.schedule import rounds
 from chaos.updates import none_to_look_for
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.names import APP, NODES
-from flightmode.demo.namespaces import NamespaceLab
-from flightmode.demo.sweep import sweep
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import APP, NODES
+from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.lab.sweep import sweep
 from flightmode.errors import FlightmodeError
 
 app = typer.Typer(add_completion=False, pretty_exceptions_enable=False)

@@ -32,10 +32,10 @@ from chaos.work import (
     transfer,
 )
 from flightmode.agent.clock import Clock
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.finder import Finder, dropped
-from flightmode.demo.link import Link
-from flightmode.demo.names import DATABASES
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import DATABASES
+from flightmode.demo.load.connection import Link
+from flightmode.demo.load.find_primary import Finder, dropped
 from flightmode.errors import RehearsalFailed
 
 _CONNECT_S = 1.0

@@ -15,7 +15,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from flightmode.demo.command import run
+from flightmode.demo.lab.commands import run
 from flightmode.errors import RehearsalFailed
 
 # Room for the copies that a node keeps; a file takes no more than is written to it.

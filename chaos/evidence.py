@@ -5,8 +5,8 @@ import shutil
 import sys
 from pathlib import Path
 
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.names import NODES
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import NODES
 
 _ASK_S = 15.0
 

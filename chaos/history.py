@@ -17,7 +17,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import IO, Any, Self
 
-from flightmode.demo.ledger import Outcome
+from flightmode.demo.load.ledger import Outcome
 
 
 class Way(StrEnum):

@@ -17,13 +17,13 @@ from typing import Self
 
 from chaos.clocks import Clocks
 from chaos.disks import Disks, thaw_all, unmount_all
-from flightmode.demo import namespaces
-from flightmode.demo.cgroup import Cgroups, mount_point
-from flightmode.demo.command import run, run_beside
-from flightmode.demo.killing import kill_until_none
-from flightmode.demo.namespaces import NamespaceLab, namespaces_of, pids_in
-from flightmode.demo.record import Record
-from flightmode.demo.slow import Slow
+from flightmode.demo.lab import namespaces
+from flightmode.demo.lab.cgroup import Cgroups, mount_point
+from flightmode.demo.lab.commands import run, run_beside
+from flightmode.demo.lab.cpu_throttle import Slow
+from flightmode.demo.lab.kill import kill_until_none
+from flightmode.demo.lab.namespaces import NamespaceLab, namespaces_of, pids_in
+from flightmode.demo.lab.run_record import Record
 from flightmode.errors import RehearsalFailed
 
 ONE_WAY = """

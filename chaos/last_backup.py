@@ -14,8 +14,8 @@ import psycopg
 from chaos.clients import content
 from chaos.history import Restored
 from chaos.storage import Storage
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.link import Link
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.load.connection import Link
 from flightmode.errors import FlightmodeError, RehearsalFailed
 
 _STORED_S = 180.0

@@ -9,7 +9,7 @@ from rich.table import Table
 
 from chaos.checkers import Violation
 from chaos.history import History, Round, Way
-from flightmode.demo.ledger import Outcome
+from flightmode.demo.load.ledger import Outcome
 
 
 @dataclass(frozen=True, slots=True)

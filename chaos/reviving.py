@@ -1,7 +1,7 @@
 """Start what has died, as systemd would: etcd, for one, ends on a full disk."""
 
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.names import APP, DATABASES, NODES
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import APP, DATABASES, NODES
 
 
 async def start_what_died(cluster: DemoCluster) -> None:

@@ -19,11 +19,11 @@ from chaos.schedule import Plan, Strike, commits_go_on, takes_hosts
 from chaos.storage import Storage
 from flightmode.agent.clock import Clock
 from flightmode.config.derive import api_url
-from flightmode.demo.cluster import DemoCluster, Picture
-from flightmode.demo.names import DATABASES, NODES
+from flightmode.demo.cluster.cluster import DemoCluster, Picture
+from flightmode.demo.cluster.names import DATABASES, NODES
 from flightmode.errors import FlightmodeError
 from flightmode.pki import client_context
-from flightmode.provision.rejoin import get_votes
+from flightmode.provision.rollout.etcd_members import get_votes
 
 TIMING = MappingProxyType({"stable_after_flap_s": 1.0})
 """The defaults, but a standby that comes back is trusted again sooner: it always comes back."""

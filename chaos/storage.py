@@ -19,11 +19,11 @@ from pathlib import Path
 from typing import Final
 
 from chaos.lab import ChaosLab
-from flightmode.archive.settings import KEY, KEY_ID, PROGRAM
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.killing import send
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.lab.kill import send
 from flightmode.errors import RehearsalFailed
 from flightmode.pki import Authority, read_secret
+from flightmode.repository.settings import KEY, KEY_ID, PROGRAM
 
 HOST: Final = "storage"
 BUCKET: Final = "backups"

@@ -1,6 +1,6 @@
 """The transactions: what each sends, and how its client knows what became of it.
 
-As in `flightmode.demo.workload`: COMMIT answered without a warning is acknowledged; an error
+As in `flightmode.demo.load.direct`: COMMIT answered without a warning is acknowledged; an error
 before COMMIT left is rejected, and so is one that says "rolled back" (class 40); anything else,
 and above all silence, is unknown.
 
@@ -17,9 +17,9 @@ import psycopg
 
 from chaos.history import Txn, Way, What
 from flightmode.agent.clock import Clock
-from flightmode.demo.finder import TIMELINE
-from flightmode.demo.ledger import Outcome
-from flightmode.demo.link import Link
+from flightmode.demo.load.connection import Link
+from flightmode.demo.load.find_primary import TIMELINE
+from flightmode.demo.load.ledger import Outcome
 
 ACCOUNTS = 12
 BALANCE = 1000

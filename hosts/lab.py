@@ -1,6 +1,6 @@
 """A lab of hosts: a switch, a way out to the world, and machines.
 
-The switch, its cables and their cutting are the demo's (`flightmode.demo.namespaces`).  What is
+The switch, its cables and their cutting are the demo's (`flightmode.demo.lab.namespaces`).  What is
 added is a route: hosts reach Debian's packages through this machine by NAT, in a table of nftables
 of the run's own; the machine's forwarding is put back at the end.
 """
@@ -14,11 +14,11 @@ from pathlib import Path
 from types import MappingProxyType, TracebackType
 from typing import Self
 
-from flightmode.demo.cgroup import Cgroups, remove_tree
-from flightmode.demo.killing import bearing, kill_until_none
-from flightmode.demo.namespaces import Wiring, carry_out, namespaces_of, pids_in, tear_down
-from flightmode.demo.record import Record
-from flightmode.demo.sweep import sweep
+from flightmode.demo.lab.cgroup import Cgroups, remove_tree
+from flightmode.demo.lab.kill import bearing, kill_until_none
+from flightmode.demo.lab.namespaces import Wiring, carry_out, namespaces_of, pids_in, tear_down
+from flightmode.demo.lab.run_record import Record
+from flightmode.demo.lab.sweep import sweep
 from hosts.commands import HostsFailed, run
 from hosts.image import CACHE, SUITE, image
 from hosts.machine import MARK, Machine, unmounted

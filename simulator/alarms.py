@@ -16,12 +16,12 @@ from dataclasses import dataclass, field
 from itertools import cycle, pairwise
 from random import Random
 
-from flightmode.alert.alone import Spoken, joined
 from flightmode.alert.book import Alert, Book, Sent, noted, sent
 from flightmode.alert.due import Kind, Plan, due
+from flightmode.alert.from_status import FAILOVER_S, PERHAPS, signals_of
+from flightmode.alert.offline import Spoken, joined
 from flightmode.alert.signal import Level
-from flightmode.alert.signals import FAILOVER_S, PERHAPS, signals_of
-from flightmode.api.status import ClusterStatus, status_of
+from flightmode.api.routes.status import ClusterStatus, status_of
 from flightmode.model.cluster import RequestKind
 from flightmode.model.contact import STALE_S
 from flightmode.preflight.shortfalls import Unseen

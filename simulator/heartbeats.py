@@ -10,8 +10,8 @@ from itertools import count
 from random import Random
 from typing import Any
 
+from flightmode.heartbeat.ears import Channel
 from flightmode.model.lease import Leased
-from flightmode.pulse.ears import Channel
 from simulator.network import Network, Stream
 from simulator.node import SimNode
 from simulator.pulse import BEAT_S, SimPulse

@@ -2,10 +2,10 @@
 
 from collections.abc import Awaitable, Callable
 
+from flightmode.heartbeat.datagram import Gate
+from flightmode.heartbeat.ears import Channel, Ears
+from flightmode.heartbeat.port import Leases
 from flightmode.model.heartbeat import Listening
-from flightmode.pulse.datagram import Gate
-from flightmode.pulse.ears import Channel, Ears
-from flightmode.pulse.port import Leases
 from simulator.host import Host
 
 BEAT_S = 0.25
@@ -13,7 +13,7 @@ BEAT_S = 0.25
 
 
 class SimPulse:
-    """Implements `flightmode.pulse.port.Pulse`, for one agent."""
+    """Implements `flightmode.heartbeat.port.Pulse`, for one agent."""
 
     def __init__(
         self, host: Host, peers: tuple[str, ...], gate: Callable[[], Awaitable[None]]

@@ -9,7 +9,7 @@ from flightmode.decide.route import route
 from flightmode.model.cluster import ClusterState, Mode, Outcome, Request, RequestKind
 from flightmode.model.member import Member, Node, NodeKind
 from flightmode.model.policy import Policy
-from flightmode.proxy.news import Outlook, news_of
+from flightmode.proxy.topology import Outlook, news_of
 from flightmode.store import codec, keys
 from flightmode.store.memory import MemoryCluster
 from flightmode.store.port import Compare, Op, Put, Txn
@@ -486,7 +486,7 @@ def _meaning(state: ClusterState) -> tuple[object, ...]:
 
 
 def _writes(node: SimNode) -> str | None:
-    """As the node's API says (decide/route.py), and a proxy that saw the same (proxy/news.py)."""
+    """As the API says (decide/route.py), and a proxy that saw the same (proxy/topology.py)."""
     view = None if node.agent is None else node.agent.view
     if view is None:
         return None

@@ -13,7 +13,7 @@ from itertools import pairwise
 from chaos.checkers.cycles import components
 from chaos.checkers.violation import Violation
 from chaos.history import Final, History, Txn, What
-from flightmode.demo.ledger import Outcome
+from flightmode.demo.load.ledger import Outcome
 
 Append = tuple[int, int]
 """A key and a value."""

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from chaos.checkers.violation import Violation
 from chaos.history import History, Txn, What
-from flightmode.demo.ledger import Attempt, Row
-from flightmode.demo.ledger import check as hold_against
+from flightmode.demo.load.ledger import Attempt, Row
+from flightmode.demo.load.ledger import check as hold_against
 
 
 def check(history: History) -> Iterator[Violation]:

@@ -24,11 +24,11 @@ from chaos.defects.ward import Ward
 from chaos.lab import KIND, ChaosLab, tear_down
 from chaos.reviving import start_what_died
 from chaos.updates import none_to_look_for
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.names import APP, NODES
-from flightmode.demo.namespaces import NamespaceLab
-from flightmode.demo.sweep import sweep
-from flightmode.demo.workload import Workload
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import APP, NODES
+from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.lab.sweep import sweep
+from flightmode.demo.load.direct import Workload
 from flightmode.errors import FlightmodeError
 
 _BIN = Path("/usr/lib/postgresql/15/bin")

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.defects.ward import Ward
-from flightmode.demo.names import APP
+from flightmode.demo.cluster.names import APP
 
 Act = Callable[[Ward], Awaitable[Any]]
 RELOAD: Final = "SELECT pg_reload_conf()"

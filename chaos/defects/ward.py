@@ -15,12 +15,12 @@ import psycopg
 from chaos.disks import FILLER
 from chaos.lab import ChaosLab
 from flightmode.config.derive import contacts_of, locations_of
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.command import run_beside
-from flightmode.demo.names import WITNESS
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import WITNESS
+from flightmode.demo.lab.commands import run_beside
 from flightmode.errors import FlightmodeError
-from flightmode.operations.ask import freshness
-from flightmode.operations.client import Cluster
+from flightmode.operations.clients.api import Cluster
+from flightmode.operations.clients.requests import freshness
 from flightmode.pki import Authority, client_context
 
 _PORTS = "udp dport 8009 drop\ntcp dport 8009 drop"

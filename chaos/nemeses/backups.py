@@ -5,7 +5,7 @@ import signal
 
 from chaos.nemeses.scene import STORAGE, Nemesis, Scene, nothing
 from chaos.storage import HOST
-from flightmode.demo.killing import send
+from flightmode.demo.lab.kill import send
 
 
 async def _refuse(scene: Scene) -> str:

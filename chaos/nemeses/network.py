@@ -4,7 +4,7 @@ import asyncio
 from contextlib import suppress
 
 from chaos.nemeses.scene import ANY, DATABASE, PRIMARY, Nemesis, Scene
-from flightmode.demo.names import APP, WITNESS
+from flightmode.demo.cluster.names import APP, WITNESS
 
 
 async def _cut(scene: Scene) -> str:

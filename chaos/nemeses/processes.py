@@ -7,8 +7,8 @@ import signal
 import psutil
 
 from chaos.nemeses.scene import ANY, DATABASE, PRIMARY, STANDBY, Nemesis, Scene, nothing
-from flightmode.demo.killing import send, started_ticks
-from flightmode.demo.names import APP
+from flightmode.demo.cluster.names import APP
+from flightmode.demo.lab.kill import send, started_ticks
 
 OURS = ("agent", "fence", "etcd")
 # How long systemd would wait for an agent, or less.

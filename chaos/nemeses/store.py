@@ -10,12 +10,12 @@ import aiohttp
 
 from chaos.nemeses.scene import ALL, ANY, Nemesis, Scene, nothing
 from flightmode.config import etcd_endpoints
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.killing import send
-from flightmode.demo.names import NODES
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import NODES
+from flightmode.demo.lab.kill import send
 from flightmode.errors import FlightmodeError, StoreError
 from flightmode.pki import client_context
-from flightmode.provision.rejoin import announce
+from flightmode.provision.rollout.etcd_members import announce
 
 _REJOIN_S = 30.0
 

@@ -6,8 +6,8 @@ from flightmode.agent.clock import Clock
 from flightmode.agent.surveying import Surveyor
 from flightmode.agent.upkeep import Keeper
 from flightmode.fence.port import Fence
+from flightmode.heartbeat.port import Pulse
 from flightmode.postgres.port import Postgres, Refilling
-from flightmode.pulse.port import Pulse
 from flightmode.store.port import Placing, Store
 
 

@@ -30,7 +30,7 @@ _WORTH_S = 0.3
 
 
 class LeaseBook:
-    """One node's, for one life of its agent; implements `flightmode.pulse.port.Leases`."""
+    """One node's, for one life of its agent; implements `flightmode.heartbeat.port.Leases`."""
 
     def __init__(self, me: str, policy: Policy, tracker: Tracker, clock: Clock) -> None:
         self._me = me

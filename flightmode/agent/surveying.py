@@ -15,8 +15,8 @@ from flightmode.model.member import NodeKind
 from flightmode.model.server import Run
 from flightmode.model.survey import NOT_SURVEYED, Readiness, Survey, Votes
 from flightmode.model.view import View
-from flightmode.postgres.disk import Disk
 from flightmode.postgres.port import SelfTest
+from flightmode.postgres.system.nonblocking_reads import Disk
 from flightmode.store.port import Voting
 
 _log = structlog.get_logger("agent.surveying")

@@ -3,7 +3,7 @@
 from typing import Final
 
 from flightmode.alert.signal import Level, Signal
-from flightmode.alert.words import duration
+from flightmode.alert.texts import duration
 from flightmode.errors import BackupsLate, BackupsUnsound
 from flightmode.model.archive import Kept, Rehearsed, Stored
 

@@ -3,9 +3,9 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from flightmode.alert.from_status import STOPPED, STOPS_CUSTOMERS
 from flightmode.alert.signal import Level, Signal
-from flightmode.alert.signals import STOPPED, STOPS_CUSTOMERS
-from flightmode.alert.words import duration
+from flightmode.alert.texts import duration
 from flightmode.errors import ClientsTurnedAway
 
 LONG_S: Final = 10.0

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from flightmode.alert.signal import Level, Signal
-from flightmode.alert.words import duration
+from flightmode.alert.texts import duration
 from flightmode.errors import DiskFillsSoon, ServiceSilent, StewardSilent
 from flightmode.preflight.flight import DISK_SPARE_S, Dependencies
 from flightmode.preflight.readings import Readings

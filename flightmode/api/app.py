@@ -15,30 +15,31 @@ from starlette.requests import Request as HttpRequest
 from starlette.responses import HTMLResponse, JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route as HttpRoute
 
-from flightmode.api import alerts as of_alerts
-from flightmode.api import bodies, deeds
-from flightmode.api.access import Access
-from flightmode.api.backups import (
+from flightmode.api.endpoints import ENDPOINTS, Endpoint
+from flightmode.api.openapi import description, page
+from flightmode.api.routes import alerts as of_alerts
+from flightmode.api.routes import audit_log as deeds
+from flightmode.api.routes import bodies
+from flightmode.api.routes.ack_page import Linked
+from flightmode.api.routes.backups import (
     BackupWish,
     RehearsalRequest,
     ask_for_backup,
     ask_for_rehearsal,
     backups_of,
 )
-from flightmode.api.beside import Beside
-from flightmode.api.clients import PATH as CLIENTS
-from flightmode.api.clients import Clients
-from flightmode.api.consumers import consumers_of
-from flightmode.api.endpoints import ENDPOINTS, Endpoint
-from flightmode.api.face import AgentFace
-from flightmode.api.kept import Handler, Kept
-from flightmode.api.linked import Linked
-from flightmode.api.metrics import Metrics
-from flightmode.api.openapi import description, page
-from flightmode.api.records import ForProxies
-from flightmode.api.standing import STALL_S, at, findings_at
-from flightmode.api.status import status_of, without_names
-from flightmode.api.wishes import PATIENCE_S, histories, standing_of, write_down
+from flightmode.api.routes.consumers import consumers_of
+from flightmode.api.routes.metrics import Metrics
+from flightmode.api.routes.proxy_reads import ForProxies
+from flightmode.api.routes.proxy_reports import PATH as CLIENTS
+from flightmode.api.routes.proxy_reports import Clients
+from flightmode.api.routes.requests import PATIENCE_S, histories, standing_of, write_down
+from flightmode.api.routes.status import status_of, without_names
+from flightmode.api.server.auth import Access
+from flightmode.api.state.agent import AgentFace
+from flightmode.api.state.cache import Handler, Kept
+from flightmode.api.state.findings import STALL_S, at, findings_at
+from flightmode.api.state.steward_files import Beside
 from flightmode.decide.route import holds_primary, streams, unwell
 from flightmode.errors import (
     AgentUnseen,

@@ -5,10 +5,10 @@ from typing import Final
 
 from pydantic import BaseModel
 
-from flightmode.api import alerts, bodies, clients
-from flightmode.api.backups import BackupAccepted, Backups, BackupWish, RehearsalRequest
-from flightmode.api.consumers import ConsumersAnswer
-from flightmode.api.status import ClusterStatus
+from flightmode.api.routes import alerts, bodies, proxy_reports
+from flightmode.api.routes.backups import BackupAccepted, Backups, BackupWish, RehearsalRequest
+from flightmode.api.routes.consumers import ConsumersAnswer
+from flightmode.api.routes.status import ClusterStatus
 
 
 @dataclass(frozen=True, slots=True)
@@ -292,7 +292,7 @@ ENDPOINTS: Final = (
     ),
     Endpoint(
         "POST",
-        clients.PATH,
+        proxy_reports.PATH,
         "hear",
         "For proxies: report that clients are waiting for a server or were refused.",
         {
@@ -300,16 +300,16 @@ ENDPOINTS: Final = (
             400: "The report is incomplete.",
             403: "The request needs an application machine's certificate.",
         },
-        body=clients.ClientsBody,
+        body=proxy_reports.ClientsBody,
         hears=True,
     ),
     Endpoint(
         "GET",
-        clients.PATH,
+        proxy_reports.PATH,
         "clients",
         "The reports that proxies sent to this node about waiting or refused clients.",
         {200: "The reports. A proxy with no entry has reported no trouble.", 403: _STRANGER},
-        clients.ClientsAnswer,
+        proxy_reports.ClientsAnswer,
     ),
     _ask("/switchover", "Make another node the leader, without data loss.", bodies.Switchover),
     _ask("/failover", "Promote a node even if it may lack commits.", bodies.Failover),

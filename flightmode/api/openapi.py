@@ -7,8 +7,8 @@ from typing import Any
 from pydantic import BaseModel
 from pydantic.json_schema import models_json_schema
 
-from flightmode.api.bodies import ErrorAnswer
 from flightmode.api.endpoints import Endpoint
+from flightmode.api.routes.bodies import ErrorAnswer
 
 _REF = "#/components/schemas/{model}"
 

@@ -5,8 +5,8 @@ from typing import Any, get_args, get_origin
 
 from pydantic import BaseModel
 
-from flightmode.api.bodies import ErrorAnswer
 from flightmode.api.endpoints import ENDPOINTS, Endpoint
+from flightmode.api.routes.bodies import ErrorAnswer
 
 
 def reference() -> str:

@@ -5,11 +5,11 @@ import time
 
 from flightmode.backup.times import moment, told
 from flightmode.cli.show import duration, err
-from flightmode.operations.moments import before_change, my_zone
-from flightmode.operations.place import Place
+from flightmode.operations.backups.parse_time import before_change, my_zone
+from flightmode.operations.local.cluster_dir import ClusterDir
 
 
-def moment_of(at: str | None, here: Place) -> float | None:
+def moment_of(at: str | None, here: ClusterDir) -> float | None:
     """Unix time; None: the newest moment.  Says which one it is, before anything is done.
 
     Raises MomentUnclear, RequestWrong, NodeUnreachable.

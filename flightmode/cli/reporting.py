@@ -5,7 +5,7 @@ from rich.text import Text
 
 from flightmode.cli.show import as_json, err, out, status_view
 from flightmode.model.progress import Progress
-from flightmode.operations.progress import Caution, Decided, News, Provisioned, Report
+from flightmode.operations.local.progress import Caution, Decided, News, Provisioned, Report
 
 
 def reporter(*, json: bool, words: Console = out) -> Report:

@@ -5,8 +5,8 @@ import typer
 from flightmode.cli.reporting import reporter
 from flightmode.cli.show import as_json, err, out
 from flightmode.errors import NotConfirmed
-from flightmode.operations.ask import Asking, carry
-from flightmode.operations.client import Cluster
+from flightmode.operations.clients.api import Cluster
+from flightmode.operations.clients.requests import Asking, carry
 
 
 async def ask(cluster: Cluster, wish: Asking, *, json: bool, done: str = "") -> None:

@@ -11,8 +11,8 @@ from rich.text import Text
 
 from flightmode.cli.terminal import err, out
 from flightmode.model.printable import all_printable
-from flightmode.operations.concerns import concerns, silent_leader
-from flightmode.operations.spoken import duration, size, when
+from flightmode.operations.checks.not_green import concerns, silent_leader
+from flightmode.operations.local.formatting import duration, size, when
 
 __all__ = ["duration", "err", "out", "size", "when"]
 

@@ -4,8 +4,8 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from flightmode.daemon.colourless import colourless
-from flightmode.daemon.handing_on import handed
+from flightmode.daemon.reexec import handed
+from flightmode.daemon.skip_rich import colourless
 
 
 def main() -> None:

@@ -15,7 +15,7 @@ from typing import Any, Final
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from flightmode.daemon.colourless import colourless
+from flightmode.daemon.skip_rich import colourless
 
 _STARTED: Final = "Started by systemd"
 
@@ -90,9 +90,9 @@ def _verbs() -> Iterator[tuple[str, Verb]]:
         (act, "staging", "staging:staging"),
         (act, "pause", "pause:pause"),
         (act, "resume", "pause:resume"),
-        (act, "restart", "nodes:restart"),
-        (act, "reload", "nodes:reload"),
-        (act, "reinit", "nodes:reinit"),
+        (act, "restart", "restart:restart"),
+        (act, "reload", "restart:reload"),
+        (act, "reinit", "restart:reinit"),
         (build, "demo", "demo:demo"),
         (build, "init", "init:init"),
         (build, "regain", "regain:regain"),
@@ -100,14 +100,14 @@ def _verbs() -> Iterator[tuple[str, Verb]]:
         (build, "check", "check:check"),
         (build, "provision", "provision:provision"),
         (build, "upgrade", "upgrade:upgrade"),
-        (build, "destroy", "life:destroy"),
+        (build, "destroy", "node:destroy"),
         (started, "agent", "processes:agent"),
         (started, "fence", "processes:fence"),
         (started, "steward", "processes:steward"),
-        (build, "config", "changes:config"),
-        (build, "certs", "changes:certs"),
-        (build, "passwords", "changes:passwords"),
-        (build, "node", "life:node"),
+        (build, "config", "apply_and_renew:config"),
+        (build, "certs", "apply_and_renew:certs"),
+        (build, "passwords", "apply_and_renew:passwords"),
+        (build, "node", "node:node"),
         (build, "move", "move:move"),
         (build, "people", "people:people"),
         (started, "proxy", "proxy:app"),

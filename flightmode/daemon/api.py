@@ -14,16 +14,16 @@ import sys
 
 import structlog
 
-from flightmode.api.access import Access
 from flightmode.api.app import make_app
-from flightmode.api.beside import Beside
-from flightmode.api.door import Door
-from flightmode.api.mirror import Mirror, next_frame
-from flightmode.api.serve import ApiServer
+from flightmode.api.server.admission import Door
+from flightmode.api.server.auth import Access
+from flightmode.api.server.https import ApiServer
+from flightmode.api.state.snapshot import Mirror, next_frame
+from flightmode.api.state.steward_files import Beside
 from flightmode.config import locations_of
 from flightmode.config.derive import Locations
-from flightmode.daemon.servers import open_store
-from flightmode.daemon.telling import Setup
+from flightmode.daemon.api_child import Setup
+from flightmode.daemon.factories import open_store
 from flightmode.errors import FileMissing
 from flightmode.model.member import OPERATOR
 from flightmode.pki import read_secret, server_context

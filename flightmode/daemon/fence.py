@@ -7,16 +7,16 @@ from pathlib import Path
 
 from flightmode.errors import ProgramMissing, RequestWrong
 from flightmode.model.member import NodeKind
-from flightmode.operations.place import Place
+from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki.files import make_directory
-from flightmode.postgres.user import system_user
+from flightmode.postgres.system.os_user import system_user
 
 BINARY = "flightmode-fence"
 CGROUPS = Path("/sys/fs/cgroup")
 _TABLE_LETTERS = 31
 
 
-def become_fence(here: Place, node: str, *, watchdog: Path | None) -> None:
+def become_fence(here: ClusterDir, node: str, *, watchdog: Path | None) -> None:
     """Does not return.  Raises RequestWrong, ConfigInvalid, ProgramMissing."""
     root = os.geteuid() == 0
     uid = system_user(here.config.postgres.user).pw_uid if root else None
@@ -29,7 +29,7 @@ def become_fence(here: Place, node: str, *, watchdog: Path | None) -> None:
 
 
 def fence_argv(
-    place: Place,
+    place: ClusterDir,
     node: str,
     *,
     root: bool,

@@ -1,50 +1,6 @@
-"""Whether the proxy of this machine learns from every node who leads: `python -m` this file.
+"""Runs `proxy_api_check` under the name that version 0.1.0 uses with `python -m`."""
 
-It prints a line for each node that does not tell, and `end`.  Run by `flightmode upgrade` before
-etcd is closed to applications, with the proxy's own files.
-"""
-
-import asyncio
-import os
-import time
-from pathlib import Path
-
-from flightmode.config import Config
-from flightmode.config.derive import api_url
-from flightmode.errors import StoreUnknown
-from flightmode.operations.place import place
-from flightmode.pki import client_context
-from flightmode.store import keys
-from flightmode.store.etcd import EtcdStore
-
-_DEADLINE_S = 5.0
-_TOML = Path(os.environ.get("FLIGHTMODE_CONFIG", "/etc/flightmode/flightmode.toml"))
-
-
-async def silent(config: Config, tls: Path) -> list[str]:
-    """Each node that does not answer this machine, and why."""
-    found = await asyncio.gather(*(_told(config, tls, name) for name in config.nodes))
-    return [each for each in found if each is not None]
-
-
-async def _told(config: Config, tls: Path, name: str) -> str | None:
-    url, context = api_url(config, name), client_context(tls, "client")
-    store = EtcdStore((url,), context, clock=time.monotonic, deadline_s=_DEADLINE_S)
-    try:
-        await store.read(keys.prefix(config.cluster.name))
-    except StoreUnknown as failure:
-        return f"{name} does not report the leader: {failure.message}"
-    finally:
-        await store.close()
-    return None
-
-
-def main() -> None:
-    config = place(_TOML).config
-    for words in asyncio.run(silent(config, config.tls.directory)):
-        print(words)
-    print("end")
-
+from flightmode.daemon.proxy_api_check import main
 
 if __name__ == "__main__":
     main()

@@ -17,16 +17,22 @@ from prometheus_client import start_http_server
 from flightmode import __version__, _native
 from flightmode.config import Config, policy_of
 from flightmode.config.derive import api_url
-from flightmode.daemon.proxy_takeover import Place, first_news, inherit, start_heir, way_to_store
+from flightmode.daemon.proxy_takeover import (
+    RunningProxy,
+    first_news,
+    inherit,
+    start_heir,
+    way_to_store,
+)
 from flightmode.errors import FlightmodeError, PortTaken, ProxySettingsWrong
 from flightmode.pki import client_context, ends_wall_s, read_secret
 from flightmode.pki.files import check_private, make_directory, write_private
-from flightmode.proxy.complaining import Complaint, complain, told
+from flightmode.proxy.client_reports import Complaint, complain, told
+from flightmode.proxy.log_limit import Telling
 from flightmode.proxy.metrics import registry
-from flightmode.proxy.news import News
 from flightmode.proxy.settings import Places, Settings, settings_of
 from flightmode.proxy.takeover import Heir, is_service
-from flightmode.proxy.told import Telling
+from flightmode.proxy.topology import News
 from flightmode.proxy.watching import Watcher
 
 _log = structlog.get_logger("daemon.proxy")
@@ -158,7 +164,7 @@ class Running:
     def __post_init__(self) -> None:
         self._began_with = self.config
         began = json.dumps(settings_here(self.config, self.places))
-        self._place = Place(
+        self._place = RunningProxy(
             self.data_path,
             self.places,
             lambda: began,

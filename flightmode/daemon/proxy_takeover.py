@@ -17,9 +17,9 @@ from flightmode.config import Config, policy_of
 from flightmode.config.derive import record_endpoints
 from flightmode.errors import TakeOverFailed
 from flightmode.pki import client_context
-from flightmode.proxy.news import News
 from flightmode.proxy.settings import Places
 from flightmode.proxy.takeover import Giver, Heir, is_trusted, listen, peer_of, tell_systemd
+from flightmode.proxy.topology import News
 from flightmode.proxy.watching import Watcher
 from flightmode.store.etcd import EtcdStore
 
@@ -71,7 +71,7 @@ async def first_news(config: Config, places: Places, clock: Callable[[], float])
 
 
 @dataclass
-class Place:
+class RunningProxy:
     """The place of a proxy that runs, for whoever comes to take it."""
 
     data_path: _native.Proxy

@@ -9,36 +9,35 @@ import structlog
 
 from flightmode import __version__
 from flightmode.agent.clock import SystemClock
-from flightmode.archive.pgbackrest import PgBackRest
 from flightmode.backup.due import Plan
 from flightmode.config import locations_of
-from flightmode.daemon.alerts import alert_duties
-from flightmode.daemon.pooling import SETTINGS, CopyProxy
-from flightmode.daemon.servers import archive_config, open_store, postgres_config
+from flightmode.daemon.alert_duties import alert_duties
+from flightmode.daemon.factories import archive_config, open_store, postgres_config
+from flightmode.daemon.staging_proxy import SETTINGS, CopyProxy
 from flightmode.errors import FlightmodeError
 from flightmode.machine.debian import DebianMachine
 from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY
 from flightmode.model.member import NodeKind
 from flightmode.pki.contexts import hasty_context
-from flightmode.postgres.archiving import Archiving
-from flightmode.postgres.logical import LogicalSlots
-from flightmode.postgres.scratch import Scratch
-from flightmode.postgres.staging import Staging
-from flightmode.postgres.user_archive import UserArchive
-from flightmode.steward import (
-    archiving,
-    backing_up,
-    consuming,
-    handing_on,
-    holding,
-    lending,
-    measuring,
-    rehearsing,
-    staging,
+from flightmode.postgres.restore.server import Scratch
+from flightmode.postgres.restore.staging import Staging
+from flightmode.postgres.wal.logical_slots import LogicalSlots
+from flightmode.postgres.wal.retention import Archiving
+from flightmode.postgres.wal.user_archive import UserArchive
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.steward import logical_slots, staging
+from flightmode.steward.backups import (
+    archive_from_standby,
+    archive_wal,
+    base_backup,
+    rehearsal,
+    retain_wal,
+    user_archive,
 )
 from flightmode.steward.duty import Duty, Where
 from flightmode.steward.loop import Clocks, Steward
-from flightmode.steward.measuring import Measuring
+from flightmode.steward.monitors import machine as measuring
+from flightmode.steward.monitors.machine import Measuring
 from flightmode.steward.staging import Book, KeepStaging
 from flightmode.store.port import Store
 
@@ -93,13 +92,13 @@ def _of_consumers(config: "Config", node: str, store: Store) -> tuple[Duty, ...]
     if config.nodes[node].kind is not NodeKind.DATABASE:
         return ()
     server = LogicalSlots(postgres_config(config, node))
-    keep = consuming.KeepSlots(config.cluster.name, store, server)
-    foreign = handing_on.HandOn(
+    keep = logical_slots.KeepSlots(config.cluster.name, store, server)
+    foreign = user_archive.HandOn(
         config.cluster.name, store, UserArchive(postgres_config(config, node))
     )
     return (
-        Duty(consuming.NAME, Where.EVERYWHERE, consuming.EVERY_S, keep.work),
-        Duty(handing_on.NAME, Where.EVERYWHERE, handing_on.EVERY_S, foreign.work),
+        Duty(logical_slots.NAME, Where.EVERYWHERE, logical_slots.EVERY_S, keep.work),
+        Duty(user_archive.NAME, Where.EVERYWHERE, user_archive.EVERY_S, foreign.work),
     )
 
 
@@ -126,14 +125,14 @@ def _of_backups(config: "Config", node: str) -> tuple[Duty, ...]:
         return ()
     server = Archiving(postgres_config(config, node))
     if config.backup.kind is None:
-        release = holding.ReleaseWal(server)
-        return (Duty(holding.NAME, Where.EVERYWHERE, 60.0, release.work),)
+        release = retain_wal.ReleaseWal(server)
+        return (Duty(retain_wal.NAME, Where.EVERYWHERE, 60.0, release.work),)
     archive = PgBackRest(archive_config(config, node))
     plan = Plan(config.backup.full_every_days * 86400, config.backup.every_hours * 3600)
-    keep = archiving.KeepArchive(server, archive)
-    back_up = backing_up.BackUp(server, archive, plan)
-    hold = holding.HoldWal(server)
-    lend = lending.LendWal(server, archive)
+    keep = archive_wal.KeepArchive(server, archive)
+    back_up = base_backup.BackUp(server, archive, plan)
+    hold = retain_wal.HoldWal(server)
+    lend = archive_from_standby.LendWal(server, archive)
     every_s = config.backup.rehearse_every_days * 86400
     room = locations_of(config, node).restored_dir
     scratch = Scratch(postgres_config(config, node), room.with_name(f"{room.name}.rehearsal"))
@@ -141,13 +140,13 @@ def _of_backups(config: "Config", node: str) -> tuple[Duty, ...]:
         REHEARSAL_DUTY,
         Where.STANDBY,
         15.0,
-        rehearsing.Rehearse(archive, scratch, every_s).work,
+        rehearsal.Rehearse(archive, scratch, every_s).work,
     )
     return (
         rehearse,
         Duty(ARCHIVE_DUTY, Where.LEADER, 5.0, keep.work),
         Duty(BACKUP_DUTY, Where.LEADER, 15.0, back_up.work),
-        Duty(backing_up.HURRY, Where.EVERYWHERE, 5.0, back_up.hurry),
-        Duty(holding.NAME, Where.EVERYWHERE, 10.0, hold.work),
-        Duty(lending.NAME, Where.EVERYWHERE, lending.EVERY_S, lend.work),
+        Duty(base_backup.HURRY, Where.EVERYWHERE, 5.0, back_up.hurry),
+        Duty(retain_wal.NAME, Where.EVERYWHERE, 10.0, hold.work),
+        Duty(archive_from_standby.NAME, Where.EVERYWHERE, archive_from_standby.EVERY_S, lend.work),
     )

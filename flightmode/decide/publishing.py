@@ -133,7 +133,7 @@ def _member(view: View, decision: Decision) -> Member:
 
 
 def _warnings(view: View) -> tuple[str, ...]:
-    """What only this node knows, each with its code (errors/told.py).
+    """What only this node knows, each with its code (errors/node_reports.py).
 
     What follows from the rest of the record is judged by whoever reads it (preflight/).
     """

@@ -3,10 +3,10 @@
 from rich.console import Console
 from rich.table import Table
 
-from flightmode.demo.ledger import Row, Verdict
-from flightmode.demo.mistake import ROWS, Brought
-from flightmode.demo.proxied import Seen
-from flightmode.demo.rehearsals import Result
+from flightmode.demo.dropped_table import ROWS, Brought
+from flightmode.demo.failures import Result
+from flightmode.demo.load.ledger import Row, Verdict
+from flightmode.demo.load.proxied import Seen
 
 _SHOWN = 10
 

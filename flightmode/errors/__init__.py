@@ -60,6 +60,7 @@ from flightmode.errors.interface import (
     Unforeseen,
     WrongAnswer,
 )
+from flightmode.errors.node_reports import NodeProblem, NodeWarning
 from flightmode.errors.notify import (
     AddressWrong,
     AgentsSilent,
@@ -111,7 +112,6 @@ from flightmode.errors.store import (
     StoreRefused,
     StoreUnknown,
 )
-from flightmode.errors.told import NodeProblem, NodeWarning
 
 __all__ = [
     "AddressWrong",

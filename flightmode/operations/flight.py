@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from flightmode.alert.signals import STOPPED, STOPS_CUSTOMERS
+from flightmode.alert.from_status import STOPPED, STOPS_CUSTOMERS
 from flightmode.errors import FlightmodeError
 from flightmode.notify.tokens import tokens_of
-from flightmode.operations.ask import by_operator, freshness
-from flightmode.operations.client import Cluster
+from flightmode.operations.clients.api import Cluster
+from flightmode.operations.clients.requests import by_operator, freshness
+from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.people import addresses_of
-from flightmode.operations.place import Place
 from flightmode.pki.standing import ends_wall_s
 from flightmode.preflight.flight import Check, checks
 from flightmode.preflight.gathered import ASKED, Answers, Expected, facts_from
@@ -23,7 +23,7 @@ _SWITCH_S: Final = 0.3
 """Detaching, one swap in etcd, and the promotion: docs/guarantees.md has the measurement."""
 
 
-async def preflight(here: Place, until_wall_s: float) -> tuple[Check, ...]:
+async def preflight(here: ClusterDir, until_wall_s: float) -> tuple[Check, ...]:
     """GO or NO-GO, line by line.  Raises NodeUnreachable: no node answers at all."""
     async with by_operator(here, here.tls(None, None)) as cluster:
         status: dict[str, Any] = (await cluster.best("/status", freshness)).body
@@ -36,14 +36,14 @@ async def preflight(here: Place, until_wall_s: float) -> tuple[Check, ...]:
     return checks(facts_from(answers, expected, time.time(), until_wall_s))
 
 
-def _of_apps(here: Place) -> dict[str, float]:
+def _of_apps(here: ClusterDir) -> dict[str, float]:
     """Only the directory that has made them knows when they end."""
     apps = here.path.absolute().parent / "apps"
     paths = {name: apps / name / "tls" / "client.crt" for name in here.config.provision.apps}
     return {name: ends_wall_s(path) for name, path in paths.items() if path.exists()}
 
 
-def _addresses(here: Place, person: str) -> Sequence[str]:
+def _addresses(here: ClusterDir, person: str) -> Sequence[str]:
     """Nothing where they can't be read: the weekly mail judges them on a node, which has them."""
     try:
         return addresses_of(here, person)
@@ -59,7 +59,7 @@ async def _answer(cluster: Cluster, path: str) -> Any:
         return None
 
 
-async def fly(here: Place, until_wall_s: float) -> dict[str, Any]:
+async def fly(here: ClusterDir, until_wall_s: float) -> dict[str, Any]:
     """The owner is out of reach from now on: alarms go to the deputy first."""
     async with by_operator(here, here.tls(None, None)) as cluster:
         flight: dict[str, Any] = (await cluster.post("/fly", {"until_wall_s": until_wall_s})).body
@@ -97,7 +97,7 @@ class Landing:
         return _covered_s(outages) + sum(silence_s(each["reason"]) for each in alone)
 
 
-async def land(here: Place) -> Landing:
+async def land(here: ClusterDir) -> Landing:
     """The owner is back.  Raises RequestUnknown: nobody was flying.
 
     The flight ends last: whoever got no report types it again.

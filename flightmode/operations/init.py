@@ -16,13 +16,13 @@ from flightmode.config.schema import NodeSettings
 from flightmode.errors import AlreadyThere, ConfigInvalid, PlaceUnusable, RequestWrong, typed
 from flightmode.model.contact import SSH_PORT, SSH_USER
 from flightmode.model.member import OPERATOR, NodeKind
-from flightmode.operations.place import place
-from flightmode.operations.progress import Caution, Report
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.progress import Caution, Report
 from flightmode.pki import Authority, applications, make_secrets
 from flightmode.pki.files import APPS, CLIENTS, write_private, write_public
-from flightmode.postgres.adopt import Adoptable, inspect
-from flightmode.postgres.environment import ENVIRONMENT, environment_text
-from flightmode.provision.adoption import look_from_afar
+from flightmode.postgres.adopt.obstacles import Adoptable, inspect
+from flightmode.postgres.system.environment import ENVIRONMENT, environment_text
+from flightmode.provision.adopt_inspect import look_from_afar
 from flightmode.remote.ssh import Login
 
 _TOML: Final = "flightmode.toml"

@@ -10,11 +10,11 @@ from pathlib import Path
 
 from flightmode.config.derive import login_at
 from flightmode.errors import FileMissing, ProgramMissing, RequestWrong, typed
-from flightmode.operations.place import Place
+from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.provision.units import PROGRAM
 
 
-def _is_elsewhere(here: Place, asked: str) -> bool:
+def _is_elsewhere(here: ClusterDir, asked: str) -> bool:
     """Each machine has its logs in the same place; but for several nodes on one machine."""
     mine, state_dir = here.here(), here.locations(asked).state_dir
     if mine in (None, asked):
@@ -22,7 +22,7 @@ def _is_elsewhere(here: Place, asked: str) -> bool:
     return not state_dir.exists() or state_dir == here.locations(mine).state_dir
 
 
-def refuse_elsewhere(here: Place, asked: str, what: str) -> None:
+def refuse_elsewhere(here: ClusterDir, asked: str, what: str) -> None:
     """Raises RequestWrong: that node has its logs on another machine."""
     if _is_elsewhere(here, asked):
         login = login_at(here.config, here.config.nodes[asked].host)
@@ -31,7 +31,7 @@ def refuse_elsewhere(here: Place, asked: str, what: str) -> None:
         raise RequestWrong(text, hint=f"ssh {login} {PROGRAM} logs{option}")
 
 
-def log_file(here: Place, node: str, what: str) -> Path | None:
+def log_file(here: ClusterDir, node: str, what: str) -> Path | None:
     """Where that is written; None: to journald, as by systemd's units."""
     locations = here.locations(node)
     if what == "postgres":

@@ -15,9 +15,9 @@ from flightmode.config.texts import NAME
 from flightmode.errors import AddressWrong, NodeUnreachable, RequestWrong
 from flightmode.notify.addresses import channel, people_secret
 from flightmode.notify.port import Note
-from flightmode.operations.client import Cluster
-from flightmode.operations.place import Place, text_of
-from flightmode.operations.replace import replace_text
+from flightmode.operations.clients.api import Cluster
+from flightmode.operations.local.cluster_dir import ClusterDir, text_of
+from flightmode.operations.nodes.replace import replace_text
 from flightmode.pki.deputies import hand_over
 from flightmode.pki.files import make_directory, private_text, write_private
 
@@ -37,7 +37,7 @@ and its password through two different channels.
 """
 
 
-def add_person(here: Place, key: str, person: Person, addresses: Sequence[str]) -> None:
+def add_person(here: ClusterDir, key: str, person: Person, addresses: Sequence[str]) -> None:
     """Add a person, or change how they are reached.  `flightmode provision` brings it to the nodes.
 
     Nothing is written unless all of it is right.  Raises AddressWrong, RequestWrong, ConfigInvalid.
@@ -57,7 +57,7 @@ def add_person(here: Place, key: str, person: Person, addresses: Sequence[str]) 
     replace_text(here.path, changed)
 
 
-def handed_over(here: Place, key: str) -> tuple[Path, str]:
+def handed_over(here: ClusterDir, key: str) -> tuple[Path, str]:
     """A new certificate for that deputy's browser: its file, and the password that opens it.
 
     Raises FileMissing: the cluster's authorities are not here.
@@ -70,7 +70,7 @@ def handed_over(here: Place, key: str) -> tuple[Path, str]:
     return path, given.password
 
 
-def half_page(here: Place, name: str, path: Path, password: str) -> str:
+def half_page(here: ClusterDir, name: str, path: Path, password: str) -> str:
     """What a deputy needs who is no expert."""
     nodes = here.config.nodes
     witness = min(nodes, key=lambda name: nodes[name].kind != "witness")
@@ -78,7 +78,7 @@ def half_page(here: Place, name: str, path: Path, password: str) -> str:
     return _HALF_PAGE.format(name=name, path=path, password=password, url=url)
 
 
-def remove_person(here: Place, key: str) -> None:
+def remove_person(here: ClusterDir, key: str) -> None:
     """Nobody calls them any more.  Raises RequestWrong: there is no such person."""
     if key not in here.config.people:
         names = ", ".join(here.config.people) or "nobody"
@@ -87,7 +87,7 @@ def remove_person(here: Place, key: str) -> None:
     (here.path.absolute().parent / "secrets" / people_secret(key)).unlink(missing_ok=True)
 
 
-def addresses_of(here: Place, key: str) -> Sequence[str]:
+def addresses_of(here: ClusterDir, key: str) -> Sequence[str]:
     """As they were typed; nothing, where this machine does not have them."""
     path = here.path.absolute().parent / "secrets" / people_secret(key)
     return private_text(path).splitlines() if path.exists() else ()
@@ -137,7 +137,7 @@ async def reach_all(
     return [{"who": who, "answered": who in answered} for who in before]
 
 
-def labels_of(here: Place, key: str) -> list[str]:
+def labels_of(here: ClusterDir, key: str) -> list[str]:
     """Their addresses without what is secret in them."""
     labels = []
     for address in addresses_of(here, key):

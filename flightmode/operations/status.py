@@ -5,10 +5,10 @@ from contextlib import suppress
 from typing import Any
 
 from flightmode.errors import FlightmodeError
-from flightmode.operations.ask import freshness
-from flightmode.operations.backup import backups_of
-from flightmode.operations.client import Cluster
-from flightmode.operations.contacts import Glance
+from flightmode.operations.backups.backup import backups_of
+from flightmode.operations.clients.api import Cluster
+from flightmode.operations.clients.requests import freshness
+from flightmode.operations.local.node_addresses import Glance
 
 
 async def status_of(here: Glance, cluster: Cluster) -> dict[str, Any]:

@@ -3,8 +3,8 @@
 from typing import Any, Final
 
 from flightmode.errors import InterfaceError, RequestRefused
-from flightmode.operations.ask import Asking, freshness
-from flightmode.operations.client import Answer, Cluster
+from flightmode.operations.clients.api import Answer, Cluster
+from flightmode.operations.clients.requests import Asking, freshness
 
 USUAL_S: Final = 60
 """How long a switchover may take before writes stop, if nobody says otherwise."""

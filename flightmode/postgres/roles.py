@@ -9,16 +9,6 @@ import structlog
 from psycopg import sql
 
 from flightmode.errors import ServerUnwilling
-from flightmode.postgres import queries, verifier
-from flightmode.postgres.connection import (
-    GONE_ALREADY,
-    HOME,
-    THERE_ALREADY,
-    Connection,
-    bring_about,
-    fetch,
-)
-from flightmode.postgres.passwords import OWN, password
 from flightmode.postgres.settings import (
     APPLICATION,
     MONITOR,
@@ -28,6 +18,16 @@ from flightmode.postgres.settings import (
     member_of,
     name_of,
 )
+from flightmode.postgres.sql import queries, scram_verifier
+from flightmode.postgres.sql.connection import (
+    GONE_ALREADY,
+    HOME,
+    THERE_ALREADY,
+    Connection,
+    bring_about,
+    fetch,
+)
+from flightmode.postgres.system.password_files import OWN, password
 
 _log = structlog.get_logger("postgres.roles")
 
@@ -90,7 +90,7 @@ async def _make_roles(connection: Connection, config: PostgresConfig) -> None:
         secret = password(config, wanted.secret)
         if role == APPLICATION and role in there:
             given = there.get(_GIVEN, ("", None))[1]
-            if there[role][0] != _REMARK or verifier.is_of(given, secret):
+            if there[role][0] != _REMARK or scram_verifier.is_of(given, secret):
                 continue
         await _set(connection, role, wanted.attributes, secret, new=role not in there)
         if role == APPLICATION:
@@ -122,7 +122,7 @@ def are_as_made(config: PostgresConfig, found: Mapping[str, str | None]) -> bool
     Somebody may have dropped one, or given each role a new password or an end.  A standby that
     streams goes on all the same, and would not come back after its next restart.
     """
-    return all(verifier.is_of(found.get(role), password(config, OWN[role])) for role in OWN)
+    return all(scram_verifier.is_of(found.get(role), password(config, OWN[role])) for role in OWN)
 
 
 async def stay(connection: Connection, within_s: float) -> None:

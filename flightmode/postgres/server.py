@@ -21,41 +21,40 @@ from flightmode.errors import (
 from flightmode.model.lsn import Lsn
 from flightmode.model.server import FenceView, Role, Run, Server
 from flightmode.model.timeline import History
-from flightmode.postgres import (
-    commands,
-    copying,
-    files,
-    floors,
-    history,
-    passwords,
-    postmaster,
-    queries,
-    roles,
-    segments,
-    settings,
-    settling,
-    status,
-)
-from flightmode.postgres.access import Access
-from flightmode.postgres.audit import EVERY_S, Audit, against_files, audit
-from flightmode.postgres.bringing import bring
-from flightmode.postgres.conf_file import ConfFile, Reread
-from flightmode.postgres.connection import Connection, abort, fetch, is_at_home, local, reason_of
-from flightmode.postgres.data import DataReader
-from flightmode.postgres.disk import WITHIN_S, Disk
-from flightmode.postgres.environment import environment_of
-from flightmode.postgres.listening import check_port_free
-from flightmode.postgres.mending import Mending
-from flightmode.postgres.opening import Opening
+from flightmode.postgres import roles, settings
+from flightmode.postgres.conf import standby_minimums
+from flightmode.postgres.conf.file import ConfFile, Reread
+from flightmode.postgres.conf.hba import Access
+from flightmode.postgres.conf.login_repair import Mending
+from flightmode.postgres.datadir import create as copying
+from flightmode.postgres.datadir import rewind_wal, timeline_history
+from flightmode.postgres.datadir.free_space import RoomKept, is_outdated
+from flightmode.postgres.datadir.offline_state import DataReader
+from flightmode.postgres.health import status
+from flightmode.postgres.health.audit import EVERY_S, Audit, against_files, audit
+from flightmode.postgres.health.probe import DeepProbe
+from flightmode.postgres.health.without_fence import unguarded
 from flightmode.postgres.port import AT_ONCE_S, StartCommand
-from flightmode.postgres.probe import DeepProbe
-from flightmode.postgres.readers import Readers
-from flightmode.postgres.refusal import is_full
-from flightmode.postgres.room import RoomKept, is_outdated
 from flightmode.postgres.settings import Changing, PostgresConfig
-from flightmode.postgres.threads import in_thread
-from flightmode.postgres.unguarded import unguarded
-from flightmode.postgres.writing import Writing
+from flightmode.postgres.sql import drain, queries
+from flightmode.postgres.sql.connection import (
+    Connection,
+    abort,
+    fetch,
+    is_at_home,
+    local,
+    reason_of,
+)
+from flightmode.postgres.sql.end_blocking_queries import Readers
+from flightmode.postgres.sql.login_sqlstate import is_full
+from flightmode.postgres.sql.observer_session import Opening
+from flightmode.postgres.system import commands, files, password_files, postmaster
+from flightmode.postgres.system.environment import environment_of
+from flightmode.postgres.system.nonblocking_reads import WITHIN_S, Disk
+from flightmode.postgres.system.nonblocking_writes import Writing
+from flightmode.postgres.system.port_check import check_port_free
+from flightmode.postgres.system.threads import in_thread
+from flightmode.postgres.wal.copy_logical_slots import bring
 
 _LOOK_S = 0.4
 _ACT_S = 5.0
@@ -126,7 +125,7 @@ class PostgresServer:
             data = await self._data.read()
             if data is None:
                 return Server(Run.ABSENT)
-            read = partial(history.read, self._config.data_dir, data.timeline)
+            read = partial(timeline_history.read, self._config.data_dir, data.timeline)
             known = await self._disk_of_data.ask("the history", read)
         except (DataUnreadable, OSError):
             # A disk that died answers with errors: nothing runs here, and others have to hear so.
@@ -209,7 +208,7 @@ class PostgresServer:
         if alone is None:
             return 0
         data_dir = self._config.data_dir
-        ask = partial(history.received, data_dir, alone.position, alone.segment_bytes)
+        ask = partial(timeline_history.received, data_dir, alone.position, alone.segment_bytes)
         try:
             return await self._disk_of_data.ask("the names of the WAL", ask)
         except DataUnreadable:
@@ -218,7 +217,7 @@ class PostgresServer:
     def _history(self, timeline: int) -> History | None:
         """Cached: a history file never changes once it is there."""
         if timeline not in self._histories:
-            found = history.read(self._config.data_dir, timeline)
+            found = timeline_history.read(self._config.data_dir, timeline)
             if found is None:
                 return None
             self._histories = {timeline: found}
@@ -274,10 +273,10 @@ class PostgresServer:
             await in_thread(self._configure, role, following, admit)
         self._admitted = admit
         if role is Role.STANDBY:
-            await in_thread(segments.forget, self._config.data_dir)
+            await in_thread(rewind_wal.forget, self._config.data_dir)
             if following is not None:
                 await bring(self._config, following)
-            self._conf.floors = await floors.of(self._config)
+            self._conf.floors = await standby_minimums.of(self._config)
             await in_thread(self._conf.write, Changing(following, ()))
         self._proof = None
         await in_thread(self._conf.begins)
@@ -294,7 +293,7 @@ class PostgresServer:
     def _configure(self, role: Role, following: str | None, admit: bool) -> None:
         config, data_dir = self._config, self._config.data_dir
         self._answered, self._audited_s = "", -1e9
-        passwords.write(self._config)
+        password_files.write(self._config)
         files.write(config, data_dir / settings.IDENT, settings.ident(config))
         self._access.write(admit=admit)
         names = self._conf.changing().sync_names if role is Role.PRIMARY else ()
@@ -346,7 +345,7 @@ class PostgresServer:
 
     async def _renew_passwords(self) -> None:
         """As the files have them now; a primary is prepared anew where they have changed."""
-        if await in_thread(passwords.write, self._config):
+        if await in_thread(password_files.write, self._config):
             self._prepared = ""
 
     async def apply_settings(self) -> None:
@@ -467,7 +466,7 @@ class PostgresServer:
 
     async def settle(self, within_s: float) -> None:
         async with local(self._config) as connection:
-            await settling.settle(connection, within_s)
+            await drain.settle(connection, within_s)
 
     async def end_walsenders(self, keep: tuple[int, ...]) -> bool:
         return await in_thread(postmaster.end_walsenders, self._config, keep)
@@ -481,12 +480,12 @@ class PostgresServer:
 
     async def clone(self, member: str) -> None:
         await self._writing.over()
-        await in_thread(passwords.write, self._config)
+        await in_thread(password_files.write, self._config)
         await copying.clone(self._config, member)
 
     async def rewind(self, member: str) -> None:
         await self._writing.over()
-        await in_thread(passwords.write, self._config)
+        await in_thread(password_files.write, self._config)
         await copying.rewind(self._config, member)
 
     async def close(self) -> None:

@@ -1,6 +1,6 @@
 """Everything that the next failover needs.  Green means that all of it was checked.
 
-Pure.  `facts_of` in `api/standing.py` makes the `Facts` from what a node sees.
+Pure.  `facts_of` in `api/state/findings.py` makes the `Facts` from what a node sees.
 """
 
 from collections.abc import Callable, Iterator

@@ -11,16 +11,16 @@ from typing import TypeVar
 from flightmode.config import Config
 from flightmode.errors import FlightmodeError, HostRefused, HostUnfit, StepFailed
 from flightmode.model.progress import Progress
-from flightmode.provision.clocks import SYNCHRONISED, Ahead, Clock, ours_is_wrong, right_ones
-from flightmode.provision.debian_cluster import obstacles
-from flightmode.provision.edits import ANOTHER_S, WHOSE
+from flightmode.provision.adopt_obstacles import obstacles
+from flightmode.provision.clock_check import SYNCHRONISED, Ahead, Clock, ours_is_wrong, right_ones
+from flightmode.provision.desired import File, Wanted
 from flightmode.provision.facts import Facts, read, script
-from flightmode.provision.parameters import refusals
+from flightmode.provision.forbidden_edits import ANOTHER_S, WHOSE
+from flightmode.provision.parameter_check import refusals
 from flightmode.provision.plan import Plan, Step, plan
-from flightmode.provision.replacing import NOT_YET
-from flightmode.provision.unpacking import COMES_WITHIN_S, unpack_command
-from flightmode.provision.wanted import File, Wanted
-from flightmode.provision.wheels import Kind, Release
+from flightmode.provision.release.install import COMES_WITHIN_S, unpack_command
+from flightmode.provision.release.wheels import Kind, Release
+from flightmode.provision.restart_commands import NOT_YET
 from flightmode.remote.port import Remote
 
 LOOK_WITHIN_S = 120.0

@@ -4,7 +4,6 @@ from collections.abc import Iterable
 from ipaddress import ip_address
 from pathlib import Path
 
-from flightmode.archive.settings import PASSPHRASE, all_secrets
 from flightmode.config import Config
 from flightmode.errors import BundleMissing, CertificateInvalid, typed
 from flightmode.model.member import NodeKind
@@ -19,7 +18,8 @@ from flightmode.pki import (
 )
 from flightmode.pki.files import APPS, CLIENTS
 from flightmode.pki.renewal import renewable
-from flightmode.provision.wanted import Bundle
+from flightmode.provision.desired import Bundle
+from flightmode.repository.settings import PASSPHRASE, all_secrets
 
 APP_SECRET = "app"
 

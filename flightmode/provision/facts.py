@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from flightmode.config.schema import Postgres
-from flightmode.provision.wanted import AGENT_S, AUTHORITY, KERNEL, TOML, Role, Wanted
+from flightmode.provision.desired import AGENT_S, AUTHORITY, KERNEL, TOML, Role, Wanted
 
 RELEASES = "/opt/flightmode"
 CURRENT = f"{RELEASES}/current"

@@ -7,16 +7,10 @@ from itertools import groupby
 from shlex import join, quote
 
 from flightmode.config import Config
-from flightmode.provision.debian_cluster import taken_over
-from flightmode.provision.facts import CLOCKS, CURRENT, Above, Facts
-from flightmode.provision.fallback import changing_over, guarding
-from flightmode.provision.fitness import POSTGRESQL, has_own_home, reasons_against, unmasked
-from flightmode.provision.packages import install_command
-from flightmode.provision.parameters import changes, judged, judging
-from flightmode.provision.replacing import restart_agent, take_over_proxy
-from flightmode.provision.step import Plan as Plan
-from flightmode.provision.step import Step as Step
-from flightmode.provision.wanted import (
+from flightmode.provision.adopt_cutover import changing_over, guarding
+from flightmode.provision.adopt_obstacles import taken_over
+from flightmode.provision.apt_install import install_command
+from flightmode.provision.desired import (
     AGENT,
     ETC,
     ETCD,
@@ -33,6 +27,12 @@ from flightmode.provision.wanted import (
     Role,
     Wanted,
 )
+from flightmode.provision.facts import CLOCKS, CURRENT, Above, Facts
+from flightmode.provision.host_checks import POSTGRESQL, has_own_home, reasons_against, unmasked
+from flightmode.provision.parameter_check import changes, judged, judging
+from flightmode.provision.restart_commands import restart_agent, take_over_proxy
+from flightmode.provision.step import Plan as Plan
+from flightmode.provision.step import Step as Step
 
 CLOSE_S = 0.1
 """The start of a process is known to a hundredth of a second."""

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from flightmode.provision.wanted import File
+from flightmode.provision.desired import File
 
 
 @dataclass(frozen=True, slots=True)

@@ -230,7 +230,7 @@ WantedBy=multi-user.target
 
 
 def stand_in_unit(config: Config, node: str, user: str) -> str:
-    """Started before a restart of the agent, and ended by the new one (`daemon/turn.py`).
+    """Started before a restart of the agent, and ended by the new one (`daemon/agent_lock.py`).
 
     It may wait as long as the machine has no time for a change of agents, and says why.
     """

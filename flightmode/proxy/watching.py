@@ -13,8 +13,8 @@ import structlog
 from flightmode.errors import StoreError
 from flightmode.model.policy import Policy
 from flightmode.model.view import StoreView
-from flightmode.proxy.news import News, Outlook, catch_up, news_of
-from flightmode.proxy.outliving import AFTER_S, Newcomer
+from flightmode.proxy.new_cluster import AFTER_S, Newcomer
+from flightmode.proxy.topology import News, Outlook, catch_up, news_of
 from flightmode.store import keys
 from flightmode.store.port import Store
 from flightmode.store.tracker import Tracker

@@ -10,13 +10,13 @@ from typing import Any, TypeVar
 import pytest
 from aiohttp import web
 
-from flightmode.alert.alone import Spoken
 from flightmode.alert.book import Book, with_alert
 from flightmode.alert.due import Plan
+from flightmode.alert.offline import Spoken
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.wishes import LOOKS, Acknowledgement, Flight
-from flightmode.api.beside import Beside
-from flightmode.daemon.alerts import _LASTS_S
+from flightmode.api.state.steward_files import Beside
+from flightmode.daemon.alert_duties import _LASTS_S
 from flightmode.errors import ReachTested
 from flightmode.model.cluster import ClusterState, Mode
 from flightmode.notify.ntfy import Ntfy
@@ -24,10 +24,10 @@ from flightmode.preflight.flight import Check
 from flightmode.preflight.readings import Readings
 from flightmode.preflight.shortfalls import NobodyServes
 from flightmode.preflight.week import Week, with_look
-from flightmode.steward.alerting import Alerting
+from flightmode.steward.alerts.deliver import Telling
+from flightmode.steward.alerts.evaluate import Alerting
 from flightmode.steward.duty import Scene
 from flightmode.steward.loop import TICK_S
-from flightmode.steward.telling import Telling
 from flightmode.store import codec
 from tests.contract.providers import NtfyServer
 
@@ -160,7 +160,7 @@ async def bed(tmp_path: Path) -> AsyncIterator[Bed]:
 @pytest.fixture(autouse=True)
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     """The clock of these tests goes on by itself with each look."""
-    monkeypatch.setattr("flightmode.steward.alerting._LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr("flightmode.steward.alerts.evaluate._LOOK_AGAIN_S", 0.0)
 
 
 async def test_an_outage_reaches_the_phone_and_its_answer_comes_back(bed: Bed) -> None:

@@ -12,12 +12,12 @@ import pytest
 import pytest_asyncio
 
 from flightmode.api.app import Access, make_app
-from flightmode.api.listening import bind
-from flightmode.api.serve import ApiServer
+from flightmode.api.server.https import ApiServer
+from flightmode.api.server.socket import bind
 from flightmode.errors import PortTaken
 from flightmode.pki import Authority, client_context, server_context
-from flightmode.proxy.complaining import Complaint, told
-from flightmode.steward.eyes import ApiEyes
+from flightmode.proxy.client_reports import Complaint, told
+from flightmode.steward.alerts.status_client import ApiEyes
 from flightmode.store.memory import MemoryCluster, MemoryStore
 from tests.unit.test_api import NAMES, TOKEN, Face
 

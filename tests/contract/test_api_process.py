@@ -17,10 +17,10 @@ import psutil
 import pytest
 
 from flightmode.agent.journal import FileJournal
-from flightmode.api.listening import bind
+from flightmode.api.server.socket import bind
 from flightmode.config import parse
 from flightmode.config.reference import sample
-from flightmode.daemon.telling import Answering, Setup, Telling
+from flightmode.daemon.api_child import Answering, Setup, Telling
 from flightmode.model.decision import Decision
 from flightmode.model.memory import Memory
 from flightmode.model.view import View

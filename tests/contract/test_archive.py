@@ -12,10 +12,6 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from flightmode.archive.memory import MemoryArchive, MemoryRepository
-from flightmode.archive.pgbackrest import PgBackRest
-from flightmode.archive.port import Archive
-from flightmode.archive.settings import KEY, PASSPHRASE, ArchiveConfig
 from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
 from flightmode.errors import (
@@ -29,7 +25,11 @@ from flightmode.model.archive import LATEST, BackupKind, Moment
 from flightmode.model.lsn import Lsn
 from flightmode.model.server import Role
 from flightmode.model.timeline import History, Switch
-from flightmode.postgres.archiving import Archiving
+from flightmode.postgres.wal.retention import Archiving
+from flightmode.repository.memory import MemoryArchive, MemoryRepository
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.port import Archive
+from flightmode.repository.settings import KEY, PASSPHRASE, ArchiveConfig
 from tests.integration.live_cluster import until
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, Node, need

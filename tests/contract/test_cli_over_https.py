@@ -18,10 +18,10 @@ import pytest
 import tomlkit
 
 from flightmode.api.app import Access, make_app
-from flightmode.api.beside import Beside
-from flightmode.api.face import Told, told
-from flightmode.api.listening import bind
-from flightmode.api.serve import ApiServer
+from flightmode.api.server.https import ApiServer
+from flightmode.api.server.socket import bind
+from flightmode.api.state.agent import Told, told
+from flightmode.api.state.steward_files import Beside
 from flightmode.config import parse
 from flightmode.config.reference import sample
 from flightmode.model.cluster import ClusterState, Mode, Outcome, Pause, Request, RequestKind

@@ -18,9 +18,9 @@ from aiohttp.test_utils import TestServer
 from flightmode.model.cluster import ClusterState, Mode
 from flightmode.preflight.flight import Dependencies, Dependency
 from flightmode.preflight.readings import Readings
-from flightmode.steward.depending import Depending, Service
-from flightmode.steward.domains import Domains, Ending, host_with_domain
 from flightmode.steward.duty import Scene
+from flightmode.steward.monitors.dependencies import Depending, Service
+from flightmode.steward.monitors.domains import Domains, Ending, host_with_domain
 
 T = TypeVar("T")
 LED = ClusterState("7", 3, "ams", Mode.SYNC, ("fra",), 1, "bootstrap", 0.0)

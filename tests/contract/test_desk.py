@@ -14,8 +14,8 @@ from flightmode.alert.links import Link, signed
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.wishes import DUTY, Acknowledgement
 from flightmode.api.app import Access, make_app
-from flightmode.api.listening import bind
-from flightmode.api.serve import ApiServer
+from flightmode.api.server.https import ApiServer
+from flightmode.api.server.socket import bind
 from flightmode.model.cluster import Request
 from flightmode.pki import Authority, server_context
 from flightmode.pki.deputies import Handover, hand_over, name_of_deputy

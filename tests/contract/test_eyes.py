@@ -8,9 +8,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from flightmode.alert.alone import Spoken
 from flightmode.alert.book import Book
-from flightmode.steward.eyes import ApiEyes
+from flightmode.alert.offline import Spoken
+from flightmode.steward.alerts.status_client import ApiEyes
 from flightmode.store import codec
 
 

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from flightmode.alert.book import Alert, Book, noted
+from flightmode.alert.from_status import STOPPED
 from flightmode.alert.signal import Level, Signal
-from flightmode.alert.signals import STOPPED
 from flightmode.alert.wishes import DUTY, FLIGHT, LOOKS, Flight
 from flightmode.errors import RequestWrong, StoreUnknown
-from flightmode.operations.place import place
-from flightmode.operations.provision import bring
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.rollout.provision import bring
 from flightmode.pki import Authority
 from flightmode.provision.step import Plan, Step
 from flightmode.store import codec, keys
@@ -150,7 +150,7 @@ def test_a_landing_without_a_report_can_be_typed_again(
     )
     asyncio.run(MemoryStore(nodes.memory).commit((), puts))
     with monkeypatch.context() as patch:
-        patch.setattr("flightmode.api.deeds.deeds_of", _no_answer)
+        patch.setattr("flightmode.api.routes.audit_log.deeds_of", _no_answer)
         assert run_command(capsys, "land", "--config", nodes.toml).status != 0
     ran = run_command(capsys, "land", "--config", nodes.toml)
     assert ran.status == 0, ran.err

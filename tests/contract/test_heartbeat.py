@@ -6,8 +6,8 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from flightmode.model.cluster import ClusterState, Mode
+from flightmode.steward.alerts.outside_heartbeat import duty_of
 from flightmode.steward.duty import Duty
-from flightmode.steward.heartbeat import duty_of
 from flightmode.steward.loop import Clocks, Steward
 from flightmode.store import codec, keys
 from flightmode.store.memory import MemoryCluster, MemoryStore

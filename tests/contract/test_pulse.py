@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 from ports import free_port
 
+from flightmode.heartbeat.datagram import Beat, encode
+from flightmode.heartbeat.ears import Channel
+from flightmode.heartbeat.network import NetworkPulse
 from flightmode.model.heartbeat import Heard
 from flightmode.model.lease import Leased
 from flightmode.model.member import Node, NodeKind
-from flightmode.pulse.datagram import Beat, encode
-from flightmode.pulse.ears import Channel
-from flightmode.pulse.network import NetworkPulse
 from tests.integration.fence_process import FenceProcess
 
 KEY = b"0123456789abcdef0123"

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from flightmode.demo.ledger import Gap, Outcome, Verdict, check, write_gap
-from flightmode.demo.proxied import Application, Seen, seen
+from flightmode.demo.load.ledger import Gap, Outcome, Verdict, check, write_gap
+from flightmode.demo.load.proxied import Application, Seen, seen
 from hosts.commands import HostsFailed
 from hosts.image import SUITE
 from hosts.lab import Hosts

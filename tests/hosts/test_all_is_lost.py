@@ -5,8 +5,8 @@ import time
 import pytest
 
 from chaos.storage import BUCKET
-from flightmode.demo.ledger import check
-from flightmode.demo.proxied import Application
+from flightmode.demo.load.ledger import check
+from flightmode.demo.load.proxied import Application
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 from tests.integration.object_storage import SECRETS, ObjectStorage
 

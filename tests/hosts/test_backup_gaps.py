@@ -4,9 +4,9 @@ import time
 
 import pytest
 
-from flightmode.archive.settings import PASSPHRASE
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import DATABASES
+from flightmode.demo.cluster.names import DATABASES
+from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.repository.settings import PASSPHRASE
 from tests.integration.live_cluster import live, needs_servers, unborn
 from tests.integration.test_backup_bad_days import (
     NO_DISKS,

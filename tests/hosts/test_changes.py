@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from flightmode.demo.proxied import Application
+from flightmode.demo.load.proxied import Application
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 
 pytestmark = [

@@ -11,9 +11,9 @@ from typing import Protocol
 import pytest
 
 from flightmode.postgres.settings import CONF, HBA, OPEN
-from flightmode.provision.fallback import changing_over, guarding
+from flightmode.provision.adopt_cutover import changing_over, guarding
+from flightmode.provision.desired import AGENT, FENCE, UNITS
 from flightmode.provision.step import Step
-from flightmode.provision.wanted import AGENT, FENCE, UNITS
 from hosts.commands import HostsFailed
 from hosts.lab import Hosts
 from tests.hosts.machines import missing

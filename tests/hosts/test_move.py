@@ -9,7 +9,7 @@ import pytest
 
 from flightmode.config.edit import with_node_exchanged
 from flightmode.config.schema import NodeSettings
-from flightmode.demo.proxied import Application
+from flightmode.demo.load.proxied import Application
 from flightmode.model.member import NodeKind
 from tests.hosts.machines import Founder, acknowledged, founder, missing, told, writing
 

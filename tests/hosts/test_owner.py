@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from flightmode.demo.proxied import Application
-from flightmode.operations.health import lacks
+from flightmode.demo.load.proxied import Application
+from flightmode.operations.checks.health import lacks
 from flightmode.pki import keys_of
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 

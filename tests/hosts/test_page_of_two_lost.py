@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.demo.proxied import Application
+from flightmode.demo.load.proxied import Application
 from tests.hosts.machines import NODES, Founder, acknowledged, founder, missing, told, writing
 from tests.hosts.tutorial import blocks
 

@@ -7,7 +7,7 @@ from itertools import combinations
 import psycopg
 import pytest
 
-from flightmode.demo.proxied import Application
+from flightmode.demo.load.proxied import Application
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 
 pytestmark = [

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from flightmode.provision.replacing import NOT_YET, restart_agent
+from flightmode.provision.desired import AGENT, STAND_IN, UNITS
+from flightmode.provision.restart_commands import NOT_YET, restart_agent
 from flightmode.provision.units import agent_unit, stand_in_unit
-from flightmode.provision.wanted import AGENT, STAND_IN, UNITS
 from hosts.lab import Hosts
 from tests.hosts.machines import missing
 from tests.unit.provision.test_plan import CONFIG

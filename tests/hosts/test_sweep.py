@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.demo.namespaces import namespaces_of
-from flightmode.demo.record import records
-from flightmode.demo.sweep import sweep
+from flightmode.demo.lab.namespaces import namespaces_of
+from flightmode.demo.lab.run_record import records
+from flightmode.demo.lab.sweep import sweep
 from hosts.lab import KIND, Hosts, remove
 from tests.hosts.machines import missing
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.demo.proxied import Application
+from flightmode.demo.load.proxied import Application
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 from tests.hosts.tutorial import Page
 

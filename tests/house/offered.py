@@ -12,8 +12,8 @@ from typing import Any, get_args, get_origin
 import typer
 from pydantic import BaseModel
 
-from flightmode.api import metrics
 from flightmode.api.endpoints import ENDPOINTS
+from flightmode.api.routes import metrics
 from flightmode.cli.main import app
 from flightmode.config.schema import Config
 from flightmode.config.words import plain_type

@@ -14,8 +14,8 @@ from typing import Any, Final, get_args
 import typer
 
 import flightmode
-from flightmode.api import metrics
 from flightmode.api import reference as api
+from flightmode.api.routes import metrics
 from flightmode.cli import options
 from flightmode.cli.main import app
 from flightmode.config import reference as configuration

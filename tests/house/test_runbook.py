@@ -12,7 +12,7 @@ import typer
 
 from flightmode.cli.main import app
 from flightmode.errors import FlightmodeError, NodeProblem, NodeWarning, RequestWrong
-from flightmode.operations.runbook import page, spelled_out
+from flightmode.operations.explain import page, spelled_out
 from flightmode.preflight.shortfalls import Shortfall
 
 ROOM = Path(__file__).parents[2] / "docs" / "runbook"
@@ -56,7 +56,7 @@ def test_each_code_of_the_reference_is_explained_by_a_program_that_has_just_star
     """Other tests have loaded every module that defines an error."""
     listed = (ROOM.parent / "reference" / "errors.md").read_text()
     codes = re.findall(r"^- `(FM\d+)`", listed, re.MULTILINE)
-    program = "import sys; from flightmode.operations.runbook import page; "
+    program = "import sys; from flightmode.operations.explain import page; "
     program += "[page(code) for code in sys.argv[1:]]"
     assert "FM654" in codes
     subprocess.run([sys.executable, "-c", program, *codes], check=True)

@@ -19,12 +19,15 @@ DOORS = (
     "flightmode.cli.steward",
     "flightmode.daemon.api",
     "flightmode.daemon.following",
-    "flightmode.daemon.node",
-    "flightmode.daemon.proxy",
     "flightmode.daemon.rehearsal",
-    "flightmode.demo.sweep",
-    "flightmode.notify.apprised",
     "flightmode.proxy.alone",
+    "flightmode.daemon.proxy_api_check",
+    "flightmode.daemon.agent",
+    "flightmode.daemon.proxy",
+    "flightmode.daemon.trial_start",
+    "flightmode.demo.lab.sweep",
+    "flightmode.notify.apprised",
+    "flightmode.proxy.staging_main",
 )
 FUNCTION_LINES = 60
 FILE_LINES = 500

@@ -26,7 +26,7 @@ import aiohttp
 import trustme
 from ports import free_port
 
-from flightmode.demo.preference import prefer
+from flightmode.demo.lab.cpu_priority import prefer
 
 ETCD = os.environ.get("FLIGHTMODE_TEST_ETCD") or shutil.which("etcd")
 """The program under test: set the variable to try another version of etcd."""

@@ -19,9 +19,9 @@ from aiohttp.test_utils import TestServer
 
 from flightmode.alert.wishes import COPY
 from flightmode.config import etcd_endpoints
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import DEPUTY, NODES
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import DEPUTY, NODES
+from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.pki import client_context
 from flightmode.preflight.readings import HOUR_S, Hour, Readings
 from flightmode.store import codec, keys

@@ -23,11 +23,11 @@ import psycopg
 import pytest
 
 from flightmode.config.derive import api_url
-from flightmode.demo.cluster import DemoCluster, Picture
-from flightmode.demo.lab import Lab
-from flightmode.demo.ledger import Outcome, Verdict, check
-from flightmode.demo.names import NODES
-from flightmode.demo.workload import Workload
+from flightmode.demo.cluster.cluster import DemoCluster, Picture
+from flightmode.demo.cluster.names import NODES
+from flightmode.demo.lab.port import Lab
+from flightmode.demo.load.direct import Workload
+from flightmode.demo.load.ledger import Outcome, Verdict, check
 from flightmode.pki import client_context
 from tests.integration.postgres_server import FLAVOURS, Flavour
 

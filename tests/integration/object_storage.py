@@ -17,9 +17,9 @@ import trustme
 from ports import free_port
 
 from chaos.storage import BUCKET, WEED, server_argv, serves, write_identity
-from flightmode.archive.settings import KEY, KEY_ID
 from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
+from flightmode.repository.settings import KEY, KEY_ID
 
 SECRETS: Final = {KEY_ID: "AKIDFLIGHTMODE", KEY: "sesame"}
 _SERVES_S: Final = 60.0

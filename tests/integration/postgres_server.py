@@ -27,7 +27,7 @@ from ports import free_port
 from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
-from flightmode.demo.killing import kill_until_none, remove
+from flightmode.demo.lab.kill import kill_until_none, remove
 from flightmode.model.server import FenceView, Role, Run, Server
 from flightmode.pki import Authority, make_secrets
 from flightmode.postgres.port import StartCommand

@@ -19,9 +19,9 @@ from typing import Final, Self
 
 from ports import free_port
 
-from flightmode.archive.settings import SSH_KEY
 from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
+from flightmode.repository.settings import SSH_KEY
 
 _SERVES_S: Final = 20.0
 _BIN: Final = f"{os.environ['PATH']}:/usr/sbin"

@@ -11,9 +11,9 @@ import pytest
 from proxy_bed import room
 
 from flightmode.errors import DataUnreadable, NotAdoptable
-from flightmode.operations.place import place
-from flightmode.postgres.adopt import inspect
-from flightmode.postgres.brought import config_of, rules_in
+from flightmode.operations.local.cluster_dir import place
+from flightmode.postgres.adopt.obstacles import inspect
+from flightmode.postgres.adopt.old_config import config_of, rules_in
 from tests.unit.commands import flightmode
 
 BIN = Path("/usr/lib/postgresql/15/bin")

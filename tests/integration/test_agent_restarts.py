@@ -11,8 +11,8 @@ import pytest
 import pytest_asyncio
 
 from flightmode.config.derive import locations_of
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.slow import Slow
+from flightmode.demo.lab.cpu_throttle import Slow
+from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.errors import FenceError
 from flightmode.fence.client import FenceClient
 from tests.integration.live_cluster import Live, Shared, needs_servers

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 import pytest
 import pytest_asyncio
 
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import DEPUTY, NODES
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import DEPUTY, NODES
+from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.preflight.shortfalls import NobodyServes, PrimaryLost
 from tests.contract.providers import NtfyServer
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers, until

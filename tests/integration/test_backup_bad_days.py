@@ -13,8 +13,8 @@ import psycopg
 import pytest
 
 from chaos import disks
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import DATABASES, NODES
+from flightmode.demo.cluster.names import DATABASES, NODES
+from flightmode.demo.lab.loopback import LoopbackLab
 from tests.integration.live_cluster import Live, live, needs_servers, unborn, until
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.test_backups import backed_up, by_superuser, listed

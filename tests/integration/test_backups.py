@@ -18,12 +18,12 @@ import pytest
 import pytest_asyncio
 
 from flightmode.config import etcd_endpoints, locations_of
-from flightmode.demo.command import run, run_beside
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import NODES
+from flightmode.demo.cluster.names import NODES
+from flightmode.demo.lab.commands import run, run_beside
+from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.pki import client_context
-from flightmode.postgres import files
 from flightmode.postgres.settings import name_of
+from flightmode.postgres.system import files
 from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
 from tests.integration.live_cluster import Live, Ran, Shared, live, needs_servers, until

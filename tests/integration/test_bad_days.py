@@ -25,9 +25,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from chaos import disks
 from chaos.nemeses.store import raise_alarm
 from flightmode.config.derive import locations_of
-from flightmode.demo.killing import alive
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import DATABASES, NODES
+from flightmode.demo.cluster.names import DATABASES, NODES
+from flightmode.demo.lab.kill import alive
+from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.model.cluster import Mode
 from flightmode.pki import Authority
 from tests.integration.live_cluster import (

@@ -15,8 +15,8 @@ from chaos.checkers import judge
 from chaos.disks import Disks, thaw_all, unmount_all
 from chaos.history import History, Way, load
 from chaos.lab import KIND, tear_down
-from flightmode.demo.namespaces import NamespaceLab
-from flightmode.demo.sweep import dead_runs, sweep
+from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.lab.sweep import dead_runs, sweep
 from flightmode.errors import RehearsalFailed
 from tests.integration.live_cluster import needs_servers
 

@@ -14,11 +14,11 @@ import asyncssh
 import pytest
 import pytest_asyncio
 
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import NODES
-from flightmode.operations.place import place
-from flightmode.postgres.adopt import inspect
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import NODES
+from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.operations.local.cluster_dir import place
+from flightmode.postgres.adopt.obstacles import inspect
 from tests.integration.live_cluster import Ran, command, until
 
 BIN = Path("/usr/lib/postgresql/15/bin")

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.demo.killing import bearing
-from flightmode.demo.loopback import MARK, tear_down
-from flightmode.demo.record import Record, records
+from flightmode.demo.lab.kill import bearing
+from flightmode.demo.lab.loopback import MARK, tear_down
+from flightmode.demo.lab.run_record import Record, records
 from tests.integration.fence_process import eventually
 from tests.integration.live_cluster import needs_servers
 

@@ -17,12 +17,12 @@ import pytest_asyncio
 from ports import free_port
 
 from flightmode.api.app import Access, make_app
-from flightmode.api.listening import bind
-from flightmode.api.serve import ApiServer
+from flightmode.api.server.https import ApiServer
+from flightmode.api.server.socket import bind
 from flightmode.config import Config, parse
 from flightmode.config.etcd import etcd_argv, initial_cluster
 from flightmode.config.reference import sample
-from flightmode.daemon.following import silent
+from flightmode.daemon.proxy_api_check import silent
 from flightmode.errors import StoreRefused, StoreUnknown
 from flightmode.pki import Authority, applications, client_context, server_context
 from flightmode.pki.files import write_public
@@ -192,7 +192,9 @@ async def test_nothing_is_written_by_way_of_a_node_s_api(place: Place, path: str
 
 
 @pytest.mark.asyncio(loop_scope="module")
-async def test_a_proxy_reads_who_leads_and_hears_of_a_change_by_way_of_a_node(place: Place) -> None:
+async def test_a_proxy_reads_who_leads_and_hears_of_a_change_by_way_of_a_node(
+    place: Place,
+) -> None:
     own, proxy = place.store("ams"), place.store("web", place.api_url)
     state, member = keys.state("main"), keys.member("main", "fra")
     try:
@@ -225,7 +227,9 @@ async def test_without_a_certificate_nobody_reads_the_records(place: Place) -> N
 
 
 @pytest.mark.asyncio(loop_scope="module")
-async def test_an_application_s_machine_knows_which_nodes_tell_it_who_leads(place: Place) -> None:
+async def test_an_application_s_machine_knows_which_nodes_tell_it_who_leads(
+    place: Place,
+) -> None:
     lacking = await silent(place.config, place.tls / "old")
     assert [words.split()[0] for words in lacking] == ["fra", "wit"]
 

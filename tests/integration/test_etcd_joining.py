@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.config import Config, parse
 from flightmode.errors import RequestUnfinished
-from flightmode.provision.rejoin import announce, get_votes, listed
+from flightmode.provision.rollout.etcd_members import announce, get_votes, listed
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
 from tests.integration.etcd_cluster import ETCD, EtcdCluster

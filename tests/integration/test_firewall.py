@@ -13,10 +13,10 @@ import pytest_asyncio
 
 from flightmode.config import Config, parse
 from flightmode.config.reference import sample
-from flightmode.demo.command import run
-from flightmode.demo.names import APP, NODES
-from flightmode.demo.namespaces import NamespaceLab
-from flightmode.provision.wanted import firewall
+from flightmode.demo.cluster.names import APP, NODES
+from flightmode.demo.lab.commands import run
+from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.provision.desired import firewall
 from tests.integration.fence_process import eventually
 
 MISSING = NamespaceLab.missing()

@@ -12,7 +12,7 @@ import pytest
 import pytest_asyncio
 
 from flightmode.config.derive import api_url
-from flightmode.demo.names import DEPUTY, NODES
+from flightmode.demo.cluster.names import DEPUTY, NODES
 from flightmode.pki.deputies import hand_over, name_of_deputy
 from flightmode.pki.files import write_private
 from tests.browser import browser

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.lab.loopback import LoopbackLab
 from tests.integration.live_cluster import Live, Shared, needs_servers, until
 
 pytestmark = [pytest.mark.integration, needs_servers, pytest.mark.asyncio(loop_scope="module")]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.demo.killing import kill_until_none, segments_of
+from flightmode.demo.lab.kill import kill_until_none, segments_of
 from tests.integration.postgres_server import Machine
 
 pytestmark = pytest.mark.integration

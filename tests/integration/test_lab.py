@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.demo.cgroup import Cgroups
-from flightmode.demo.killing import alive
-from flightmode.demo.lab import Lab
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.namespaces import NamespaceLab, namespaces_of
-from flightmode.demo.record import Record, records
-from flightmode.demo.sweep import TEAR_DOWN, dead_runs, remove_run, sweep
+from flightmode.demo.lab.cgroup import Cgroups
+from flightmode.demo.lab.kill import alive
+from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.namespaces import NamespaceLab, namespaces_of
+from flightmode.demo.lab.port import Lab
+from flightmode.demo.lab.run_record import Record, records
+from flightmode.demo.lab.sweep import TEAR_DOWN, dead_runs, remove_run, sweep
 from flightmode.errors import RehearsalFailed, RequestWrong
 
 pytestmark = pytest.mark.integration

@@ -8,7 +8,7 @@ import pytest
 
 from flightmode.model.lsn import Lsn
 from flightmode.model.server import Role
-from flightmode.postgres.logical import LogicalSlots
+from flightmode.postgres.wal.logical_slots import LogicalSlots
 from tests.integration.postgres_server import SMALL, Machine, Node, eventually
 
 pytestmark = pytest.mark.integration

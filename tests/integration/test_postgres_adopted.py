@@ -9,8 +9,8 @@ import psycopg
 import pytest
 
 from flightmode.model.server import Role, Run
-from flightmode.postgres.adopt import inspect
-from flightmode.postgres.readiness import Readying
+from flightmode.postgres.adopt.obstacles import inspect
+from flightmode.postgres.health.readiness import Readying
 from tests.integration.postgres_server import HOST, Machine, Node
 
 pytestmark = pytest.mark.integration

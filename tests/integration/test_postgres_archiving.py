@@ -3,7 +3,7 @@
 import pytest
 
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.archiving import HOLD, Archiving
+from flightmode.postgres.wal.retention import HOLD, Archiving
 from tests.integration.postgres_server import Machine, Node
 
 pytestmark = pytest.mark.integration

@@ -8,8 +8,9 @@ import pytest
 
 from flightmode.errors import NoRoomForCopy, PostgresCommandFailed
 from flightmode.model.server import Role, Run, Server
-from flightmode.postgres import copying, files
+from flightmode.postgres.datadir import create as copying
 from flightmode.postgres.server import PostgresServer
+from flightmode.postgres.system import files
 from tests.integration.fence_process import eventually
 from tests.integration.postgres_server import SMALL, Machine, Node
 

@@ -10,9 +10,9 @@ import pytest
 
 from flightmode.errors import PostgresCommandFailed, ServerUnwilling, SourceNotReady
 from flightmode.model.server import Role, Run, Server
-from flightmode.postgres import connection as connections
 from flightmode.postgres import roles
 from flightmode.postgres.server import PostgresServer
+from flightmode.postgres.sql import connection as connections
 from tests.integration.fence_process import eventually
 from tests.integration.postgres_server import SMALL, Machine, Node
 

@@ -7,8 +7,8 @@ import pytest
 
 from flightmode.pki import write_private
 from flightmode.pki.passwords import new_secret
-from flightmode.postgres.passwords import OWN
 from flightmode.postgres.settings import MONITOR
+from flightmode.postgres.system.password_files import OWN
 from tests.integration.postgres_server import Machine, Node
 
 pytestmark = pytest.mark.integration

@@ -18,11 +18,13 @@ from flightmode.errors import (
 )
 from flightmode.model.lsn import NOWHERE
 from flightmode.model.server import Role, Run
-from flightmode.postgres import connection as connections
-from flightmode.postgres import files, roles, settings, settling
+from flightmode.postgres import roles, settings
 from flightmode.postgres.port import QUIET_S
 from flightmode.postgres.server import PostgresServer
-from flightmode.provision.restarts import DIRECTIONS
+from flightmode.postgres.sql import connection as connections
+from flightmode.postgres.sql import drain as settling
+from flightmode.postgres.system import files
+from flightmode.provision.rollout.postgres_order import DIRECTIONS
 from tests.integration.fence_process import eventually
 from tests.integration.postgres_server import Machine, Node
 

@@ -16,9 +16,9 @@ import pytest
 from chaos import disks
 from flightmode.errors import DiskSilent, ServerDeaf, ServerSilent, ServerUnwilling
 from flightmode.model.server import FenceView, Run
-from flightmode.postgres import connection as connections
 from flightmode.postgres.port import AT_ONCE_S, PROBE_S
 from flightmode.postgres.server import PostgresServer
+from flightmode.postgres.sql import connection as connections
 from tests.integration.postgres_server import Machine, Node
 from tests.stopwatch import Stopwatch
 

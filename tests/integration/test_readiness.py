@@ -6,7 +6,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from flightmode.postgres.readiness import Readying
+from flightmode.postgres.health.readiness import Readying
 from tests.integration.postgres_server import HOST, Machine
 
 pytestmark = pytest.mark.integration

@@ -6,17 +6,18 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from flightmode.archive.pgbackrest import PgBackRest
-from flightmode.archive.settings import PASSPHRASE, ArchiveConfig
 from flightmode.config.backup import Backup, Kind
 from flightmode.errors import ArchiveError, PostgresError
 from flightmode.model.lsn import Lsn
 from flightmode.model.server import Role, Server
-from flightmode.postgres import roles, segments
-from flightmode.postgres.connection import local
-from flightmode.postgres.refilling import FromBackups
+from flightmode.postgres import roles
+from flightmode.postgres.datadir import rewind_wal
 from flightmode.postgres.settings import name_of
-from flightmode.postgres.source import Source
+from flightmode.postgres.sql.connection import local
+from flightmode.postgres.wal.fetch_from_backup import FromBackups
+from flightmode.postgres.wal.leader_queries import Source
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 from tests.integration.postgres_server import SMALL, Machine, Node, need
 
 pytestmark = [
@@ -98,7 +99,7 @@ async def test_it_goes_on_with_its_own_data(fifteen: Machine) -> None:
     modes = {path.stat().st_mode & 0o777 for path in (fra.config.data_dir / "pg_wal").glob("0*")}
     assert modes == {0o600}
     # An agent that died in the middle of such a try has left it.
-    left = segments.aside(fra.config.data_dir)
+    left = rewind_wal.aside(fra.config.data_dir)
     left.mkdir()
     await fra.start(Role.STANDBY, ams)
     assert not left.exists()

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.daemon.rehearsal import rehearse
+from flightmode.daemon.trial_start import rehearse
 from flightmode.errors import PostgresError
 from tests.integration.postgres_server import SMALL, Machine
 

@@ -14,12 +14,9 @@ import pytest
 import pytest_asyncio
 
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.asking import until_well
-from flightmode.demo.killing import alive
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import DATABASES
-from flightmode.demo.namespaces import NamespaceLab
-from flightmode.demo.rehearsals import (
+from flightmode.demo.cluster.api_client import until_well
+from flightmode.demo.cluster.names import DATABASES
+from flightmode.demo.failures import (
     HUNG,
     KILL,
     PARTITION,
@@ -29,6 +26,9 @@ from flightmode.demo.rehearsals import (
     Stage,
     rehearse,
 )
+from flightmode.demo.lab.kill import alive
+from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.namespaces import NamespaceLab
 from tests.integration.live_cluster import (
     Live,
     Shared,
@@ -143,7 +143,9 @@ async def test_a_new_agent_is_waited_for_while_its_api_loads(
     here: Live, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its port is open before that, so a question gets neither an answer nor a refusal."""
-    monkeypatch.setattr("flightmode.demo.asking._DEADLINE", aiohttp.ClientTimeout(total=0.5))
+    monkeypatch.setattr(
+        "flightmode.demo.cluster.api_client._DEADLINE", aiohttp.ClientTimeout(total=0.5)
+    )
     (api,) = psutil.Process(here.cluster.process("wit", "agent").pid).children()
     api.suspend()
     waiting = asyncio.create_task(until_well(here.cluster, "wit"))

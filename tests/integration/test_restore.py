@@ -8,20 +8,20 @@ from functools import partial
 import pytest
 from psycopg import sql
 
-from flightmode.archive.pgbackrest import PgBackRest
-from flightmode.archive.settings import PASSPHRASE, ArchiveConfig
 from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
 from flightmode.errors import ArchiveUnreachable, MomentUnreachable, RequestWrong
 from flightmode.model.archive import BackupKind, expected
-from flightmode.operations.marking import have_marked
-from flightmode.operations.progress import ignore
-from flightmode.operations.restore import Restoring, Wanted
-from flightmode.postgres.archiving import Archiving
-from flightmode.postgres.names import entering
-from flightmode.postgres.scratch import Scratch
-from flightmode.postgres.staging import Staging
-from flightmode.postgres.subprocesses import run
+from flightmode.operations.backups.end_marker import have_marked
+from flightmode.operations.backups.restore import Restoring, Wanted
+from flightmode.operations.local.progress import ignore
+from flightmode.postgres.restore.server import Scratch
+from flightmode.postgres.restore.staging import Staging
+from flightmode.postgres.sql.raw_names import entering
+from flightmode.postgres.system.run import run
+from flightmode.postgres.wal.retention import Archiving
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 from flightmode.store.memory import MemoryCluster, MemoryStore
 from tests.integration.live_cluster import until
 from tests.integration.postgres_server import Machine, Node, need

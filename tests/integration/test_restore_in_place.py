@@ -9,9 +9,9 @@ from datetime import UTC, datetime
 import pytest
 import pytest_asyncio
 
-from flightmode.demo.cluster import Picture
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import DATABASES
+from flightmode.demo.cluster.cluster import Picture
+from flightmode.demo.cluster.names import DATABASES
+from flightmode.demo.lab.loopback import LoopbackLab
 from tests.integration.live_cluster import Live, Shared, needs_servers, until
 from tests.integration.test_backups import backed_up, listed
 

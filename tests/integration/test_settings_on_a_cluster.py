@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import pytest
 import pytest_asyncio
 
-from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.lab.loopback import LoopbackLab
 from tests.integration.live_cluster import Live, Shared, needs_servers
 
 pytestmark = [

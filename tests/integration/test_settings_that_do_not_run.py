@@ -10,7 +10,7 @@ import pytest
 from flightmode.errors import AgentOutdated, SettingsRefused
 from flightmode.model.server import Role, Run
 from flightmode.postgres import settings
-from flightmode.postgres.judging import refusals
+from flightmode.postgres.conf.validate import refusals
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.settings import PostgresConfig
 from tests.integration.postgres_server import Machine, Node

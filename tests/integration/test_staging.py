@@ -12,7 +12,7 @@ import pytest_asyncio
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flightmode.config import locations_of
-from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.lab.loopback import LoopbackLab
 from tests.integration.live_cluster import Live, Shared, needs_servers, until
 
 pytestmark = [

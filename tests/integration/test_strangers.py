@@ -14,11 +14,11 @@ import pytest_asyncio
 
 from flightmode.config import etcd_endpoints, locations_of
 from flightmode.config.derive import api_url
-from flightmode.demo.loopback import LoopbackLab
+from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.errors import FenceError
 from flightmode.fence.client import FenceClient
 from flightmode.pki import client_context
-from flightmode.proxy.news import News
+from flightmode.proxy.topology import News
 from flightmode.proxy.watching import Watcher
 from flightmode.store.etcd import EtcdStore
 from tests.integration.live_cluster import Live, Shared, needs_servers, until

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.archive.pgbackrest import PgBackRest
 from flightmode.errors import MomentUnreachable
 from flightmode.model.archive import BackupKind
-from flightmode.operations.restore import Wanted
-from flightmode.postgres.spaces import links
+from flightmode.operations.backups.restore import Wanted
+from flightmode.postgres.datadir.tablespaces import links
+from flightmode.repository.pgbackrest import PgBackRest
 from tests.integration.fence_process import eventually
 from tests.integration.postgres_server import Machine, Node
 from tests.integration.test_postgres_replication import follows_again

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.model.lsn import Lsn
 from flightmode.model.server import Role
-from flightmode.postgres.user_archive import UserArchive
+from flightmode.postgres.wal.user_archive import UserArchive
 from tests.integration.postgres_server import SMALL, Machine, Node, eventually
 
 pytestmark = pytest.mark.integration

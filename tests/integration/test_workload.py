@@ -19,9 +19,9 @@ import pytest
 from ports import free_port
 from proxy_bed import room
 
-from flightmode.demo.ledger import Attempt, Outcome, check, write_gap
-from flightmode.demo.link import Link
-from flightmode.demo.workload import Workload
+from flightmode.demo.load.connection import Link
+from flightmode.demo.load.direct import Workload
+from flightmode.demo.load.ledger import Attempt, Outcome, check, write_gap
 from flightmode.errors import RehearsalFailed
 
 pytestmark = pytest.mark.integration

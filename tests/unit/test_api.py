@@ -12,8 +12,8 @@ from flightmode.alert.signal import Level, Signal
 from flightmode.alert.wishes import Acknowledgement
 from flightmode.api.app import Access, make_app
 from flightmode.api.endpoints import ENDPOINTS
-from flightmode.api.face import Told, told
-from flightmode.api.wishes import PATIENCE_S
+from flightmode.api.routes.requests import PATIENCE_S
+from flightmode.api.state.agent import Told, told
 from flightmode.model.action import Admit, Promote
 from flightmode.model.archive import Wish
 from flightmode.model.cluster import HistoryEntry, Outcome, Pause, Request, RequestKind

@@ -7,10 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from flightmode.archive.pgbackrest import PgBackRest
-from flightmode.archive.settings import PASSPHRASE, ArchiveConfig
 from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 
 ANSWER_S = 2.0
 FOLDERS, FILES = 3, 100

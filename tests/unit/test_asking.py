@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from flightmode.api.status import status_of
+from flightmode.api.routes.status import status_of
 from flightmode.errors import RequestRefused, RequestUnfinished
-from flightmode.operations.ask import Followed, all_of, freshness
-from flightmode.operations.client import Answer
-from flightmode.operations.progress import News
+from flightmode.operations.clients.api import Answer
+from flightmode.operations.clients.requests import Followed, all_of, freshness
+from flightmode.operations.local.progress import News
 from flightmode.operations.switchover import refuse_while_silent
 from tests.unit.sights import NOW_S, member, seen, store, view
 

@@ -17,7 +17,7 @@ from flightmode.cli.show import duration, size, status_view
 from flightmode.config import parse
 from flightmode.daemon.fence import fence_argv
 from flightmode.errors import NodeUnnamed, RequestWrong
-from flightmode.operations.place import Place, place
+from flightmode.operations.local.cluster_dir import ClusterDir, place
 from flightmode.pki import Authority, check_certificate
 from tests.unit.commands import flightmode, local
 from tests.unit.sights import view
@@ -267,7 +267,7 @@ def test_on_a_node_the_log_of_another_is_not_its_own(
     """Each machine has its logs in the same place."""
     path = made / "flightmode.toml"
     mine = {place(path).config.nodes["ams"].host}
-    monkeypatch.setattr("flightmode.operations.place._own_addresses", lambda: mine)
+    monkeypatch.setattr("flightmode.operations.local.cluster_dir._own_addresses", lambda: mine)
     for option in ([], ["--fence"], ["--postgres"]):
         ran = flightmode(capsys, "logs", "--node", "fra", "--config", path, *option)
         assert "the logs of fra are on its own machine" in ran.err
@@ -310,7 +310,7 @@ def test_a_machine_is_known_by_its_name(made: Path) -> None:
     here = place(made / "flightmode.toml")
     host = os.uname().nodename.lower()
     nodes = {**here.config.nodes, "fra": here.config.nodes["fra"].model_copy(update={"host": host})}
-    renamed = Place(here.config.model_copy(update={"nodes": nodes}), here.path)
+    renamed = ClusterDir(here.config.model_copy(update={"nodes": nodes}), here.path)
     assert renamed.node(None) == "fra"
 
 
@@ -414,7 +414,7 @@ def test_an_unknown_verb_is_a_usage_error(capsys: Capsys) -> None:
 def test_pictures_can_be_drawn_of_nothing() -> None:
     from rich.console import Console
 
-    from flightmode.api.status import status_of
+    from flightmode.api.routes.status import status_of
     from tests.unit.sights import NOW_S, member, seen, store
 
     console = Console(width=200, record=True, file=open(os.devnull, "w"))  # noqa: SIM115

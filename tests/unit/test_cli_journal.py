@@ -20,9 +20,9 @@ from flightmode.model.action import Admit, FencePostgres, Publish
 from flightmode.model.lsn import NOWHERE
 from flightmode.model.server import Run
 from flightmode.model.view import Job, JobKind
-from flightmode.operations.decisions import that_matter
+from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.logs import log_file
-from flightmode.operations.place import place
+from flightmode.operations.why import that_matter
 from flightmode.store import codec
 from tests.unit.commands import flightmode, local
 from tests.unit.sights import NOW_S, member, store, view

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.api.door import FROM_ONE_ADDRESS, IN_ALL, Door, Guest
+from flightmode.api.server.admission import FROM_ONE_ADDRESS, IN_ALL, Door, Guest
 from flightmode.pki import Authority, server_context
 
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.status import status_of
+from flightmode.api.routes.status import status_of
 from flightmode.errors import NotNeeded
 from flightmode.model.cluster import Mode
 from flightmode.operations.failover import refuse_while_alive

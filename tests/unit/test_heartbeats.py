@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flightmode.pulse.datagram import Beat, Gate, decode, encode
-from flightmode.pulse.ears import GAP_S, Channel, Ears
+from flightmode.heartbeat.datagram import Beat, Gate, decode, encode
+from flightmode.heartbeat.ears import GAP_S, Channel, Ears
 
 KEY = b"0123456789abcdef"
 BEAT = Beat("ams", Channel.AGENT_UDP, 17.25, 3)

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.config.derive import login_at
-from flightmode.operations.contacts import Glance
-from flightmode.operations.place import DEFAULT_CONFIG, place
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.operations.local.node_addresses import Glance
 from tests.unit.commands import flightmode
 
 Capsys = pytest.CaptureFixture[str]

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.errors import RequestRefused, RequestWrong, StoreUnknown
 from flightmode.model.cluster import ClusterState, Mode, Pause
-from flightmode.operations.in_place import Terms, to_its_end, whole_at
+from flightmode.operations.backups.restore_in_place import Terms, to_its_end, whole_at
 from flightmode.store import codec, keys
 from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Compare, Op, Put, Txn

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.daemon.checking import about_key
+from flightmode.daemon.check import about_key
 from flightmode.model.archive import Trial
 
 

@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from flightmode.alert.signals import STOPPED
-from flightmode.api.alerts import FlyBody, land, take_off
+from flightmode.alert.from_status import STOPPED
+from flightmode.api.routes.alerts import FlyBody, land, take_off
 from flightmode.decide import decide
 from flightmode.model.action import SwapState
 from flightmode.operations.flight import Landing, silence_s

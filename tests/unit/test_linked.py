@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.alert.alone import Spoken
 from flightmode.alert.book import Book, acknowledged, noted
 from flightmode.alert.links import Link, signed
+from flightmode.alert.offline import Spoken
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.wishes import ANSWER, COPY, DUTY, LOOKS, Acknowledgement
 from flightmode.api.app import Access, make_app
-from flightmode.api.beside import Beside
+from flightmode.api.state.steward_files import Beside
 from flightmode.errors import StoreUnknown
 from flightmode.store import codec, keys
 from flightmode.store.memory import MemoryCluster, MemoryStore

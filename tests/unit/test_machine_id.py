@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.daemon.node import machine_id
+from flightmode.daemon.agent import machine_id
 
 
 def test_the_machine_s_own_id_is_used_where_it_has_one(tmp_path: Path) -> None:

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.api.metrics import GAUGES
+from flightmode.api.routes.metrics import GAUGES
 from tests.unit.sights import NOW_S, member, seen, store, view
 from tests.unit.test_api import DECISION, Api, Face
 

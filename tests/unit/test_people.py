@@ -7,8 +7,8 @@ from cryptography.hazmat.primitives.serialization.pkcs12 import load_key_and_cer
 
 from flightmode.config.people import Person
 from flightmode.errors import AddressWrong, RequestWrong
+from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.people import add_person, addresses_of, handed_over, remove_person
-from flightmode.operations.place import place
 from flightmode.pki import Authority
 from tests.unit.commands import flightmode
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from flightmode import process
-from flightmode.demo.killing import alive
+from flightmode.demo.lab.kill import alive
 
 ENVIRONMENT = {"LC_ALL": "C", "PATH": "/usr/bin:/bin"}
 

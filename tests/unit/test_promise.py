@@ -5,9 +5,9 @@ from dataclasses import dataclass, field
 from hypothesis import given
 from hypothesis import strategies as st
 
+from flightmode.heartbeat.datagram import Gate, sign, verify
+from flightmode.heartbeat.promise import Promises
 from flightmode.model.lease import Leased
-from flightmode.pulse.datagram import Gate, sign, verify
-from flightmode.pulse.promise import Promises
 
 KEY = b"0123456789abcdef"
 

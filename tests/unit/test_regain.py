@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import AlreadyThere, FileMissing, RequestWrong
-from flightmode.operations.certificates import issue
-from flightmode.operations.place import Place, place
-from flightmode.operations.regain import regain
-from flightmode.operations.unfinished import authority_before, nothing_is_unfinished
+from flightmode.operations.credentials.certificates import issue
+from flightmode.operations.credentials.regain import regain
+from flightmode.operations.local.cluster_dir import ClusterDir, place
+from flightmode.operations.local.pending_changes import authority_before, nothing_is_unfinished
 from flightmode.pki import SECRETS, Authority, check_certificate, keys_of
 from flightmode.provision.bundle import bundle_of
 from tests.unit.commands import flightmode
@@ -115,4 +115,4 @@ def test_nothing_is_written_over_and_a_half_node_is_no_source(node: Path, tmp_pa
     with pytest.raises(FileMissing, match="rewind"):
         regain(here, "ams", tmp_path / "found")
     assert not (tmp_path / "found").exists()
-    assert isinstance(here, Place)
+    assert isinstance(here, ClusterDir)

@@ -10,9 +10,9 @@ from ports import free_port
 
 from flightmode.agent.clock import SystemClock
 from flightmode.agent.hands import Hands
-from flightmode.api.listening import bind
-from flightmode.daemon.relief import agents_turn, stand_ins_turn
-from flightmode.daemon.turn import Turn
+from flightmode.api.server.socket import bind
+from flightmode.daemon.agent_lock import Turn
+from flightmode.daemon.stand_in import agents_turn, stand_ins_turn
 from flightmode.errors import PortTaken
 from flightmode.store.memory import MemoryCluster, MemoryStore
 from tests.unit.decide.worlds import POLICY

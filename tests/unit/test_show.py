@@ -4,11 +4,11 @@ import io
 
 from rich.console import Console
 
-from flightmode.api.status import status_of
+from flightmode.api.routes.status import status_of
 from flightmode.cli.show import backups_view, status_view
 from flightmode.model.survey import Survey, Votes
-from flightmode.operations.concerns import concerns
-from flightmode.operations.spoken import cost_of, when
+from flightmode.operations.checks.not_green import concerns
+from flightmode.operations.local.formatting import cost_of, when
 from tests.unit.sights import NOW_S, READY, member, seen, store, view
 
 

@@ -8,8 +8,7 @@ from typing import Any, TypeVar
 
 import pytest
 
-from flightmode.api.backups import ask_for_rehearsal
-from flightmode.archive.memory import MemoryArchive, MemoryRepository
+from flightmode.api.routes.backups import ask_for_rehearsal
 from flightmode.backup.due import Plan
 from flightmode.errors import ArchiveUnreachable, PostgresError, StoreUnknown
 from flightmode.model.archive import (
@@ -25,14 +24,15 @@ from flightmode.model.archive import (
 )
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.timeline import History, Switch
-from flightmode.postgres.archiving import Replayed, Written
-from flightmode.steward.archiving import KeepArchive
-from flightmode.steward.backing_up import BackUp
+from flightmode.postgres.wal.retention import Replayed, Written
+from flightmode.repository.memory import MemoryArchive, MemoryRepository
+from flightmode.steward.backups.archive_from_standby import LendWal
+from flightmode.steward.backups.archive_wal import KeepArchive
+from flightmode.steward.backups.base_backup import BackUp
+from flightmode.steward.backups.rehearsal import Rehearse
+from flightmode.steward.backups.retain_wal import HoldWal
 from flightmode.steward.duty import Duty, Scene, Where
-from flightmode.steward.holding import HoldWal
-from flightmode.steward.lending import LendWal
 from flightmode.steward.loop import Clocks, Steward
-from flightmode.steward.rehearsing import Rehearse
 from flightmode.store import codec, keys
 from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Put, Snapshot

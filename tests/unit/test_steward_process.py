@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.archive import settings as of_archive
-from flightmode.archive.settings import ArchiveConfig
 from flightmode.config import Config, etcd_endpoints, locations_of, parse
 from flightmode.config.derive import api_url, hba_of, parameters_of
 from flightmode.config.plain import plain
 from flightmode.config.storage import Kind
 from flightmode.notify.addresses import people_secret
 from flightmode.pki import Authority, write_private
+from flightmode.repository import settings as of_archive
+from flightmode.repository.settings import ArchiveConfig
 
 MOST_MB = 60
 TEXT = """
@@ -50,7 +50,7 @@ host = "10.0.0.9"
 """
 BEGINS = """
 import json, os, pickle, sys
-from flightmode.daemon.colourless import colourless
+from flightmode.daemon.skip_rich import colourless
 config, node = pickle.load(sys.stdin.buffer)
 with colourless():
     from flightmode.daemon.log import log_as_json

@@ -5,8 +5,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.agent.journal import FileJournal
-from flightmode.api.mirror import Picture
-from flightmode.daemon.telling import Telling
+from flightmode.api.state.snapshot import Picture
+from flightmode.daemon.api_child import Telling
 from flightmode.decide import decide
 from flightmode.model.server import Run
 from flightmode.model.view import View

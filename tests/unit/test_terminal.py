@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flightmode.api.status import status_of
+from flightmode.api.routes.status import status_of
 from flightmode.cli.main import run
 from flightmode.cli.show import as_json, decision_view, out, status_view
 from flightmode.errors import from_answer

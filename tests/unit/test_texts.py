@@ -16,8 +16,8 @@ from flightmode.config.schema import Config
 from flightmode.config.words import plain_type
 from flightmode.errors import ConfigInvalid, FileUnsafe
 from flightmode.pki import private_text
+from flightmode.provision.desired import rotation
 from flightmode.provision.units import proxy_socket, quoted
-from flightmode.provision.wanted import rotation
 from tests.unit.test_config import GOOD, changed, problems
 
 BY_A_RULE = {

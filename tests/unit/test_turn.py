@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.daemon.turn import Turn
+from flightmode.daemon.agent_lock import Turn
 
 OTHER = """
 import signal, sys, time
 from pathlib import Path
-from flightmode.daemon.turn import Turn
+from flightmode.daemon.agent_lock import Turn
 turn = Turn(Path(sys.argv[1]))
 print(*(getattr(turn, name)() for name in sys.argv[2:]), flush=True)
 signal.pause()

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.errors import ConfigMissing, FileMissing
 from flightmode.model.written import decoded
-from flightmode.operations.place import place
+from flightmode.operations.local.cluster_dir import place
 from flightmode.pki import private_text, write_private
 from tests.unit.test_config import GOOD
 

@@ -8,7 +8,7 @@ import typer
 from flightmode.cli.options import AsJson
 from flightmode.cli.show import as_json, out
 from flightmode.operations.init import as_told
-from flightmode.postgres.adopt import inspect
+from flightmode.postgres.adopt.obstacles import inspect
 
 
 def adoptable(

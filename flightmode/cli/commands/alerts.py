@@ -8,8 +8,8 @@ from rich.text import Text
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.show import as_json, out, when
-from flightmode.operations.ask import by_operator
-from flightmode.operations.place import DEFAULT_CONFIG, place
+from flightmode.operations.clients.requests import by_operator
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 
 _STYLE = {"alarm": "bold red", "warning": "yellow", "news": "dim"}
 

@@ -9,10 +9,10 @@ from rich.table import Table
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.reporting import reporter
 from flightmode.cli.show import as_json, backups_view, duration, err, out, size, when
-from flightmode.operations.ask import by_operator
-from flightmode.operations.backup import back_up, backups_of, check_configured, rehearse
-from flightmode.operations.place import DEFAULT_CONFIG, place
-from flightmode.operations.spoken import cost_of
+from flightmode.operations.backups.backup import back_up, backups_of, check_configured, rehearse
+from flightmode.operations.clients.requests import by_operator
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.operations.local.formatting import cost_of
 
 backup = typer.Typer(name="backup", help="List, make or test backups.", no_args_is_help=True)
 

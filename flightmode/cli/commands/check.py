@@ -8,9 +8,9 @@ from rich.text import Text
 
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
 from flightmode.cli.show import as_json, out
-from flightmode.daemon.checking import Finding, amounts, look_around
+from flightmode.daemon.check import Finding, amounts, look_around
 from flightmode.errors import CheckFailed
-from flightmode.operations.place import DEFAULT_CONFIG, place
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 
 _STYLES = {"ok": "green", "warning": "yellow", "error": "red"}
 

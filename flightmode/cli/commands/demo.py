@@ -5,8 +5,8 @@ from typing import Annotated
 
 import typer
 
-from flightmode.demo.programme import CLIENTS, LONGEST_S, Wanted, newest_postgres, run
-from flightmode.demo.sweep import remove_run
+from flightmode.demo.lab.sweep import remove_run
+from flightmode.demo.run import CLIENTS, LONGEST_S, Wanted, newest_postgres, run
 
 
 def demo(

@@ -7,7 +7,7 @@ from rich.markdown import Markdown
 
 from flightmode.cli.options import AsJson
 from flightmode.cli.show import as_json, out
-from flightmode.operations.runbook import INDEX, page, spelled_out
+from flightmode.operations.explain import INDEX, page, spelled_out
 
 
 def explain(

@@ -11,9 +11,9 @@ from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.requests import ask, confirm
 from flightmode.cli.show import duration, err, when
 from flightmode.errors import RequestWrong
-from flightmode.operations.ask import Asking, by_operator, freshness
+from flightmode.operations.clients.requests import Asking, by_operator, freshness
 from flightmode.operations.failover import has_most, refuse_while_alive, what_is_lost
-from flightmode.operations.place import DEFAULT_CONFIG, place
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 
 
 def failover(

@@ -13,9 +13,9 @@ from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.show import as_json, duration, out, when
 from flightmode.errors import NotConfirmed
 from flightmode.operations import flight
+from flightmode.operations.backups.parse_time import ahead, my_zone
 from flightmode.operations.flight import Landing
-from flightmode.operations.moments import ahead, my_zone
-from flightmode.operations.place import DEFAULT_CONFIG, place
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 from flightmode.preflight.flight import Check
 
 Until = Annotated[

@@ -8,8 +8,8 @@ from flightmode.cli.options import AsJson, ConfigPath, NodeName
 from flightmode.cli.show import as_json
 from flightmode.errors import RequestWrong
 from flightmode.model.printable import printable
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 from flightmode.operations.logs import following, journald, log_file, refuse_elsewhere, tail
-from flightmode.operations.place import DEFAULT_CONFIG, place
 
 _UNITS = {"agent": "flightmode-agent", "fence": "flightmode-fence", "steward": "flightmode-steward"}
 

@@ -8,10 +8,10 @@ import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.reporting import reporter
-from flightmode.operations.access import NETWORK
-from flightmode.operations.grounded import nobody_flies
-from flightmode.operations.move import move_to
-from flightmode.operations.place import DEFAULT_CONFIG, place, text_of
+from flightmode.operations.checks.flight_guard import nobody_flies
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place, text_of
+from flightmode.operations.nodes.move import move_to
+from flightmode.operations.rollout.port import NETWORK
 
 
 def move(

@@ -11,8 +11,8 @@ from flightmode.cli.commands.switchover import Wait
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.requests import ask
 from flightmode.cli.show import when
-from flightmode.operations.ask import Asking, by_operator
-from flightmode.operations.place import DEFAULT_CONFIG, place
+from flightmode.operations.clients.requests import Asking, by_operator
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 
 _UNITS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600}
 

@@ -9,7 +9,8 @@ from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.show import as_json, err, out
 from flightmode.config.people import Person
 from flightmode.errors import RequestUnfinished
-from flightmode.operations.ask import by_operator
+from flightmode.operations.clients.requests import by_operator
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 from flightmode.operations.people import (
     add_person,
     greet,
@@ -19,7 +20,6 @@ from flightmode.operations.people import (
     reach_all,
     remove_person,
 )
-from flightmode.operations.place import DEFAULT_CONFIG, place
 
 people = typer.Typer(name="people", help="Choose who gets alerts, and how.", no_args_is_help=True)
 

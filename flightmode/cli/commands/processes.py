@@ -8,9 +8,9 @@ import typer
 
 from flightmode.cli.options import ConfigPath, NodeName
 from flightmode.daemon.fence import become_fence
-from flightmode.daemon.handing_on import become
 from flightmode.daemon.log import log_as_json
-from flightmode.operations.place import DEFAULT_CONFIG, place
+from flightmode.daemon.reexec import become
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 
 
 def agent(
@@ -29,7 +29,7 @@ def agent(
     PostgreSQL keeps running under the fence when the agent stops, and the next agent carries on.
     """
     # Imported here: the other verbs work where etcd's or Postgres' libraries do not.
-    from flightmode.daemon.node import run_agent
+    from flightmode.daemon.agent import run_agent
 
     here = place(config)
     name = here.node(node)

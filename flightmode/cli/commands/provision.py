@@ -11,12 +11,12 @@ from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.reporting import reporter
 from flightmode.cli.show import as_json, out
 from flightmode.errors import RequestWrong
-from flightmode.operations.backup import check_configured
-from flightmode.operations.moments import written
-from flightmode.operations.place import DEFAULT_CONFIG, Place, place
-from flightmode.operations.provision import FromBackup, plans_of
-from flightmode.operations.provision import provision as bring
-from flightmode.operations.unfinished import nothing_is_unfinished
+from flightmode.operations.backups.backup import check_configured
+from flightmode.operations.backups.parse_time import written
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.operations.local.pending_changes import nothing_is_unfinished
+from flightmode.operations.rollout.provision import FromBackup, plans_of
+from flightmode.operations.rollout.provision import provision as bring
 from flightmode.provision.plan import Plan, summary
 
 
@@ -76,7 +76,7 @@ def provision(
         )
 
 
-def _backup(here: Place, at: str | None) -> FromBackup:
+def _backup(here: ClusterDir, at: str | None) -> FromBackup:
     """Raises NoBackups, MomentUnclear."""
     check_configured(here)
     wall_s = moment_of(at, here)

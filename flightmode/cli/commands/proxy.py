@@ -9,7 +9,7 @@ import typer
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.config import policy_of
 from flightmode.daemon.log import log_as_json
-from flightmode.operations.place import DEFAULT_CONFIG, Place, place
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
 from flightmode.proxy.settings import Places
 
 app = typer.Typer(
@@ -80,7 +80,7 @@ def check(
     out.print(f"clients are held for {mine.hold_for_s:g} s while no node accepts writes")
 
 
-def _places(here: Place, tls: Path | None) -> Places:
+def _places(here: ClusterDir, tls: Path | None) -> Places:
     """Where this host keeps the proxy's files: those of the node, if it is one."""
     node = here.here()
     directory, stem = here.tls(tls, node)

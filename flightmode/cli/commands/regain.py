@@ -7,8 +7,8 @@ import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
 from flightmode.cli.show import as_json, out
-from flightmode.operations.place import DEFAULT_CONFIG, place
-from flightmode.operations.regain import regain as make_anew
+from flightmode.operations.credentials.regain import regain as make_anew
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 
 
 def regain(

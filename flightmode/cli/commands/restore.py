@@ -12,14 +12,14 @@ from flightmode.cli.options import AsJson, ConfigPath, NodeName
 from flightmode.cli.reporting import reporter
 from flightmode.cli.requests import confirm
 from flightmode.cli.show import as_json, err, out
-from flightmode.daemon.going_back import go_back
-from flightmode.daemon.restoring import restoring_on, this_machine
+from flightmode.daemon.restore import restoring_on, this_machine
+from flightmode.daemon.restore_in_place import go_back
 from flightmode.errors import typed
-from flightmode.operations.backup import check_configured
-from flightmode.operations.in_place import whole_at
-from flightmode.operations.place import DEFAULT_CONFIG, Place, place
-from flightmode.operations.restore import Restoring, Taken, Wanted
-from flightmode.postgres.scratch import Scratch
+from flightmode.operations.backups.backup import check_configured
+from flightmode.operations.backups.restore import Restoring, Taken, Wanted
+from flightmode.operations.backups.restore_in_place import whole_at
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.postgres.restore.server import Scratch
 
 At = Annotated[
     str | None,
@@ -96,7 +96,7 @@ def restore(
 
 
 def _go_back(
-    here: Place, me: str, doing: Restoring, wall_s: float, *, yes: bool, json: bool
+    here: ClusterDir, me: str, doing: Restoring, wall_s: float, *, yes: bool, json: bool
 ) -> None:
     """Say what it means, ask, do it, and say where everything of before is."""
     err.print(

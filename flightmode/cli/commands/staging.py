@@ -9,13 +9,13 @@ from flightmode.cli.moments import moment_of
 from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.reporting import reporter
 from flightmode.cli.show import as_json, err, out, size, when
-from flightmode.daemon.restoring import copies_on
+from flightmode.daemon.restore import copies_on
 from flightmode.errors import FlightmodeError
-from flightmode.operations import staging as copies
-from flightmode.operations.backup import check_configured
-from flightmode.operations.moments import ahead
-from flightmode.operations.place import DEFAULT_CONFIG, place
-from flightmode.operations.staging import Order, scrubbing
+from flightmode.operations.backups import staging as copies
+from flightmode.operations.backups.backup import check_configured
+from flightmode.operations.backups.parse_time import ahead
+from flightmode.operations.backups.staging import Order, scrubbing
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 
 staging = typer.Typer(
     name="staging", help="A copy of production for trying things out.", no_args_is_help=True

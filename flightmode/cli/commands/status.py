@@ -12,10 +12,10 @@ from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
 from flightmode.cli.show import as_json, out, status_view
 from flightmode.errors import FlightmodeError
 from flightmode.model.printable import printable
-from flightmode.operations.ask import by_operator
-from flightmode.operations.client import Cluster
-from flightmode.operations.concerns import concerns, silent_leader
-from flightmode.operations.contacts import DEFAULT_CONFIG, Glance
+from flightmode.operations.checks.not_green import concerns, silent_leader
+from flightmode.operations.clients.api import Cluster
+from flightmode.operations.clients.requests import by_operator
+from flightmode.operations.local.node_addresses import DEFAULT_CONFIG, Glance
 from flightmode.operations.status import status_of
 
 _EVERY_S = 0.5

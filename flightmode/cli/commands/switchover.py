@@ -11,8 +11,8 @@ from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.requests import ask
 from flightmode.cli.show import err
 from flightmode.errors import NotConfirmed
-from flightmode.operations.ask import by_operator
-from flightmode.operations.place import DEFAULT_CONFIG, place
+from flightmode.operations.clients.requests import by_operator
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 from flightmode.operations.switchover import USUAL_S, costs_of, switchover_to
 
 Wait = Annotated[

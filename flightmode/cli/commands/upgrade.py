@@ -10,11 +10,11 @@ from flightmode.cli.commands.provision import show_plan
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.reporting import reporter
 from flightmode.cli.show import as_json, err, out
-from flightmode.operations.etcd_access import close_etcd
-from flightmode.operations.grounded import nobody_flies
-from flightmode.operations.place import DEFAULT_CONFIG, Place, place
-from flightmode.operations.rolling import Rolling
-from flightmode.operations.upgrade import of_debian, of_flightmode
+from flightmode.operations.checks.flight_guard import nobody_flies
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.operations.rollout.close_etcd import close_etcd
+from flightmode.operations.rollout.rolling import Rolling
+from flightmode.operations.rollout.upgrade import of_debian, of_flightmode
 
 
 def upgrade(
@@ -52,7 +52,7 @@ def upgrade(
     asyncio.run(run(here, wait_s=wait_s, only_plan=plan, json=json))
 
 
-async def _flightmode(here: Place, *, wait_s: float, only_plan: bool, json: bool) -> None:
+async def _flightmode(here: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
     began_s = time.monotonic()
     report = reporter(json=json, words=err)
     rolling, release = await of_flightmode(here, wait_s=wait_s, report=report)
@@ -70,7 +70,7 @@ async def _flightmode(here: Place, *, wait_s: float, only_plan: bool, json: bool
         out.print(f"all machines have {release}; this took {took_s:.0f} s")
 
 
-async def _system(here: Place, *, wait_s: float, only_plan: bool, json: bool) -> None:
+async def _system(here: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
     began_s = time.monotonic()
     rolling = of_debian(here, wait_s=wait_s, report=reporter(json=json, words=err))
     if only_plan:

@@ -9,8 +9,8 @@ import typer
 from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
 from flightmode.cli.show import as_json, decision_view, err, out
 from flightmode.errors import ReplayDiffers
-from flightmode.operations.decisions import decided_otherwise, last_decisions
-from flightmode.operations.place import DEFAULT_CONFIG, place
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.operations.why import decided_otherwise, last_decisions
 
 Count = Annotated[int, typer.Option("--count", help="How many to show.", min=1, max=10000)]
 

@@ -26,23 +26,23 @@
 
 #![forbid(unsafe_code)]
 
-pub mod aftermath;
-pub mod channels;
-pub mod flow;
+pub mod aborted_transaction;
 pub mod guc;
 pub mod hold;
+pub mod id_map;
+pub mod invalidation;
 pub mod lexer;
-pub mod listening;
+pub mod listen_client;
+pub mod listen_pool;
 pub mod notices;
-pub mod numbers;
+pub mod pending_replies;
 pub mod pool;
 pub mod prepared;
 pub mod route;
 pub mod sequences;
 pub mod session;
-pub mod started;
+pub mod startup_parameters;
 pub mod statement;
-pub mod texts;
+pub mod statement_cache;
 pub mod topology;
-pub mod touches;
-pub mod unit;
+pub mod transaction;

@@ -14,18 +14,18 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::numbers::ByNumber;
+use crate::id_map::ByNumber;
 use crate::route::{route, Route, Wish};
 use crate::topology::{Change, NodeId, Topology};
-use absence::Absence;
-use suspect::Suspect;
+use early_deaths::Suspect;
+use outage_time::Absence;
 
-mod absence;
-mod opening;
-pub mod operate;
-mod reached;
+pub mod admin;
+mod connect;
+mod early_deaths;
+mod outage_time;
 mod servers;
-mod suspect;
+mod unreachable_standbys;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClientId(pub u64);

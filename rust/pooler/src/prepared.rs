@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::numbers::ByNumber;
+use crate::id_map::ByNumber;
 use crate::sequences::names_value;
 
 /// What makes two statements the same.

@@ -12,21 +12,21 @@
 //! - a client whose pins named something that only the lost server had (a lock, a temporary
 //!   table) is the one client that must notice at once: it would go on believing that it has it.
 
-mod bound;
-mod carried;
-mod done;
-mod doubted;
-mod failing;
-mod listens;
-mod lost;
+mod bound_set_config;
+mod client_messages;
+mod command_complete;
+mod errors;
+mod fast_path;
+mod listen;
 mod lost_read;
-mod named;
+mod message_kinds;
+mod name_map;
 mod pins;
-mod reading;
-mod rounds;
-mod steps;
-mod strays;
-mod unserved;
+mod recheck_pins;
+mod reset_settings;
+mod server_lost;
+mod takeover;
+mod wait_timeout;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -35,15 +35,15 @@ use bytes::Bytes;
 use flightmode_wire::client::{FromClient, Object};
 use flightmode_wire::server::{FromServer, TxStatus};
 
-use crate::aftermath::{says_more, Aftermath};
-use crate::flow::{Flow, Reply, Sent, Step, Unasked, Whose};
+use crate::aborted_transaction::{says_more, Aftermath};
 use crate::guc::{Reported, Settings, Values};
-use crate::listening::Listening;
+use crate::invalidation::{Touch, Touched};
+use crate::listen_client::Listening;
 use crate::notices::{is_deaf, with_warnings};
+use crate::pending_replies::{Flow, Reply, Sent, Step, Unasked, Whose};
 use crate::statement::{Pin, Said, Statement};
-use crate::texts::{prepared, queried, Text};
-use crate::touches::{Touch, Touched};
-use crate::unit::{Effect, Ledger, Unit};
+use crate::statement_cache::{prepared, queried, Text};
+use crate::transaction::{Effect, Ledger, Unit};
 
 /// When a client gives its server back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,13 +62,13 @@ pub struct Heard {
     pub deallocated: Option<Deallocated>,
 }
 
-pub use carried::Carried;
-use named::Named;
+use client_messages::Reading;
+pub use fast_path::Plain;
+use message_kinds::{names, step_of, tag_of};
+use name_map::Named;
 use pins::Pins;
-use reading::Reading;
-pub use rounds::Plain;
-use steps::{names, step_of, tag_of};
-pub use unserved::Waits;
+pub use takeover::Carried;
+pub use wait_timeout::Waits;
 
 /// Which names a DEALLOCATE or DISCARD has taken away.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,19 +5,19 @@
 //! session; an odd statement may write.  Being wrong in that direction costs a server, in the
 //! other it costs data.
 
-pub mod calls;
-mod modes;
-mod reads;
-mod setting;
+mod read_only;
+mod set;
+pub mod set_config;
+mod transaction_modes;
 
+use crate::invalidation::{touch, Touch};
 use crate::lexer::{tokens, Token, Unreadable};
-use crate::listening::{given_up, named, Channel};
-use crate::touches::{touch, Touch};
-use crate::unit::Effect;
-use calls::{set_by_calls, Call};
-use modes::modes;
-use reads::{effect, effect_of_setting};
-use setting::{reset, set, sets_until_the_end};
+use crate::listen_client::{given_up, named, Channel};
+use crate::transaction::Effect;
+use read_only::{effect, effect_of_setting};
+use set::{reset, set, sets_until_the_end};
+use set_config::{set_by_calls, Call};
+use transaction_modes::modes;
 
 /// Why a client keeps its server after its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -1,6 +1,8 @@
 //! Which replies are owed to whom.
 
-use flightmode_pooler::flow::{Failed, Flow, Instead, Reply, Sent, Step, Unasked, Whose};
+use flightmode_pooler::pending_replies::{
+    Failed, Flow, Instead, Reply, Sent, Step, Unasked, Whose,
+};
 use flightmode_wire::server::TxStatus;
 use proptest::prelude::*;
 

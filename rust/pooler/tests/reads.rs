@@ -1,7 +1,7 @@
 //! What is taken for a read by its text alone.
 
 use flightmode_pooler::statement::{read, Statement};
-use flightmode_pooler::unit::Effect;
+use flightmode_pooler::transaction::Effect;
 
 fn only(sql: &str) -> Statement {
     let mut all = read(sql.as_bytes(), true).unwrap();

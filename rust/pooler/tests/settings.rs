@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use flightmode_pooler::guc::{Reported, Settings, Values};
 use flightmode_pooler::statement::{read, Pin, Said, Statement};
-use flightmode_pooler::unit::Effect;
+use flightmode_pooler::transaction::Effect;
 use proptest::prelude::*;
 
 fn only(sql: &str) -> Statement {

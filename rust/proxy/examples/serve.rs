@@ -5,9 +5,9 @@ use std::io::BufRead;
 use std::sync::Arc;
 use std::time::Duration;
 
+use flightmode_proxy::commands::Command;
 use flightmode_proxy::config::{Config, News};
 use flightmode_proxy::events::Happened;
-use flightmode_proxy::orders::Command;
 use flightmode_proxy::Proxy;
 use serde::Deserialize;
 

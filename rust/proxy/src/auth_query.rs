@@ -27,9 +27,9 @@ use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 use crate::config::{AuthQuery, Config};
-use crate::refusal::ConnectError;
-use crate::secrets::{known_of, private, Known};
+use crate::login_refusal::ConnectError;
 use crate::server::{connect, Identity, Server, Target};
+use crate::users::{known_of, private, Known};
 
 const BELIEVED_S: f64 = 10.0;
 const DOUBTED_S: f64 = 1.0;

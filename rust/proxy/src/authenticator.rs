@@ -9,7 +9,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::auth_query::Asked;
 use crate::config::Method;
-use crate::secrets::{Known, Users};
+use crate::users::{Known, Users};
 
 /// See the module.
 pub struct Authenticator {

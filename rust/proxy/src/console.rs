@@ -18,15 +18,15 @@ use flightmode_wire::report::Report;
 use flightmode_wire::server::{Authentication, FromServer, TxStatus};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::commands::{Command, Outcome};
 use crate::config::{Admin, Config, Kind, Method, Rule, RuleType};
 use crate::events::Happened;
 use crate::hub::{refuse, Hub, Operator};
 use crate::login::Guest;
-use crate::orders::{Command, Outcome};
+use crate::net::stream::Stream;
 use crate::relay::about;
 use crate::server::peer;
 use crate::stats::PoolStats;
-use crate::stream::Stream;
 
 /// The name that clients ask for.
 pub const DATABASE: &str = "flightmode";

@@ -2,14 +2,14 @@
 //!
 //! The pools decide (`pooler::pool`); here their acts are carried out.  One thread, no locks.
 
-mod notes;
-mod operate;
+mod admin;
+mod credentials;
+mod invalidate;
+mod outage_stats;
 mod pools;
-mod proof;
-mod room;
+mod server_limits;
 #[cfg(test)]
 pub mod testing;
-mod touched;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,36 +17,36 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use flightmode_pooler::guc::Values;
-use flightmode_pooler::numbers::ByNumber;
-use flightmode_pooler::pool::operate::Seen;
+use flightmode_pooler::id_map::ByNumber;
+use flightmode_pooler::pool::admin::Seen;
 use flightmode_pooler::pool::{Act, ClientId, Limits, Pool, ServerId};
 use flightmode_pooler::prepared::Catalog;
 use flightmode_pooler::topology::{Change, NodeId, Standby, Topology};
-use flightmode_pooler::unit::Ledger;
+use flightmode_pooler::transaction::Ledger;
 use flightmode_wire::scram::Credential;
 use flightmode_wire::startup::CancelKey;
 use tokio::sync::{watch, Notify};
 
-use crate::audience::Audience;
+use crate::acceptor::Port;
+use crate::activity::Pace;
 use crate::auth_query::Place;
 use crate::authenticator::Authenticator;
 use crate::client_event::Event;
 use crate::clock::Clock;
+use crate::commands::Shards;
 use crate::config::{Config, Database, News, PoolMode};
 use crate::events::{Happened, Sink};
-use crate::fresh::Fresh;
 use crate::inbox;
+use crate::loaded_config::Fresh;
+use crate::login_refusal::Barred;
 use crate::memory::Memory;
-use crate::orders::Shards;
-use crate::pace::Pace;
-use crate::periods::Periods;
-use crate::port::Port;
-use crate::refusal::Barred;
+use crate::notify_subscribers::Audience;
 use crate::server::{self, Identity, Server, Target};
+use crate::server_parameters::Variants;
 use crate::stats::{Counts, Holds, Logins};
-use crate::transfer::Moving;
-use crate::variants::Variants;
-pub use notes::refuse;
+use crate::stats_periods::Periods;
+use crate::takeover::Moving;
+pub use outage_stats::refuse;
 
 /// What one unit may keep to run again, and all units of a shard.
 const KEPT_BY_UNIT: usize = 1 << 20;
@@ -141,7 +141,7 @@ pub struct Hub {
     pub no_primary_until_s: Cell<f64>,
     pub told_in_recovery: Cell<Option<(u64, NodeId)>>,
     /// Nodes that took no more sessions.
-    full: RefCell<BTreeMap<NodeId, room::Full>>,
+    full: RefCell<BTreeMap<NodeId, server_limits::Full>>,
     next_client: Cell<u64>,
     pub clock: Clock,
 }

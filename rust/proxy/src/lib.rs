@@ -23,52 +23,49 @@
 
 #![deny(unsafe_code)]
 
-mod audience;
+mod acceptor;
+mod activity;
 mod auth_query;
 mod authenticator;
-mod buffers;
+mod bind;
 mod cancel;
-mod census;
+mod client_counts;
 mod client_event;
+mod client_reader;
 mod clock;
+pub mod commands;
 pub mod config;
 mod console;
 pub mod events;
-mod fresh;
-mod ground;
 mod hub;
 mod inbox;
-mod listen;
-mod listener;
+mod liveness;
+mod loaded_config;
 mod login;
-mod mail;
+mod login_backoff;
+mod login_refusal;
 mod memory;
-mod names;
-pub mod orders;
-mod overview;
-mod pace;
-mod patience;
+mod net;
+mod notify_connection;
+mod notify_queue;
+mod notify_subscribers;
 mod pending_logins;
-mod periods;
-mod port;
-mod prefixed;
-mod proxy_protocol;
-mod reach;
-mod refusal;
+mod prepared;
 mod relay;
 mod replication;
-mod secrets;
 mod server;
+mod server_parameters;
+mod session_baseline;
 mod shard;
-mod source;
+mod snapshot;
 mod start_error;
 pub mod stats;
-mod stream;
-mod times;
+mod stats_periods;
+mod takeover;
+mod text_file;
+mod timeouts;
 mod tls;
-mod transfer;
-mod variants;
-mod written;
+mod users;
 
 use std::collections::HashSet;
 use std::io;
@@ -82,18 +79,18 @@ use flightmode_wire::startup::CancelKey;
 use tokio::runtime::{LocalOptions, LocalRuntime};
 use tokio::sync::mpsc;
 
+use bind::Opened;
+use commands::{Command, Order, Outcome, Shards};
 use config::{Config, News};
 use events::{Happened, Sink};
-use fresh::Fresh;
 use hub::Hub;
-use listen::Opened;
-use orders::{Command, Order, Outcome, Shards};
+use loaded_config::Fresh;
 pub use relay::check as check_parcel;
 use relay::unpack;
 pub use start_error::StartError;
 use stats::Stats;
-pub use transfer::Parcel;
-use transfer::Parcels;
+pub use takeover::Parcel;
+use takeover::Parcels;
 
 /// Those who are sent away may take so long to hear it, and the servers to end what they run.
 const FAREWELLS: Duration = Duration::from_secs(8);
@@ -118,7 +115,7 @@ impl Proxy {
         let mut mock_key = [0; 32];
         server::fill(&mut mock_key);
         let fresh = Arc::new(Fresh::read(config, mock_key)?);
-        let opened = listen::open_all(config, sockets)?;
+        let opened = bind::open_all(config, sockets)?;
         let (inboxes, outboxes): (Vec<_>, Vec<_>) =
             opened.iter().map(|_| mpsc::unbounded_channel()).unzip();
         let shards = Shards::new(inboxes);
@@ -193,7 +190,7 @@ impl Proxy {
 
     /// How it is.  Less than a second, also if a shard does not answer.
     pub fn stats(&self) -> Stats {
-        Stats::sum(self.shards.ask_now(overview::of))
+        Stats::sum(self.shards.ask_now(snapshot::of))
     }
 
     /// What has happened since the last call; waits up to `within` if nothing has.
@@ -260,11 +257,11 @@ impl Proxy {
             what: "a copy of a socket".to_owned(),
             wrong,
         })?;
-        for (number, opened) in listen::open_all(config, sockets)?.into_iter().enumerate() {
+        for (number, opened) in bind::open_all(config, sockets)?.into_iter().enumerate() {
             self.shards.one(number, move |hub| {
                 hub.keep();
                 for socket in opened {
-                    if let Err(wrong) = listen::begin(socket, hub) {
+                    if let Err(wrong) = bind::begin(socket, hub) {
                         tracing::error!("could not resume listening: {wrong}");
                     }
                 }
@@ -339,11 +336,11 @@ impl Shard {
 
     async fn serve(mut self, ready: &std::sync::mpsc::Sender<Result<(), StartError>>) {
         let hub = hub::Hub::new(&self.fresh, self.shards, self.sink);
-        tokio::task::spawn_local(times::keep(std::rc::Rc::clone(&hub)));
-        tokio::task::spawn_local(reach::keep(std::rc::Rc::clone(&hub)));
+        tokio::task::spawn_local(timeouts::keep(std::rc::Rc::clone(&hub)));
+        tokio::task::spawn_local(liveness::keep(std::rc::Rc::clone(&hub)));
         hub.open_ahead();
         for opened in self.opened {
-            if let Err(wrong) = listen::begin(opened, &hub) {
+            if let Err(wrong) = bind::begin(opened, &hub) {
                 let what = "a listening socket".to_owned();
                 let _ = ready.send(Err(StartError::Listen { what, wrong }));
                 return;

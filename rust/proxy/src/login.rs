@@ -21,10 +21,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::authenticator::Authenticator;
 use crate::config::{Config, Method};
-use crate::prefixed::Prefixed;
-use crate::secrets::{method_for, Known};
+use crate::net::prefixed::Prefixed;
+use crate::net::stream::Stream;
 use crate::server::{fill, nonce};
-use crate::stream::Stream;
+use crate::users::{method_for, Known};
 
 /// The part of `preauth_s` after which nobody is asked any more who a user is: its client can
 /// still be told so, or say its password.

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::census::Census;
+use crate::client_counts::Census;
 use crate::config::Config;
 
 /// What Postgres and most services have if nobody says anything.
@@ -177,7 +177,7 @@ mod tests {
         let (pending_logins, census) = (Arc::new(PendingLogins::new(16)), Census::default());
         let (config, who) = (
             config("{}"),
-            crate::census::Who {
+            crate::client_counts::Who {
                 user: "ada",
                 database: "app",
                 address: "",

@@ -4,21 +4,21 @@
 //! everything at once: both sockets, both directions, the shard's events and the clock. So a side
 //! that does not read blocks only itself, and the proxy buffers at most `buffer` bytes for it.
 
-mod beginning;
-mod ended;
+mod apply_settings;
+mod check_baseline;
+mod disconnect;
 mod exchange;
-mod hearing;
+mod invalidate;
 mod limits;
-mod losing;
-mod moving;
-mod parting;
+mod notifications;
 mod phase;
-mod refused;
-mod rereading;
+mod read_only_error;
+mod retry_read;
 mod sequences;
-mod settling;
-mod standing;
-mod touching;
+mod server_lost;
+mod server_terminated;
+mod startup;
+mod takeover;
 
 use std::future::{poll_fn, Future};
 use std::rc::Rc;
@@ -35,21 +35,21 @@ use flightmode_wire::report::Report;
 use flightmode_wire::server::{FromServer, TxStatus};
 use tokio::task::coop::poll_proceed;
 
-use crate::buffers::release;
 use crate::client_event::{Event, Granted};
+use crate::client_reader::Source;
 use crate::hub::{Hub, PoolOf, Whereabouts};
 use crate::inbox;
-use crate::names::Statements;
-use crate::reach::{has_hung_up, is_client_lost, is_lost};
+use crate::liveness::{has_hung_up, is_client_lost, is_lost};
+use crate::net::buffers::release;
+use crate::net::stream::{read, write, Stream};
+use crate::prepared::Statements;
 use crate::server;
-use crate::source::Source;
-use crate::stream::{read, write, Stream};
-pub use beginning::{about, relay_of};
-pub use ended::Ended;
 use exchange::Round;
-pub use hearing::{Hearing, Listens, OnGap};
-pub use moving::{check, unpack, Entering};
+pub use notifications::{Hearing, Listens, OnGap};
 pub use phase::{Held, Nap, Phase, Right, Unconfirmed, Waiting, Work};
+pub use server_terminated::Ended;
+pub use startup::{about, relay_of};
+pub use takeover::{check, unpack, Entering};
 
 /// One client's connection and its state. See the module documentation.
 pub struct Relay {

@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::hub::{refuse, Entry, Hub, PoolOf, Whereabouts};
 use crate::inbox;
 use crate::login::Guest;
-use crate::refusal::ConnectError;
+use crate::login_refusal::ConnectError;
 use crate::relay::about;
 use crate::server::{self, connect, peer, Identity, Server, Target, CANCEL_WITHIN};
 

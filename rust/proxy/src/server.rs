@@ -25,11 +25,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
-use crate::buffers::lend;
-use crate::ground::{self, Ground};
-use crate::patience::Patience;
-use crate::refusal::ConnectError;
-use crate::stream::{read, read_now, write_now, Stream};
+use crate::login_backoff::Patience;
+use crate::login_refusal::ConnectError;
+use crate::net::buffers::lend;
+use crate::net::stream::{read, read_now, write_now, Stream};
+use crate::session_baseline::{self, Ground};
 
 /// Where a server is and how it is spoken to.
 #[derive(Clone)]
@@ -413,7 +413,7 @@ impl Server {
     /// What it stands on, of one that has just logged in.  One that does not say it is never judged by it.
     pub async fn ask_for_ground(&mut self) -> Option<Ground> {
         let mut bytes = Vec::new();
-        client::FromClient::Query(ground::question(&self.reported)?).write(&mut bytes);
+        client::FromClient::Query(session_baseline::question(&self.reported)?).write(&mut bytes);
         self.stream.write_all(&bytes).await.ok()?;
         self.stream.flush().await.ok()?;
         let rules = Rules::new(Talker::Server, Stage::Session);
@@ -424,7 +424,7 @@ impl Server {
                     let message = self.unread.split_to(frame.len);
                     match FromServer::read(frame.tag, &message[5..]).ok()? {
                         FromServer::ReadyForQuery(_) => return found,
-                        FromServer::DataRow(row) => found = ground::read(row),
+                        FromServer::DataRow(row) => found = session_baseline::read(row),
                         FromServer::ParameterStatus { name, value } => self.on_status(name, value),
                         _ => (),
                     }

@@ -6,17 +6,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::cancel::cancel;
-use crate::census::Who;
+use crate::client_counts::Who;
 use crate::config::{Config, Kind};
 use crate::console;
 use crate::hub::{refuse, Hub, PoolKey};
 use crate::login::{receive, Arrival, Guest, Refused};
+use crate::net::proxy_protocol;
+use crate::net::stream::Stream;
 use crate::pending_logins::PendingLogin;
-use crate::proxy_protocol;
 use crate::relay::{relay_of, Entering};
 use crate::replication::replicate;
 use crate::server::{self, fill};
-use crate::stream::Stream;
 
 /// A connection, from its first byte to its last.
 pub async fn serve(

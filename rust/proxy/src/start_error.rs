@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::secrets::UsersError;
+use crate::users::UsersError;
 
 /// See the module.
 #[derive(Debug, thiserror::Error)]

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::config::PoolMode;
-use crate::periods::Totals;
+use crate::stats_periods::Totals;
 
 /// Upper bounds of what a time is counted under, in seconds; beyond them there is one more.
 pub const BOUNDS_S: [f64; 16] = [

@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
-use flightmode_proxy::orders::Command;
+use flightmode_proxy::commands::Command;
 use flightmode_proxy::{config, Proxy};
 use flightmode_wire::startup::{Opening, Startup, V3_0};
 

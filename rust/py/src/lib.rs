@@ -6,7 +6,7 @@ use std::os::fd::{FromRawFd, IntoRawFd, OwnedFd};
 use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
-use flightmode_proxy::orders::Command;
+use flightmode_proxy::commands::Command;
 use flightmode_proxy::{config, Parcel, Proxy as Shell, StartError};
 use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;

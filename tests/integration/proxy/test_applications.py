@@ -14,12 +14,12 @@ import pytest
 import pytest_asyncio
 
 from flightmode.agent.clock import SystemClock
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import APP, NODES
-from flightmode.demo.namespaces import NamespaceLab
-from flightmode.demo.proxied import Application, Seen
-from flightmode.demo.rehearsals import KILL, SWITCHOVER, Stage, rehearse
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import APP, NODES
+from flightmode.demo.failures import KILL, SWITCHOVER, Stage, rehearse
+from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.load.proxied import Application, Seen
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers, until
 
 HOW_TO = Path(__file__).parents[3] / "docs" / "how-to"

@@ -18,7 +18,7 @@ from proxy_bed import HOST, eventually, give, room
 from proxy_peers import Flightmode, Front
 
 from flightmode.config import parse
-from flightmode.provision.serving import probe
+from flightmode.provision.service_check import probe
 from tests.integration.proxy.frames import (
     READY_IDLE,
     Script,

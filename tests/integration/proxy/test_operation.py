@@ -17,9 +17,9 @@ import pytest_asyncio
 from ports import free_port
 from prometheus_client.parser import text_string_to_metric_families
 
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.loopback import LoopbackLab
-from flightmode.demo.names import APP, NODES
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import APP, NODES
+from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.proxy.takeover import path_of, peer_of
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers, until
 

@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from flightmode.proxy.outliving import AFTER_S
+from flightmode.proxy.new_cluster import AFTER_S
 from flightmode.proxy.watching import Watcher
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore

@@ -17,10 +17,10 @@ import pytest_asyncio
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flightmode.config.derive import locations_of
-from flightmode.demo.cluster import DemoCluster
-from flightmode.demo.command import run_beside
-from flightmode.demo.names import APP, DATABASES, NODES
-from flightmode.demo.namespaces import NamespaceLab
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import APP, DATABASES, NODES
+from flightmode.demo.lab.commands import run_beside
+from flightmode.demo.lab.namespaces import NamespaceLab
 from tests.integration.live_cluster import BIN, TIMING, Live, Ran, needs_servers, until
 
 MISSING = NamespaceLab.missing()

@@ -3,7 +3,7 @@
 import pytest
 
 from flightmode.errors import MomentUnclear
-from flightmode.operations.moments import last_change
+from flightmode.operations.backups.parse_time import last_change
 
 FIRST = {"leader": "ams", "previous": None, "wall_s": 100.0}
 TO_FRA = {"leader": "fra", "previous": "ams", "wall_s": 200.0}

@@ -20,7 +20,7 @@ from chaos.history import (
     What,
     load,
 )
-from flightmode.demo.ledger import Outcome
+from flightmode.demo.load.ledger import Outcome
 
 
 def row(at_s: float, sequence: int, *, node: str = "ams", timeline: int = 1) -> Txn:

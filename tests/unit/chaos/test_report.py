@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from chaos.history import Done, History, Round, Txn, Way, What
 from chaos.report import gap_s, rows, story, told
-from flightmode.demo.ledger import Outcome
+from flightmode.demo.load.ledger import Outcome
 
 POWER = Done("power", "primary", "ams")
 ROUND = Round(1, (POWER,), 10.0, 14.0, 16.0, 90.0)

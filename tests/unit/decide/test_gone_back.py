@@ -7,7 +7,7 @@ from flightmode.model.cluster import Mode, Pause
 from flightmode.model.lsn import Lsn
 from flightmode.model.server import Run
 from flightmode.model.timeline import History, Switch
-from flightmode.operations.in_place import begun_anew
+from flightmode.operations.backups.restore_in_place import begun_anew
 from tests.unit.decide.worlds import (
     ALL_WELL,
     DETACHED,

@@ -7,7 +7,7 @@ from flightmode.model.action import Publish
 from flightmode.model.decision import Decision
 from flightmode.model.server import Run, Server
 from flightmode.model.view import JobKind, JobResult
-from flightmode.provision.restarts import not_taken
+from flightmode.provision.rollout.postgres_order import not_taken
 from tests.unit.decide.worlds import CRASHED, FRA, IDLE, NOW_S, PRIMARY, memory, view
 
 WORDS = 'could not access file "pg_cron": No such file or directory'

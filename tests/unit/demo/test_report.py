@@ -4,10 +4,10 @@ from io import StringIO
 
 from rich.console import Console
 
-from flightmode.demo.ledger import Verdict
-from flightmode.demo.mistake import ROWS, Brought
-from flightmode.demo.proxied import Seen
-from flightmode.demo.rehearsals import KILL, PARTITION, POWER, SWITCHOVER, Result
+from flightmode.demo.dropped_table import ROWS, Brought
+from flightmode.demo.failures import KILL, PARTITION, POWER, SWITCHOVER, Result
+from flightmode.demo.load.ledger import Verdict
+from flightmode.demo.load.proxied import Seen
 from flightmode.demo.report import show
 
 

@@ -6,9 +6,9 @@ from pathlib import Path
 from psycopg.conninfo import conninfo_to_dict
 
 from flightmode.postgres import settings
-from flightmode.postgres.environment import environment_in, environment_of, environment_text
-from flightmode.postgres.past import cron_jobs
+from flightmode.postgres.adopt.old_clients import cron_jobs
 from flightmode.postgres.settings import Changing, PostgresConfig
+from flightmode.postgres.system.environment import environment_in, environment_of, environment_text
 from tests.unit.postgres.ams import CONFIG
 
 SOCKETS, PORT = "unix_socket_directories", "listen_addresses"

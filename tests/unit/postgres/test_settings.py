@@ -8,9 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from psycopg.conninfo import conninfo_to_dict
 
-from flightmode.postgres import floors, settings
-from flightmode.postgres.passwords import lines
+from flightmode.postgres import settings
+from flightmode.postgres.conf import standby_minimums
 from flightmode.postgres.settings import Changing
+from flightmode.postgres.system.password_files import lines
 from tests.unit.postgres.ams import CONFIG
 
 NAMES = st.from_regex(r"[a-z][a-z0-9_]{0,30}", fullmatch=True)
@@ -50,7 +51,9 @@ def test_a_floor_is_above_the_users_value() -> None:
 
 def test_only_values_below_their_floor_are_raised() -> None:
     wanted, told = {"max_connections": 20, "max_wal_senders": 10}, {"max_connections": 30}
-    assert floors.too_low(wanted, told | {"max_wal_senders": 10}) == {"max_connections": 30}
+    assert standby_minimums.too_low(wanted, told | {"max_wal_senders": 10}) == {
+        "max_connections": 30
+    }
 
 
 @pytest.mark.parametrize("value", ["it's", "a\\b", "", "'; x = 'y", "\\'"])

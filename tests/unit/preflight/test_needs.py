@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.api.standing import facts_of, findings_at
+from flightmode.api.state.findings import facts_of, findings_at
 from flightmode.decide.route import route
 from flightmode.errors import every_error
 from flightmode.model.cluster import Mode, Pause

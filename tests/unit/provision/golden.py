@@ -13,12 +13,12 @@ from flightmode.config import Config, parse
 from flightmode.config.edit import with_node_exchanged
 from flightmode.config.schema import NodeSettings
 from flightmode.model.member import NodeKind
+from flightmode.provision.desired import ETC, Bundle, File, Wanted, wanted
 from flightmode.provision.facts import DebianCluster, Facts, Unit
 from flightmode.provision.plan import Plan, Step, plan, summary
-from flightmode.provision.rejoin import existing
-from flightmode.provision.removal import removal
-from flightmode.provision.turns import in_two, order
-from flightmode.provision.wanted import ETC, Bundle, File, Wanted, wanted
+from flightmode.provision.rollout.etcd_members import existing
+from flightmode.provision.rollout.host_order import in_two, order
+from flightmode.provision.uninstall import removal
 from flightmode.store.etcd_members import EtcdMember
 from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, TEXT, done
 

@@ -8,10 +8,10 @@ import pytest
 from flightmode.errors import HostUnreachable, StepFailed
 from flightmode.model.progress import Progress
 from flightmode.provision.apply import TOLD_AFTER_S, carry_out, look
+from flightmode.provision.desired import File, Owned, wanted
 from flightmode.provision.plan import Plan, Step
-from flightmode.provision.replacing import NOT_YET
-from flightmode.provision.wanted import File, Owned, wanted
-from flightmode.provision.wheels import Release
+from flightmode.provision.release.wheels import Release
+from flightmode.provision.restart_commands import NOT_YET
 from flightmode.remote.port import Ran
 from tests.unit.provision.test_plan import BUNDLE, CONFIG
 

@@ -7,11 +7,11 @@ from cryptography import x509
 
 from flightmode.config import Config, parse
 from flightmode.errors import BundleMissing, CertificateInvalid
-from flightmode.operations.certificates import issue
-from flightmode.operations.place import place
+from flightmode.operations.credentials.certificates import issue
+from flightmode.operations.local.cluster_dir import place
 from flightmode.pki import Authority, applications
 from flightmode.provision.bundle import bundle_of, end_soon, to_keep
-from flightmode.provision.wanted import firewall, wanted
+from flightmode.provision.desired import firewall, wanted
 from tests.unit.commands import flightmode
 
 NAMES = ("ams", "fra", "wit", "web")

@@ -10,9 +10,9 @@ import pytest
 import tomlkit
 
 from flightmode.errors import StepFailed
-from flightmode.operations.certificates import renew_certificates
-from flightmode.operations.place import place
-from flightmode.operations.progress import ignore
+from flightmode.operations.credentials.certificates import renew_certificates
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.progress import ignore
 from flightmode.pki import Authority, check_certificate
 from tests.unit.commands import flightmode
 from tests.unit.provision.world import World

@@ -9,11 +9,15 @@ from pathlib import Path
 import pytest
 import tomlkit
 
-from flightmode.cli.commands.life import take_down, tell_end
+from flightmode.cli.commands.node import take_down, tell_end
 from flightmode.errors import HostUnfit, HostUnreachable
-from flightmode.operations.place import place
-from flightmode.operations.progress import ignore
-from flightmode.operations.unfinished import nothing_is_unfinished, replace_record, write_down
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.pending_changes import (
+    nothing_is_unfinished,
+    replace_record,
+    write_down,
+)
+from flightmode.operations.local.progress import ignore
 from flightmode.pki import Authority
 from tests.unit.commands import Ran, flightmode
 from tests.unit.provision.world import World

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.operations.etcd_access import certified_anew
-from flightmode.operations.place import Place, place
-from flightmode.operations.progress import Caution, News
+from flightmode.operations.local.cluster_dir import ClusterDir, place
+from flightmode.operations.local.progress import Caution, News
+from flightmode.operations.rollout.close_etcd import certified_anew
 from flightmode.pki import Authority, applications
 from tests.unit.commands import flightmode
 
@@ -14,7 +14,7 @@ APPS = ("web", "shop", "new")
 
 
 @pytest.fixture
-def here(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Place:
+def here(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> ClusterDir:
     """Two applications have certificates of an older version; one came later."""
     home = tmp_path / "cluster"
     assert flightmode(capsys, "init", home).status == 0
@@ -30,7 +30,7 @@ def here(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Place:
 
 
 async def test_who_follows_the_nodes_is_shut_out_of_etcd_and_who_does_not_is_named(
-    here: Place,
+    here: ClusterDir,
 ) -> None:
     home, said, asked = here.path.parent, list[News](), list[str]()
 
@@ -55,7 +55,7 @@ async def test_who_follows_the_nodes_is_shut_out_of_etcd_and_who_does_not_is_nam
     assert await certified_anew(here, all_follow, said.append) == ()
 
 
-async def test_without_the_authority_nothing_changes(here: Place) -> None:
+async def test_without_the_authority_nothing_changes(here: ClusterDir) -> None:
     (here.path.parent / "ca" / "ca.key").unlink()
 
     async def look(_: str) -> tuple[str, ...]:

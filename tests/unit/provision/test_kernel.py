@@ -4,7 +4,7 @@ import shlex
 import subprocess
 from pathlib import Path
 
-from flightmode.provision.wanted import MEMORY_FITS
+from flightmode.provision.desired import MEMORY_FITS
 
 
 def test_memory_of_huge_pages_is_none_that_could_be_promised(tmp_path: Path) -> None:

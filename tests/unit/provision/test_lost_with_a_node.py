@@ -8,16 +8,16 @@ import pytest
 import tomlkit
 
 from flightmode.errors import HostUnreachable, NodeUnnamed, RequestWrong
-from flightmode.operations.certificates import renew_certificates
-from flightmode.operations.place import place
-from flightmode.operations.progress import Caution, News, Report, ignore
-from flightmode.operations.regain import regain
-from flightmode.operations.replace import Replacing, third_database
-from flightmode.operations.unfinished import left_out, nothing_is_unfinished
+from flightmode.operations.credentials.certificates import renew_certificates
+from flightmode.operations.credentials.regain import regain
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.pending_changes import left_out, nothing_is_unfinished
+from flightmode.operations.local.progress import Caution, News, Report, ignore
+from flightmode.operations.nodes.replace import Replacing, third_database
 from flightmode.pki import check_certificate, keys_of
-from flightmode.provision.wanted import AUTHORITY, ETC
+from flightmode.provision.desired import AUTHORITY, ETC
 from tests.unit.commands import flightmode
-from tests.unit.provision.test_replacing import by, cut_off, exchanging
+from tests.unit.provision.test_restart_commands import by, cut_off, exchanging
 from tests.unit.provision.world import Cut, World
 
 ETCD_S = f"{ETC}/etcd-tls/ca.crt"

@@ -8,9 +8,9 @@ from flightmode.config.edit import with_node_exchanged
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import ConfigInvalid, RequestWrong
 from flightmode.model.member import NodeKind
-from flightmode.operations.move import move_to
-from flightmode.operations.place import place, text_of
-from flightmode.operations.progress import ignore
+from flightmode.operations.local.cluster_dir import place, text_of
+from flightmode.operations.local.progress import ignore
+from flightmode.operations.nodes.move import move_to
 from tests.unit.provision.world import Cut, World
 
 

@@ -6,14 +6,14 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import HostUnfit, NotAdoptable
-from flightmode.operations.addresses import nobody_has_forgotten
-from flightmode.operations.place import Place
+from flightmode.operations.checks.node_identity import nobody_has_forgotten
+from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki import Authority
-from flightmode.provision.adoption import is_nobody_s
-from flightmode.provision.edits import ANOTHER_S, WHOSE
+from flightmode.provision.adopt_inspect import is_nobody_s
+from flightmode.provision.desired import Bundle, Wanted, wanted
 from flightmode.provision.facts import Facts, Unit, read
+from flightmode.provision.forbidden_edits import ANOTHER_S, WHOSE
 from flightmode.provision.plan import plan
-from flightmode.provision.wanted import Bundle, Wanted, wanted
 from flightmode.remote.port import Ran
 from flightmode.store.etcd_members import EtcdMember
 from tests.unit.provision.test_plan import BUNDLE, CONFIG, NOW_S, RELEASE, done
@@ -89,7 +89,7 @@ async def test_an_emptied_machine_is_not_brought_back_as_the_member_that_it_was(
     client_urls: tuple[str, ...], refused: bool
 ) -> None:
     """Its etcd would end and start for ever.  One that never started has no client's address."""
-    here = Place(CONFIG, Path("/x/flightmode.toml"))
+    here = ClusterDir(CONFIG, Path("/x/flightmode.toml"))
     known = [EtcdMember(2, "fra", ("https://10.0.0.2:2380",), client_urls, learner=False)]
     await nobody_has_forgotten(here, known, {"fra": Disk(""), "ams": Disk("empty\n")})
     if not refused:

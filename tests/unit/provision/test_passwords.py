@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import HostUnreachable, RequestWrong
-from flightmode.operations.passwords import renew_passwords
-from flightmode.operations.place import place
-from flightmode.operations.progress import ignore
-from flightmode.postgres.passwords import OWN
+from flightmode.operations.credentials.passwords import renew_passwords
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.progress import ignore
+from flightmode.postgres.system.password_files import OWN
 from tests.unit.commands import flightmode
 from tests.unit.provision.world import World
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.provision.restarts import Restart, Turn, order, shrinks
-from flightmode.provision.system import NEWER_KERNEL, Age, plan, read
+from flightmode.provision.apt_upgrade import NEWER_KERNEL, Age, plan, read
+from flightmode.provision.rollout.postgres_order import Restart, Turn, order, shrinks
 from tests.unit.provision.test_plan import CONFIG, want
 
 YOUNG = Age((), frozenset(), reboot=False)

@@ -7,14 +7,14 @@ import pytest
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import HostUnfit, HostUnreachable, RequestWrong
 from flightmode.model.member import NodeKind
-from flightmode.operations import runbook
-from flightmode.operations.place import place, text_of
-from flightmode.operations.progress import Caution
-from flightmode.operations.reinstall import begin_reinstall
-from flightmode.operations.unfinished import nothing_is_unfinished
-from flightmode.provision.exchanges import Exchange
-from tests.unit.provision.test_rejoin import Members, three
-from tests.unit.provision.test_replacing import FOLLOW, anew, by, exchanging, numbers
+from flightmode.operations import explain
+from flightmode.operations.local.cluster_dir import place, text_of
+from flightmode.operations.local.pending_changes import nothing_is_unfinished
+from flightmode.operations.local.progress import Caution
+from flightmode.operations.nodes.reinstall import begin_reinstall
+from flightmode.provision.rollout.move_order import Exchange
+from tests.unit.provision.rollout.test_etcd_members import Members, three
+from tests.unit.provision.test_restart_commands import FOLLOW, anew, by, exchanging, numbers
 from tests.unit.provision.world import Cut, World
 
 
@@ -128,4 +128,4 @@ async def test_while_nobody_decides_the_way_out_is_named(toml: Path, writes: str
     with pytest.raises(RequestWrong, match="fra and wit are silent") as refused:
         await anew(toml, world)
     page = refused.value.hint_text.removeprefix("flightmode explain ")
-    assert "ETCD_FORCE_NEW_CLUSTER" in runbook.page(page)
+    assert "ETCD_FORCE_NEW_CLUSTER" in explain.page(page)

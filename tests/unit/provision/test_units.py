@@ -8,9 +8,9 @@ import pytest
 
 from flightmode.config import Config, parse
 from flightmode.provision.facts import Above, Unit, read, script
-from flightmode.provision.parameters import judging
+from flightmode.provision.parameter_check import judging
 from flightmode.provision.plan import fence_restart, plan
-from flightmode.provision.removal import removal
+from flightmode.provision.uninstall import removal
 from flightmode.provision.units import (
     FIREWALL_OFF,
     agent_unit,

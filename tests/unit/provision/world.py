@@ -9,18 +9,18 @@ from typing import Any
 
 from flightmode.errors import HostUnreachable, RequestRefused, RequestWrong
 from flightmode.model.member import NodeKind
-from flightmode.operations.ask import Asking
-from flightmode.operations.place import Place
-from flightmode.operations.progress import Report
-from flightmode.operations.reinstall import host_of
-from flightmode.operations.rolling import Planner, Rolling
+from flightmode.operations.clients.requests import Asking
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress import Report
+from flightmode.operations.nodes.reinstall import host_of
+from flightmode.operations.rollout.rolling import Planner, Rolling
 from flightmode.provision.apply import carry_out
-from flightmode.provision.rejoin import HELD, OFFERED, memberless, moved
-from flightmode.provision.wanted import AUTHORITY, File, Wanted
-from flightmode.provision.wheels import NOTHING_NEW
+from flightmode.provision.desired import AUTHORITY, File, Wanted
+from flightmode.provision.release.wheels import NOTHING_NEW
+from flightmode.provision.rollout.etcd_members import HELD, OFFERED, memberless, moved
 from flightmode.remote.port import Ran, Remote
 from flightmode.store.etcd_members import EtcdMembers
-from tests.unit.provision.test_rejoin import Members, three
+from tests.unit.provision.rollout.test_etcd_members import Members, three
 
 
 class Cut(Exception):
@@ -74,12 +74,12 @@ class World:
         votes = [each.name for each in self.members.known if not each.learner]
         return 2 * len(self.alive.intersection(votes)) > len(votes)
 
-    def _standbys(self, here: Place) -> list[str]:
+    def _standbys(self, here: ClusterDir) -> list[str]:
         nodes = here.config.nodes.items()
         databases = [name for name, each in nodes if each.kind is NodeKind.DATABASE]
         return [name for name in databases if name in self.alive and name != self.writes]
 
-    async def status(self, here: Place) -> dict[str, Any]:
+    async def status(self, here: ClusterDir) -> dict[str, Any]:
         standbys = self._standbys(here)
         nodes = [
             {
@@ -96,7 +96,7 @@ class World:
         told = {"writes": self.writes, "route": route, "nodes": nodes, "state": state}
         return {**told, "node": self.writes, "store_reachable": self.etcd_decides}
 
-    async def ask(self, here: Place, wish: Asking) -> None:
+    async def ask(self, here: ClusterDir, wish: Asking) -> None:
         if wish.path == "/switchover":
             standbys = self._standbys(here)
             if not standbys:
@@ -106,14 +106,14 @@ class World:
         elif wish.path == "/reload":
             self.reloaded.append((str(wish.body["node"]), len(self.told)))
 
-    async def nobody_has_moved(self, here: Place, lost: Collection[str] = ()) -> None:
+    async def nobody_has_moved(self, here: ClusterDir, lost: Collection[str] = ()) -> None:
         known = self.members.known
         found = moved(known, here.config)
         if found or memberless(known, here.config) - {*lost}:
             raise RequestWrong("; ".join(found.values()))
 
     @asynccontextmanager
-    async def etcd(self, here: Place, through: Sequence[str]) -> AsyncIterator[EtcdMembers]:
+    async def etcd(self, here: ClusterDir, through: Sequence[str]) -> AsyncIterator[EtcdMembers]:
         self.members.asked = lambda: self.when("etcd is asked")
         before = self.members.known
         yield self.members.calls
@@ -122,7 +122,7 @@ class World:
 
     @asynccontextmanager
     async def remotes(
-        self, here: Place, hosts: Sequence[Wanted]
+        self, here: ClusterDir, hosts: Sequence[Wanted]
     ) -> AsyncIterator[Mapping[str, Remote]]:
         for host in hosts:
             if host.name in self.away:
@@ -131,7 +131,7 @@ class World:
 
     async def provision(
         self,
-        here: Place,
+        here: ClusterDir,
         names: list[str],
         *,
         extra: Mapping[str, tuple[File, ...]],
@@ -149,7 +149,7 @@ class World:
 
     async def roll(
         self,
-        here: Place,
+        here: ClusterDir,
         planner: Planner,
         *,
         lost: Collection[str],

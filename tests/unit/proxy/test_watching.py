@@ -9,7 +9,7 @@ import pytest
 
 from flightmode.errors import StoreError, StoreUnknown
 from flightmode.model.member import Node, NodeKind
-from flightmode.proxy.news import News
+from flightmode.proxy.topology import News
 from flightmode.proxy.watching import Watcher
 from flightmode.store import codec, keys
 from flightmode.store.memory import MemoryCluster, MemoryStore

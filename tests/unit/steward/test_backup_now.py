@@ -8,16 +8,16 @@ from typing import Any, cast
 
 import pytest
 
-from flightmode.api.backups import BackupWish, ask_for_backup, ask_for_rehearsal, backups_of
-from flightmode.archive.memory import MemoryArchive
+from flightmode.api.routes.backups import BackupWish, ask_for_backup, ask_for_rehearsal, backups_of
 from flightmode.errors import ArchiveError, NodeUnreachable, ProgramMissing, RequestUnfinished
 from flightmode.model.archive import BACKUP_DUTY, REHEARSAL_DUTY, BackupKind, Contents
-from flightmode.operations.backup import Pace, back_up, rehearse
-from flightmode.operations.client import Answer, Cluster
-from flightmode.operations.progress import News
+from flightmode.operations.backups.backup import Pace, back_up, rehearse
+from flightmode.operations.clients.api import Answer, Cluster
+from flightmode.operations.local.progress import News
+from flightmode.repository.memory import MemoryArchive
+from flightmode.steward.backups.rehearsal import Rehearse
 from flightmode.steward.duty import Duty, Where
 from flightmode.steward.loop import Steward
-from flightmode.steward.rehearsing import Rehearse
 from flightmode.store import codec, keys
 from flightmode.store.memory import MemoryStore
 from flightmode.store.port import Delete, Put

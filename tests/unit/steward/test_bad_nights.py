@@ -12,12 +12,12 @@ from flightmode.alert.due import Plan
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.wishes import Acknowledgement, Flight
 from flightmode.config import parse
-from flightmode.daemon.alerts import links_of
+from flightmode.daemon.alert_duties import links_of
 from flightmode.errors import NotDelivered, ReachTested
 from flightmode.notify.port import Note
 from flightmode.pki.files import write_private
-from flightmode.steward.alerting import Alerting
-from flightmode.steward.telling import Telling
+from flightmode.steward.alerts.deliver import Telling
+from flightmode.steward.alerts.evaluate import Alerting
 from tests.contract.test_alerting import OUTAGE, Cluster, no_waiting
 from tests.unit.test_people import TOML
 

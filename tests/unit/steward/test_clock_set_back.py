@@ -6,12 +6,12 @@ from typing import TypeVar
 
 import pytest
 
-from flightmode.archive.memory import MemoryArchive, MemoryRepository
 from flightmode.backup.due import Plan
 from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, Kept, Stored
 from flightmode.preflight.readings import Readings
-from flightmode.steward.archiving import KeepArchive
-from flightmode.steward.backing_up import BackUp
+from flightmode.repository.memory import MemoryArchive, MemoryRepository
+from flightmode.steward.backups.archive_wal import KeepArchive
+from flightmode.steward.backups.base_backup import BackUp
 from flightmode.steward.duty import Scene
 from tests.unit.sights import STATE
 from tests.unit.test_steward import DAY, Server

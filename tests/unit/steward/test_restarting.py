@@ -3,11 +3,11 @@
 import asyncio
 from pathlib import Path
 
-from flightmode.archive.memory import MemoryArchive, MemoryRepository
 from flightmode.backup.due import Plan
 from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY
-from flightmode.steward.archiving import KeepArchive
-from flightmode.steward.backing_up import BackUp
+from flightmode.repository.memory import MemoryArchive, MemoryRepository
+from flightmode.steward.backups.archive_wal import KeepArchive
+from flightmode.steward.backups.base_backup import BackUp
 from flightmode.steward.duty import Duty, Where
 from tests.unit.test_steward import DAY, Server, Stage, World, looks
 

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.api.backups import BackupWish, ask_for_backup
-from flightmode.archive.memory import MemoryArchive, MemoryRepository
+from flightmode.api.routes.backups import BackupWish, ask_for_backup
 from flightmode.backup.due import Plan, spread
 from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupKind, Gap
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.archiving import Written
-from flightmode.steward.archiving import KeepArchive
-from flightmode.steward.backing_up import HURRY, BackUp
+from flightmode.postgres.wal.retention import Written
+from flightmode.repository.memory import MemoryArchive, MemoryRepository
+from flightmode.steward.backups.archive_wal import KeepArchive
+from flightmode.steward.backups.base_backup import HURRY, BackUp
 from flightmode.steward.duty import Duty, Where
 from flightmode.store.memory import MemoryStore
 from tests.unit.backup.test_due import FIRST, PLAN

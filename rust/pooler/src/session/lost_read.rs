@@ -6,7 +6,7 @@
 
 use super::{Session, Step};
 use crate::statement::Said;
-use crate::unit::Effect;
+use crate::transaction::Effect;
 
 /// How what has only read, by its text, may run again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

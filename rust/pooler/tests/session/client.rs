@@ -1,9 +1,9 @@
 //! A client for tests: it speaks, hears, and loses its server.
 
-use flightmode_pooler::flow::{Sent, Whose};
 use flightmode_pooler::guc::Values;
+use flightmode_pooler::pending_replies::{Sent, Whose};
 use flightmode_pooler::session::{Heard, Lost, Mode, Session};
-use flightmode_pooler::unit::Ledger;
+use flightmode_pooler::transaction::Ledger;
 use flightmode_wire::client::{Bind, FromClient, Parse};
 use flightmode_wire::report::Report;
 use flightmode_wire::server::{FromServer, TxStatus};

@@ -1,6 +1,6 @@
 //! What a client hears when its server is lost.
 
-use flightmode_pooler::unit::Ledger;
+use flightmode_pooler::transaction::Ledger;
 
 use super::*;
 

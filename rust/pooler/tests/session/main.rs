@@ -10,11 +10,11 @@ mod rounds;
 
 use std::rc::Rc;
 
-use flightmode_pooler::flow::{Sent, Whose};
 use flightmode_pooler::guc::Values;
+use flightmode_pooler::pending_replies::{Sent, Whose};
 use flightmode_pooler::session::{Deallocated, Lost, Mode, Session};
 use flightmode_pooler::statement::Pin;
-use flightmode_pooler::unit::Ledger;
+use flightmode_pooler::transaction::Ledger;
 use flightmode_wire::client::{Bind, FromClient, Object, Parse};
 use flightmode_wire::server::{FromServer, TxStatus};
 

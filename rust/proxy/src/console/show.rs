@@ -9,9 +9,9 @@ use serde_json::Value;
 use super::listeners::{listeners, LISTENERS};
 use super::table::Type::{Float, Int, Text};
 use super::table::{ago, Cell, Columns, Row, Table};
+use crate::activity::Doing;
 use crate::config::{Config, PoolMode};
 use crate::hub::{Hub, Operator, PoolOf};
-use crate::pace::Doing;
 use crate::stats::{PoolStats, Stats};
 
 /// `None`: nothing of that name is shown.
@@ -462,7 +462,7 @@ fn servers(hub: &Rc<Hub>) -> Vec<Row> {
 fn servers_of(hub: &Rc<Hub>, pool: &Rc<PoolOf>) -> Vec<Row> {
     let now_s = hub.now_s();
     let clients = hub.clients.borrow();
-    let row = |seen: flightmode_pooler::pool::operate::Seen| {
+    let row = |seen: flightmode_pooler::pool::admin::Seen| {
         let target = hub.target_of(seen.node);
         let state = match (seen.connecting, seen.client) {
             (true, _) => "login",

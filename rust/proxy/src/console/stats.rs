@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::table::Type::{Int, Text};
 use super::table::{Cell, Columns, Row, Table};
-use crate::periods::{Totals, KINDS};
 use crate::stats::Stats;
+use crate::stats_periods::{Totals, KINDS};
 
 const STATS: Columns = &[
     ("database", Text),

@@ -387,10 +387,10 @@ impl PoolOf {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::Shards;
     use crate::config::{Config, News};
-    use crate::fresh::Fresh;
     use crate::hub::PoolKey;
-    use crate::orders::Shards;
+    use crate::loaded_config::Fresh;
     use flightmode_pooler::route::{Target as Where, Wish};
     use flightmode_pooler::topology::Lsn;
 

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use flightmode_wire::scram::Credential;
 
 use super::{Hub, PoolKey};
-use crate::fresh::Fresh;
-use crate::orders::Shards;
+use crate::commands::Shards;
+use crate::loaded_config::Fresh;
 
 pub fn key() -> PoolKey {
     PoolKey {

@@ -1,16 +1,16 @@
 //! Handles a client's messages and its server's replies, one message at a time.
 
-mod long;
-mod opening;
+mod fast_path;
+mod held_preamble;
+mod large_messages;
+mod no_server;
 mod prepared;
-mod round;
-mod stale;
-mod without;
+mod stale_plan;
 
 use std::rc::Rc;
 
 use bytes::{Buf, BytesMut};
-use flightmode_pooler::flow::{Failed, Reply, Sent, Step, Whose};
+use flightmode_pooler::pending_replies::{Failed, Reply, Sent, Step, Whose};
 use flightmode_pooler::pool::ServerId;
 use flightmode_pooler::prepared::StatementId;
 use flightmode_pooler::session::{Deallocated, Session};
@@ -20,13 +20,13 @@ use flightmode_wire::report::Report;
 use flightmode_wire::server::{FromServer, TxStatus};
 
 use super::{Phase, Relay, Unconfirmed};
-use crate::buffers::{lend, release};
+use crate::client_reader::{needs_server, Next};
 use crate::config::PoolMode;
-use crate::source::{needs_server, Next};
-use long::long;
-use opening::{opens, Opening};
-pub use round::Round;
-use stale::is_stale_plan;
+use crate::net::buffers::{lend, release};
+pub use fast_path::Round;
+use held_preamble::{opens, Opening};
+use large_messages::long;
+use stale_plan::is_stale_plan;
 
 /// A longer row from the server is forwarded in parts.
 const WHOLE: usize = 64 << 10;

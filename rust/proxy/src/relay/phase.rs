@@ -16,8 +16,8 @@ use flightmode_pooler::pool::ServerId;
 use tokio::time::Sleep;
 
 use super::{Ended, Listens, Round};
-use crate::ground::Ground;
 use crate::server::Server;
+use crate::session_baseline::Ground;
 
 pub type Nap = Pin<Box<Sleep>>;
 

@@ -2,13 +2,13 @@
 
 use std::rc::Rc;
 
-use flightmode_pooler::flow::{Sent, Whose};
+use flightmode_pooler::pending_replies::{Sent, Whose};
 use flightmode_pooler::prepared::{Content, StatementId};
 use flightmode_pooler::statement::{read, Said};
 use flightmode_wire::client::{Bind, FromClient, Object, Parse};
 use flightmode_wire::server::TxStatus;
 
-use crate::names::content;
+use crate::prepared::content;
 use crate::relay::Relay;
 
 /// How the names begin that servers know (`Prepared`).

@@ -1,0 +1,80 @@
+"""The page behind a signed link of an alert: one alarm, and one button.
+
+Opening it changes nothing: programs that look through mail open every link.
+"""
+
+import html
+from dataclasses import dataclass
+from pathlib import Path
+from string import Template
+
+from starlette.requests import Request
+from starlette.responses import HTMLResponse
+
+from flightmode.alert.book import Alert
+from flightmode.alert.links import opened
+from flightmode.api.routes.alerts import Sources, write_acknowledgement
+from flightmode.api.state.agent import AgentFace
+
+_PAGE = Template(Path(__file__).with_name("link.html").read_text(encoding="utf-8"))
+_BUTTON = '<form method="post"><button>I\'m on it</button></form>'
+_HEADERS = {
+    "Cache-Control": "no-store",
+    "Referrer-Policy": "no-referrer",
+    "Content-Security-Policy": "default-src 'none'; style-src 'unsafe-inline'; "
+    "form-action 'self'; frame-ancestors 'none'",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Linked:
+    """`secret`: what the stewards sign with; None: they send no links."""
+
+    face: AgentFace
+    sources: Sources
+    secret: str | None
+
+    async def link(self, request: Request) -> HTMLResponse:
+        found = await self._alert(request)
+        if found is None:
+            return _no_such()
+        alert, _ = found
+        if alert.acknowledged_by is not None:
+            return _page(alert, f"{alert.acknowledged_by} is taking care of it.")
+        if not alert.open:
+            return _page(alert, "This alarm is resolved.")
+        return _page(alert, alert.signal.cause, _BUTTON)
+
+    async def follow(self, request: Request) -> HTMLResponse:
+        """The button was pressed."""
+        found = await self._alert(request)
+        if found is None:
+            return _no_such()
+        alert, who = found
+        if alert.acknowledged_by is None:
+            await write_acknowledgement(self.sources, alert, who, self.face.wall_s())
+        return _page(alert, "Thank you: nobody else is called.")
+
+    async def _alert(self, request: Request) -> tuple[Alert, str] | None:
+        """The alarm that the link is for, and whose link it is."""
+        given = request.path_params["link"]
+        link = None if self.secret is None else opened(self.secret, given, self.face.wall_s())
+        if link is None:
+            return None
+        book = await self.sources.book()
+        found = [] if book is None else [a for a in book.alerts if a.question == link.question]
+        return (found[0], link.who) if found else None
+
+
+def _page(alert: Alert, text: str, button: str = "", status: int = 200) -> HTMLResponse:
+    return _html(alert.signal.customers, text, button, status)
+
+
+def _no_such() -> HTMLResponse:
+    text = "This link has expired or is incomplete. Open the link in the newest message."
+    return _html("There is no such alarm", text, "", 404)
+
+
+def _html(title: str, text: str, button: str, status: int) -> HTMLResponse:
+    page = _PAGE.substitute(title=html.escape(title), text=html.escape(text), button=button)
+    return HTMLResponse(page, status, _HEADERS)

@@ -1,0 +1,176 @@
+"""The backups as the stewards report them, and requests for a backup or a rehearsal."""
+
+import uuid
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from flightmode.api.routes.status import Answer
+from flightmode.backup.reach import spans
+from flightmode.model.archive import (
+    ARCHIVE_DUTY,
+    BACKUP_DUTY,
+    REHEARSAL_DUTY,
+    Backup,
+    BackupKind,
+    Kept,
+    RehearsalWish,
+    Rehearsed,
+    Stored,
+    Wish,
+)
+from flightmode.store import codec, keys
+from flightmode.store.port import Put, Snapshot, Store
+
+
+class BackupWish(BaseModel):
+    """Make a backup now, regardless of the schedule."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+    full: bool = Field(False, description="true: a full backup. false: only the changes.")
+
+
+class RehearsalRequest(BaseModel):
+    """Test now that the newest point in time can be restored."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+
+class BackupAccepted(Answer):
+    """The request was recorded."""
+
+    id: str
+
+
+class BackupStatus(Answer):
+    """One backup."""
+
+    label: str
+    kind: str = Field(description="`full`, or `incr`: the changes since the previous backup.")
+    began_wall_s: float
+    ended_wall_s: float
+    database_bytes: int
+    stored_bytes: int = Field(description="The backup's size in the storage.")
+
+
+class SpanStatus(Answer):
+    """A period in which every point in time can be restored."""
+
+    from_wall_s: float
+    to_wall_s: float
+
+
+class DutyStatus(Answer):
+    """The steward that makes backups, or the one that rehearses them."""
+
+    sign_of_life: int = Field(
+        description="Changes about every 10 s while a steward does this work; 0: no steward ever "
+        "has."
+    )
+    asked: str | None = Field(
+        description="The id of the newest request. It replaces an earlier request that has not "
+        "started."
+    )
+
+
+class Backups(Answer):
+    """The answer of GET /backups."""
+
+    wall_s: float = Field(description="The time of this answer.")
+    newest_wall_s: float | None = Field(
+        description="The newest point in time that can be restored; null: none."
+    )
+    spans: tuple[SpanStatus, ...] = Field(
+        description="Oldest first. There is a gap between any two spans."
+    )
+    backups: tuple[BackupStatus, ...] = Field(description="Oldest first.")
+    stored_bytes: int | None = Field(
+        description="The total size in the storage after the last backup, including WAL; null: not "
+        "known yet."
+    )
+    running: str | None = Field(description="The kind of the backup in progress.")
+    problem: str | None = Field(description="Why backups or WAL do not reach the storage.")
+    wish: str | None = Field(description="The id of the last finished backup request.")
+    rehearsed_wall_s: float | None = Field(
+        description="When the backups were last rehearsed; null: never."
+    )
+    rehearsal_took_s: float | None
+    rehearsal_problem: str | None = Field(
+        description="Why the rehearsal could not restore the backups."
+    )
+    rehearsal_wish: str | None = Field(description="The id of the last finished rehearsal request.")
+    heard_wall_s: float | None = Field(
+        description="When the leader's steward last reported; null: never, or [backup] is not "
+        "configured."
+    )
+    hindrance: str | None = Field(description="Why no backup can start now.")
+    backup_duty: DutyStatus
+    rehearsal_duty: DutyStatus
+
+
+async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
+    """What the reports say.  Raises StoreUnknown."""
+    taken = await store.read(keys.steward(cluster))
+    stored = codec.load_at(Stored, taken, keys.report(cluster, ARCHIVE_DUTY))
+    kept = codec.load_at(Kept, taken, keys.report(cluster, BACKUP_DUTY))
+    tried = codec.load_at(Rehearsed, taken, keys.report(cluster, REHEARSAL_DUTY))
+    backups = () if kept is None else kept.backups
+    hindrance = (stored.problem if stored else None) or (kept.hindrance if kept else None)
+    return Backups(
+        wall_s=wall_s,
+        newest_wall_s=None if stored is None else stored.newest_wall_s,
+        spans=tuple(
+            SpanStatus(from_wall_s=each.from_wall_s, to_wall_s=each.to_wall_s)
+            for each in (() if stored is None else spans(backups, stored))
+        ),
+        backups=tuple(map(_status, backups)),
+        stored_bytes=None if kept is None else kept.stored_bytes,
+        running=None if kept is None or kept.running is None else kept.running.value,
+        problem=hindrance or (kept.problem if kept else None),
+        wish=None if kept is None else kept.wish,
+        rehearsed_wall_s=None if tried is None else tried.wall_s,
+        rehearsal_took_s=None if tried is None else tried.took_s,
+        rehearsal_problem=None if tried is None else tried.problem,
+        rehearsal_wish=None if tried is None else tried.wish,
+        heard_wall_s=None if stored is None else stored.wall_s,
+        hindrance=hindrance,
+        backup_duty=_duty(Wish, taken, cluster, BACKUP_DUTY),
+        rehearsal_duty=_duty(RehearsalWish, taken, cluster, REHEARSAL_DUTY),
+    )
+
+
+def _duty(kind: type[Wish | RehearsalWish], taken: Snapshot, cluster: str, name: str) -> DutyStatus:
+    held = taken.entries.get(keys.duty(cluster, name))
+    wish = codec.load_at(kind, taken, keys.wish(cluster, name))
+    return DutyStatus(
+        sign_of_life=0 if held is None else held.mod_revision,
+        asked=None if wish is None else wish.id,
+    )
+
+
+def _status(backup: Backup) -> BackupStatus:
+    return BackupStatus(
+        label=backup.label,
+        kind=backup.kind.value,
+        began_wall_s=backup.began_wall_s,
+        ended_wall_s=backup.ended_wall_s,
+        database_bytes=backup.database_bytes,
+        stored_bytes=backup.stored_bytes,
+    )
+
+
+async def ask_for_backup(
+    store: Store, cluster: str, wish: BackupWish, caller: str
+) -> BackupAccepted:
+    """A later request replaces an earlier one.  Raises StoreUnknown."""
+    kind = BackupKind.FULL if wish.full else BackupKind.INCREMENTAL
+    asked = Wish(uuid.uuid4().hex, kind, caller)
+    await store.commit((), (Put(keys.wish(cluster, BACKUP_DUTY), codec.dump(asked)),))
+    return BackupAccepted(id=asked.id)
+
+
+async def ask_for_rehearsal(store: Store, cluster: str, caller: str) -> BackupAccepted:
+    """A later request replaces an earlier one.  Raises StoreUnknown."""
+    asked = RehearsalWish(uuid.uuid4().hex, caller)
+    await store.commit((), (Put(keys.wish(cluster, REHEARSAL_DUTY), codec.dump(asked)),))
+    return BackupAccepted(id=asked.id)

@@ -1,0 +1,158 @@
+"""The request and response bodies of the API, apart from /status."""
+
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
+
+from flightmode.api.routes.requests import Standing
+from flightmode.api.routes.status import Answer
+from flightmode.errors import FlightmodeError, RequestWrong
+
+if TYPE_CHECKING:
+    from starlette.requests import Request
+
+_MOST_BYTES: Final = 65536
+
+Kind = TypeVar("Kind", bound=BaseModel)
+
+
+async def read(request: "Request", kind: type[Kind]) -> Kind:
+    """The request's JSON; an empty one counts as {}.  Raises RequestWrong."""
+    data = b""
+    async for chunk in request.stream():
+        data += chunk
+        if len(data) > _MOST_BYTES:
+            raise RequestWrong("the request is too long")
+    try:
+        return kind.model_validate_json(data or b"{}")
+    except ValidationError as wrong:
+        first = wrong.errors(include_url=False)[0]
+        where = ".".join(map(str, first["loc"])) or "the body"
+        raise RequestWrong(f"{where}: {first['msg']}") from None
+
+
+class Body(BaseModel):
+    """What is sent: nothing that is not known, nothing guessed."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+
+class Switchover(Body):
+    """Make another node the leader, without data loss."""
+
+    to: str | None = Field(None, description="The new leader; null: the synchronous standby.")
+    within_s: float | None = Field(
+        None,
+        gt=0,
+        le=86400,
+        description="Give up if the switchover has not stopped writes within this time. Before it "
+        "stops them, the primary writes a checkpoint and the target catches up. null: one minute.",
+    )
+
+
+class Failover(Body):
+    """Promote a node even if it may lack acknowledged commits."""
+
+    to: str
+    accept_data_loss: bool = Field(False, description="Must be true.")
+
+
+class Pause(Body):
+    """Suspend role changes and fencing for `for_s` seconds. The pause ends by itself."""
+
+    for_s: float = Field(gt=0, le=86400, description="At most a day.")
+
+
+class OneNode(Body):
+    """The node that the request applies to."""
+
+    node: str
+
+
+class Accepted(Answer):
+    """The request was recorded. `GET /requests/{id}` reports the outcome."""
+
+    id: str
+    kind: str
+    expires_wall_s: float
+
+
+class OutcomeAnswer(Answer):
+    """The status of a request."""
+
+    id: str
+    open: bool
+    ok: bool | None = Field(description="Whether the request succeeded; null: it is still open.")
+    why: str | None
+    wall_s: float | None
+
+
+class PrimaryAnswer(Answer):
+    """200: this node holds the term and accepts writes; 503: it does not."""
+
+    node: str
+    term: int | None
+
+
+class ReplicaAnswer(Answer):
+    """200: this node is a streaming standby within the lag limit; 503: it is not."""
+
+    node: str
+    lag_bytes: int | None
+
+
+class HealthAnswer(Answer):
+    """200: the agent is alive and PostgreSQL is in the expected state; 503: see `reason`."""
+
+    node: str
+    reason: str | None
+    green: bool = Field(
+        description="Whether this node sees the whole cluster as green: the next single failure "
+        "costs nothing."
+    )
+    lacking: tuple[str, ...] = Field(
+        description="The codes of the findings, if the cluster is not green."
+    )
+    speaks: bool | None = Field(
+        description="Whether this node's steward checks for alerts and can deliver them; null: "
+        "unknown."
+    )
+
+
+class ErrorDetail(Answer):
+    """An error, as the command line shows it."""
+
+    code: str
+    message: str
+    retry: bool = Field(description="Whether a retry may help.")
+    hint: str = Field(description="A command to run next.")
+
+
+class ErrorAnswer(Answer):
+    """The body of every error response."""
+
+    error: ErrorDetail
+
+
+def error_of(failure: FlightmodeError) -> ErrorAnswer:
+    """The body for an error."""
+    return ErrorAnswer(
+        error=ErrorDetail(
+            code=failure.code,
+            message=failure.message,
+            retry=failure.retry,
+            hint=failure.hint_text,
+        )
+    )
+
+
+def outcome_of(standing: Standing) -> OutcomeAnswer:
+    """The body for a request."""
+    outcome = standing.outcome
+    return OutcomeAnswer(
+        id=standing.request_id,
+        open=standing.open,
+        ok=None if outcome is None else outcome.ok,
+        why=None if outcome is None else outcome.why,
+        wall_s=None if outcome is None else outcome.wall_s,
+    )

@@ -1,0 +1,70 @@
+"""The cluster's records for proxies: read-only, in the format of etcd's gateway."""
+
+import json
+from dataclasses import dataclass
+from typing import Final
+
+from starlette.requests import Request
+from starlette.responses import Response, StreamingResponse
+
+from flightmode.api.server.auth import Access
+from flightmode.errors import NotAllowed, RequestWrong, StoreUnknown
+from flightmode.store import keys
+from flightmode.store.relay import Records
+from flightmode.store.wire import Json, Malformed, number, range_body, watch_body
+
+_MOST_BYTES: Final = 4096
+_KIND: Final = "application/json"
+
+
+@dataclass(frozen=True, slots=True)
+class ForProxies:
+    """One method for each endpoint that `reads`."""
+
+    found: Records | None
+    """None: here is no etcd to ask."""
+    cluster: str
+    access: Access
+
+    async def records(self, request: Request) -> Response:
+        records = self._for(request)
+        if await _first_line(request) != range_body(keys.prefix(self.cluster)):
+            raise self._another()
+        return Response(await records.read(), media_type=_KIND)
+
+    async def news(self, request: Request) -> Response:
+        records, asked = self._for(request), await _first_line(request)
+        wish = asked.get("create_request")
+        try:
+            from_revision = number(wish, "start_revision") if isinstance(wish, dict) else 0
+        except Malformed:
+            from_revision = 0
+        if from_revision < 1 or asked != watch_body(keys.prefix(self.cluster), from_revision):
+            raise self._another()
+        return StreamingResponse(records.watch(from_revision), media_type=_KIND)
+
+    def _for(self, request: Request) -> Records:
+        if not self.access.is_ours(request):
+            raise NotAllowed("this needs a cluster certificate or the token")
+        if self.found is None:
+            raise StoreUnknown("this node does not answer proxies")
+        return self.found
+
+    def _another(self) -> RequestWrong:
+        return RequestWrong(f"the request must read exactly the records of {self.cluster}")
+
+
+async def _first_line(request: Request) -> Json:
+    """The object that it begins with; more may follow for as long as the answer lasts."""
+    data = b""
+    async for chunk in request.stream():
+        data += chunk
+        if b"\n" in data or len(data) > _MOST_BYTES:
+            break
+    try:
+        asked = json.loads(data.partition(b"\n")[0])
+    except ValueError:
+        asked = None
+    if not isinstance(asked, dict):
+        raise RequestWrong("the request is not a JSON object")
+    return asked

@@ -1,0 +1,303 @@
+"""The whole cluster as one node sees it: the answer of /status, and of `flightmode status`."""
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from flightmode.api.state.findings import at, facts_of
+from flightmode.decide.route import route
+from flightmode.model.cluster import ClusterState
+from flightmode.model.decision import Decision
+from flightmode.model.member import Member, MemberSeen, Node
+from flightmode.model.server import Run
+from flightmode.model.view import View
+from flightmode.preflight import Finding, headline, lacking
+
+
+class Answer(BaseModel):
+    """An answer of the API."""
+
+    model_config = ConfigDict(frozen=True)
+
+
+class StateStatus(Answer):
+    """What the cluster has agreed on."""
+
+    term: int = Field(description="Increases by one with each leader change.")
+    leader: str
+    previous: str | None = Field(description="The previous leader.")
+    mode: str = Field(
+        description="`sync`: commits wait for a standby in the sync set. `solo`: commits wait for "
+        "no standby, and no other node can take over without data loss."
+    )
+    sync: tuple[str, ...] = Field(description="The standbys that hold every acknowledged commit.")
+    since_wall_s: float = Field(description="When this term began, in Unix time.")
+    reason: str = Field(description="Why this term began: the last leader change and its cause.")
+    handover_to: str | None
+    paused_until_wall_s: float | None
+    paused_by: str | None
+
+
+class NodeStatus(Answer):
+    """A node's latest report about itself."""
+
+    name: str
+    kind: str
+    host: str
+    role: str = Field(
+        description="leader | primary (of an older term!) | standby | witness | stopped | … | "
+        "silent: the node has stopped reporting, and `run` is from its last report"
+    )
+    run: str | None = Field(
+        description="The state of its PostgreSQL; null: the node has never reported."
+    )
+    term: int | None
+    timeline: int | None
+    position: str | None = Field(description="Its WAL position, as PostgreSQL prints it.")
+    lag_bytes: int | None = Field(
+        description="How far the node is behind the leader, according to the latest reports."
+    )
+    following: str | None
+    streaming: bool
+    sync: bool = Field(description="Whether the node has every acknowledged commit.")
+    admits_clients: bool
+    fence_level: str | None
+    disk_free: float | None = Field(description="The free fraction of its disk, from 0 to 1.")
+    job: str | None
+    problem: str | None
+    pending_restart: tuple[str, ...]
+    warnings: tuple[str, ...]
+    heard: bool = Field(description="Whether the node reported within `member_fresh_s`.")
+    silent_s: float | None = Field(
+        description="Seconds since the node last reported; null: unknown."
+    )
+    version: str | None
+    certificate_ends_wall_s: float | None = Field(
+        description="When the node's certificate expires. After that it can't open new connections."
+    )
+
+
+class FindingStatus(Answer):
+    """A problem that puts the next failover at risk."""
+
+    level: str = Field(
+        description="`alarm`: customers are affected now, or will be by the next failure. "
+        "`warning`: the problem will cause harm later."
+    )
+    code: str = Field(description="A stable code, listed in reference/errors.md.")
+    what: str
+    remedy: str = Field(description="The command to run next.")
+    node: str | None = Field(
+        description="The node on which to run `remedy`; null: your own machine."
+    )
+
+
+class RequestStatus(Answer):
+    """A request that is not finished yet."""
+
+    id: str
+    kind: str
+    node: str | None
+    asked_by: str
+    expires_wall_s: float
+
+
+class ClusterStatus(Answer):
+    """The answer of /status."""
+
+    node: str = Field(description="The node that answers.")
+    version: str
+    wall_s: float
+    age_s: float = Field(description="The age of this information, in seconds.")
+    store_reachable: bool = Field(
+        description="Whether etcd answered. If not, the other fields may be stale."
+    )
+    store_age_s: float | None
+    system_identifier: str | None
+    state: StateStatus | None
+    writes: str | None = Field(
+        description="The node that accepts writes, if any. This can be a silent node (`heard` is "
+        "false) while no other node may replace it: in mode solo, or during a pause."
+    )
+    reads: tuple[str, ...]
+    route: str = Field(description="The reason for `writes` and `reads`.")
+    nodes: tuple[NodeStatus, ...]
+    requests: tuple[RequestStatus, ...]
+    rule: str | None = Field(description="The rule of this node's latest decision.")
+    why: str | None = Field(description="The reason for that decision.")
+    problem: str | None
+    green: bool = Field(
+        description="Whether everything that a failover needs was confirmed within the last "
+        "minute. If so, the next single failure costs nothing."
+    )
+    headline: str = Field(description="The effect on customers, in one sentence.")
+    findings: tuple[FindingStatus, ...] = Field(description="The problems found, alarms first.")
+
+
+def status_of(view: View, decision: Decision | None, now_s: float) -> ClusterStatus:
+    """From the last look; pure."""
+    current = at(view, now_s)
+    state, way = view.store.state, route(current)
+    facts = facts_of(current, way)
+    findings = lacking(facts)
+    return ClusterStatus(
+        node=view.me.name,
+        version=view.version,
+        wall_s=view.wall_s,
+        age_s=round(now_s - view.now_s, 3),
+        store_reachable=view.store.reachable,
+        store_age_s=None if view.store.read_s < 0 else round(now_s - view.store.read_s, 3),
+        system_identifier=None if state is None else state.system_identifier,
+        state=None if state is None else _state(state),
+        writes=way.writes,
+        reads=way.reads,
+        route=way.reason,
+        nodes=tuple(_node(current, node, findings) for node in view.policy.nodes),
+        requests=tuple(
+            RequestStatus(
+                id=each.id,
+                kind=each.kind,
+                node=each.node,
+                asked_by=each.asked_by,
+                expires_wall_s=each.expires_wall_s,
+            )
+            for each in view.store.requests
+        ),
+        rule=None if decision is None else decision.rule,
+        why=None if decision is None else decision.why,
+        problem=None if decision is None else decision.problem,
+        green=not findings,
+        headline=headline(facts, findings),
+        findings=tuple(
+            FindingStatus(
+                level=each.level,
+                code=each.code,
+                what=each.what,
+                remedy=each.remedy,
+                node=each.node,
+            )
+            for each in findings
+        ),
+    )
+
+
+def without_names(status: ClusterStatus) -> ClusterStatus:
+    """For whoever shows no certificate: warnings and findings may name roles and databases."""
+    nodes = tuple(
+        each.model_copy(update={"warnings": _counted(each.warnings)}) for each in status.nodes
+    )
+    findings = tuple(each.model_copy(update={"what": _CLOSED}) for each in status.findings)
+    return status.model_copy(update={"nodes": nodes, "findings": findings})
+
+
+_CLOSED = "visible only with a cluster certificate or the token"
+
+
+def _counted(warnings: tuple[str, ...]) -> tuple[str, ...]:
+    return (f"{len(warnings)}: {_CLOSED}",) if warnings else ()
+
+
+def _state(state: ClusterState) -> StateStatus:
+    return StateStatus(
+        term=state.term,
+        leader=state.leader,
+        previous=state.previous,
+        mode=state.mode,
+        sync=state.sync,
+        since_wall_s=state.since_wall_s,
+        reason=state.reason,
+        handover_to=None if state.handover is None else state.handover.to,
+        paused_until_wall_s=None if state.pause is None else state.pause.until_wall_s,
+        paused_by=None if state.pause is None else state.pause.asked_by,
+    )
+
+
+def _node(view: View, node: Node, findings: tuple[Finding, ...]) -> NodeStatus:
+    seen = next((each for each in view.store.members if each.member.name == node.name), None)
+    if seen is None:
+        return _never_heard(node)
+    member, state = seen.member, view.store.state
+    silent_s = _silent_s(view, seen)
+    heard = silent_s is not None and silent_s <= view.policy.member_fresh_s
+    return NodeStatus(
+        name=node.name,
+        kind=node.kind,
+        host=node.host,
+        role=_role(member, state, heard=heard),
+        run=member.run,
+        term=member.term,
+        timeline=None if member.history is None else member.history.timeline,
+        position=str(member.position) if member.position else None,
+        lag_bytes=_lag_bytes(view, member),
+        following=member.following,
+        streaming=member.streaming,
+        sync=state is not None and node.name in state.sync,
+        admits_clients=member.admits_clients,
+        fence_level=member.fence_level,
+        disk_free=member.disk_free,
+        job=member.job,
+        problem=member.problem,
+        pending_restart=member.pending_restart,
+        warnings=_warnings(member, findings),
+        heard=heard,
+        silent_s=silent_s,
+        version=member.version,
+        certificate_ends_wall_s=member.certificate_ends_wall_s,
+    )
+
+
+def _never_heard(node: Node) -> NodeStatus:
+    return NodeStatus(
+        name=node.name,
+        kind=node.kind,
+        host=node.host,
+        role="unknown",
+        run=None,
+        term=None,
+        timeline=None,
+        position=None,
+        lag_bytes=None,
+        following=None,
+        streaming=False,
+        sync=False,
+        admits_clients=False,
+        fence_level=None,
+        disk_free=None,
+        job=None,
+        problem=None,
+        pending_restart=(),
+        warnings=(),
+        heard=False,
+        silent_s=None,
+        version=None,
+        certificate_ends_wall_s=None,
+    )
+
+
+def _role(member: Member, state: ClusterState | None, *, heard: bool) -> str:
+    if member.kind == "witness":
+        return "witness"
+    if state is not None and member.name == state.leader:
+        return "leader"
+    return str(member.run) if heard else "silent"
+
+
+_OF_ITS_RECORD = ("FM663", "FM664", "FM665", "FM666")
+"""What a node of an older version warns of by itself, and what now follows from its record."""
+
+
+def _warnings(member: Member, findings: tuple[Finding, ...]) -> tuple[str, ...]:
+    judged = (each for each in findings if each.node == member.name)
+    return (*member.warnings, *(f"{f.code}: {f.what}" for f in judged if f.code in _OF_ITS_RECORD))
+
+
+def _silent_s(view: View, seen: MemberSeen) -> float | None:
+    """None: it has not changed since before this agent's first look."""
+    return None if seen.changed_s < 0 else round(max(view.now_s - seen.changed_s, 0.0), 3)
+
+
+def _lag_bytes(view: View, member: Member) -> int | None:
+    """Both positions are as last published, about a second old: a standby may seem ahead."""
+    state = view.store.state
+    leader = None if state is None else view.store.member(state.leader)
+    if leader is None or leader.run is not Run.PRIMARY or member.name == leader.name:
+        return None
+    return max(int(leader.position) - int(member.position), 0) if member.position else None

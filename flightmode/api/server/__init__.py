@@ -1,0 +1,1 @@
+"""The HTTPS server: its socket, its limits and its authentication."""

@@ -1,0 +1,45 @@
+"""A response cache: each answer is computed once per observation of the agent."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from starlette.requests import Request
+from starlette.responses import Response
+
+from flightmode.api.state.agent import AgentFace
+from flightmode.model.view import View
+
+Handler = Callable[[Request], Awaitable[Response]]
+
+KEPT_S: Final = 0.2
+"""An answer tells how old the look is: of one that stands still it is made again after so long."""
+_MOST: Final = 64
+"""Different questions whose answers are kept."""
+
+
+@dataclass(slots=True)
+class Kept:
+    """The answers to what was asked since the last look."""
+
+    face: AgentFace
+    _view: View | None = None
+    _answers: dict[tuple[str, str, bool], tuple[float, Response]] = field(default_factory=dict)
+
+    def once(self, handler: Handler, shows_all: Callable[[Request], bool]) -> Handler:
+        """The handler, asked once for all who ask the same.  `shows_all`: whether this one sees
+        more than strangers do."""
+
+        async def answer(request: Request) -> Response:
+            if self._view is not self.face.view or len(self._answers) > _MOST:
+                self._view = self.face.view
+                self._answers.clear()
+            key = (request.url.path, request.url.query, shows_all(request))
+            now_s = self.face.now_s()
+            made_s, response = self._answers.get(key, (-KEPT_S, None))
+            if response is None or now_s - made_s >= KEPT_S:
+                response = await handler(request)
+                self._answers[key] = now_s, response
+            return response
+
+        return answer

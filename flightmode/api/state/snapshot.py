@@ -1,0 +1,72 @@
+"""The API process's copy of the agent's state: the last snapshot that the agent sent."""
+
+import asyncio
+import pickle
+import struct
+import time
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from flightmode.api.state.agent import Told, remember
+from flightmode.model.decision import Decision
+from flightmode.model.view import View
+
+TALES: Final = 200
+"""How many decisions of weight are kept for whoever asks why."""
+
+_LENGTH: Final = struct.Struct("!I")
+
+
+@dataclass(frozen=True, slots=True)
+class Picture:
+    """What the agent saw and decided last."""
+
+    view: View
+    decision: Decision
+    dropped: int
+    """Records of its journal that could not be written."""
+    tales: tuple[Told, ...]
+    """Decisions of weight since the picture before."""
+
+
+def frame(value: object) -> bytes:
+    """For the other end of the link, which is a process of the same version and our own child."""
+    data = pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
+    return _LENGTH.pack(len(data)) + data
+
+
+async def next_frame(reader: asyncio.StreamReader) -> Any:
+    """What was sent next.  Raises EOFError: the agent has ended."""
+    try:
+        (length,) = _LENGTH.unpack(await reader.readexactly(_LENGTH.size))
+        return pickle.loads(await reader.readexactly(length))
+    except (asyncio.IncompleteReadError, ConnectionError) as ended:
+        raise EOFError("the agent has ended") from ended
+
+
+class Mirror:
+    """An `AgentFace`: whoever asks gets what the agent said last, without a word to the agent."""
+
+    def __init__(self) -> None:
+        self.view: View | None = None
+        self.decision: Decision | None = None
+        self.dropped = 0
+        self._tales: deque[Told] = deque(maxlen=TALES)
+
+    def take(self, picture: Picture) -> None:
+        """The agent has looked again."""
+        self.view, self.decision = picture.view, picture.decision
+        self.dropped = picture.dropped
+        for tale in picture.tales:
+            remember(self._tales, tale)
+
+    def now_s(self) -> float:
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+    def wall_s(self) -> float:
+        return time.time()
+
+    def told(self, count: int) -> Sequence[Told]:
+        return list(self._tales)[-count:] if count > 0 else []

@@ -1,0 +1,129 @@
+"""`flightmode config apply`, `certs renew`, `passwords renew`: changes to a running cluster."""
+
+import asyncio
+import time
+from typing import Annotated
+
+import typer
+
+from flightmode.cli.commands.provision import show_plan
+from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
+from flightmode.cli.reporting import reporter
+from flightmode.cli.show import as_json, err, out
+from flightmode.operations.checks.flight_guard import nobody_flies
+from flightmode.operations.credentials.certificates import renew_certificates
+from flightmode.operations.credentials.passwords import renew_passwords
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.operations.rollout.apply_config import apply_settings, files_only
+from flightmode.operations.rollout.port import NETWORK
+
+WaitWhole = Annotated[
+    float, typer.Option("--wait", help="Seconds to wait until the cluster is healthy again.")
+]
+_WITHOUT = "After `regain`: skip this lost node, so that `node replace` can replace it."
+
+config = typer.Typer(name="config", help="Change the settings.", no_args_is_help=True)
+certs = typer.Typer(name="certs", help="Change the certificates.", no_args_is_help=True)
+passwords = typer.Typer(name="passwords", help="Change the passwords.", no_args_is_help=True)
+
+
+@config.callback()
+def _settings() -> None:
+    """Change the settings of the running cluster."""
+
+
+@certs.callback()
+def _certificates() -> None:
+    """Change the certificates of the running cluster."""
+
+
+@passwords.callback()
+def _passwords() -> None:
+    """Change the passwords of the running cluster."""
+
+
+@config.command()
+def apply(
+    config: ConfigPath = DEFAULT_CONFIG,
+    plan: Annotated[
+        bool, typer.Option("--plan", help="Only show what would be done. Changes nothing.")
+    ] = False,
+    wait_s: WaitWhole = 300.0,
+    json: AsJson = False,
+    during_flight: DuringFlight = False,
+) -> None:
+    """Apply an edited flightmode.toml to all machines, one at a time.
+
+    PostgreSQL reloads its settings. If a setting needs a restart, the standby restarts, a
+    switchover follows, and the old primary restarts. If you lower a setting that must not be lower
+    on a standby (like max_connections), the primary restarts first, in place: writes pause for a
+    few seconds. The command is refused while the cluster is not healthy, or if a node's machine has
+    changed: use `flightmode node replace` for that. If the command is interrupted, run it again.
+    The version of Flightmode does not change.
+    """
+    here = place(config)
+    if not plan:
+        asyncio.run(nobody_flies(here, during_flight=during_flight))
+    asyncio.run(_apply(here, wait_s=wait_s, only_plan=plan, json=json))
+
+
+@certs.command()
+def renew(
+    config: ConfigPath = DEFAULT_CONFIG,
+    without: Annotated[list[str] | None, typer.Option(metavar="NODE", help=_WITHOUT)] = None,
+    wait_s: WaitWhole = 300.0,
+    json: AsJson = False,
+) -> None:
+    """Issue new certificates, and install them on all machines, one at a time.
+
+    No client is disconnected, and the primary stays where it is. The command needs ca/ next to
+    flightmode.toml; the CA itself stays the same. It is refused while the cluster is not healthy.
+    If it is interrupted, run it again: old and new certificates are valid at the same time.
+    If the certificates have already expired, no node can be queried, so all machines get new
+    certificates at once.
+    """
+    here, report, began_s = place(config), reporter(json=json, words=err), time.monotonic()
+    renewal = renew_certificates(here, wait_s=wait_s, report=report, without=without or ())
+    steps, took_s = asyncio.run(renewal), time.monotonic() - began_s
+    if steps is not None and json:
+        as_json({"steps": steps, "took_s": round(took_s, 1)})
+    elif steps is not None:
+        done = "the other machines trust ca/" if without else "all machines have new certificates"
+        out.print(f"{done}; this took {took_s:.0f} s")
+
+
+@passwords.command(name="renew")
+def renew_own(
+    config: ConfigPath = DEFAULT_CONFIG,
+    wait_s: WaitWhole = 300.0,
+    json: AsJson = False,
+) -> None:
+    """Set new passwords for Flightmode's own roles, for example after a disk was stolen.
+
+    No client is disconnected. Your application's password stays: only you can update the
+    application. The command is refused while the cluster is not healthy. If it is interrupted, run
+    it again.
+    """
+    here, report = place(config), reporter(json=json, words=err)
+    roles = asyncio.run(renew_passwords(here, NETWORK, wait_s=wait_s, report=report))
+    if json:
+        as_json({"roles": list(roles)})
+    else:
+        out.print(f"these roles have new passwords: {', '.join(roles)}")
+
+
+async def _apply(here: ClusterDir, *, wait_s: float, only_plan: bool, json: bool) -> None:
+    began_s = time.monotonic()
+    report = reporter(json=json, words=err)
+    if only_plan:
+        rolling = files_only(here, wait_s=wait_s, report=report)
+        show_plan(await rolling.plans(rolling.order(await rolling.primary())), json=json)
+        return
+    done = await apply_settings(here, wait_s=wait_s, report=report)
+    took_s = time.monotonic() - began_s
+    if json:
+        restarts = [{"turn": each.turn.value, "node": each.node} for each in done.restarts]
+        as_json({"steps": done.steps, "restarts": restarts, "took_s": round(took_s, 1)})
+        return
+    how = f"{len(done.restarts)} restarts" if done.restarts else "nothing had to restart"
+    out.print(f"all machines have {here.path}; {how}; this took {took_s:.0f} s")

@@ -1,0 +1,197 @@
+"""`flightmode node` and `flightmode destroy`: change the cluster's machines, or uninstall."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Annotated
+
+import typer
+
+from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
+from flightmode.cli.reporting import reporter
+from flightmode.cli.show import as_json, err, out
+from flightmode.errors import NotConfirmed, RequestWrong
+from flightmode.operations.checks.flight_guard import nobody_flies
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.operations.local.pending_changes import being_reinstalled, being_replaced
+from flightmode.operations.nodes.destroy import take_down
+from flightmode.operations.nodes.replace import Replacing, exchange_of, third_database, witness_for
+from flightmode.operations.rollout.port import NETWORK
+from flightmode.provision.desired import ETC, Wanted
+from flightmode.provision.rollout.move_order import Exchange
+
+WaitWhole = Annotated[
+    float, typer.Option("--wait", help="Seconds to wait for the cluster at each step.")
+]
+
+node = typer.Typer(name="node", help="Add, remove or replace nodes.", no_args_is_help=True)
+
+
+@node.callback()
+def _nodes() -> None:
+    """Add, remove or replace nodes."""
+
+
+@node.command()
+def add(
+    node: Annotated[str, typer.Argument(help="A bare Debian host.", metavar="NAME=HOST")],
+    config: ConfigPath = DEFAULT_CONFIG,
+    wait_s: WaitWhole = 300.0,
+    json: AsJson = False,
+    during_flight: DuringFlight = False,
+) -> None:
+    """Add a third database node. It replaces the witness, and takes over its vote.
+
+    A cluster has three nodes: with a fourth, it would still survive the loss of only one. The
+    witness's machine leaves the cluster; `node remove` brings a witness back.
+    """
+    here = place(config)
+    asyncio.run(nobody_flies(here, during_flight=during_flight))
+    _exchange(here, third_database(here, node), wait_s=wait_s, json=json)
+
+
+@node.command()
+def remove(
+    name: Annotated[str, typer.Argument(help="The database node to remove.")],
+    witness: Annotated[
+        str,
+        typer.Option(
+            "--witness", help="The bare Debian host that votes in its place.", metavar="NAME=HOST"
+        ),
+    ],
+    config: ConfigPath = DEFAULT_CONFIG,
+    wait_s: WaitWhole = 300.0,
+    json: AsJson = False,
+    during_flight: DuringFlight = False,
+) -> None:
+    """Replace one of three database nodes with a witness.
+
+    If the node is the primary, it hands over first. Its data stays on its disk, under another name.
+    """
+    here = place(config)
+    asyncio.run(nobody_flies(here, during_flight=during_flight))
+    _exchange(here, witness_for(here, name, witness), wait_s=wait_s, json=json)
+
+
+@node.command()
+def replace(
+    name: Annotated[str, typer.Argument(help="The node to replace, dead or alive.")],
+    by: Annotated[
+        str | None,
+        typer.Option(
+            "--by",
+            help="The new node. Default: the same node on a new machine.",
+            metavar="NAME=HOST",
+        ),
+    ] = None,
+    force: Annotated[
+        bool, typer.Option("--force", help="Without --by: replace a node that still reports.")
+    ] = False,
+    config: ConfigPath = DEFAULT_CONFIG,
+    wait_s: WaitWhole = 300.0,
+    json: AsJson = False,
+    during_flight: DuringFlight = False,
+) -> None:
+    """Replace a node, dead or alive, with a bare Debian host. The cluster keeps serving.
+
+    With --by, another machine takes its place under another name; a primary hands over first.
+    Without --by, the node must be dead, and its new machine must already have the address in
+    flightmode.toml. A node that still reports is left alone. Any etcd data on an old disk there is
+    moved aside.
+    """
+    here = place(config)
+    asyncio.run(nobody_flies(here, during_flight=during_flight))
+    kind = here.config.nodes[here.known(name)].kind
+    if by is None:
+        replacing = Replacing(here.path, wait_s=wait_s, report=reporter(json=json))
+        asyncio.run(replacing.reinstall(name, force=force))
+    else:
+        _exchange(here, exchange_of(here, name, by, kind), wait_s=wait_s, json=json)
+
+
+@node.command()
+def finish(
+    config: ConfigPath = DEFAULT_CONFIG, wait_s: WaitWhole = 300.0, json: AsJson = False
+) -> None:
+    """Continue an interrupted node replacement. If there is none, do nothing.
+
+    If the leaving node has meanwhile become the primary, another node takes over first. Until one
+    can, nothing more is changed.
+    """
+    path = config
+    if not (being_replaced(path) or being_reinstalled(path) or json):
+        out.print("no node is being replaced")
+    asyncio.run(Replacing(path, wait_s=wait_s, report=reporter(json=json)).finish())
+
+
+def _exchange(here: ClusterDir, exchange: Exchange, *, wait_s: float, json: bool) -> None:
+    asyncio.run(Replacing(here.path, wait_s=wait_s, report=reporter(json=json)).exchange(exchange))
+
+
+def destroy(
+    config: ConfigPath = DEFAULT_CONFIG,
+    name: Annotated[
+        str | None, typer.Option("--name", help="The cluster's name, to skip the prompt.")
+    ] = None,
+    without: Annotated[
+        list[str] | None,
+        typer.Option("--without", metavar="NAME", help="Skip this dead machine; may be repeated."),
+    ] = None,
+    lost_directory: Annotated[
+        bool,
+        typer.Option(
+            "--lost-directory",
+            help="Skip the check that the cluster is yours, because the directory that it was "
+            "created with is lost.",
+        ),
+    ] = False,
+    json: AsJson = False,
+) -> None:
+    """Remove Flightmode from all machines in flightmode.toml. The databases go down.
+
+    The command asks for the cluster's name. Another cluster may have the same name, so each machine
+    must also trust the CA next to flightmode.toml (`ca/`).
+
+    The data directories and all their older copies are kept next to where they were; the output
+    lists them. Debian's packages stay too. If a machine does not answer, nothing is done. Skip a
+    dead machine with --without; the output says what remains on it.
+    """
+    here = place(config)
+    left_out = without or []
+    if here.chosen(left_out) == here.machines:
+        text = "that leaves out every machine: there is nothing to take down"
+        raise RequestWrong(text, hint="flightmode destroy --help")
+    asked = here.config.cluster.name
+    if not name:
+        machines = ", ".join(f"{each} ({here.host_of(each)})" for each in here.machines)
+        err.print(f"{here.path.absolute()} lists these machines: {machines}")
+    said = name or typer.prompt(f"Type the cluster's name ({asked}) to take it down", err=True)
+    if said.strip() != asked:
+        raise NotConfirmed("that is not the cluster's name; nothing was done")
+    done = asyncio.run(
+        take_down(
+            here,
+            NETWORK,
+            without=left_out,
+            directory_is_lost=lost_directory,
+            report=reporter(json=json),
+        )
+    )
+    if json:
+        as_json({"steps": done.steps, "kept": done.kept, "left_out": left_out})
+    else:
+        tell_end(here, done.left_out)
+
+
+def tell_end(here: ClusterDir, left: Sequence[Wanted]) -> None:
+    """What `destroy` left, and how to take it down later."""
+    there = " on those machines" if left else ""
+    out.print(f"Flightmode no longer runs{there}; the kept directories are listed above, by host")
+    for host in left:
+        data = f", PostgreSQL's data in {host.data_dir}" if host.data_dir else ""
+        out.print(
+            f"{host.name} ({host.host}) was left out, and still has everything: "
+            f"{', '.join(host.units)}, which start at boot; certificates and passwords in "
+            f"{ETC}{data}"
+        )
+    if left:
+        out.print(f"when it is back: flightmode destroy --config {here.path}")

@@ -1,0 +1,91 @@
+"""`flightmode restart`, `reload`, `reinit`: act on the PostgreSQL of one node."""
+
+import asyncio
+from typing import Annotated
+
+import typer
+
+from flightmode.cli.commands.switchover import Wait
+from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
+from flightmode.cli.requests import ask
+from flightmode.errors import NotConfirmed
+from flightmode.model.member import NodeKind
+from flightmode.operations.clients.requests import Asking, all_of, by_operator
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+
+Node = Annotated[str, typer.Argument(help="The database node.", metavar="NODE")]
+
+
+def restart(
+    node: Node,
+    config: ConfigPath = DEFAULT_CONFIG,
+    tls: TlsDirectory = None,
+    wait: Wait = 300,
+    json: AsJson = False,
+) -> None:
+    """Restart PostgreSQL on a node. On the primary, writes stop during the restart.
+
+    To avoid that, restart the standby, run `flightmode switchover`, then restart the old primary.
+    """
+    _each(place(config), tls, "/restart", (node,), wait, json=json)
+
+
+def reload(
+    node: Annotated[
+        str | None, typer.Argument(help="The database node. Default: all.", metavar="[NODE]")
+    ] = None,
+    config: ConfigPath = DEFAULT_CONFIG,
+    tls: TlsDirectory = None,
+    wait: Wait = 60,
+    json: AsJson = False,
+) -> None:
+    """Reload PostgreSQL's settings and access rules from the node's flightmode.toml.
+
+    No client is disconnected. If other changes in the file need a restart of the agent, the command
+    says so.
+    """
+    here = place(config)
+    nodes = _databases(here) if node is None else (node,)
+    _each(here, tls, "/reload", nodes, wait, json=json)
+
+
+def reinit(
+    node: Node,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    config: ConfigPath = DEFAULT_CONFIG,
+    tls: TlsDirectory = None,
+    wait: Wait = 3600,
+    json: AsJson = False,
+) -> None:
+    """Copy the primary's data to a standby again, from scratch.
+
+    Use it if the standby's data is damaged or too far behind. The old directory is kept next to the
+    new one. This node can't take over until the copy is complete.
+    """
+    here = place(config)
+    name = here.known(node)
+    if not yes and not typer.confirm(f"Copy all data to {name} again?", err=True):
+        raise NotConfirmed("nothing was done")
+    _each(here, tls, "/reinit", (name,), wait, json=json)
+
+
+def _databases(here: ClusterDir) -> tuple[str, ...]:
+    nodes = here.config.nodes.items()
+    return tuple(name for name, each in nodes if each.kind is NodeKind.DATABASE)
+
+
+def _each(
+    here: ClusterDir,
+    tls: TlsDirectory,
+    path: str,
+    nodes: tuple[str, ...],
+    wait: float,
+    *,
+    json: bool,
+) -> None:
+    async def go() -> None:
+        async with by_operator(here, here.tls(tls, None)) as cluster:
+            wishes = [Asking(path, {"node": here.known(name)}, wait) for name in nodes]
+            await all_of(ask(cluster, each, json=json) for each in wishes)
+
+    asyncio.run(go())

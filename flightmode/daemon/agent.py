@@ -1,0 +1,200 @@
+"""A node, put together: the real store, Postgres and fence around the agent and its API."""
+
+import asyncio
+import contextlib
+import signal
+import uuid
+from collections.abc import AsyncIterator, Callable, Coroutine
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+import structlog
+
+from flightmode import __version__
+from flightmode.agent.clock import Clock, SystemClock
+from flightmode.agent.hands import Hands
+from flightmode.agent.journal import FileJournal
+from flightmode.agent.loop import Agent
+from flightmode.agent.observe import Identity
+from flightmode.agent.surveying import Surveyor
+from flightmode.agent.upkeep import Keeper
+from flightmode.api.server.socket import bind
+from flightmode.config import Config, etcd_endpoints, locations_of, policy_of
+from flightmode.config.derive import Locations, nodes_of
+from flightmode.config.etcd import QUOTA_BYTES
+from flightmode.daemon.agent_lock import Turn
+from flightmode.daemon.api_child import Answering, Setup, Telling
+from flightmode.daemon.factories import Rereading, open_store, postgres_config
+from flightmode.daemon.log import log_unforeseen
+from flightmode.daemon.stand_in import agents_turn, stand_ins_turn
+from flightmode.errors import FileMissing
+from flightmode.fence.client import FenceClient
+from flightmode.heartbeat.network import NetworkPulse
+from flightmode.model.member import Node, NodeKind
+from flightmode.pki import check_certificate, read_secret
+from flightmode.pki.files import write_public
+from flightmode.postgres.health.readiness import Readying
+from flightmode.postgres.port import Postgres
+from flightmode.postgres.server import PostgresServer
+from flightmode.postgres.wal.fetch_from_backup import FromBackups
+from flightmode.store.etcd_placement import EtcdPlacement
+from flightmode.store.etcd_upkeep import EtcdUpkeep
+
+_log = structlog.get_logger("daemon")
+T = TypeVar("T")
+
+_MACHINE_ID = Path("/etc/machine-id")
+_LAST_LOOKS_WITHIN_S = 2.0
+"""Longest that an agent which was told to end looks on: etcd may not answer."""
+
+
+Read = Callable[[], Config]
+"""flightmode.toml as it is now."""
+
+
+def run_agent(config: Config, node: str, read: Read, *, stands_in: bool = False) -> None:
+    """Run the node's agent until SIGTERM or SIGINT.  Raises FlightmodeError when it can't start.
+
+    `read`: for PostgreSQL to take up what was edited since.
+    `stands_in`: only while the agent proper restarts (`flightmode.daemon.agent_lock`).
+    """
+    with contextlib.suppress(asyncio.CancelledError):
+        asyncio.run(_run_until_told(config, node, read, stands_in=stands_in))
+
+
+async def _run_until_told(config: Config, node: str, read: Read, *, stands_in: bool) -> None:
+    loop, ends = asyncio.get_running_loop(), asyncio.Event()
+    loop.set_exception_handler(log_unforeseen)
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, ends.set)
+    await serve(config, node, read, ends, stands_in=stands_in)
+
+
+async def serve(
+    config: Config, node: str, read: Read, ends: asyncio.Event, *, stands_in: bool = False
+) -> None:
+    """The agent, and its API in a process of its own.
+
+    Until `ends` is set; then it raises CancelledError.
+    """
+    own = asyncio.current_task()
+    assert own is not None
+    places, policy = locations_of(config, node), policy_of(config)
+    me = next(each for each in policy.nodes if each.name == node)
+    clock = SystemClock()
+    mine = check_certificate(places.tls_dir, "node")
+    ends_s = (mine.expires_wall_s, mine.authority_expires_wall_s)
+    identity = Identity(me, machine_id(places.state_dir), __version__, *ends_s)
+    answering = Answering(Setup(config, node))
+    reread = Rereading(read, config, node)
+    async with (
+        _hands(config, me, places, clock, reread) as hands,
+        contextlib.aclosing(answering),
+    ):
+        with Turn(places.state_dir) as turn:
+            wait = stand_ins_turn if stands_in else agents_turn
+            port = partial(bind, me.host, me.api_port)
+            waiting = wait(turn, hands, policy, port, answering.load)
+            listening = await _unless(ends, waiting)
+            if listening is None:
+                return
+            journal = FileJournal(places.state_dir)
+            telling = Telling(journal)
+            agent = Agent(identity, policy, hands, telling)
+            _log.info("agent starting", node=node, version=__version__, stands_in=stands_in)
+            try:
+                async with asyncio.TaskGroup() as tasks:
+                    tasks.create_task(_run(agent, turn, hands.postgres), name="agent")
+                    api = answering.serve(listening, telling, after=agent.looked)
+                    tasks.create_task(api, name="api")
+                    tasks.create_task(_end(agent, ends, own.cancel), name="end")
+            finally:
+                journal.close()
+
+
+async def _unless(ends: asyncio.Event, waiting: Coroutine[None, None, T]) -> T:
+    """What came of it.  Raises CancelledError: this process was told to end first."""
+    mine, told = asyncio.ensure_future(waiting), asyncio.ensure_future(ends.wait())
+    try:
+        await asyncio.wait((mine, told), return_when=asyncio.FIRST_COMPLETED)
+        if not mine.done():
+            raise asyncio.CancelledError
+        return mine.result()
+    finally:
+        for task in (mine, told):
+            task.cancel()
+        await asyncio.gather(mine, told, return_exceptions=True)
+
+
+async def _run(agent: Agent, turn: Turn, postgres: Postgres | None) -> None:
+    """The next one need not wait until the last answer of the API is out."""
+    try:
+        await agent.run()
+    finally:
+        if postgres is not None:
+            # What it still writes would come after what the next one writes.
+            await postgres.close()
+        turn.end()
+
+
+async def _end(agent: Agent, ends: asyncio.Event, cancel: Callable[[], object]) -> None:
+    await ends.wait()
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(_LAST_LOOKS_WITHIN_S):
+            await agent.end()
+    cancel()
+
+
+@contextlib.asynccontextmanager
+async def _hands(
+    config: Config, me: Node, places: Locations, clock: Clock, reread: Rereading
+) -> AsyncIterator[Hands]:
+    """The real ones; given up at the end, without a word to Postgres."""
+    endpoints = etcd_endpoints(config)
+    store = open_store(config, me.name)
+    postgres = fence = refilling = None
+    if me.kind is NodeKind.DATABASE:
+        postgres = PostgresServer(postgres_config(config, me.name), reread)
+        refilling = FromBackups(postgres_config(config, me.name), reread.backups)
+        fence = FenceClient(places.fence_socket)
+    try:
+        pulse = _pulse(config, me, places, clock)
+        nodes = dict(zip(endpoints, config.nodes, strict=True))
+        placing = EtcdPlacement(store.members, nodes)
+        self_test = None if postgres is None else Readying(postgres_config(config, me.name))
+        surveyor = Surveyor(clock, placing, self_test, places.state_dir)
+        keeper = Keeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
+        name = config.cluster.name
+        yield Hands(
+            clock, store, name, postgres, fence, placing, pulse, surveyor, keeper, refilling
+        )
+    finally:
+        if postgres is not None:
+            await postgres.close()
+        await store.close()
+
+
+def _pulse(config: Config, me: Node, places: Locations, clock: Clock) -> NetworkPulse | None:
+    """Heartbeats; without a key there are none, and the node says so."""
+    try:
+        key = read_secret(places.secrets_dir, places.heartbeat_key.name).encode()
+    except FileMissing:
+        return None
+    return NetworkPulse(me, nodes_of(config), key, clock.now_s)
+
+
+def machine_id(state_dir: Path, known: Path = _MACHINE_ID) -> str:
+    """This machine's id, so that two agents under one name are noticed (machine-id(5)).
+
+    Where it has none (a container, an image that was never booted) one is made and kept, for an
+    agent that is started anew must not be taken for another machine's.
+    """
+    found = known.read_text().strip() if known.exists() else ""
+    if found not in ("", "uninitialized"):
+        return found
+    kept = state_dir / "machine-id"
+    if not kept.exists():
+        state_dir.mkdir(parents=True, exist_ok=True)
+        write_public(kept, uuid.uuid4().hex)
+    return kept.read_text().strip()

@@ -1,0 +1,157 @@
+"""The duties of alerts, put together: people and their addresses, and how the cluster is seen."""
+
+import hashlib
+from collections.abc import Callable, Iterator, Sequence
+from datetime import tzinfo
+from pathlib import Path
+from typing import TYPE_CHECKING
+from zoneinfo import ZoneInfo
+
+import structlog
+
+from flightmode.agent.clock import SystemClock
+from flightmode.alert.due import Plan
+from flightmode.alert.links import LASTS_S, PATH, Link, signed
+from flightmode.alert.wishes import COPY, DUTY
+from flightmode.config import locations_of
+from flightmode.config.derive import api_url
+from flightmode.errors import AddressWrong, FileMissing
+from flightmode.notify.addresses import HEARTBEAT_SECRET, channel, people_secret
+from flightmode.notify.port import Channel
+from flightmode.notify.tokens import tokens_of
+from flightmode.pki import read_secret
+from flightmode.pki.contexts import hasty_context
+from flightmode.pki.files import private_text
+from flightmode.preflight.flight import Token
+from flightmode.preflight.gathered import Expected
+from flightmode.steward.alerts import outside_heartbeat, weekly_report
+from flightmode.steward.alerts.deliver import Telling
+from flightmode.steward.alerts.evaluate import Alerting
+from flightmode.steward.alerts.status_client import ApiEyes
+from flightmode.steward.alerts.weekly_report import Judging
+from flightmode.steward.duty import Duty, Scene, Where
+from flightmode.steward.monitors import dependencies
+from flightmode.steward.monitors.dependencies import Depending, Service
+from flightmode.steward.monitors.domains import Domains
+from flightmode.store import keys
+from flightmode.store.port import Put, Store
+
+if TYPE_CHECKING:
+    from flightmode.config import Config
+
+_log = structlog.get_logger("daemon")
+
+_LASTS_S = 15.0
+_LATE_S = 600.0
+"""A storage that is away for so long is no news."""
+
+
+def alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
+    """Without people there is nobody to alert."""
+    places = locations_of(config, node)
+    urls = {name: api_url(config, name) for name in config.nodes}
+    eyes = ApiEyes(node, urls, hasty_context(places.tls_dir))
+    copy = places.state_dir / "steward" / COPY
+    telling = telling_of(config, places.secrets_dir)
+    telling.links = links_of(config, node, places.secrets_dir)
+    late_s = None if config.backup.kind is None else _LATE_S + 3 * config.backup.archive_every_s
+    nodes, clock = tuple(config.nodes), SystemClock()
+    one = Alerting(node, nodes, eyes, telling, copy, clock.wall_s, late_s)
+    duties = []
+    if config.people:
+        work, alone = one.work, one.alone
+        duty = Duty(DUTY, Where.ANYWHERE, 5.0, work, _LASTS_S, fit=one.fit, alone=alone)
+        duties.append(duty)
+
+        async def hand_in(scene: Scene) -> None:
+            async def put(name: str, said: bytes) -> None:
+                await store.commit((), (Put(keys.report(config.cluster.name, name), said),))
+
+            await one.hand_in(scene, put)
+
+        duties.append(Duty("alerts-alone", Where.EVERYWHERE, 5.0, hand_in))
+        expected = Expected(telling.names, tuple(config.dependencies), deputies=telling.deputies)
+
+        async def tokens() -> Sequence[Token]:
+            known = {key: addresses_of(key, places.secrets_dir) for key in config.people}
+            return await tokens_of(config, known)
+
+        judge = Judging(eyes, expected, tokens, telling.zone, clock.wall_s).work
+        duties.append(Duty(weekly_report.NAME, Where.ANYWHERE, weekly_report.EVERY_S, judge))
+    if config.dependencies:
+        services = {
+            key: Service(each.url, each.status_below, each.domain_ends)
+            for key, each in config.dependencies.items()
+        }
+        work = Depending(services, Domains(config.alerts.domain_registries)).work
+        duties.append(Duty(dependencies.NAME, Where.ANYWHERE, dependencies.EVERY_S, work))
+    try:
+        url = private_text(places.secrets_dir / HEARTBEAT_SECRET)
+    except FileMissing:
+        return tuple(duties)
+    speaker = one if config.people else None
+    return (*duties, outside_heartbeat.duty_of(url, speaker, config.alerts.heartbeat_every_s))
+
+
+def links_of(config: "Config", node: str, secrets_dir: Path) -> Callable[[str, str, float], str]:
+    """To the API of the node that sends the message: it is alive, and has its port open already."""
+    people = {key: each.name or key for key, each in config.people.items()}
+    try:
+        secret = read_secret(secrets_dir, "api-token")
+    except FileMissing:
+        return lambda *_: ""
+
+    def link(question: str, person: str, wall_s: float) -> str:
+        made = Link(question, people[person], wall_s + LASTS_S)
+        return f"{api_url(config, node)}{PATH}{signed(secret, made)}"
+
+    return link
+
+
+def telling_of(config: "Config", secrets_dir: Path) -> Telling:
+    """The people of flightmode.toml, and how they are reached."""
+    people, alerts = config.people, config.alerts
+    hour, _, minute = alerts.digest_at.partition(":")
+    return Telling(
+        cluster=config.cluster.name,
+        plan=Plan(tuple(people), alerts.escalate_after_s, alerts.repeat_every_s),
+        names={key: each.name or key for key, each in people.items()},
+        channels={key: tuple(channels_of(key, secrets_dir)) for key in people},
+        marks={key: _mark(addresses_of(key, secrets_dir)) for key in people},
+        zone=_zone(alerts.time_zone),
+        digest_at=(int(hour), int(minute)),
+        deputies=frozenset(key for key, each in people.items() if each.deputy),
+    )
+
+
+def addresses_of(person: str, secrets_dir: Path) -> Sequence[str]:
+    """As they were typed."""
+    try:
+        lines = private_text(secrets_dir / people_secret(person)).splitlines()
+    except FileMissing as missing:
+        _log.warning("no alert reaches this person", person=person, why=missing.message)
+        return ()
+    return [line for line in lines if line.strip() and not line.lstrip().startswith("#")]
+
+
+def channels_of(person: str, secrets_dir: Path) -> Iterator[Channel]:
+    """What can be used of a person's addresses: a mistake in one does not silence the others."""
+    for line in addresses_of(person, secrets_dir):
+        try:
+            yield channel(line)
+        except AddressWrong as wrong:
+            _log.warning("an address can't be used", person=person, why=wrong.message)
+
+
+def _mark(addresses: Sequence[str]) -> str:
+    """Two bytes of a hash tell that they were changed, and nothing of the tokens in them."""
+    return hashlib.blake2s("\n".join(addresses).encode(), digest_size=2).hexdigest()
+
+
+def _zone(name: str) -> tzinfo:
+    """UTC, where this machine does not know the zone: `flightmode check` says so."""
+    try:
+        return ZoneInfo(name)
+    except (KeyError, ValueError, OSError):
+        _log.warning("unknown time zone: using UTC", zone=name)
+        return ZoneInfo("UTC")

@@ -1,0 +1,225 @@
+"""The agent's side of its API, which has a process of its own: whoever asks, and however many,
+takes no time from the loop that keeps the primary."""
+
+import asyncio
+import contextlib
+import socket
+import sys
+from collections import deque
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, replace
+from operator import attrgetter
+from typing import Self
+
+import structlog
+
+from flightmode.agent.act import Done
+from flightmode.agent.journal import FileJournal
+from flightmode.api.state.agent import Told, remember, told
+from flightmode.api.state.snapshot import TALES, Picture, frame
+from flightmode.config import Config
+from flightmode.model.decision import Decision
+from flightmode.model.view import View
+
+_log = structlog.get_logger("daemon.telling")
+
+PROGRAM = "flightmode.daemon.api"
+_AS_BEFORE_S = 0.9
+"""A healthy node looks three times a second, and to tell it costs as much as to decide."""
+_MEMBER = attrgetter("member")
+_AGAIN_S = 1.0
+"""After a process of the API that has died: it may do so each time."""
+_ENDS_WITHIN_S = 1.5
+"""Requests that are open when the agent ends have a second."""
+_BEAT_S = 5.0
+_BEATS_MISSED = 12
+"""A process of the API that gives no sign of life for a minute hangs.  On a slow and busy machine
+it may need half of that to load."""
+
+
+@dataclass(frozen=True, slots=True)
+class Setup:
+    """What the process of the API is told first."""
+
+    config: Config
+    node: str
+    beat_s: float = _BEAT_S
+    """How often it gives a sign of life."""
+
+
+class Telling:
+    """A journal that also tells the API what it writes: a `Journal`."""
+
+    def __init__(self, journal: FileJournal) -> None:
+        self._journal = journal
+        self._last: tuple[View, Decision] | None = None
+        self._tales: deque[Told] = deque(maxlen=TALES)
+        self._new: list[Told] = []
+        self._looked = asyncio.Event()
+
+    def write(self, view: View, decision: Decision, outcomes: tuple[Done, ...]) -> None:
+        recent = self._journal.recent
+        before = recent[-1] if recent else None
+        self._journal.write(view, decision, outcomes)
+        if recent and recent[-1] is not before:
+            tale = told(view.wall_s, decision, recent[-1].errors)
+            remember(self._tales, tale)
+            self._new.append(tale)
+        self._last = view, decision
+        self._looked.set()
+
+    async def pictures(self) -> AsyncIterator[Picture]:
+        """Each look that shows something new, and one a second, for somebody who knows nothing yet;
+        while they are busy, only the latest."""
+        self._new = list(self._tales)
+        self._looked.set()
+        sent: tuple[View, Decision] | None = None
+        while True:
+            await self._looked.wait()
+            self._looked.clear()
+            if self._last is None or (not self._new and _is_as_before(sent, self._last)):
+                continue
+            sent, new, self._new = self._last, self._new, []
+            yield Picture(*sent, self._journal.dropped, tuple(new))
+
+
+def _is_as_before(sent: tuple[View, Decision] | None, now: tuple[View, Decision]) -> bool:
+    """Whether who asks could only learn from it that the agent has looked once more."""
+    if sent is None or now[0].now_s - sent[0].now_s >= _AS_BEFORE_S:
+        return False
+    return _shown(*sent) == _shown(*now)
+
+
+def _shown(view: View, decision: Decision) -> tuple[object, ...]:
+    """What doesn't change while nothing happens."""
+    state, server, fence = view.store.state, view.server, view.fence
+    members = [(m.run, m.term, m.streaming, m.problem) for m in map(_MEMBER, view.store.members)]
+    return (
+        *(decision.rule, decision.why, decision.problem, view.store.reachable, view.job),
+        *(server.run, server.admits_clients, server.sync_names, server.pending_restart),
+        *(fence.reachable, fence.running, fence.term, fence.lifted, fence.expired),
+        *(view.store.requests, state and replace(state, renewal=0, ttl_s=0.0), members),
+    )
+
+
+class Answering:
+    """The process that answers, and the one after it when it dies or hangs."""
+
+    def __init__(self, setup: Setup) -> None:
+        self._setup = setup
+        self._loaded: _Process | None = None
+
+    async def load(self) -> None:
+        """Have a process ready that has loaded everything: it answers as soon as `serve` begins.
+
+        Without this one is started after the agent's first look: an agent that nobody stands in for
+        has a few seconds before the fence's deadline, and a busy machine makes each of them short.
+        """
+        if self._loaded is None:
+            self._loaded = await _Process.start()
+            await self._loaded.has_loaded()
+
+    async def serve(
+        self, listening: socket.socket, telling: Telling, *, after: asyncio.Event
+    ) -> None:
+        """Until cancelled; the port is free at once then.  When the process dies, the agent goes
+        on."""
+        try:
+            await after.wait()
+            while True:
+                process, self._loaded = self._loaded or await _Process.start(), None
+                try:
+                    status = await process.answer(listening, self._setup, telling)
+                finally:
+                    await process.end()
+                _log.warning("the API exited: restarting it", status=status)
+                await asyncio.sleep(_AGAIN_S)
+        finally:
+            listening.close()
+
+    async def aclose(self) -> None:
+        """End a process that has not served.  May be repeated."""
+        if self._loaded is not None:
+            await self._loaded.end()
+
+
+@dataclass(frozen=True, slots=True)
+class _Process:
+    """`flightmode.daemon.api`, and our end of the link to it."""
+
+    process: asyncio.subprocess.Process
+    link: socket.socket
+
+    @classmethod
+    async def start(cls) -> Self:
+        ours, theirs = socket.socketpair()
+        ours.setblocking(False)
+        with theirs, contextlib.ExitStack() as unless_started:
+            # The agent may end in this very moment.
+            unless_started.callback(ours.close)
+            number = theirs.fileno()
+            process = await asyncio.create_subprocess_exec(
+                sys.executable, "-m", PROGRAM, str(number), pass_fds=(number,)
+            )
+            unless_started.pop_all()
+        return cls(process, ours)
+
+    async def has_loaded(self) -> None:
+        """Also when it has died of it."""
+        with contextlib.suppress(ConnectionError):
+            await asyncio.get_running_loop().sock_recv(self.link, 1)
+
+    async def answer(self, listening: socket.socket, setup: Setup, telling: Telling) -> int:
+        """Until it has died: its status."""
+        with contextlib.suppress(ConnectionError):
+            socket.send_fds(self.link, [b"."], [listening.fileno()])
+        heard, told = await asyncio.open_unix_connection(sock=self.link)
+        told.transport.set_write_buffer_limits(high=0)
+        feeding = asyncio.create_task(_feed(told, setup, telling))
+        watching = asyncio.create_task(self._kill_if_silent(heard, setup.beat_s))
+        try:
+            return await self.process.wait()
+        except asyncio.CancelledError:
+            # The next agent waits for the port, and not for the last answers.
+            listening.close()
+            raise
+        finally:
+            feeding.cancel()
+            watching.cancel()
+            told.close()
+
+    async def _kill_if_silent(self, heard: asyncio.StreamReader, beat_s: float) -> None:
+        """Counts beats, and not seconds: while the agent itself stands still, it misses one."""
+        missed = 0
+        while missed < _BEATS_MISSED:
+            try:
+                async with asyncio.timeout(beat_s):
+                    if not await heard.read(_BEATS_MISSED):
+                        return
+                missed = 0
+            except TimeoutError:
+                missed += 1
+            except ConnectionError:
+                return
+        _log.warning("the API hangs: killing it")
+        with contextlib.suppress(ProcessLookupError):
+            self.process.kill()
+
+    async def end(self) -> None:
+        """It ends when its link does."""
+        self.link.close()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_ENDS_WITHIN_S):
+                await self.process.wait()
+        if self.process.returncode is None:
+            self.process.kill()
+            await self.process.wait()
+
+
+async def _feed(link: asyncio.StreamWriter, setup: Setup, telling: Telling) -> None:
+    """One picture after the other; who is slow to take them gets fewer."""
+    with contextlib.suppress(ConnectionError):
+        link.write(frame(setup))
+        async for picture in telling.pictures():
+            link.write(frame(picture))
+            await link.drain()

@@ -1,0 +1,140 @@
+"""What flightmode.toml says of the servers beside a node: its PostgreSQL, etcd, the repository."""
+
+import ssl
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from flightmode.agent.clock import SystemClock
+from flightmode.config import etcd_endpoints, locations_of
+from flightmode.config.derive import hba_of, parameters_of
+from flightmode.errors import NoBackups
+from flightmode.model.contact import bracketed
+from flightmode.model.member import NodeKind
+from flightmode.pki import client_context, read_secret
+from flightmode.pki.files import CLIENTS
+from flightmode.postgres.settings import Peer, PostgresConfig
+from flightmode.postgres.system.bin_dir import find_bin_dir
+from flightmode.postgres.system.os_user import system_user
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.settings import ArchiveConfig, needed_secrets
+from flightmode.store.etcd import EtcdStore
+
+if TYPE_CHECKING:
+    from flightmode.config import Config
+
+MakeContext = Callable[[Path], ssl.SSLContext]
+"""`pki.client_context`, or its hasty sister."""
+
+
+def postgres_config(config: "Config", node: str) -> PostgresConfig:
+    """All that has to be known of this node's PostgreSQL.
+
+    Raises ConfigInvalid: its system user or its programs are not here.
+    """
+    places, me = locations_of(config, node), config.nodes[node]
+    user = system_user(config.postgres.user)
+    peers = tuple(
+        Peer(name, each.host, each.postgres_port)
+        for name, each in config.nodes.items()
+        if name != node and each.kind is NodeKind.DATABASE
+    )
+    return PostgresConfig(
+        name=node,
+        host=me.host,
+        port=me.postgres_port,
+        data_dir=places.data_dir,
+        bin_dir=find_bin_dir(config.postgres.bin_dir, config.cluster.postgres_major),
+        socket_dir=places.socket_dir,
+        secrets_dir=places.secrets_dir,
+        log=places.postgres_log,
+        tls_dir=places.tls_dir if config.postgres.tls else None,
+        peers=peers,
+        parameters=parameters_of(config),
+        hba=hba_of(config),
+        user=user.pw_name,
+        uid=user.pw_uid,
+        gid=user.pw_gid,
+        pg_major=config.cluster.postgres_major,
+        also_at=config.postgres.also_at,
+        clients_ca=clients_ca if (clients_ca := places.tls_dir / CLIENTS).exists() else None,
+        archive_every_s=None if config.backup.kind is None else config.backup.archive_every_s,
+        copy_mb_per_s=config.postgres.copy_mb_per_s,
+    )
+
+
+_AGENTS: Final = ("cluster", "nodes", "timing", "guards", "tls", "secrets", "paths", "postgres")
+"""The sections that an agent goes by."""
+
+
+class Rereading:
+    """flightmode.toml as it is now: PostgreSQL takes up what it can without a new agent.
+
+    Implements `flightmode.postgres.conf.file.Reread`.
+    """
+
+    def __init__(self, read: Callable[[], "Config"], began: "Config", node: str) -> None:
+        """`began`: what this agent was started with."""
+        self._read, self._began, self._node = read, began, node
+        self.waits: tuple[str, ...] = ()
+
+    def __call__(self) -> PostgresConfig:
+        now = self._read()
+        self.waits = tuple(
+            f"[{name}]" for name in _AGENTS if _rest(now, name) != _rest(self._began, name)
+        )
+        before = postgres_config(self._began, self._node)
+        return replace(before, parameters=parameters_of(now), hba=hba_of(now))
+
+    def backups(self) -> PgBackRest:
+        """The repository.  Raises as `archive_config` does.
+
+        pgBackRest's settings stand beside those of the steward, which may have read an earlier
+        flightmode.toml.
+        """
+        found = archive_config(self._read(), self._node)
+        return PgBackRest(replace(found, home=found.home.with_name(f"{found.home.name}.refill")))
+
+
+def _rest(config: "Config", section: str) -> object:
+    """Without what a reload takes up."""
+    found = getattr(config, section)
+    if section != "postgres":
+        return found
+    return config.postgres.model_copy(update={"parameters": {}, "hba": []})
+
+
+def archive_config(config: "Config", node: str) -> ArchiveConfig:
+    """All that has to be known of the repository.
+
+    Raises NoBackups: flightmode.toml has none; FileMissing: a key or the passphrase is not here.
+    """
+    kind = config.backup.kind
+    if kind is None:
+        raise NoBackups("flightmode.toml does not say where backups are kept: [backup] kind")
+    places, server = locations_of(config, node), postgres_config(config, node)
+    return ArchiveConfig(
+        stanza=config.cluster.name,
+        place=config.backup,
+        secrets={name: read_secret(places.secrets_dir, name) for name in needed_secrets(kind)},
+        secrets_dir=places.secrets_dir,
+        home=places.backup_dir,
+        data_dir=server.data_dir,
+        socket_dir=server.socket_dir,
+        port=server.port,
+        uid=server.uid,
+        gid=server.gid,
+    )
+
+
+def open_store(config: "Config", node: str, context: MakeContext = client_context) -> EtcdStore:
+    """etcd, the member on this node first.  Raises what `context` does."""
+    me = config.nodes[node]
+    own = f"https://{bracketed(me.host)}:{me.etcd_client_port}"
+    return EtcdStore(
+        tuple(sorted(etcd_endpoints(config), key=lambda url: url != own)),
+        context(locations_of(config, node).tls_dir),
+        clock=SystemClock().now_s,
+        deadline_s=min(1.0, config.timing.ttl_s / 5),
+    )

@@ -1,0 +1,83 @@
+"""What restores backups on a node, with the real hands of this machine."""
+
+import json
+from collections.abc import Mapping
+from functools import partial
+
+from flightmode.agent.clock import SystemClock
+from flightmode.config import etcd_endpoints
+from flightmode.config.derive import login_at
+from flightmode.daemon.factories import archive_config, postgres_config
+from flightmode.daemon.staging_proxy import SETTINGS
+from flightmode.errors import RequestWrong
+from flightmode.operations.backups import staging as copies
+from flightmode.operations.backups.end_marker import have_marked
+from flightmode.operations.backups.restore import Restoring
+from flightmode.operations.backups.staging import Copying
+from flightmode.operations.clients.requests import context_of
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress import Report
+from flightmode.postgres.restore.server import Scratch
+from flightmode.postgres.restore.staging import Ready, Staging
+from flightmode.postgres.wal.retention import Archiving
+from flightmode.provision.units import PROGRAM
+from flightmode.proxy.staging_settings import USERS, settings_beside, users_text
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.steward.staging import Book
+from flightmode.store.etcd import EtcdStore
+
+
+def restoring_on(here: ClusterDir, name: str, report: Report) -> Restoring:
+    """With the real hands of this node, which belong to this process until it ends.
+
+    Raises RequestOpen: another one is restoring there.
+    """
+    scratch = Scratch(postgres_config(here.config, name), here.locations(name).restored_dir)
+    restoring = _into(scratch, here, name, report)
+    scratch.claim()
+    return restoring
+
+
+def _into(scratch: Scratch, here: ClusterDir, name: str, report: Report) -> Restoring:
+    archive = PgBackRest(archive_config(here.config, name))
+    server = Archiving(postgres_config(here.config, name))
+    return Restoring(archive, server, scratch, report, mark=partial(_mark, here, name))
+
+
+async def _mark(here: ClusterDir, name: str, within_s: float) -> None:
+    tls = context_of(here, here.tls(None, name))
+    store = EtcdStore(etcd_endpoints(here.config), tls, clock=SystemClock().now_s)
+    try:
+        await have_marked(store, here.config.cluster.name, within_s)
+    finally:
+        await store.close()
+
+
+def this_machine(here: ClusterDir, node: str | None) -> str:
+    """A database node whose files are here.  Raises RequestWrong, with the way to one."""
+    databases = [n for n, each in here.config.nodes.items() if each.kind == "database"]
+    name = here.known(node) if node is not None else here.here()
+    if name in databases and here.locations(name).data_dir.parent.exists():
+        return name
+    login = login_at(here.config, here.config.nodes[databases[0]].host)
+    text = f"a restore needs PostgreSQL and a disk: run this on {' or '.join(databases)}"
+    raise RequestWrong(text, hint=f"ssh {login} {PROGRAM} restore --help")
+
+
+def copies_on(here: ClusterDir, report: Report) -> copies.Here:
+    """The real ones of a node whose files are here."""
+
+    def of(name: str) -> Copying:
+        server, room = postgres_config(here.config, name), here.locations(name).staging_dir
+        copy = Staging(server, room)
+        restoring = partial(_into, copy.scratch, here, name, report)
+        book = Book(room, (server.uid, server.gid))
+
+        def proxy(ready: Ready, port: int, at: int) -> Mapping[str, str]:
+            settings = settings_beside(here.config, server.host, port, at, room)
+            return {USERS: users_text(ready.secrets), SETTINGS: json.dumps(settings)}
+
+        ports = (server.port + 1, here.config.proxy.port + 1)
+        return Copying(server.host, *ports, proxy, restoring, copy, book, report)
+
+    return of

@@ -1,0 +1,50 @@
+"""Whether PostgreSQL would run here with what flightmode.toml says: `python -m` this file, NODE.
+
+It starts one with an empty database, beside the data and with the rights of the agent, and removes
+it.  Run before a server that others made is stopped: what only a start can tell is known by then.
+"""
+
+import asyncio
+import sys
+from dataclasses import replace
+
+from flightmode.daemon.factories import postgres_config
+from flightmode.errors import FlightmodeError
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.postgres import settings
+from flightmode.postgres.restore.server import Scratch
+from flightmode.postgres.settings import Changing, PostgresConfig
+from flightmode.postgres.system import commands, files
+from flightmode.postgres.system.run import run
+
+_MEMORY = ("huge_pages", "min_dynamic_shared_memory")
+"""The server of now holds it; whether there is enough was judged before."""
+
+
+async def rehearse(config: PostgresConfig) -> None:
+    """Raises PostgresError, with what PostgreSQL says; OSError: there is no room for it."""
+    parameters = tuple(each for each in config.parameters if each[0] not in _MEMORY)
+    scratch = Scratch(config, config.data_dir.with_name(f"{config.data_dir.name}.rehearsal"))
+    await scratch.make_room()
+    try:
+        password = scratch.room / "password"
+        files.write(config, password, "of nobody")
+        await run(config, commands.initdb(config, scratch.data_dir, password))
+        text = settings.conf(
+            replace(config, parameters=parameters), Changing(None, ()), settings.SLOT_KEEP_LEAST_MB
+        )
+        files.write(config, scratch.data_dir / "postgresql.conf", text)
+        await scratch.start()
+    finally:
+        await scratch.remove()
+
+
+def main() -> None:
+    try:
+        asyncio.run(rehearse(postgres_config(place(DEFAULT_CONFIG).config, sys.argv[1])))
+    except (FlightmodeError, OSError) as failure:
+        sys.exit(str(failure))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,1 @@
+"""A real cluster on the hosts of a lab."""

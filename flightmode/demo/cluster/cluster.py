@@ -1,0 +1,383 @@
+"""A cluster in a lab: its processes, its state in etcd, and how clients connect."""
+
+import asyncio
+import os
+import sys
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from types import MappingProxyType, TracebackType
+from typing import Self
+from urllib.parse import quote, urlencode
+
+from flightmode.config import Config, etcd_endpoints, parse, policy_of
+from flightmode.config.derive import locations_of
+from flightmode.config.etcd import etcd_argv, initial_cluster
+from flightmode.demo.cluster.files import Setup, give_away, node_user, write_files
+from flightmode.demo.cluster.names import APP, DATABASES, NODES
+from flightmode.demo.cluster.sd_notify import Hearing
+from flightmode.demo.lab.commands import run_beside
+from flightmode.demo.lab.cpu_priority import prefer
+from flightmode.demo.lab.port import Lab
+from flightmode.errors import RehearsalFailed, StoreError
+from flightmode.model.cluster import ClusterState, Mode
+from flightmode.model.member import Member
+from flightmode.model.policy import Policy
+from flightmode.model.server import Run
+from flightmode.pki import (
+    client_context,
+    read_secret,
+)
+from flightmode.store import codec, keys
+from flightmode.store.etcd import EtcdStore
+from flightmode.store.etcd_members import EtcdMembers
+
+_SETTLE_S = 60.0
+_POLL_S = 0.05
+_LAST_LINES = 12
+
+
+@dataclass(frozen=True, slots=True)
+class Picture:
+    """The cluster as its store tells it."""
+
+    state: ClusterState
+    members: dict[str, Member]
+
+    @property
+    def standby(self) -> str:
+        """The database node that does not lead."""
+        return next(name for name in DATABASES if name != self.state.leader)
+
+    @property
+    def whole(self) -> bool:
+        """The leader serves, and the other one is a streaming, promotable standby of it."""
+        leader, standby = self.members.get(self.state.leader), self.members.get(self.standby)
+        return (
+            self.state.mode is Mode.SYNC
+            and self.state.sync == (self.standby,)
+            and leader is not None
+            and leader.run is Run.PRIMARY
+            and leader.admits_clients
+            and leader.term == self.state.term
+            and standby is not None
+            and standby.run is Run.STANDBY
+            and standby.streaming
+            and standby.term == self.state.term
+        )
+
+
+class DemoCluster:
+    """Two database nodes and a witness in `lab`, with everything a real one has."""
+
+    def __init__(
+        self,
+        lab: Lab,
+        bin_dir: Path,
+        *,
+        timing: Mapping[str, float] = MappingProxyType({}),
+        guards: Mapping[str, float] = MappingProxyType({}),
+        parameters: Mapping[str, str] = MappingProxyType({}),
+        tls: bool = True,
+        backups: bool | str = False,
+        people: Mapping[str, str] = MappingProxyType({}),
+        alerts: Mapping[str, float | str] = MappingProxyType({}),
+        more: str = "",
+    ) -> None:
+        """Write the cluster's files; `Setup` explains the arguments."""
+        self.lab = lab
+        self.directory = lab.scratch / "cluster"
+        self._toml = self.directory / "flightmode.toml"
+        self._setup = Setup(bin_dir, timing, guards, parameters, tls, backups, people, alerts, more)
+        addresses = {name: host.address for name, host in lab.hosts.items()}
+        write_files(self.directory, addresses, self._setup)
+        self.config: Config = parse(self._toml.read_text(), base=self.directory)
+        self.policy: Policy = policy_of(self.config)
+        self._store = self._new_store()
+        self._processes: dict[tuple[str, str], asyncio.subprocess.Process] = {}
+
+    def _new_store(self) -> EtcdStore:
+        return EtcdStore(
+            etcd_endpoints(self.config),
+            client_context(self.directory / "operator", "client"),
+            clock=time.monotonic,
+        )
+
+    async def expect_new_etcd(self) -> None:
+        """All members have lost their data: to a client of the old ones, what the new ones say
+        would be an answer from the past."""
+        await self._store.close()
+        self._store = self._new_store()
+
+    # ---------------------------------------------------------------- files
+
+    def make_room(self, name: str, room: str) -> None:
+        """An empty directory for the node's `etcd` or `state`, when it has lost that."""
+        (self.directory / name / room).mkdir(mode=0o700, exist_ok=True)
+        give_away(self.directory / name / room)
+
+    def operator_toml(self) -> Path:
+        """A flightmode.toml for commands of a person, with the operator's certificate."""
+        text = self._toml.read_text().replace('"{node}/tls"', '"operator"')
+        path = self.directory / "operator.toml"
+        path.write_text(text.replace('"{node}/secrets"', '"operator/secrets"'))
+        return path
+
+    # ---------------------------------------------------------------- processes
+
+    async def start(self) -> None:
+        """Everything on every host; returns when the cluster is whole."""
+        await asyncio.gather(*(self.start_host(name, first=False) for name in NODES))
+        if APP in self.lab.hosts:
+            await self.start_proxy()
+        # Three preferred agents would stall all other processes while they load.
+        await self.until(lambda _: True, "the agents to begin", 3 * _SETTLE_S)
+        for name in NODES:
+            prefer(self.process(name, "agent").pid)
+        await self.until(lambda picture: picture.whole, "the cluster to come up", 3 * _SETTLE_S)
+
+    async def start_host(self, name: str, *, first: bool = True) -> None:
+        """What systemd would start at boot: etcd, the fence, the agent."""
+        await self.start_etcd(name)
+        if name in DATABASES:
+            await self.start_fence(name)
+        await self.start_agent(name, first=first)
+        if self._setup.people or (self._setup.backups and name in DATABASES):
+            await self.start_steward(name)
+
+    async def start_etcd(self, name: str) -> asyncio.subprocess.Process:
+        """The node's member of etcd alone, with the data it has."""
+        home, tls = self.directory / name, locations_of(self.config, name).tls_dir
+        argv = [*self._as_user(), *etcd_argv(self.config, name, home / "etcd", tls)]
+        argv.append(f"--initial-cluster={initial_cluster(self.config)}")
+        return await self._spawn(name, "etcd", argv, first=True)
+
+    async def start_fence(self, name: str) -> asyncio.subprocess.Process:
+        """The fence alone; it holds nothing until the agent asks it to."""
+        return await self._spawn(name, "fence", self._flightmode("fence", name))
+
+    async def start_agent(self, name: str, *, first: bool = True) -> asyncio.subprocess.Process:
+        """The agent alone, as after an upgrade of it.  `first`: it gets a processor first."""
+        argv = [*self._as_user(reads_all=True), *self._flightmode("agent", name)]
+        return await self._spawn(name, "agent", argv, first=first)
+
+    async def start_steward(self, name: str) -> asyncio.subprocess.Process:
+        """What makes backups, and calls people."""
+        argv = [*self._as_user(reads_all=True), *self._flightmode("steward", name)]
+        return await self._spawn(name, "steward", argv)
+
+    async def restart_agent(
+        self, name: str, on_start: Callable[[int], None] = lambda pid: None
+    ) -> asyncio.subprocess.Process:
+        """As a host does it for new settings: a stand-in does the agent's work meanwhile.
+
+        `on_start`: hears of each new process.  Raises RehearsalFailed.
+        """
+        old = self.process(name, "agent")
+        with Hearing(self.directory / name / "run" / "stand-in.sock") as systemd:
+            argv = [*self._as_user(reads_all=True), *self._flightmode("agent", name)]
+            environment = {"NOTIFY_SOCKET": str(systemd.path)}
+            what, argv = "stand-in", [*argv, "--stand-in"]
+            stand_in = await self._spawn(name, what, argv, first=True, env=environment)
+            on_start(stand_in.pid)
+            await systemd.hears("READY=1", _SETTLE_S)
+        old.terminate()
+        await old.wait()
+        new = await self.start_agent(name)
+        on_start(new.pid)
+        try:
+            async with asyncio.timeout(_SETTLE_S):
+                await stand_in.wait()
+        except TimeoutError:
+            raise RehearsalFailed(f"the new agent of {name} did not start") from None
+        return new
+
+    async def start_proxy(self, *, take_over: bool = False) -> asyncio.subprocess.Process:
+        """The proxy on the application's host, also in the place of the one that runs."""
+        what = [sys.executable, "-m", "flightmode.cli.main", "proxy"]
+        toml = ["--config", str(self.directory / "app.toml")]
+        toml += ["--take-over"] if take_over else []
+        return await self._spawn(APP, "proxy", [*self._as_user(reads_all=True), *what, *toml])
+
+    async def power_on(self, name: str) -> None:
+        """The host is back: its cable, and what starts at boot."""
+        await self.lab.power_on(name)
+        await self.start_host(name)
+
+    async def _spawn(
+        self,
+        name: str,
+        what: str,
+        argv: list[str],
+        *,
+        first: bool = False,
+        env: Mapping[str, str] | None = None,
+    ) -> asyncio.subprocess.Process:
+        log = self.directory / name / f"{what}.log"
+        process = await self.lab.spawn(name, argv, log=log, env=env)
+        if first:
+            prefer(process.pid)
+        self._processes[name, what] = process
+        return process
+
+    def process(self, name: str, what: str) -> asyncio.subprocess.Process:
+        """The `agent`, `fence` or `etcd` that was last started on a node."""
+        return self._processes[name, what]
+
+    def _flightmode(self, verb: str, node: str) -> list[str]:
+        options = ["--config", str(self._toml), "--node", node]
+        return [sys.executable, "-m", "flightmode.cli.main", verb, *options]
+
+    def _as_user(self, *, reads_all: bool = False) -> list[str]:
+        """Argv that gives up root.  An agent may read all files: the checkout may be root's own."""
+        if os.geteuid() != 0:
+            return []
+        user = node_user()
+        argv = ["setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups"]
+        if reads_all:
+            argv += ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
+        return argv
+
+    # ---------------------------------------------------------------- what it says
+
+    async def picture(self) -> Picture | None:
+        """The state and the members now; None when there is no state yet, or no answer."""
+        prefix = keys.prefix("demo")
+        try:
+            snapshot = await self._store.read(prefix)
+        except StoreError:
+            return None
+        entry = snapshot.entries.get(keys.state("demo"))
+        if entry is None:
+            return None
+        members = (
+            codec.load(Member, record.value)
+            for key, record in snapshot.entries.items()
+            if keys.node_of("demo", key) is not None
+        )
+        return Picture(codec.load(ClusterState, entry.value), {m.name: m for m in members})
+
+    async def until(
+        self, holds: Callable[[Picture], bool], what: str, within_s: float = _SETTLE_S
+    ) -> Picture:
+        """Wait until the picture is as wanted.  Raises RehearsalFailed with what it is instead."""
+        until_s = time.monotonic() + within_s
+        picture: Picture | None = None
+        while time.monotonic() < until_s:
+            picture = await self.picture() or picture
+            if picture is not None and holds(picture):
+                return picture
+            await asyncio.sleep(_POLL_S)
+        text = f"waited {within_s:.0f} s for {what}; {_told(picture)}"
+        failed = RehearsalFailed(text, hint="flightmode demo --keep")
+        for name in NODES:
+            failed.add_note(self._last_words(name))
+        raise failed
+
+    def _last_words(self, name: str) -> str:
+        """The end of the node's logs, for whoever looks into a failure."""
+        ends = []
+        for log in (self.directory / name / "agent.log", self.directory / name / "etcd.log"):
+            lines = log.read_text(errors="replace").splitlines() if log.exists() else []
+            ends += [f"--- {name}: {log.stem}", *lines[-_LAST_LINES:]]
+        return "\n".join(ends)
+
+    async def make_database(self) -> None:
+        """The application's own database, made as a person would: locally, as the superuser."""
+        picture = await self.until(lambda picture: picture.whole, "a healthy cluster")
+        await self.as_superuser(picture.state.leader, "CREATE DATABASE ledger OWNER app")
+
+    async def as_superuser(self, name: str, *statements: str) -> None:
+        """What a person types into psql on that node.  Raises RehearsalFailed."""
+        where = locations_of(self.config, name).socket_dir
+        psql = [str(self.postgres_binary.with_name("psql")), f"--host={where}", "--no-psqlrc"]
+        who = ["--username=postgres", "--dbname=postgres", "--set=ON_ERROR_STOP=1"]
+        said = [f"--command={each}" for each in statements]
+        await run_beside([*self._as_user(), *psql, *who, *said])
+
+    def conninfo(self, host: str) -> str:
+        """How a client reaches the Postgres of one node, as the application's user."""
+        settings = self.config.nodes[host]
+        ca = self.directory / "operator" / "ca.crt"
+        ssl = f"verify-full sslrootcert={ca}" if self._setup.tls else "disable"
+        return (
+            f"host={settings.host} port={settings.postgres_port} dbname=ledger user=app "
+            f"password={self._app_password} sslmode={ssl}"
+        )
+
+    def local(self, host: str) -> str:
+        """How a client on a node itself reaches its Postgres: by the socket, without a network."""
+        where = locations_of(self.config, host).socket_dir
+        port = self.config.nodes[host].postgres_port
+        return f"host={where} port={port} dbname=ledger user=app password={self._app_password}"
+
+    def proxied(self) -> str:
+        """How a client reaches the proxy, on the socket beside it."""
+        where = f"host={self.directory / APP / 'run'} port={self.config.proxy.port}"
+        return f"{where} dbname=ledger user=app password={self._app_password}"
+
+    def proxied_url(self) -> str:
+        """The same as a URL, as programs are configured."""
+        where = urlencode(
+            {"host": str(self.directory / APP / "run"), "port": self.config.proxy.port}
+        )
+        return f"postgresql://app:{quote(self._app_password)}@/ledger?{where}"
+
+    @property
+    def _app_password(self) -> str:
+        return read_secret(self.directory / "secrets", "app")
+
+    def postmaster(self, name: str) -> int:
+        """The pid of the node's postmaster, from the file it keeps.  Raises RehearsalFailed."""
+        path = locations_of(self.config, name).data_dir / "postmaster.pid"
+        pid = int(path.read_text().splitlines()[0])
+        if not os.path.samefile(f"/proc/{pid}/exe", self.postgres_binary):
+            raise RehearsalFailed(f"process {pid} of {path} is not PostgreSQL")
+        return pid
+
+    def postmaster_or_none(self, name: str) -> int | None:
+        """The same, None when there is none any more, or its disk is dead and can't tell."""
+        try:
+            return self.postmaster(name)
+        except OSError:
+            return None
+
+    @property
+    def etcd(self) -> EtcdMembers:
+        """The members of etcd, as a person with the operator's certificate manages them."""
+        return self._store.members
+
+    @property
+    def postgres_binary(self) -> Path:
+        bin_dir = self.config.postgres.bin_dir
+        assert bin_dir is not None
+        return bin_dir / "postgres"
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Let go of the store; the lab ends the processes."""
+        await self._store.close()
+
+
+def _told(picture: Picture | None) -> str:
+    """What the cluster says of itself, for a message."""
+    if picture is None:
+        return "etcd shows no state"
+    state = picture.state
+    members = "; ".join(
+        f"{m.name}: {m.run}{' streaming' if m.streaming else ''}"
+        f"{f', job {m.job}' if m.job else ''}{f', {m.problem}' if m.problem else ''}"
+        for m in picture.members.values()
+    )
+    return f"term {state.term}, leader {state.leader}, {state.mode} {state.sync}; {members}"

@@ -1,0 +1,71 @@
+"""Somebody drops a table, and it comes back: what no standby helps against."""
+
+import asyncio
+import json
+import sys
+import time
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any, Final
+
+import psycopg
+
+from flightmode.agent.clock import Clock
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.lab.commands import run
+from flightmode.errors import RehearsalFailed
+
+ROWS: Final = 50_000
+_BACKED_UP_S: Final = 100.0
+"""Allows for one retry: a steward waits a minute after a backup has failed."""
+_RESTORED_S: Final = 120.0
+
+
+@dataclass(frozen=True, slots=True)
+class Brought:
+    """How the table came back."""
+
+    rows: int
+    took_s: float
+
+    @property
+    def whole(self) -> bool:
+        return self.rows == ROWS
+
+
+async def drop_and_restore(cluster: DemoCluster, clock: Clock) -> Brought:
+    """On the cluster that serves its clients meanwhile.  Raises RehearsalFailed."""
+    picture = await cluster.until(lambda p: p.whole, "a healthy cluster")
+    leader = picture.state.leader
+    await _backed_up(cluster, leader)
+    make = f"CREATE TABLE invoice AS SELECT n, md5(n::text) FROM generate_series(1, {ROWS}) AS n"
+    await _sql(cluster, leader, make)
+    before = datetime.now(UTC).isoformat()
+    await _sql(cluster, leader, "DROP TABLE invoice")
+    began_s = clock.now_s()
+    words = ("restore", "--node", leader, "--at", before, "--table", "invoice")
+    (table,) = (await _flightmode(cluster, *words))["tables"]
+    return Brought(int(table["rows"]), clock.now_s() - began_s)
+
+
+async def _backed_up(cluster: DemoCluster, leader: str) -> None:
+    """The first backup is made while the cluster is young, and failures may have cut it off."""
+    until_s = time.monotonic() + _BACKED_UP_S
+    while (await _flightmode(cluster, "status"))["backups"]["newest_wall_s"] is None:
+        if time.monotonic() > until_s:
+            text = f"there was no backup after {_BACKED_UP_S:.0f} s; see {leader}/steward.log"
+            raise RehearsalFailed(text, hint="flightmode demo --keep")
+        await asyncio.sleep(0.5)
+
+
+async def _flightmode(cluster: DemoCluster, *words: str) -> Any:
+    """What a person would type, and its answer."""
+    toml = str(cluster.operator_toml())
+    argv = [sys.executable, "-m", "flightmode.cli.main", *words, "--json", "--config", toml]
+    return json.loads(await asyncio.to_thread(run, argv, within_s=_RESTORED_S))
+
+
+async def _sql(cluster: DemoCluster, node: str, query: str) -> None:
+    where = cluster.conninfo(node)
+    async with await psycopg.AsyncConnection.connect(where, autocommit=True) as link:
+        await link.execute(query.encode())

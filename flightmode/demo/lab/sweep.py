@@ -1,0 +1,58 @@
+"""Removing what dead runs left behind; living runs and kept ones stay as they are.
+
+A run of a kind that is not known here belongs to another program, which sweeps it itself.
+
+`python -m flightmode.demo.lab.sweep` removes kept ones too: whoever types it means it.
+"""
+
+import sys
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
+
+from flightmode.demo.lab import loopback, namespaces
+from flightmode.demo.lab.run_record import Record, records
+from flightmode.errors import RequestWrong
+
+Kinds = Mapping[str, Callable[[Record], None]]
+"""How a run of each kind is removed."""
+
+TEAR_DOWN: Kinds = MappingProxyType(
+    {"namespaces": namespaces.tear_down, "loopback": loopback.tear_down}
+)
+
+
+def dead_runs(*, kept_too: bool = False, kinds: Kinds = TEAR_DOWN) -> list[Record]:
+    """The runs of those kinds whose process is gone."""
+    return [
+        record
+        for record in records()
+        if record.kind in kinds and record.dead and (kept_too or not record.kept)
+    ]
+
+
+def sweep(
+    *, kept_too: bool = False, only: str | None = None, kinds: Kinds = TEAR_DOWN
+) -> list[Record]:
+    """Remove the dead runs of those kinds, or `only` the one of that name, and return them.
+
+    May be repeated.
+    """
+    dead = dead_runs(kept_too=kept_too, kinds=kinds)
+    if only is not None:
+        dead = [record for record in dead if record.run_id == only]
+    for record in dead:
+        kinds[record.kind](record)
+    return dead
+
+
+def remove_run(name: str) -> None:
+    """Remove the run of that name, kept or not.  Raises RequestWrong: this user has left none."""
+    if not sweep(kept_too=True, only=name):
+        left = ", ".join(each.run_id for each in dead_runs(kept_too=True)) or "none"
+        text = f"this user has left no demo {name} here; there are: {left}"
+        raise RequestWrong(text, hint="flightmode demo --help")
+
+
+if __name__ == "__main__":
+    for gone in sweep(kept_too=True):
+        sys.stderr.write(f"removed what run {gone.run_id} had left\n")

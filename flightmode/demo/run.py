@@ -1,0 +1,177 @@
+"""`flightmode demo`: three nodes on this machine, rehearsed failures, and the ledger at the end."""
+
+import asyncio
+import os
+import shutil
+import signal
+import sys
+from collections.abc import Awaitable
+from dataclasses import dataclass
+from pathlib import Path
+
+from rich.console import Console
+
+from flightmode.agent.clock import SystemClock
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import APP, NODES
+from flightmode.demo.dropped_table import drop_and_restore
+from flightmode.demo.failures import (
+    KILL,
+    PARTITION,
+    POWER,
+    SWITCHOVER,
+    Rehearsal,
+    Stage,
+    rehearse,
+)
+from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.demo.lab.port import Lab
+from flightmode.demo.lab.run_record import records
+from flightmode.demo.lab.sweep import sweep
+from flightmode.demo.live_view import LivePicture, tell
+from flightmode.demo.load.ledger import check
+from flightmode.demo.load.proxied import Application
+from flightmode.demo.report import show
+from flightmode.errors import ProgramMissing, RehearsalFailed
+
+CLIENTS = 16
+HOSTS = (*NODES, APP)
+_INTERRUPTED = 130
+LONGEST_S = 300.0
+"""It takes about two minutes; a slow machine gets more, and nobody waits for ever."""
+_PAPER = 150
+"""Columns, when the output is not a terminal."""
+_DEBIANS = Path("/usr/lib/postgresql")
+
+_TIMING = {"settle_s": 5.0}
+"""All nodes and clients share one machine: if it is busy, half a second is too short."""
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """How a person wants it."""
+
+    bin_dir: Path
+    """Where PostgreSQL's programs are."""
+    clients: int = CLIENTS
+    longest_s: float = LONGEST_S
+    keep: bool = False
+    namespaces: bool = True
+    typed: str = "flightmode"
+    """How this person calls Flightmode."""
+
+
+def run(wanted: Wanted) -> int:
+    """Play it, and return its exit status.  Raises ProgramMissing."""
+    _check_programs(wanted.bin_dir)
+    console = Console() if sys.stdout.isatty() else Console(width=_PAPER)
+    for each in sweep():
+        console.print(f"removed what an earlier run left: {each.run_id}")
+    missing = NamespaceLab.missing() if wanted.namespaces else "not wanted"
+    lab: Lab = NamespaceLab(HOSTS) if missing is None else LoopbackLab(HOSTS)
+    if missing is not None:
+        console.print(f"on loopback, without the partition rehearsal ({missing})")
+    try:
+        return asyncio.run(_interruptible(lab, console, wanted))
+    except (KeyboardInterrupt, asyncio.CancelledError):
+        console.print("interrupted" if wanted.keep else "interrupted; everything was removed")
+        return _INTERRUPTED
+    except RehearsalFailed as error:
+        tell(console, f"[red]{error}[/red]\n  hint: {error.hint_text}")
+        return 1
+
+
+def newest_postgres() -> Path:
+    """Where Debian puts the programs of PostgreSQL: of the newest version that is installed."""
+    found = [each for each in _DEBIANS.glob("*/bin/postgres") if each.parts[-3].isdecimal()]
+    newest = max(found, key=lambda each: int(each.parts[-3]), default=_DEBIANS / "15/bin/postgres")
+    return newest.parent
+
+
+def _check_programs(bin_dir: Path) -> None:
+    """Raises ProgramMissing, with the command that installs all of it."""
+    packages = {
+        "postgresql": (bin_dir / "postgres").exists(),
+        "etcd-server": shutil.which("etcd") is not None,
+        "pgbackrest": shutil.which("pgbackrest") is not None,
+    }
+    missing = " ".join(name for name, there in packages.items() if not there)
+    if missing:
+        text = f"the demo needs programs that are not installed: {missing}"
+        raise ProgramMissing(text, hint=f"apt-get install {missing}")
+
+
+async def _interruptible(lab: Lab, console: Console, wanted: Wanted) -> int:
+    """Ctrl-C, SIGTERM and a closed terminal: everything is taken down on the way out."""
+    task = asyncio.current_task()
+    assert task is not None
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        loop.add_signal_handler(number, task.cancel)
+    async with lab:
+        if wanted.keep:
+            lab.keep()
+        try:
+            kept_promises = await in_time(wanted.longest_s, _demo(lab, console, wanted))
+        finally:
+            # Also when it was interrupted or has failed: then it is looked into.
+            if wanted.keep:
+                _tell_kept(console, lab, wanted.typed)
+    return 0 if kept_promises else 1
+
+
+async def in_time(longest_s: float, playing: Awaitable[bool]) -> bool:
+    """What it says.  Raises RehearsalFailed when it takes longer."""
+    try:
+        async with asyncio.timeout(longest_s) as bound:
+            return await playing
+    except Exception as error:
+        if not bound.expired():
+            raise
+        # Whatever was being started then may end in an error of its own.
+        text = f"the demo did not end within {longest_s:g} s"
+        raise RehearsalFailed(text, hint="flightmode demo --keep") from error
+
+
+async def _demo(lab: Lab, console: Console, wanted: Wanted) -> bool:
+    clock = SystemClock()
+    async with (
+        DemoCluster(lab, wanted.bin_dir, backups=True, timing=_TIMING) as cluster,
+        LivePicture(console, clock) as picture,
+    ):
+        cluster.operator_toml()
+        picture.say(f"starting three nodes; their files are in {cluster.directory}")
+        await cluster.start()
+        await cluster.make_database()
+        picture.say(f"{wanted.clients} clients write through the proxy beside them")
+        async with Application(cluster.proxied(), writers=wanted.clients, clock=clock) as workload:
+            await workload.prepare()
+            workload.start()
+            picture.watch(cluster, workload)
+            stage = Stage(cluster, workload, clock, picture.say)
+            results = [await rehearse(each, stage) for each in _programme(lab)]
+            picture.say("somebody drops a table")
+            brought = await drop_and_restore(cluster, clock)
+            await workload.stop()
+            picture.say("counting the ledger")
+            verdict = check(
+                workload.history, await workload.rows(), imbalance=await workload.imbalance()
+            )
+    show(console, results, verdict, brought)
+    promised = all(each.errors is None or each.errors.as_promised for each in results)
+    return verdict.sound and promised and brought.whole
+
+
+def _tell_kept(console: Console, lab: Lab, typed: str) -> None:
+    toml = lab.scratch / "cluster" / "operator.toml"
+    (run_id,) = [record.run_id for record in records() if record.scratch == lab.scratch]
+    # What root made through sudo is root's.
+    sudo = "sudo " if "SUDO_USER" in os.environ else ""
+    tell(console, f"kept: {typed} status --config {toml}")
+    tell(console, f"remove it, and nothing else: {sudo}{typed} demo --remove {run_id}")
+
+
+def _programme(lab: Lab) -> list[Rehearsal]:
+    all_of_them = [SWITCHOVER, KILL, POWER, PARTITION]
+    return [each for each in all_of_them if lab.partitions or each is not PARTITION]

@@ -1,0 +1,192 @@
+"""Heartbeats over UDP and TCP: sent five times a second to every other node.
+
+One port carries both.  On TCP the sender connects, and a connection that stands still is
+given up within a second: it must not deliver old news after a partition.
+"""
+
+import asyncio
+import itertools
+import socket
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Final
+
+import structlog
+
+from flightmode.heartbeat.datagram import Beat, Gate, decode, encode
+from flightmode.heartbeat.ears import Channel, Ears
+from flightmode.heartbeat.links import STUCK_S, Speaking
+from flightmode.heartbeat.mailbox import Mailbox
+from flightmode.heartbeat.port import Leases
+from flightmode.heartbeat.promise import Promises
+from flightmode.model.heartbeat import Listening
+from flightmode.model.member import Node, NodeKind
+
+_log = structlog.get_logger("pulse")
+
+TICK_S: Final = 0.1
+_BEAT_TICKS: Final = 2
+BEAT_S: Final = _BEAT_TICKS * TICK_S
+_AGAIN_S: Final = 0.2
+_OPEN_AGAIN_S: Final = 5.0
+_RESOLVE_S: Final = 30.0
+_UDP: Final = (Channel.AGENT_UDP, Channel.FENCE)
+_TCP: Final = (Channel.AGENT_TCP,)
+
+Address = tuple[str, int]
+
+
+class NetworkPulse:
+    """The real one."""
+
+    def __init__(
+        self, me: Node, nodes: tuple[Node, ...], key: bytes, now_s: Callable[[], float]
+    ) -> None:
+        """`key`: the cluster's; `now_s`: CLOCK_BOOTTIME in seconds."""
+        self._me = me
+        self._peers = tuple(node for node in nodes if node.name != me.name)
+        self._key = key
+        self._now_s = now_s
+        self._started_s = now_s()
+        self._sequence = 0
+        databases = {node.name for node in self._peers if node.kind is NodeKind.DATABASE}
+        self._ears = Ears(databases)
+        self._gate = Gate(databases)
+        self._promises = Promises(me.name, key, self._gate, self._started_s)
+        self._leases: Leases | None = None
+        self._mailbox: Mailbox | None = None
+        self._addresses: Mapping[str, Address] = {}
+        self._links: dict[str, Speaking] = {}
+        self._deaf: str | None = "not listening for heartbeats yet"
+
+    @property
+    def targets(self) -> tuple[str, ...]:
+        return tuple(
+            f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+            for host, port in self._addresses.values()
+        )
+
+    def listening(self) -> Listening:
+        return self._ears.listening(self._now_s(), self._deaf)
+
+    async def run(self, leases: Leases) -> None:
+        self._leases = leases
+        while True:
+            try:
+                await self._once()
+            except* OSError as failures:
+                failure = failures.exceptions[0]
+                self._deaf = f"can't listen for heartbeats: {failure}"
+                _log.warning("no heartbeats", why=str(failure))
+            except* Exception as failures:
+                # A bug in what only informs must not end the agent, whose renewals keep a primary.
+                self._deaf = f"FM699: can't listen for heartbeats: {failures.exceptions[0]!r}"
+                _log.exception("heartbeats failed unexpectedly")
+            finally:
+                self._ears.stopped()
+            await asyncio.sleep(_OPEN_AGAIN_S)
+
+    async def _once(self) -> None:
+        """Until cancelled, or the port is lost."""
+        where = (self._me.host, self._me.heartbeat_port)
+        self._mailbox = Mailbox(where, self._take_datagram, self._take_line, self._now_s)
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                self._deaf = None
+                tasks.create_task(self._tick(self._mailbox))
+                tasks.create_task(self._resolve())
+                if self._me.kind is NodeKind.DATABASE:
+                    for peer in self._peers:
+                        tasks.create_task(self._speak_to(peer))
+        finally:
+            self._mailbox.close()
+            self._mailbox = None
+
+    async def _tick(self, mailbox: Mailbox) -> None:
+        """Hear, and every second time speak: in one go, since to be woken costs the most."""
+        for turn in itertools.count():
+            mailbox.empty()
+            self._ears.tick(self._now_s())
+            if self._me.kind is NodeKind.DATABASE and turn % _BEAT_TICKS == 0:
+                self._speak_to_all(mailbox)
+            await asyncio.sleep(TICK_S)
+
+    # ------------------------------------------------------------------ sending
+
+    async def _resolve(self) -> None:
+        """Names become addresses beforehand: nobody waits for DNS in a bad moment."""
+        while True:
+            found: dict[str, Address] = dict(self._addresses)
+            for peer in self._peers:
+                with suppress(OSError):
+                    found[peer.name] = await _address(peer)
+            self._addresses = found
+            whole = len(found) == len(self._peers)
+            await asyncio.sleep(_RESOLVE_S if whole else 1.0)
+
+    def _beat(self, channel: Channel) -> bytes:
+        self._sequence += 1
+        return encode(Beat(self._me.name, channel, self._started_s, self._sequence), self._key)
+
+    def _speak_to_all(self, mailbox: Mailbox) -> None:
+        assert self._leases is not None
+        datagram, line = self._beat(Channel.AGENT_UDP), self._beat(Channel.AGENT_TCP) + b"\n"
+        for address in self._addresses.values():
+            mailbox.send(datagram, address)
+        for link in self._links.values():
+            link.say(line)
+        for node, question in self._promises.questions(self._leases, self._now_s()).items():
+            if node in self._addresses:
+                mailbox.send(question, self._addresses[node])
+
+    async def _speak_to(self, peer: Node) -> None:
+        while True:
+            address = self._addresses.get(peer.name)
+            if address is not None:
+                with suppress(OSError, TimeoutError):
+                    await self._speak(peer.name, address)
+            await asyncio.sleep(_AGAIN_S)
+
+    async def _speak(self, peer: str, address: Address) -> None:
+        """Over one connection, until it breaks or stands still."""
+        loop = asyncio.get_running_loop()
+        async with asyncio.timeout(STUCK_S):
+            _, link = await loop.create_connection(Speaking, *address)
+        self._links[peer] = link
+        try:
+            await link.lost.wait()
+        finally:
+            del self._links[peer]
+            link.drop()
+
+    # ------------------------------------------------------------------ hearing
+
+    def _take_line(self, line: bytes, heard_s: float) -> bool:
+        """Over TCP only heartbeats come."""
+        return self._take(line, heard_s, _TCP)
+
+    def _take_datagram(self, datagram: bytes, heard_s: float) -> bool:
+        """A heartbeat, or a word about a lease; of anybody."""
+        if self._take(datagram, heard_s, _UDP):
+            return True
+        answer = None if self._leases is None else self._promises.take(datagram, self._leases)
+        address = None if answer is None else self._addresses.get(answer[0])
+        if answer is not None and address is not None and self._mailbox is not None:
+            self._mailbox.send(answer[1], address)
+        return answer is not None
+
+    def _take(self, said: bytes, heard_s: float, channels: tuple[Channel, ...]) -> bool:
+        """False: it is no heartbeat of ours."""
+        beat = decode(said, self._key)
+        if beat is None or beat.channel not in channels:
+            return False
+        if self._gate.admits(beat.node, beat.channel.value, beat.started_s, beat.sequence):
+            self._ears.hear(beat.node, beat.channel, heard_s)
+        return True
+
+
+async def _address(node: Node) -> Address:
+    loop = asyncio.get_running_loop()
+    found = await loop.getaddrinfo(node.host, node.heartbeat_port, type=socket.SOCK_DGRAM)
+    host, port = found[0][4][:2]
+    return str(host), int(port)

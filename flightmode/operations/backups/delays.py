@@ -1,0 +1,98 @@
+"""Why a backup or a rehearsal has not started, when to report that, and when to give up.
+
+All of it is read from answers of GET /backups.  A node of an earlier version says less, and nothing
+is concluded from what it leaves out.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from flightmode.errors import FlightmodeError, RequestUnfinished
+from flightmode.operations.local.progress import Report
+
+_SILENT_S: Final = 20.0
+"""A steward renews its duty within 15 s."""
+_BEGINS_S: Final = 45.0
+"""A steward looks for requests every 15 s."""
+_POINTLESS_S: Final = 60.0
+"""Longer than a failover, the restart of a steward, or the passing of a duty to another node."""
+
+_STEWARD: Final = "systemctl status flightmode-steward"
+_STORAGE: Final = "flightmode check"
+
+
+@dataclass(frozen=True, slots=True)
+class Obstacle:
+    """Something that a request waits for."""
+
+    key: str
+    """The same for as long as it is the same obstacle."""
+    text: str
+    hint: str
+    tell_s: float = 0.0
+    """How long it lasts before the person hears of it."""
+    ends: bool = True
+    """Whether waiting is pointless once it has lasted a minute."""
+
+
+def of_backup(found: Mapping[str, Any]) -> Iterator[Obstacle]:
+    """What a request for a backup waits for."""
+    yield from _silence(found.get("backup_duty"), "backups on the primary's machine")
+    if found.get("hindrance") is not None:
+        yield _storage(found["hindrance"], found)
+    elif found["running"] is None:
+        yield Obstacle("idle", "the backup has not started", "flightmode status", _BEGINS_S, False)
+
+
+def of_rehearsal(found: Mapping[str, Any]) -> Iterator[Obstacle]:
+    """The same for a rehearsal.  One that can begin finds a problem of the storage by itself."""
+    yield from _silence(found.get("rehearsal_duty"), "rehearsals on a standby's machine")
+    if any(each["ended_wall_s"] < (found["newest_wall_s"] or 0) for each in found["backups"]):
+        return
+    text = "nothing can be restored yet, so the rehearsal waits for the first backup"
+    yield Obstacle("first", text, "flightmode backup list", ends=False)
+    yield from _silence(found.get("backup_duty"), "backups on the primary's machine")
+    if found["problem"] is not None:
+        yield _storage(found["problem"], found)
+
+
+def of_silence(failure: FlightmodeError) -> Iterator[Obstacle]:
+    """No node has answered."""
+    yield Obstacle("nobody", failure.message, failure.hint_text)
+
+
+def _silence(duty: Mapping[str, Any] | None, work: str) -> Iterator[Obstacle]:
+    """Each sign of life makes it a new obstacle, so no two clocks are compared."""
+    if duty is not None:
+        key = f"{work} {duty['sign_of_life']}"
+        yield Obstacle(key, f"no steward runs {work}", _STEWARD, _SILENT_S)
+
+
+def _storage(problem: str, found: Mapping[str, Any]) -> Obstacle:
+    """A backup that runs may still come to its end."""
+    text = f"the backups have a problem: {problem}"
+    return Obstacle("storage", text, _STORAGE, ends=found["running"] is None)
+
+
+class Watch:
+    """Tells of each obstacle once, and ends the waiting when one stays."""
+
+    def __init__(self, report: Report) -> None:
+        self._report = report
+        self._since_s: dict[str, float] = {}
+        self._told = set[str]()
+
+    def look(self, obstacles: Iterable[Obstacle], now_s: float) -> None:
+        """With all that there are now.  Raises RequestUnfinished."""
+        there = {each.key: each for each in obstacles}
+        self._since_s = {key: self._since_s.get(key, now_s) for key in there}
+        self._told &= there.keys()
+        for key, each in there.items():
+            lasts_s = now_s - self._since_s[key]
+            if each.ends and lasts_s >= _POINTLESS_S:
+                text = f"{each.text}\nThe request stays open, and will run once this is fixed."
+                raise RequestUnfinished(text, hint=each.hint)
+            if lasts_s >= each.tell_s and key not in self._told:
+                self._told.add(key)
+                self._report(f"waiting: {each.text}\n  to see more: {each.hint}")

@@ -1,0 +1,220 @@
+"""Restore the whole cluster to an earlier moment (S11).
+
+The data of that moment are brought up beside the primary, which serves meanwhile.  Then there is a
+pause, and in it:
+
+1. PostgreSQL is stopped.
+2. One swap begins a new term with this node alone, and passes over all others: whoever holds the
+   history of before is not promotable any more, and comes back by a copy, never by streaming.
+3. The two data directories change places at once.
+
+Cut off before 2 the cluster goes on as it was, by a failover if need be.  Cut off after it, this
+node serves whatever is in its data directory, and nobody else can: never two histories.
+"""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final, Protocol, TypeVar
+
+from flightmode.errors import (
+    FlightmodeError,
+    MomentUnreachable,
+    RequestRefused,
+    RequestUnfinished,
+    RequestWrong,
+    StoreUnknown,
+)
+from flightmode.model.cluster import ClusterState, HistoryEntry, Mode
+from flightmode.operations.backups.restore import Restoring
+from flightmode.operations.local.progress import Report
+from flightmode.store import codec, keys
+from flightmode.store.port import Compare, Put, Store
+
+T = TypeVar("T")
+
+PAUSE_S: Final = 90.0
+"""Longer than all of it takes.  Whoever cuts it off has writes stand still for so long at most."""
+_ETCD_S: Final = 20.0
+_POLL_S: Final = 0.1
+
+
+class Asks(Protocol):
+    """What is asked of the cluster, as a person would."""
+
+    async def pause(self, for_s: float) -> None: ...
+
+    async def resume(self) -> None: ...
+
+    async def serves(self, term: int) -> None:
+        """Wait until this node takes writes in that term, or a later one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """The state in etcd, which this node leads, and the one swap that a person makes there."""
+
+    me: str
+    cluster: str
+    databases: tuple[str, ...]
+    store: Store
+
+    async def now(self) -> tuple[ClusterState, int]:
+        """The state, and its revision.  Raises StoreError, RequestWrong."""
+        key = keys.state(self.cluster)
+        entry = (await self.store.read(key)).entries.get(key)
+        if entry is None:
+            raise RequestWrong("there is no cluster yet", hint="flightmode status")
+        return codec.load(ClusterState, entry.value), entry.mod_revision
+
+    async def check(self, term: int) -> tuple[ClusterState, int]:
+        """The same, in a pause in which this node leads that term.  Raises RequestRefused."""
+        state, revision = await self.now()
+        if (state.term, state.leader) != (term, self.me) or state.pause is None:
+            text = f"{state.leader} now leads term {state.term}: nothing was changed, try again"
+            raise RequestRefused(text, hint="flightmode status")
+        return state, revision
+
+    async def begin(self, after: int, wall_s: float) -> int:
+        """The term after that one, with the data of that moment.
+
+        The leader renews all the while, so a swap may lose: it is tried again.  Raises
+        RequestUnfinished: etcd does not say what came of it.
+        """
+        until_s = time.monotonic() + _ETCD_S
+        anew: ClusterState | None = None
+        while time.monotonic() < until_s:
+            try:
+                state, _ = await self.now()
+                if anew is not None and (state.term, state.reason) == (anew.term, anew.reason):
+                    return state.term
+                state, revision = await self.check(after)
+                anew = begun_anew(state, self.databases, wall_s, time.time())
+                puts = (Put(keys.state(self.cluster), codec.dump(anew)), self._entry(anew))
+                compare = Compare(keys.state(self.cluster), revision)
+                if (await self.store.commit((compare,), puts)).succeeded:
+                    return anew.term
+            except StoreUnknown:
+                # Carried out or not: the next read tells, for each renewal ends the doubt.
+                await asyncio.sleep(_POLL_S)
+        raise RequestUnfinished("etcd does not answer: PostgreSQL restarts with its data unchanged")
+
+    def _entry(self, state: ClusterState) -> Put:
+        history = HistoryEntry(
+            state.term, state.leader, state.leader, state.reason, state.since_wall_s, None
+        )
+        return Put(keys.history(self.cluster, state.term), codec.dump(history))
+
+
+@dataclass(frozen=True, slots=True)
+class GoingBack:
+    """Run on the machine of the primary.  Raises what `Restoring` does, besides what it says."""
+
+    terms: Terms
+    restoring: Restoring
+    asks: Asks
+    stop: Callable[[int], Awaitable[None]]
+    """Ends this node's PostgreSQL, which leads that term."""
+    report: Report
+
+    async def check(self) -> ClusterState:
+        """Before anything is done.  Raises RequestWrong, DataInTheWay."""
+        self.restoring.scratch.check_can_replace()
+        state, _ = await self.terms.now()
+        if state.leader != self.terms.me:
+            text = f"{state.leader} is the leader: run the in-place restore on its machine"
+            raise RequestWrong(text, hint="flightmode status")
+        if state.pause is not None:
+            raise RequestWrong("the cluster is paused", hint="flightmode resume")
+        return state
+
+    async def go(self, wall_s: float) -> Path:
+        """Where the data of before are kept on this machine."""
+        began = await self.check()
+        scratch = self.restoring.scratch
+        try:
+            await self.restoring.bring_up(wall_s)
+            await self._check_timeline()
+            await scratch.settle()
+            kept, term = await to_its_end(self._replace(began.term, wall_s), self.report)
+        finally:
+            await scratch.remove()
+        await self.asks.serves(term)
+        return kept
+
+    async def _check_timeline(self) -> None:
+        """Two histories of one number could not be told apart.  Raises MomentUnreachable."""
+        ours = await self.restoring.server.written()
+        restored = await self.restoring.scratch.written()
+        if ours is None or restored.history.timeline <= ours.history.timeline:
+            text = (
+                "another node has been the leader in the meantime: nothing was changed, try again"
+            )
+            raise MomentUnreachable(text, hint="flightmode status")
+
+    async def _replace(self, before: int, wall_s: float) -> tuple[Path, int]:
+        """In the term `before`; where the data of before are, and the term that begins."""
+        self.report("restarting PostgreSQL with the restored data")
+        await self.asks.pause(PAUSE_S)
+        try:
+            await self.terms.check(before)
+            await self.stop(before)
+            term = await self.terms.begin(before, wall_s)
+            kept = await asyncio.to_thread(self.restoring.scratch.replace_database)
+        finally:
+            try:
+                await self.asks.resume()
+            except FlightmodeError as failure:
+                self.report(f"the pause ends by itself within {PAUSE_S:g} s: {failure.message}")
+        return kept, term
+
+
+def whole_at(wall_s: float | None, tables: Sequence[str] | None) -> float:
+    """The moment to which the whole cluster goes back.
+
+    Raises RequestWrong: nobody named one, or only some tables are meant.
+    """
+    if tables:
+        text = f"--in-place restores the whole cluster: omit it to restore only {tables[0]}"
+        raise RequestWrong(text, hint="flightmode restore --help")
+    if wall_s is None:
+        text = "--in-place needs --at: the time to restore the whole cluster to"
+        raise RequestWrong(text, hint="flightmode backup list")
+    return wall_s
+
+
+def begun_anew(
+    state: ClusterState, databases: tuple[str, ...], wall_s: float, now_s: float
+) -> ClusterState:
+    """The next term, of the same leader, in which nobody else holds anything of use."""
+    at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(wall_s))
+    others = {*state.passed_over, *state.sync, *databases} - {state.leader}
+    return replace(
+        state,
+        term=state.term + 1,
+        mode=Mode.SOLO,
+        sync=(),
+        renewal=state.renewal + 1,
+        reason=f"a person restored the cluster to {at}",
+        since_wall_s=now_s,
+        previous=None,
+        handover=None,
+        given=False,
+        passed_over=tuple(sorted(others)),
+    )
+
+
+async def to_its_end(work: Coroutine[Any, Any, T], report: Report) -> T:
+    """Also when Ctrl-C is typed: it takes seconds, and half of it helps nobody."""
+    task, me = asyncio.create_task(work), asyncio.current_task()
+    assert me is not None
+    while True:
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            if task.done():
+                raise
+            me.uncancel()
+            report("this step can't be interrupted: it finishes in a few seconds")

@@ -1,0 +1,1 @@
+"""Checks that a command makes before and after it changes a cluster."""

@@ -1,0 +1,45 @@
+"""Refuse risky commands while the owner is out of reach, unless a person overrides this."""
+
+from typing import Final
+
+from flightmode.errors import FlightmodeError, RequestWrong
+from flightmode.operations.clients.api import Answer
+from flightmode.operations.clients.requests import by_operator
+from flightmode.operations.local.cluster_dir import ClusterDir
+
+_SILENT: Final = "etcd, which stores the flight, does not answer"
+
+
+async def nobody_flies(here: ClusterDir, *, during_flight: bool, is_new: bool = False) -> None:
+    """Before something risky.  `is_new`: there is no database yet that this could harm.
+
+    Raises RequestWrong: the owner is away, and nobody could help; or nobody can say whether they
+    are.  In a cluster without people nobody waits for alarms: there, silence stops nothing.
+    """
+    if during_flight:
+        return
+    silence, hint = _SILENT, "flightmode status"
+    async with by_operator(here, here.tls(None, None)) as cluster:
+        try:
+            alerts = (await cluster.best("/alerts", lambda each: not _knows(each))).body
+        except FlightmodeError as failure:
+            alerts, silence, hint = None, failure.message, failure.hint_text
+    flight = None if alerts is None else alerts["flight"]
+    if flight is not None and flight["landed_wall_s"] is None:
+        text = (
+            f"{flight['by']} is flying, so nobody could help if this goes wrong: wait for the "
+            "landing, or add --during-flight"
+        )
+        raise RequestWrong(text, hint="flightmode land")
+    known = alerts is not None and alerts.get("flight_known", True)
+    if not known and here.config.people and not is_new:
+        text = (
+            "can't check whether the owner is flying, so nothing was changed. To repair the "
+            f"cluster anyway, add --during-flight. Cause: {silence}"
+        )
+        raise RequestWrong(text, hint=hint)
+
+
+def _knows(answer: Answer) -> bool:
+    """A node of an older version does not say it."""
+    return bool(answer.body.get("flight_known", True))

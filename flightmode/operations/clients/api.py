@@ -1,0 +1,154 @@
+"""The client for the nodes' APIs, as an operator uses it."""
+
+import asyncio
+import json
+import ssl
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Self
+
+from flightmode.errors import FlightmodeError, NodeUnreachable, WrongAnswer, from_answer
+from flightmode.model.contact import Contact
+from flightmode.operations.clients.https import Line, NotSent
+
+_CONNECT_S = 2.0
+_ANSWER_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """One node's answer."""
+
+    node: str
+    status: int
+    body: Any
+
+
+class Cluster:
+    """The nodes' APIs.  A context manager."""
+
+    def __init__(
+        self,
+        nodes: Mapping[str, Contact],
+        tls: ssl.SSLContext,
+        only: str | None = None,
+        login: Callable[[str], str] = str,
+        doubt: Callable[[], object] = lambda: None,
+    ) -> None:
+        """`login`: what a person types after `ssh` to get to that host.
+
+        `doubt`: called when no node answers; it raises if that is the certificate's fault.
+        """
+        self._nodes = {name: each for name, each in nodes.items() if only in (None, name)}
+        self._login, self._doubt = login, doubt
+        self._lines = {name: Line(each.host, each.port, tls) for name, each in self._nodes.items()}
+        self._turns = {name: asyncio.Lock() for name in self._nodes}
+
+    @property
+    def nodes(self) -> Sequence[str]:
+        """The nodes that it may ask."""
+        return tuple(self._nodes)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        for line in self._lines.values():
+            line.close()
+
+    async def get(self, node: str, path: str) -> Answer:
+        """Ask one node.  Raises NodeUnreachable; an error that it answers is not raised."""
+        return await self._ask("GET", node, path, None)
+
+    async def best(self, path: str, better: Callable[[Answer], float] = lambda _: 0.0) -> Answer:
+        """Ask all nodes at once and take the answer of 200 with the least `better`.
+
+        Raises the error that a node answered if all of those that did answered one, else
+        NodeUnreachable.
+        """
+        good, _ = await self.all(path)
+        return min(good, key=better)
+
+    async def all(self, path: str) -> tuple[list[Answer], dict[str, FlightmodeError]]:
+        """Ask all nodes at once: the answers of 200, and for each other node what went wrong.
+
+        Raises as `best` does: there is at least one answer.
+        """
+        replies = await asyncio.gather(*(self._reply(node, path) for node in self._nodes))
+        silent = {node: each for node, each in replies if isinstance(each, FlightmodeError)}
+        answers = [each for _, each in replies if isinstance(each, Answer)]
+        refused = {each.node: error_in(each) for each in answers if each.status != 200}
+        good = [each for each in answers if each.status == 200]
+        if good:
+            return good, silent | refused
+        raise next(iter(refused.values()), None) or self._nobody(list(silent.values()))
+
+    async def _reply(self, node: str, path: str) -> tuple[str, Answer | FlightmodeError]:
+        try:
+            return node, await self._ask("GET", node, path, None)
+        except FlightmodeError as failure:
+            return node, failure
+
+    async def post(self, path: str, body: object) -> Answer:
+        """Ask the nodes in turn until one takes it.
+
+        Goes on to the next node only when nothing was sent to the one before, or when that one
+        cannot say; never after an unknown outcome.  Raises the error that a node answered.
+        """
+        failures: list[FlightmodeError] = []
+        for node in self._nodes:
+            try:
+                answer = await self._ask("POST", node, path, body)
+            except NodeUnreachable as failure:
+                if not isinstance(failure.__cause__, NotSent):
+                    raise
+                failures.append(failure)
+                continue
+            if answer.status == 202:
+                return answer
+            failure_told = error_in(answer)
+            if failure_told.code != "FM510":
+                raise failure_told
+            failures.append(failure_told)
+        raise self._nobody(failures)
+
+    async def _ask(self, method: str, node: str, path: str, body: object) -> Answer:
+        url = self._nodes[node].url + path
+        sent = b"" if body is None else json.dumps(body).encode()
+        try:
+            async with self._turns[node], asyncio.timeout(_ANSWER_S):
+                status, answer = await self._lines[node].ask(
+                    method, path, sent, connect_s=_CONNECT_S
+                )
+            return Answer(node, status, json.loads(answer))
+        except TimeoutError as failure:
+            text = f"{node} does not answer at {url} within {_ANSWER_S:g} s"
+            raise NodeUnreachable(text, hint=self._look_there(node)) from failure
+        except OSError as failure:
+            reason = str(failure) or type(failure).__name__
+            text = f"{node} does not answer at {url}: {reason}"
+            raise NodeUnreachable(text, hint=self._look_there(node)) from failure
+        except ValueError as failure:
+            raise WrongAnswer(f"{node} does not answer {url} with JSON") from failure
+
+    def _nobody(self, failures: Sequence[FlightmodeError]) -> NodeUnreachable:
+        self._doubt()
+        text = "\n  ".join(("no node answers:", *(each.message for each in failures)))
+        return NodeUnreachable(text, hint=self._look_there(next(iter(self._nodes))))
+
+    def _look_there(self, node: str) -> str:
+        """The command that shows whether the node's machine is up, and its agent runs."""
+        login = self._login(self._nodes[node].host)
+        return f"ssh {login} systemctl status flightmode-agent"
+
+
+def error_in(answer: Answer) -> FlightmodeError:
+    """The error that a node answered."""
+    told = answer.body.get("error") if isinstance(answer.body, dict) else None
+    if not isinstance(told, dict):
+        return WrongAnswer(f"{answer.node} answers {answer.status}: {str(answer.body)[:200]}")
+    return from_answer(
+        str(told.get("code")),
+        f"{answer.node} says: {told.get('message')}",
+        str(told.get("hint")),
+    )

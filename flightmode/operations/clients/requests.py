@@ -1,0 +1,170 @@
+"""Asking the cluster for something, and waiting until it has been carried out."""
+
+import asyncio
+import ssl
+import time
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from flightmode.errors import (
+    FlightmodeError,
+    InterfaceError,
+    NodeUnreachable,
+    RequestRefused,
+    RequestUnfinished,
+    RequestUnknown,
+)
+from flightmode.model.contact import STALE_S
+from flightmode.operations.clients.api import Answer, Cluster
+from flightmode.operations.local.node_addresses import Reach
+from flightmode.operations.local.progress import Decided, Report, ignore
+from flightmode.pki.contexts import client_context, hasty_context
+from flightmode.pki.renewal import renewable
+
+_POLL_S = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class Asking:
+    """A request, and how long to wait until it has been carried out."""
+
+    path: str
+    body: dict[str, object]
+    wait_s: float
+    """0: only make the request."""
+    then: Callable[[dict[str, Any]], bool] | None = None
+    """What /status must show before the request counts as done."""
+
+
+def by_operator(place: Reach, tls: tuple[Path, str], only: str | None = None) -> Cluster:
+    """The nodes' APIs with a person's certificate.  Raises FileMissing, CertificateInvalid.
+
+    Where nobody answers because the certificate has expired, what asks them raises that.
+    """
+    with renewable(place.path):
+        context = hasty_context(*tls)
+    return Cluster(place.contacts, context, only, place.login, lambda: context_of(place, tls))
+
+
+def context_of(place: Reach, tls: tuple[Path, str]) -> ssl.SSLContext:
+    """As that person.  Raises FileMissing, FileUnsafe, CertificateInvalid."""
+    with renewable(place.path):
+        return client_context(*tls)
+
+
+async def carry(cluster: Cluster, wish: Asking, report: Report = ignore) -> dict[str, Any]:
+    """Make the request, wait, and return how it ended; `open` is true if it was not waited for.
+
+    Raises RequestRefused, RequestUnfinished.
+    """
+    accepted: dict[str, Any] = (await cluster.post(wish.path, wish.body)).body
+    if wish.wait_s <= 0:
+        return {**accepted, "open": True}
+    until_s = time.monotonic() + wish.wait_s
+    followed = Followed(report)
+    outcome = await _until(until_s, lambda: _ended(cluster, accepted["id"], followed))
+    if outcome is None:
+        whose = f" to {wish.body['node']}" if "node" in wish.body else ""
+        text = f"the request{whose} was not carried out within {wish.wait_s:.0f} s; it stays open "
+        raise RequestUnfinished(f"{text}until it expires{followed.told}")
+    if not outcome["ok"]:
+        raise RequestRefused(str(outcome["why"]))
+    if wish.then is not None:
+        await _settle(cluster, wish, until_s, followed)
+    return outcome
+
+
+async def all_of(asked: Iterable[Awaitable[None]]) -> None:
+    """Wait for each of them: a node that is down keeps no other one from what was asked for.
+
+    Raises the first failure, which tells the others too.
+    """
+    ended = await asyncio.gather(*asked, return_exceptions=True)
+    failures = [each for each in ended if each is not None]
+    if not failures:
+        return
+    if isinstance(failures[0], FlightmodeError):
+        told = (failures[0].message, *(str(each) for each in failures[1:]))
+        failures[0].message = "\n".join(told)
+    raise failures[0]
+
+
+async def _until(
+    until_s: float, look: Callable[[], Awaitable[dict[str, Any] | None]]
+) -> dict[str, Any] | None:
+    """What `look` finds, or None when the time is over."""
+    while time.monotonic() < until_s:
+        found = await look()
+        if found is not None:
+            return found
+        await asyncio.sleep(_POLL_S)
+    return None
+
+
+async def _ended(cluster: Cluster, request_id: str, followed: "Followed") -> dict[str, Any] | None:
+    """How the request ended; None: it is open, or nobody can say now."""
+    try:
+        followed.look((await cluster.best("/status", freshness)).body)
+        outcome: dict[str, Any] = (await cluster.best(f"/requests/{request_id}")).body
+    except RequestUnknown:
+        text = "the request is no longer known: a newer one of the same kind has replaced it"
+        raise RequestUnfinished(text) from None
+    except InterfaceError as failure:
+        if not isinstance(failure, NodeUnreachable) and not failure.retry:
+            raise
+        return None
+    return None if outcome["open"] else outcome
+
+
+async def _settle(cluster: Cluster, wish: Asking, until_s: float, followed: "Followed") -> None:
+    """Wait until the cluster shows what was asked for.  Raises RequestUnfinished."""
+
+    async def look() -> dict[str, Any] | None:
+        try:
+            status: dict[str, Any] = (await cluster.best("/status", freshness)).body
+        except NodeUnreachable:
+            return None
+        followed.look(status)
+        return status if wish.then is not None and wish.then(status) else None
+
+    if await _until(until_s, look) is None:
+        raise RequestUnfinished("the request was carried out, but the cluster has not settled yet")
+
+
+def freshness(answer: Answer) -> float:
+    """Least for the node that knows best: one that reaches etcd, then the leader, then the newest.
+
+    The leader's own words tell what happens, unless its agent hangs: others know better then.
+    """
+    status = answer.body
+    state = status["state"] or {}
+    away = 0 if status["store_reachable"] else 1000
+    leads = 0 if state.get("leader") == status["node"] and status["age_s"] < STALE_S else 10
+    return float(away + leads - state.get("term", 0) * 20 + min(status["age_s"], 9))
+
+
+class Followed:
+    """Reports each new decision once, as the node that carries out the request publishes it."""
+
+    def __init__(self, report: Report) -> None:
+        self._report = report
+        self._rules: dict[str, str] = {}
+        self._why = ""
+        self._began_s = time.monotonic()
+
+    @property
+    def told(self) -> str:
+        """What was under way at the last look, as an end of a sentence."""
+        return f". Now: {self._why}" if self._why else ""
+
+    def look(self, status: dict[str, Any]) -> None:
+        self._why = status["why"] or self._why
+        node, rule = status["node"], status["rule"]
+        # By node: while the leader is silent, the others are heard in turns.
+        if rule is None or self._rules.get(node) == rule:
+            return
+        self._rules[node] = rule
+        passed_s = time.monotonic() - self._began_s
+        self._report(Decided(passed_s, node, status["why"]))

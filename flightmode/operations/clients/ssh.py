@@ -1,0 +1,91 @@
+"""Links to the machines of flightmode.toml, and to etcd through them."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+
+from flightmode.errors import HostKeyChanged, HostRefused, HostUnreachable, typed
+from flightmode.operations.clients.requests import context_of
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.provision.desired import Role, Wanted
+from flightmode.remote.port import Remote
+from flightmode.remote.ssh import Login, SshHost
+from flightmode.store.etcd import EtcdStore
+
+_ETCD_DEADLINE_S = 5.0
+
+
+def login_of(here: ClusterDir) -> Login:
+    """How flightmode.toml says to reach its machines."""
+    settings = here.config.provision
+    known = here.path.absolute().parent / "known_hosts"
+    return Login(settings.ssh_user, settings.ssh_port, settings.ssh_key, known)
+
+
+@asynccontextmanager
+async def remotes_of(
+    here: ClusterDir, hosts: Sequence[Wanted]
+) -> AsyncIterator[Mapping[str, Remote]]:
+    """A link to each host; the first contact pins its key beside flightmode.toml."""
+    login = login_of(here)
+    async with AsyncExitStack() as stack:
+        links = await asyncio.gather(
+            *(SshHost.connect(each.name, each.host, login) for each in hosts),
+            return_exceptions=True,
+        )
+        for link in links:
+            if isinstance(link, SshHost):
+                stack.push_async_callback(link.close)
+        for each, link in zip(hosts, links, strict=True):
+            if isinstance(link, HostKeyChanged) and each.role is not Role.APP:
+                raise _installed_anew(here, each.name, link)
+            if isinstance(link, BaseException):
+                raise link
+        yield {link.name: link for link in links if isinstance(link, SshHost)}
+
+
+def _installed_anew(here: ClusterDir, name: str, found: HostKeyChanged) -> HostKeyChanged:
+    """A node whose disk was emptied has forgotten what it voted in etcd, and must not come back as
+    the member that it was."""
+    text = (
+        f"{found.message}. If its machine was reinstalled, replace the node. If there is no "
+        f"cluster yet, forget the key: `{found.hint_text}`"
+    )
+    return HostKeyChanged(text, hint=f"flightmode node replace {name} --config {typed(here.path)}")
+
+
+@asynccontextmanager
+async def etcd_through(here: ClusterDir, through: Sequence[str]) -> AsyncIterator[EtcdStore]:
+    """etcd, by way of these nodes' machines, as far as they answer: firewalls let nobody else in.
+
+    Raises HostUnreachable, HostRefused, HostKeyChanged: none of them does.
+    """
+    login = login_of(here)
+    async with AsyncExitStack() as stack:
+        urls: list[str] = []
+        # At once: one that is off costs its whole time.
+        links = await asyncio.gather(
+            *(SshHost.connect(name, here.config.nodes[name].host, login) for name in through),
+            return_exceptions=True,
+        )
+        for link in links:
+            if isinstance(link, SshHost):
+                stack.push_async_callback(link.close)
+        for name, link in zip(through, links, strict=True):
+            node = here.config.nodes[name]
+            if isinstance(link, SshHost):
+                forward = link.forwarded(node.host, node.etcd_client_port)
+                urls.append(f"https://127.0.0.1:{await stack.enter_async_context(forward)}")
+            elif not isinstance(link, HostUnreachable | HostRefused | HostKeyChanged):
+                raise link
+        if not urls and isinstance(links[-1], BaseException):
+            raise links[-1]
+        store = EtcdStore(
+            tuple(urls),
+            context_of(here, here.tls(None, None)),
+            clock=time.monotonic,
+            deadline_s=_ETCD_DEADLINE_S,
+        )
+        stack.push_async_callback(store.close)
+        yield store

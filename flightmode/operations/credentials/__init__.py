@@ -1,0 +1,1 @@
+"""Commands that renew certificates and passwords."""

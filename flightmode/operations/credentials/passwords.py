@@ -1,0 +1,92 @@
+"""New passwords for Flightmode's own roles, on a running cluster.
+
+PostgreSQL knows one password for a role, and whoever is connected stays connected.  So all nodes
+get the new files first, and only then the roles change, within a second.  Whoever has to connect
+anew in between tries again, and a node that becomes the primary then has the new ones already.
+"""
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import replace
+
+from flightmode.errors import RequestWrong, StepFailed, typed
+from flightmode.model.member import NodeKind
+from flightmode.operations.checks.health import lacks
+from flightmode.operations.clients.requests import Asking
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.pending_changes import nothing_is_unfinished
+from flightmode.operations.local.progress import Report
+from flightmode.operations.rollout.port import Access
+from flightmode.pki.files import write_private
+from flightmode.pki.passwords import new_secret
+from flightmode.postgres.system.password_files import OWN
+from flightmode.provision.apply import drafted
+from flightmode.provision.bundle import bundle_of
+from flightmode.provision.desired import ETC, File, Wanted, wanted
+from flightmode.remote.port import Remote
+
+
+async def renew_passwords(
+    here: ClusterDir, access: Access, *, wait_s: float, report: Report
+) -> tuple[str, ...]:
+    """Whose are new.  May be repeated after any failure: then there are newer ones.
+
+    Raises RequestWrong: the cluster is not healthy; HostUnreachable and its like, before anything
+    has changed; StepFailed, RequestRefused, RequestUnfinished.
+    """
+    nothing_is_unfinished(here)
+    await access.nobody_has_moved(here)
+    primary = await _primary(here, access)
+    fresh = {name: f"{new_secret()}\n" for name in OWN.values()}
+    config, toml = here.config, here.path.absolute()
+    hosts = [wanted(config, name, bundle_of(config, toml, name)) for name in config.nodes]
+    async with access.remotes(here, hosts) as remotes:
+        moves = await asyncio.gather(
+            *(drafted(_secrets(host, fresh), remotes[host.name]) for host in hosts)
+        )
+        # Before the nodes have them: what is cut off here is carried on by whatever comes next.
+        await asyncio.to_thread(_keep, here, fresh)
+        report("installing the new passwords on all nodes")
+        renaming = zip(hosts, moves, strict=True)
+        await asyncio.gather(*(_rename(h.name, remotes[h.name], move) for h, move in renaming))
+    for name in _primary_last(here, primary):
+        report(f"applying the new passwords on {name}")
+        await access.ask(here, Asking("/reload", {"node": name}, wait_s))
+    return tuple(OWN)
+
+
+async def _primary(here: ClusterDir, access: Access) -> str:
+    """Raises RequestWrong."""
+    status = await access.status(here)
+    lacking = lacks(status)
+    if lacking:
+        text = f"the cluster is not healthy: {'; '.join(lacking)}"
+        raise RequestWrong(text, hint=f"flightmode status --config {typed(here.path)}")
+    return str(status["writes"])
+
+
+def _secrets(host: Wanted, fresh: Mapping[str, str]) -> list[File]:
+    """The host's files of these passwords, with the new ones in them."""
+    places = {f"{ETC}/secrets/{name}": text.encode() for name, text in fresh.items()}
+    return [replace(file, content=places[file.path]) for file in host.files if file.path in places]
+
+
+def _keep(here: ClusterDir, fresh: Mapping[str, str]) -> None:
+    home = here.path.absolute().parent
+    rooms = (home, *(home / "nodes" / name for name in here.config.nodes))
+    for room in rooms:
+        for name, text in fresh.items():
+            write_private(room / "secrets" / name, text)
+
+
+async def _rename(name: str, remote: Remote, move: str) -> None:
+    ran = await remote.run(move)
+    if ran.status != 0:
+        raise StepFailed(f"{name} could not install its new passwords: {ran.err.strip()}")
+
+
+def _primary_last(here: ClusterDir, primary: str) -> list[str]:
+    """Its roles change then, and the others know the new passwords already."""
+    nodes = here.config.nodes.items()
+    databases = [name for name, each in nodes if each.kind is NodeKind.DATABASE]
+    return sorted(databases, key=lambda name: name == primary)

@@ -1,0 +1,93 @@
+"""A new operator's directory for a cluster whose own was lost, made by root on one of its nodes.
+
+The key of the authority was in it and nowhere else.  So another authority comes in its place, and
+`flightmode certs renew` brings its certificates to all machines; both are trusted meanwhile.
+"""
+
+import os
+import shutil
+import time
+from pathlib import Path
+
+from flightmode.errors import AlreadyThere, CertificateInvalid, PlaceUnusable, RequestWrong, typed
+from flightmode.model.member import NodeKind
+from flightmode.operations.credentials.certificates import issue
+from flightmode.operations.local.cluster_dir import ClusterDir, place
+from flightmode.pki import (
+    SECRETS,
+    Authority,
+    applications,
+    check_certificate,
+    read_secret,
+    write_private,
+)
+from flightmode.pki.files import CLIENTS, make_directory, write_public
+from flightmode.pki.standing import APPS, besides
+
+_TOML = "flightmode.toml"
+
+
+def regain(here: ClusterDir, node: str, directory: Path) -> ClusterDir:
+    """Make it from what this machine has, which is `node`; nothing there is changed.
+
+    It speaks with the node's own certificate until `certs renew` has issued one.  Raises
+    RequestWrong: it is a witness; AlreadyThere, PlaceUnusable, FileMissing, FileUnsafe,
+    CertificateInvalid.
+    """
+    if here.config.nodes[node].kind is NodeKind.WITNESS:
+        text = f"{node} is the witness, which has no backup keys: use a database node"
+        raise RequestWrong(text, hint="flightmode regain --help")
+    if os.path.exists(directory / _TOML):
+        text = f"{directory / _TOML} already exists"
+        raise AlreadyThere(text, hint=f"flightmode check --config {typed(directory / _TOML)}")
+    places = here.locations(node)
+    check_certificate(places.tls_dir, "node")
+    for name in SECRETS:
+        read_secret(places.secrets_dir, name)
+    try:
+        make_directory(directory)
+        for secret in sorted(places.secrets_dir.iterdir()):
+            make_directory(directory / "secrets")
+            write_private(directory / "secrets" / secret.name, secret.read_bytes())
+        _authority(here, places.tls_dir, directory / "ca")
+        _of_clients(places.tls_dir, directory)
+        write_public(directory / _TOML, here.path.read_bytes())
+        made = place(directory / _TOML)
+        issue(made)
+        _speak_as_the_node(places.tls_dir, directory / "operator")
+        for name in made.config.nodes:
+            home = directory / "nodes" / name
+            shutil.copytree(directory / "secrets", home / "secrets", dirs_exist_ok=True)
+            write_public(home / _TOML, here.path.read_bytes())
+    except OSError as wrong:
+        text = f"can't write to {directory}: {wrong.filename or directory}: {wrong.strerror}"
+        raise PlaceUnusable(text, hint=f"ls -ld {typed(directory.absolute().parent)}") from None
+    return made
+
+
+def _authority(here: ClusterDir, tls_dir: Path, home: Path) -> None:
+    """Another name than the one before it has: some verifiers find the signer by its name."""
+    made = Authority.create(f"{here.config.cluster.name} {time.strftime('%Y-%m-%d %H:%M')}")
+    before = (tls_dir / "ca.crt").read_bytes()
+    Authority(made.certificate, made.key, before).save(home)
+    apps = tls_dir / APPS
+    applications.authority_of_apps(home.parent, apps.read_bytes() if apps.exists() else b"")
+
+
+def _of_clients(tls_dir: Path, directory: Path) -> None:
+    """The authority that an adopted server's clients have.  The lost one must not stay with it."""
+    both = tls_dir / CLIENTS
+    if not both.exists():
+        return
+    try:
+        theirs = besides(both.read_bytes(), (tls_dir / "ca.crt").read_bytes())
+    except ValueError:
+        text = f"{both} contains no readable certificates"
+        raise CertificateInvalid(text, hint=f"ls -l {typed(both)}") from None
+    write_public(directory / CLIENTS, theirs)
+
+
+def _speak_as_the_node(tls_dir: Path, operator: Path) -> None:
+    """Nobody else's certificate is trusted yet."""
+    write_private(operator / "client.key", (tls_dir / "node.key").read_bytes())
+    write_public(operator / "client.crt", (tls_dir / "node.crt").read_bytes())

@@ -1,0 +1,111 @@
+"""The cluster that an operation is about: flightmode.toml, and where its files are."""
+
+import os
+import socket
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from flightmode.config import Config, Locations, locations_of, parse
+from flightmode.config.derive import contacts_of, login_at
+from flightmode.errors import NodeUnnamed, RequestWrong
+from flightmode.model.contact import Contact
+from flightmode.operations.local.config_file import DEFAULT_CONFIG, certificate_in, known, text_of
+
+__all__ = ["DEFAULT_CONFIG", "ClusterDir", "place", "text_of"]
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterDir:
+    """The cluster that a command is about, and where its file is."""
+
+    config: Config
+    path: Path
+
+    def node(self, named: str | None) -> str:
+        """The node that was named, or that this machine is.  Raises NodeUnnamed."""
+        if named is not None:
+            return self.known(named)
+        found = self.here()
+        if found is not None:
+            return found
+        names = ", ".join(self.config.nodes)
+        text = f"can't tell which node this machine is: name it with --node; choose from: {names}"
+        raise NodeUnnamed(text)
+
+    def known(self, name: str) -> str:
+        """The name, if there is such a node.  Raises NodeUnnamed."""
+        return known(name, self.config.nodes)
+
+    @property
+    def machines(self) -> list[str]:
+        """The nodes, and the machines of applications."""
+        return [*self.config.nodes, *self.config.provision.apps]
+
+    def chosen(self, names: Collection[str]) -> list[str]:
+        """The machines of these names, in the order of the file.  Raises RequestWrong."""
+        for name in names:
+            if name not in self.machines:
+                there = ", ".join(self.machines)
+                raise RequestWrong(f"there is no machine {name!r}; choose from: {there}")
+        return [name for name in self.machines if name in names]
+
+    def host_of(self, machine: str) -> str:
+        """The address of a node or of an application's machine."""
+        config = self.config
+        return (config.nodes.get(machine) or config.provision.apps[machine]).host
+
+    def here(self) -> str | None:
+        """The node that this machine is, by its addresses or its name; None: none or several."""
+        mine = _own_addresses()
+        fits = [name for name, each in self.config.nodes.items() if each.host.lower() in mine]
+        if len(fits) == 1:
+            return fits[0]
+        host = socket.gethostname().partition(".")[0].lower()
+        return host if not fits and host in self.config.nodes else None
+
+    def locations(self, node: str) -> Locations:
+        """The node's paths."""
+        return locations_of(self.config, node)
+
+    def tls(self, given: Path | None, node: str | None) -> tuple[Path, str]:
+        """The directory and the stem of the certificate by which a person speaks.
+
+        As given; else as flightmode.toml says; else `operator/` beside it, as `init` makes it.
+        Raises FileMissing: one of these is there, and closed to whoever runs this.
+        """
+        said = {self.locations(name).tls_dir for name in self.config.nodes}
+        if len(said) > 1:
+            # Which node this machine is takes a while to find out.
+            said = {self.locations(node or self.here() or next(iter(self.config.nodes))).tls_dir}
+        return certificate_in(given, next(iter(said)), self.path)
+
+    @property
+    def contacts(self) -> Mapping[str, Contact]:
+        """Where the nodes' APIs answer."""
+        return contacts_of(self.config)
+
+    def login(self, host: str) -> str:
+        """What a person types after `ssh` to get there."""
+        return login_at(self.config, host)
+
+
+def _own_addresses() -> set[str]:
+    """The addresses and names of this machine, without loopback: all nodes have that."""
+    # Imported here: most of those who ask about a cluster need it not.
+    import psutil
+
+    addresses = {
+        address.address.partition("%")[0].lower()
+        for addresses in psutil.net_if_addrs().values()
+        for address in addresses
+        if address.family in (socket.AF_INET, socket.AF_INET6)
+    }
+    own = {each for each in addresses if not each.startswith("127.") and each != "::1"}
+    return own | {socket.gethostname().lower(), socket.getfqdn().lower()} - {"localhost"}
+
+
+def place(path: Path) -> ClusterDir:
+    """Read flightmode.toml.  Raises ConfigMissing, ConfigInvalid."""
+    base = Path(os.path.abspath(path)).parent
+    return ClusterDir(parse(text_of(path), base=base, name=str(path)), path)

@@ -1,0 +1,1 @@
+"""Commands that add, replace and remove machines."""

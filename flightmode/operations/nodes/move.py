@@ -1,0 +1,60 @@
+"""Move the whole cluster to other machines while it serves."""
+
+from typing import Any
+
+from flightmode.config import Config, parse
+from flightmode.config.edit import with_apps
+from flightmode.errors import RequestWrong
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress import Report
+from flightmode.operations.nodes.replace import Replacing
+from flightmode.operations.rollout.port import Access
+from flightmode.provision.rollout.move_order import next_exchange
+
+
+async def move_to(
+    here: ClusterDir, text: str, name: str, access: Access, *, wait_s: float, report: Report
+) -> None:
+    """Until flightmode.toml is `text`, as the file `name` had it when it was begun: whatever
+    becomes of that file meanwhile was never looked at.  Raises ConfigInvalid, RequestWrong, and
+    what an exchange documents.
+    """
+    # It will stand in the place of flightmode.toml: its relative paths count from there.
+    target = parse(text, base=here.path.absolute().parent, name=name)
+    if target.cluster.name != here.config.cluster.name:
+        wrong = f"{name} belongs to another cluster, {target.cluster.name}"
+        raise RequestWrong(wrong, hint="flightmode move --help")
+    moving = Replacing(here.path, wait_s=wait_s, report=report, access=access)
+    await _exchange_all(moving, target, access, wait_s=wait_s, report=report)
+    moving.rewrite(lambda _: text)
+    await _bring(moving, access, wait_s=wait_s, report=report)
+
+
+async def _exchange_all(
+    moving: Replacing, target: Config, access: Access, *, wait_s: float, report: Report
+) -> None:
+    """Until the nodes are those of `target`."""
+    await moving.finish()
+    apps = {n: app for n, app in target.provision.apps.items() if n not in _apps(moving)}
+    if apps:
+        moving.rewrite(lambda text: with_apps(text, apps))
+        await _bring(moving, access, wait_s=wait_s, report=report)
+    while True:
+        here = moving.here
+        status = await access.status(here)
+        exchange = next_exchange(here.config.nodes, target.nodes, str(status["writes"]))
+        if exchange is None:
+            break
+        await moving.exchange(exchange)
+    for name in _apps(moving).keys() - target.provision.apps.keys():
+        report(f"{name} is no longer an application machine: its proxy is left running")
+
+
+async def _bring(moving: Replacing, access: Access, *, wait_s: float, report: Report) -> None:
+    here = moving.here
+    names = [*here.config.nodes, *here.config.provision.apps]
+    await access.provision(here, names, extra={}, wait_s=wait_s, report=report)
+
+
+def _apps(moving: Replacing) -> dict[str, Any]:
+    return dict(moving.here.config.provision.apps)

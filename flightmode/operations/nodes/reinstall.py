@@ -1,0 +1,267 @@
+"""Reinstall a node: a bare machine with the same name, at the address in flightmode.toml.
+
+That it has begun is written down (unfinished.py), with the member of etcd that goes: from then on
+only `flightmode node finish`, or the same command, goes on.
+
+Another node may be lost at the same time, and is in nobody's way.  Either etcd still counts on it:
+then the node comes without it, and it hears of that later.  Or a person has made etcd go on without
+it: then it is replaced next.
+"""
+
+import asyncio
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from flightmode.errors import (
+    FlightmodeError,
+    HostKeyChanged,
+    HostRefused,
+    HostUnfit,
+    HostUnreachable,
+    RequestWrong,
+    typed,
+)
+from flightmode.operations.checks.node_identity import refuse_moved
+from flightmode.operations.clients.ssh import login_of
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.pending_changes import is_replaced, reinstall_record, write_down
+from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.rollout.port import Access
+from flightmode.operations.rollout.trust_new_ca import tell_what_is_left
+from flightmode.provision.apply import carry_out, plan_all
+from flightmode.provision.bundle import bundle_of, end_soon
+from flightmode.provision.desired import Wanted, wanted
+from flightmode.provision.release.wheels import NOTHING_NEW
+from flightmode.provision.rollout.etcd_members import (
+    HELD,
+    OFFERED,
+    announce,
+    clearing,
+    existing,
+    held_in,
+    listed,
+    memberless,
+    moved,
+    number_of,
+    too_old,
+)
+from flightmode.remote.ssh import forget_key
+from flightmode.store.etcd_members import EtcdHealth, EtcdMember
+
+_NONE = "none"
+
+
+async def begin_reinstall(
+    here: ClusterDir, name: str, access: Access, *, force: bool, wait_s: float, report: Report
+) -> None:
+    """Begin it, or go on with it, and bring it to its end.
+
+    Nothing is changed before it is known that the machine fits, and that it has begun is written
+    down: until then the host key of the machine before it stays pinned.
+
+    Raises RequestWrong, CertificateInvalid, HostUnfit, HostUnreachable, and what `provision`
+    documents.
+    """
+    record = reinstall_record(here.path, name)
+    status = None if record.exists() else await access.status(here)
+    if status is not None:
+        may_be_replaced(status, name, force=force)
+    end_soon(here.config, here.path.absolute(), here.config.nodes)
+    with _another_key(here, name):
+        there, _ = await nodes_that_answer(access, here, name)
+        async with access.etcd(here, there) as members:
+            known = await listed(members)
+        if status is not None:
+            can_be_spared(status, known, here, name)
+            # What comes copies from the primary, whose machine has to be told of it.
+            there.append(str(status["writes"]))
+        others = [each for each in here.config.nodes if each in there and number_of(known, each)]
+        await fits(access, here, name, others)
+        if status is not None:
+            gone = number_of(known, name)
+            write_down(record, _NONE if gone is None else f"{gone:x}")
+    await finish_reinstall(here, name, access, wait_s=wait_s, report=report)
+
+
+@contextmanager
+def _another_key(here: ClusterDir, name: str) -> Iterator[None]:
+    """Whatever key the machine shows is pinned; when this fails, the one of before it again.
+
+    Without it a later `provision` would take the new machine for the old one.
+    """
+    login = login_of(here)
+    known = login.known_hosts
+    before = known.read_text() if known.exists() else ""
+    forget_key(known, here.config.nodes[name].host, login.port)
+    try:
+        yield
+    except BaseException:
+        known.write_text(before)
+        raise
+
+
+async def finish_reinstall(
+    here: ClusterDir, name: str, access: Access, *, wait_s: float, report: Report
+) -> None:
+    """Bring what was begun to its end.  May be repeated after any failure."""
+    record = reinstall_record(here.path, here.known(name))
+    said = record.read_text().strip()
+    gone = None if said == _NONE else int(said, 16)
+    held = await held_by(access, here, name)
+    there, away = await nodes_that_answer(access, here, name)
+    apps = await apps_that_answer(access, here, report=report)
+    async with access.etcd(here, there) as members:
+        if gone is not None and gone == number_of(await listed(members), name):
+            # It may have taken over since it was asked for.
+            may_be_replaced(await access.status(here), name, force=True)
+        member = await announce(members, here.config, name, gone=gone, held=held)
+        known = await listed(members)
+    report(f"{name}: etcd now expects it as a new member")
+    await cleared(access, here, {name: member}, report=report)
+    lost = memberless(known, here.config)
+    tell_later({each: why for each, why in away.items() if each not in lost}, report)
+    names = [each for each in here.config.nodes if each in {name, *there} - lost]
+    extra = {name: (existing(member, known, here.config),)}
+    await access.provision(here, [*names, *apps], extra=extra, wait_s=wait_s, report=report)
+    is_replaced(here.path, name)
+    record.unlink()
+    tell_of_lost(here, lost, report)
+
+
+def tell_of_lost(here: ClusterDir, lost: Collection[str], report: Report) -> None:
+    """What a person types next."""
+    for name in sorted(lost):
+        next_ = f"flightmode node replace {name} --config {typed(here.path)}"
+        report(Caution(f"{name} is still lost. Once it has a new machine: {next_}"))
+    tell_what_is_left(here, report)
+
+
+async def held_by(access: Access, here: ClusterDir, name: str) -> int | None:
+    """The member of etcd whose data the machine has by now.  Raises HostUnreachable."""
+    async with access.remotes(here, [host_of(here, name)]) as remotes:
+        return held_in((await remotes[name].run(HELD)).out)
+
+
+async def apps_that_answer(access: Access, here: ClusterDir, *, report: Report) -> list[str]:
+    """The machines of applications.  One that is off keeps no database from coming: it is told
+    later."""
+    there, away = await _that_answer(access, here, [*here.config.provision.apps])
+    tell_later(away, report)
+    return there
+
+
+async def nodes_that_answer(
+    access: Access, here: ClusterDir, but: str | None = None
+) -> "_Answering":
+    """The machines of all nodes but that one, as `_that_answer` has them.
+
+    Raises HostUnreachable, HostRefused, HostKeyChanged: none of them answers.
+    """
+    others = [each for each in here.config.nodes if each != but]
+    there, away = await _that_answer(access, here, others)
+    if not there:
+        raise away[others[-1]]
+    return there, away
+
+
+_Answering = tuple[list[str], Mapping[str, FlightmodeError]]
+"""Whose machine answers; and why the others do not."""
+
+
+async def _that_answer(access: Access, here: ClusterDir, names: Sequence[str]) -> _Answering:
+    async def look(name: str) -> FlightmodeError | None:
+        try:
+            async with access.remotes(here, [host_of(here, name)]):
+                return None
+        except (HostUnreachable, HostRefused, HostKeyChanged) as away:
+            return away
+
+    # At once: one that is off costs its whole time.
+    found = dict(zip(names, await asyncio.gather(*map(look, names)), strict=True))
+    away = {name: failure for name, failure in found.items() if failure is not None}
+    return [name for name in names if name not in away], away
+
+
+def tell_later(away: Mapping[str, FlightmodeError], report: Report) -> None:
+    """Which machines were left out, and why."""
+    for name, failure in away.items():
+        report(f"skipped {name}; update it later with `flightmode provision`: {failure.message}")
+
+
+async def fits(access: Access, here: ClusterDir, name: str, others: Sequence[str]) -> None:
+    """Look at the machine, and at those that are to be told of it.
+
+    Also whether its etcd can join: the old member is struck off before that starts.  Raises
+    HostUnfit, HostUnreachable.
+    """
+    hosts = [host_of(here, each) for each in (name, *others)]
+    async with access.remotes(here, hosts) as remotes:
+        await plan_all(here.config, hosts, remotes, NOTHING_NEW)
+        offered = (await remotes[name].run(OFFERED)).out
+    async with access.etcd(here, others) as members:
+        known = [each for each in (await members.health()).values() if isinstance(each, EtcdHealth)]
+    wrong = too_old(offered, (each.version for each in known))
+    if wrong is not None:
+        raise HostUnfit(f"nothing was changed:\n  {name} {wrong}")
+
+
+async def cleared(
+    access: Access, here: ClusterDir, newcomers: Mapping[str, int], *, report: Report
+) -> None:
+    """Nothing of an earlier life is in the way of these members of etcd."""
+    hosts = [host_of(here, name) for name in newcomers]
+    plans = [clearing(name, member) for name, member in newcomers.items()]
+    async with access.remotes(here, hosts) as remotes:
+        await carry_out(plans, remotes, NOTHING_NEW, report)
+
+
+def can_be_spared(
+    status: dict[str, Any], known: Sequence[EtcdMember], here: ClusterDir, name: str
+) -> None:
+    """Raises RequestWrong: without that member etcd would decide nothing, or another node is not
+    the machine that it was."""
+    theirs = moved(known, here.config)
+    if {each.name for each in known if each.name} <= here.config.nodes.keys():
+        # It may come to another address.  Where etcd has a node that the file has not, an edit has
+        # put another one in its place: as a new member it would be one too many.
+        theirs = {each: how for each, how in theirs.items() if each != name}
+    refuse_moved(theirs, known)
+    silent = [n["name"] for n in status["nodes"] if not n["heard"] and n["name"] != name]
+    needed = [each for each in silent if number_of(known, each) is not None]
+    if needed:
+        text = f"no answer from {' and '.join(needed)}, and etcd can't lose {name} as well: "
+        text += "start that machine first"
+        raise RequestWrong(text, hint=f"flightmode status --config {typed(here.path)}")
+
+
+def may_be_replaced(status: dict[str, Any], name: str, *, force: bool) -> None:
+    """Raises RequestWrong: that would take something away from a cluster that is well, or not."""
+    silent = [node["name"] for node in status["nodes"] if not node["heard"]]
+    if not status["store_reachable"] and len(silent) > 1:
+        text = (
+            f"{' and '.join(silent)} are silent, and one machine alone has no quorum: start one of "
+            "them. If both are lost for good, first recover etcd without them"
+        )
+        raise RequestWrong(text, hint="flightmode explain etcd-lost-two-members")
+    if status["writes"] is None:
+        text = f"no node accepts writes ({status['route']}): there is no primary to copy from"
+        raise RequestWrong(text, hint="flightmode why")
+    heard = any(node["name"] == name and node["heard"] for node in status["nodes"])
+    if status["writes"] == name and not heard:
+        text = f"{name} is the primary and is silent: fail over to another node first"
+        raise RequestWrong(text, hint="flightmode failover --help")
+    if status["writes"] == name:
+        text = f"{name} is the primary: to replace its machine, switch over to another node first"
+        raise RequestWrong(text, hint="flightmode switchover")
+    if not force and heard:
+        text = (
+            f"{name} still responds: its etcd member would be removed while it runs. Use --by to "
+            "replace it with another machine, or --force to reuse this machine with empty etcd data"
+        )
+        raise RequestWrong(text, hint="flightmode node replace --help")
+
+
+def host_of(here: ClusterDir, name: str) -> Wanted:
+    """What is to be on the machine of that node or application."""
+    return wanted(here.config, name, bundle_of(here.config, here.path.absolute(), name))

@@ -1,0 +1,496 @@
+"""Replace one machine with another while the cluster keeps serving.
+
+What was begun is written down beside flightmode.toml (unfinished.py), so that a command that was
+cut off goes on where it stopped.
+"""
+
+import asyncio
+import os
+import shutil
+import time
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from flightmode.config import parse
+from flightmode.config.check import is_address
+from flightmode.config.edit import with_node_exchanged
+from flightmode.config.schema import NodeSettings
+from flightmode.errors import (
+    FlightmodeError,
+    HostKeyChanged,
+    HostRefused,
+    HostUnfit,
+    HostUnreachable,
+    RequestRefused,
+    RequestUnfinished,
+    RequestWrong,
+    StepFailed,
+    typed,
+)
+from flightmode.model.member import NodeKind
+from flightmode.operations.clients.requests import Asking
+from flightmode.operations.clients.ssh import login_of
+from flightmode.operations.local.cluster_dir import ClusterDir, place, text_of
+from flightmode.operations.local.pending_changes import (
+    authority_before,
+    being_reinstalled,
+    being_replaced,
+    excused,
+    is_replaced,
+    nothing_is_unfinished,
+    reinstall_record,
+    replace_record,
+    write_down,
+)
+from flightmode.operations.local.progress import Report
+from flightmode.operations.nodes.reinstall import (
+    apps_that_answer,
+    begin_reinstall,
+    cleared,
+    finish_reinstall,
+    fits,
+    held_by,
+    host_of,
+    tell_of_lost,
+)
+from flightmode.operations.rollout.port import NETWORK, Access
+from flightmode.operations.rollout.rolling import SWITCHOVER_WITHIN_S
+from flightmode.operations.rollout.trust_new_ca import trusting
+from flightmode.pki import Authority
+from flightmode.provision.apply import carry_out, plan_all
+from flightmode.provision.bundle import bundle_of, end_soon
+from flightmode.provision.release.wheels import NOTHING_NEW
+from flightmode.provision.rollout.etcd_members import (
+    announce,
+    existing,
+    listed,
+    memberless,
+    strike_off,
+)
+from flightmode.provision.rollout.move_order import Exchange
+from flightmode.provision.uninstall import removal
+from flightmode.remote.ssh import forget_key
+from flightmode.store.etcd_members import EtcdMember
+
+_POLL_S = 0.2
+
+
+class Replacing:
+    """Exchanges of nodes of one cluster, one after the other."""
+
+    def __init__(
+        self, path: Path, *, wait_s: float, report: Report, access: Access = NETWORK
+    ) -> None:
+        self._path, self._wait_s, self._report, self._access = path, wait_s, report, access
+
+    @property
+    def here(self) -> ClusterDir:
+        """As flightmode.toml says now: an exchange changes it."""
+        return place(self._path)
+
+    def rewrite(self, change: Callable[[str], str]) -> None:
+        """flightmode.toml, changed."""
+        replace_text(self._path, change(text_of(self._path)))
+
+    async def exchange(self, exchange: Exchange) -> None:
+        """Begin it, and bring it to its end.
+
+        Nothing is changed before it is known that the new machine fits.  Who was to come in the
+        exchange that is open may go itself, for it may be lost too: then both go.  Raises
+        RequestWrong, ConfigInvalid, and what `provision` documents.
+        """
+        here = self.here
+        begun = self._going(here)
+        self._may_begin(here, exchange, begun)
+        if not begun:  # else etcd knows either of the two by now
+            await self._access.nobody_has_moved(here, lost=here.config.nodes)
+        text = text_of(self._path)
+        new_text = with_node_exchanged(text, exchange.out, exchange.name, exchange.settings)
+        base = self._path.absolute().parent
+        new = ClusterDir(parse(new_text, base=base, name=str(self._path)), self._path)
+        self._tell(f"replacing {exchange.out} with {exchange.name}")
+        self._issue(new, exchange.name)
+        self._certified(new)
+        status = await self._serving(without={exchange.out, *begun})
+        heard = {node["name"] for node in status["nodes"] if node["heard"]}
+        others = [name for name in new.config.nodes if name in heard]
+        if not others:
+            text = f"{exchange.out} is the only machine left: replace the lost machines first"
+            raise RequestWrong(text, hint="flightmode node replace --help")
+        await fits(self._access, new, exchange.name, others)
+        if status["writes"] == exchange.out:
+            await self._switch_over(here, exchange.out)
+        write_down(replace_record(self._path, exchange.out), text)
+        replace_text(self._path, new_text)
+        await self.finish()
+
+    async def finish(self) -> None:
+        """Bring what was begun to its end.  May be repeated after any failure."""
+        here = self.here
+        for record in being_reinstalled(self._path):
+            if record.stem in here.config.nodes:
+                await finish_reinstall(
+                    here, record.stem, self._access, wait_s=self._wait_s, report=self._report
+                )
+            else:
+                # Another one comes in its place after all.
+                record.unlink()
+        gone = self._going(here)
+        for record in being_replaced(self._path):
+            if record.stem not in gone:
+                # flightmode.toml is written after the record, and all else after both.
+                await self._is_not_an_old_file(record.stem, gone)
+                record.unlink()
+                self._tell(f"{record.stem} stays: its replacement had not started")
+        if gone:
+            await self._finish(here, gone)
+
+    async def reinstall(self, name: str, *, force: bool) -> None:
+        """The machine of that node comes anew, at the same address.  Raises what `begin_reinstall`
+        and `finish` do."""
+        here = self.here
+        if self._is_coming(name):
+            return await self._anew(name)
+        nothing_is_unfinished(
+            here, [reinstall_record(self._path, name), *excused(self._path, name)]
+        )
+        await begin_reinstall(
+            here, name, self._access, force=force, wait_s=self._wait_s, report=self._report
+        )
+
+    async def _anew(self, name: str) -> None:
+        """The newcomer of the exchange that is open was installed anew: whatever key it shows is
+        taken, and the exchange goes on."""
+        login = login_of(self.here)
+        forget_key(login.known_hosts, self.here.config.nodes[name].host, login.port)
+        await self.finish()
+
+    def _is_coming(self, name: str) -> bool:
+        """Whether it is the newcomer of the exchange that is open."""
+        here = self.here
+        gone = self._going(here)
+        return (
+            bool(gone)
+            and name in here.config.nodes.keys() - self._with_all(here, gone).config.nodes.keys()
+        )
+
+    def _going(self, here: ClusterDir) -> list[str]:
+        """Who makes room in the exchange that is open.  Two, where who came in the place of the
+        first was lost before it was there."""
+        return [
+            each.stem for each in being_replaced(self._path) if each.stem not in here.config.nodes
+        ]
+
+    def _may_begin(self, here: ClusterDir, exchange: Exchange, begun: list[str]) -> None:
+        """Raises RequestWrong: another one is open, and not for the node that is to go now; or who
+        comes is not another machine."""
+        out = exchange.out
+        mine = (replace_record(self._path, out), reinstall_record(self._path, out))
+        theirs = [replace_record(self._path, name) for name in begun]
+        nothing_is_unfinished(here, but=(*mine, *theirs, *excused(self._path, out, *begun)))
+        before = self._with_all(here, begun).config.nodes if begun else {}
+        if out in before:
+            nothing_is_unfinished(here)
+        if exchange.name in begun:
+            text = f"{exchange.name} is being removed: give the new node a different name"
+            raise RequestWrong(text, hint="flightmode node replace --help")
+        for name, node in {**before, **here.config.nodes}.items():
+            if node.host == exchange.settings.host:
+                text = (
+                    f"{node.host} is the address of {name}: the new machine needs a different "
+                    "address"
+                )
+                if name in here.config.nodes:
+                    text += (
+                        f"; for a fresh machine at the same address, run `node replace {name}` "
+                        "without --by"
+                    )
+                raise RequestWrong(text, hint="flightmode node replace --help")
+
+    async def _is_not_an_old_file(self, stays: str, gone: list[str]) -> None:
+        """Raises RequestWrong: somebody has put the flightmode.toml of before in its place."""
+        told = ""
+        for place_then in (self.here, *(self._before(name) for name in gone)):
+            try:
+                await self._access.nobody_has_moved(place_then)
+                return
+            except RequestWrong as moved:
+                told = told or moved.message
+        text = f"the replacement of {stays} has started, but {self._path} is the file from before: "
+        text += f"put back the file that the replacement wrote ({told})"
+        raise RequestWrong(text, hint=f"flightmode node finish --config {typed(self._path)}")
+
+    async def _finish(self, here: ClusterDir, gone: list[str]) -> None:
+        old = self._with_all(here, gone)
+        self._certified(here)
+        await self._led_by_another(old, gone)
+        newcomers, known = await self._etcd_follows(here, old)
+        lost = memberless(known, here.config)
+        nodes = [name for name in here.config.nodes if name not in lost]
+        stayers = [name for name in nodes if name in old.config.nodes]
+        apps = await apps_that_answer(self._access, here, report=self._report)
+        for name in (*stayers, *apps):
+            await self._led_by_another(old, gone)
+            try:
+                await self._tells(here, name, stayers)
+            except HostUnfit:
+                if name not in apps:
+                    raise
+                # `provision` tells of it, or brings what it lacks.
+        for name in gone:
+            await self._not_counted_on(name)
+            await self._take_off(old, name)
+        await cleared(self._access, here, newcomers, report=self._report)
+        extra = {
+            name: (existing(member, known, here.config),) for name, member in newcomers.items()
+        }
+        await self._access.provision(
+            here, [*nodes, *apps], extra=extra, wait_s=self._wait_s, report=self._report
+        )
+        for name in gone:
+            is_replaced(self._path, name)
+            # In this order: without what is in its directory nobody could go on.
+            replace_record(self._path, name).unlink()
+            shutil.rmtree(self._path.parent / "nodes" / name, ignore_errors=True)
+        tell_of_lost(here, lost, self._report)
+
+    def _before(self, gone: str) -> ClusterDir:
+        """The cluster before that exchange; its paths count from where the file was."""
+        record, base = replace_record(self._path, gone), self._path.absolute().parent
+        return ClusterDir(parse(record.read_text(), base=base, name=str(record)), self._path)
+
+    def _with_all(self, here: ClusterDir, gone: list[str]) -> ClusterDir:
+        """The cluster with all who make room, and without who comes."""
+        befores = [self._before(name).config for name in gone]
+        nodes = {name: node for each in befores for name, node in each.nodes.items()}
+        return ClusterDir(befores[0].model_copy(update={"nodes": nodes}), here.path)
+
+    def _issue(self, new: ClusterDir, name: str) -> None:
+        """Its certificate and secrets, where `init` puts those of the others.
+
+        Anew each time: what a run before has left there may be for another address.
+        """
+        home = self._path.absolute().parent
+        mine = home / "nodes" / name
+        authority = Authority.load(home / "ca")
+        authority.issue_node(name, [new.config.nodes[name].host]).save(mine / "tls", "node")
+        shutil.copytree(home / "secrets", mine / "secrets", dirs_exist_ok=True)
+
+    def _certified(self, new: ClusterDir) -> None:
+        """In the end each machine gets its certificate: no time to learn that one is not good.
+
+        Raises BundleMissing, CertificateInvalid.
+        """
+        toml = self._path.absolute()
+        names = [*new.config.nodes, *new.config.provision.apps]
+        for name in names:
+            bundle_of(new.config, toml, name)
+        end_soon(new.config, toml, names)
+
+    async def _serving(self, without: set[str]) -> dict[str, Any]:
+        """The status, if all others are well, but for those that etcd goes on without.
+
+        Raises RequestWrong.
+        """
+        here = self.here
+        status = await self._access.status(here)
+        silent = [n["name"] for n in status["nodes"] if not n["heard"] and n["name"] not in without]
+        if silent and status["writes"] is not None:
+            async with self._access.etcd(here, [*here.config.nodes]) as members:
+                lost = memberless(await listed(members), here.config)
+            silent = [name for name in silent if name not in lost]
+        if status["writes"] is None or silent:
+            told = f"; no answer from {', '.join(silent)}" if silent else ""
+            text = f"the cluster is not healthy: {status['route']}{told}"
+            raise RequestWrong(text, hint=f"flightmode status --config {typed(self._path)}")
+        return status
+
+    async def _switch_over(self, here: ClusterDir, primary: str) -> None:
+        """Let another one lead.  Raises RequestRefused, RequestUnfinished."""
+
+        def led_by_another(status: dict[str, Any]) -> bool:
+            return status["writes"] not in (None, primary)
+
+        self._tell(f"switchover: {primary} is the primary")
+        wish = Asking("/switchover", {}, SWITCHOVER_WITHIN_S, led_by_another)
+        await self._access.ask(here, wish)
+        if (await self._access.status(here))["writes"] == primary:
+            raise RequestRefused(f"{primary} is the primary again", hint="flightmode why")
+
+    async def _led_by_another(self, old: ClusterDir, gone: list[str]) -> None:
+        """Who goes may have taken over since it handed over: whoever goes by the new file does
+        not know it, and would neither follow it nor take over from it.
+
+        Raises RequestRefused: nobody can take over from it.
+        """
+        status = await self._until(lambda status: status["writes"] is not None, "a primary", old)
+        primary = str(status["writes"])
+        if primary not in gone:
+            return
+        try:
+            await self._switch_over(old, primary)
+        except RequestRefused as refusal:
+            text = (
+                f"{primary} can't be removed yet, because it is the primary and no node can take "
+                f"over: {refusal.message}. It stays until another node can take over"
+            )
+            hint = f"flightmode node finish --config {typed(self._path)}"
+            raise RequestRefused(text, hint=hint) from None
+
+    async def _tells(self, here: ClusterDir, name: str, stayers: list[str]) -> None:
+        """One of those that stay hears of the change: its agent or proxy goes by the new file."""
+        host = host_of(here, name)
+        if authority_before(self._path).exists():
+            # A new certificate restarts etcd: that waits until the newcomer has its vote.
+            host = trusting(host)
+        async with self._access.remotes(here, [host]) as remotes:
+            plans = await plan_all(here.config, [host], remotes, None)
+            await carry_out(plans, remotes, NOTHING_NEW, self._report)
+
+        def well(status: dict[str, Any]) -> bool:
+            heard = {node["name"] for node in status["nodes"] if node["heard"]}
+            return status["writes"] is not None and heard.issuperset(stayers)
+
+        await self._until(well, f"{', '.join(stayers)} to be healthy again")
+        node = here.config.nodes.get(name)
+        if node is not None and node.kind is NodeKind.DATABASE:
+            # Its rules of access name the nodes.
+            await self._access.ask(here, Asking("/reload", {"node": name}, self._wait_s))
+
+    async def _etcd_follows(
+        self, here: ClusterDir, old: ClusterDir
+    ) -> tuple[Mapping[str, int], Sequence[EtcdMember]]:
+        """Who comes, with its number; and all members then.  Before the others close their
+        firewalls to who goes: it may lead etcd.
+
+        Raises HostUnreachable, HostRefused: who comes is lost before it was there.
+        """
+        held = {
+            name: await self._held(here, name)
+            for name in here.config.nodes.keys() - old.config.nodes.keys()
+        }
+        async with self._access.etcd(old, [*old.config.nodes]) as members:
+            await strike_off(members, here.config)
+            newcomers = {
+                name: await announce(members, here.config, name, held=number)
+                for name, number in held.items()
+            }
+            return newcomers, await listed(members)
+
+    async def _held(self, here: ClusterDir, name: str) -> int | None:
+        """The member of etcd whose data the newcomer has by now."""
+        try:
+            return await held_by(self._access, here, name)
+        except HostUnreachable as away:
+            text = (
+                f"{away.message}. If {name} is lost, replace it with another machine: `node "
+                f"replace {name} --by NEW=HOST`"
+            )
+            raise HostUnreachable(text, hint="flightmode node replace --help") from None
+
+    async def _not_counted_on(self, gone: str) -> None:
+        """Until commits wait for another one, or for nobody where there is no other.
+
+        The machine may go then, and no client waits for it.
+        """
+
+        def spared(status: dict[str, Any]) -> bool:
+            others = [n for n in status["nodes"] if n["streaming"] and n["name"] != gone]
+            sync = status["state"]["sync"]
+            # Where no other follows yet, nothing is gained by waiting.
+            return status["writes"] not in (None, gone) and (
+                not others or (bool(sync) and gone not in sync)
+            )
+
+        await self._until(spared, f"commits to stop waiting for {gone}")
+
+    async def _take_off(self, old: ClusterDir, name: str) -> None:
+        """Nothing of ours runs there any more; its data stay, under another name."""
+        host = host_of(old, name)
+        plan = removal(host)
+        try:
+            async with self._access.remotes(old, [host]) as remotes:
+                await carry_out([plan], remotes, NOTHING_NEW, self._report)
+        except (HostUnreachable, HostRefused, HostKeyChanged, StepFailed) as away:
+            # A dead machine, half a dead one (its disk can only be read), or another one by now:
+            # etcd has struck it off, and the others' firewalls are closed to it.
+            self._tell(f"could not remove Flightmode from {name}: {away.message}")
+
+    async def _until(
+        self, holds: Callable[[dict[str, Any]], bool], what: str, asked: ClusterDir | None = None
+    ) -> dict[str, Any]:
+        """The status of which it holds.  Raises RequestUnfinished."""
+        until_s, last = time.monotonic() + self._wait_s, "no node has answered"
+        while time.monotonic() < until_s:
+            try:
+                status = await self._access.status(asked or self.here)
+                if holds(status):
+                    return status
+                last = str(status["route"])
+            except FlightmodeError as failure:
+                last = failure.message
+            await asyncio.sleep(_POLL_S)
+        text = f"waited {self._wait_s:.0f} s for {what}: {last}"
+        raise RequestUnfinished(text, hint=f"flightmode node finish --config {typed(self._path)}")
+
+    def _tell(self, words: str) -> None:
+        self._report(words)
+
+
+def replace_text(path: Path, text: str) -> None:
+    """The whole new file or the whole old one, whatever happens meanwhile; its mode stays."""
+    beside = path.with_name(f"{path.name}.new")
+    with beside.open("w") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    shutil.copymode(path, beside)
+    os.replace(beside, path)
+
+
+def exchange_of(here: ClusterDir, gone: str, text: str, kind: NodeKind) -> Exchange:
+    """`text`: the new machine, NAME=HOST.  Raises RequestWrong."""
+    name, equals, host = text.partition("=")
+    if not (equals and name and host):
+        raise RequestWrong(f"{text!r} is not NAME=HOST", hint="flightmode node --help")
+    if not is_address(host):
+        text = f"{host!r} is not an IP address: etcd can't listen on a host name"
+        raise RequestWrong(text, hint="flightmode node --help")
+    if name in here.config.nodes:
+        raise RequestWrong(f"node {name} already exists: give the new node a different name")
+    settings = _alike(here, gone, kind).model_copy(update={"kind": kind, "host": host})
+    return Exchange(gone, name, settings)
+
+
+def _alike(here: ClusterDir, gone: str, kind: NodeKind) -> NodeSettings:
+    """A node whose ports the new one gets: clients look for PostgreSQL at the port that they know.
+
+    The one that goes, or another one of that kind.
+    """
+    nodes = here.config.nodes
+    return next((n for n in (nodes[gone], *nodes.values()) if n.kind is kind), nodes[gone])
+
+
+def third_database(here: ClusterDir, text: str) -> Exchange:
+    """The new machine, NAME=HOST, comes in the witness's place.  Raises RequestWrong."""
+    witness = _witness(here)
+    nothing_is_unfinished(here, () if witness is None else excused(here.path, witness))
+    if witness is None:
+        text = "there are already three database nodes, and a cluster has exactly three nodes"
+        raise RequestWrong(text, hint="flightmode node replace --help")
+    return exchange_of(here, witness, text, NodeKind.DATABASE)
+
+
+def witness_for(here: ClusterDir, gone: str, text: str) -> Exchange:
+    """The new machine, NAME=HOST, comes as witness for a database node.  Raises RequestWrong."""
+    nothing_is_unfinished(here, excused(here.path, gone))
+    if _witness(here) is not None:
+        text = "there are only two database nodes: with one, no standby could take over"
+        raise RequestWrong(text, hint="flightmode node replace --help")
+    return exchange_of(here, here.known(gone), text, NodeKind.WITNESS)
+
+
+def _witness(here: ClusterDir) -> str | None:
+    nodes = here.config.nodes.items()
+    return next((name for name, each in nodes if each.kind is NodeKind.WITNESS), None)

@@ -1,0 +1,1 @@
+"""Commands that change a running cluster, one machine at a time."""

@@ -1,0 +1,202 @@
+"""Bring machines to what flightmode.toml says, and wait until the cluster is healthy."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from types import MappingProxyType
+from typing import Any
+
+from flightmode.errors import BundleMissing
+from flightmode.model.member import NodeKind
+from flightmode.model.progress import Progress
+from flightmode.operations.checks.flight_guard import nobody_flies
+from flightmode.operations.checks.health import lacks, quiet, wait_until_healthy, wait_until_serving
+from flightmode.operations.checks.node_identity import nobody_has_forgotten, nobody_has_moved
+from flightmode.operations.clients.requests import Asking, by_operator, carry
+from flightmode.operations.clients.ssh import etcd_through, remotes_of
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress import Caution, Provisioned, Report
+from flightmode.operations.rollout.close_etcd import close_etcd
+from flightmode.operations.rollout.restarts import in_turn
+from flightmode.provision.apply import Say, carry_out, plan_all
+from flightmode.provision.bundle import bundle_of, end_soon, to_keep
+from flightmode.provision.desired import File, Owned, Wanted, wanted
+from flightmode.provision.from_backup import from_backup
+from flightmode.provision.plan import Plan
+from flightmode.provision.release.wheels import NOTHING_NEW, Release, build
+from flightmode.provision.rollout.etcd_members import get_votes
+from flightmode.provision.rollout.host_order import in_two
+from flightmode.provision.run_report import timing
+from flightmode.remote.port import Remote
+from flightmode.repository.settings import PASSPHRASE
+
+
+@dataclass(frozen=True, slots=True)
+class FromBackup:
+    """The moment with which a new cluster begins."""
+
+    at: str | None
+    """With its zone; None: the newest."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Planned:
+    hosts: Sequence[Wanted]
+    remotes: Mapping[str, Remote]
+    release: Release
+    plans: Sequence[Plan]
+
+
+async def plans_of(here: ClusterDir, names: Sequence[str], report: Report) -> Sequence[Plan]:
+    """What `provision` would do on these machines.  Changes nothing; raises what it documents."""
+    async with _planned(here, names, {}, report) as planned:
+        return planned.plans
+
+
+async def provision(
+    here: ClusterDir,
+    names: Sequence[str],
+    *,
+    extra: Mapping[str, tuple[File, ...]] = MappingProxyType({}),
+    lost: Collection[str] = (),
+    backup: FromBackup | None = None,
+    during_flight: bool,
+    wait_s: float,
+    report: Report,
+) -> None:
+    """Bring these machines to what flightmode.toml says; reports `Provisioned` at its end.
+
+    `extra`: more files for a machine that joins etcd.  `lost`: nodes that nobody waits for.
+    `backup`: what a new cluster begins with.
+    `during_flight`: a person has said that it may begin while the owner flies.
+    Raises RequestWrong, HostUnfit, HostUnreachable, HostRefused, StepFailed, RequestUnfinished.
+    """
+    began_s = time.monotonic()
+    if backup is not None:
+        _check_passphrase(here)
+    async with _planned(here, names, extra, report, lost) as planned:
+        stepped_s, heard = time.monotonic(), list[Progress]()
+
+        def hear(step: Progress) -> None:
+            heard.append(step)
+            report(step)
+
+        async def does(some: Sequence[Plan]) -> None:
+            await carry_out(some, planned.remotes, planned.release, hear)
+
+        plans = list(planned.plans)
+        if backup is not None:
+            plans = from_backup(here.config, plans, backup.at)
+        await bring(
+            here, plans, does, hear, joining=[*extra], during_flight=during_flight, wait_s=wait_s
+        )
+    settled_s = time.monotonic()
+    steps = sum(len(each.steps) for each in plans)
+    report(f"{steps} steps done" if steps else "nothing to do: everything is up to date")
+    status = await _settled(here, names, wait_s, lost)
+    await wait_until_serving(here, planned.hosts, wait_s)
+    if {*here.config.nodes, *here.config.provision.apps} <= set(names):
+        steps += await close_etcd(here, wait_s=wait_s, report=report)
+    took = timing(
+        heard,
+        began_s=began_s,
+        stepped_s=stepped_s,
+        settled_s=settled_s,
+        ended_s=time.monotonic(),
+    )
+    report(Provisioned(steps, took, status, tuple(sorted(lost))))
+
+
+async def bring(
+    here: ClusterDir,
+    plans: Sequence[Plan],
+    does: Callable[[Sequence[Plan]], Awaitable[None]],
+    say: Say,
+    *,
+    joining: Collection[str] = (),
+    during_flight: bool,
+    wait_s: float,
+) -> None:
+    """All steps: the restarts come last, one host after the other.
+
+    `joining`: nodes whose members of etcd have no vote yet.  They get it before the restarts, which
+    take members away for a moment.
+    Raises RequestWrong before the first one: the owner of a running cluster may be flying.
+    """
+    if any(each.steps for each in plans):
+        is_new = not any(each.has_database for each in plans)
+        await nobody_flies(here, during_flight=during_flight, is_new=is_new)
+    halves = [in_two(each) for each in plans]
+    await does([at_once for at_once, _ in halves])
+    if joining:
+        others = [each.name for each in plans if each.name in here.config.nodes.keys() - {*joining}]
+        async with etcd_through(here, others) as store:
+            await get_votes(store.members, here.config, joining, wait_s)
+    await in_turn(here, [later for _, later in halves], does, say, wait_s=wait_s)
+
+
+def _check_passphrase(here: ClusterDir) -> None:
+    """A new one would be made, and would open nothing.  Raises BundleMissing."""
+    path = here.path.absolute().parent / "secrets" / PASSPHRASE
+    if not path.exists():
+        text = f"{path} is missing: restore it from the copy that you kept elsewhere"
+        raise BundleMissing(text, hint=f"ls -l {path.parent}")
+
+
+@asynccontextmanager
+async def _planned(
+    here: ClusterDir,
+    names: Sequence[str],
+    extra: Mapping[str, tuple[File, ...]],
+    report: Report,
+    lost: Collection[str] = (),
+) -> AsyncIterator[_Planned]:
+    known = await nobody_has_moved(here, lost)
+    config, toml = here.config, here.path.absolute()
+    keep = to_keep(config, toml)
+    hosts = [_with(wanted(config, n, bundle_of(config, toml, n)), extra.get(n, ())) for n in names]
+    if keep is not None:
+        report(Caution(keep))
+    for words in end_soon(config, toml, names):
+        report(Caution(f"{words}: flightmode certs renew --config {here.path}"))
+    async with remotes_of(here, hosts) as remotes:
+        report(f"checking {', '.join(names)} and building the Flightmode packages")
+        # A host that does not fit is reported at once; the build may take a minute.
+        await plan_all(config, hosts, remotes, NOTHING_NEW)
+        await nobody_has_forgotten(here, known, remotes)
+        release = await asyncio.to_thread(build)
+        plans = await plan_all(config, hosts, remotes, release)
+        yield _Planned(hosts, remotes, release, plans)
+
+
+async def _settled(
+    here: ClusterDir, names: Sequence[str], wait_s: float, lost: Collection[str]
+) -> dict[str, Any]:
+    """The status, once the cluster is healthy and each PostgreSQL uses its new settings.
+
+    Each is told to read them, whatever this run has written: an earlier run may have been cut off
+    between writing them and reloading.
+    """
+    lacking = partial(lacks, lost=lost)
+    status = await wait_until_healthy(here, wait_s, lacking)
+    again = [name for name in names if _has_postgres(here, name)]
+    if not again:
+        return status
+    async with by_operator(here, here.tls(None, None)) as cluster:
+        for name in again:
+            await carry(cluster, Asking("/reload", {"node": name}, wait_s))
+    return await quiet(here, wait_s, lacking)
+
+
+def _has_postgres(here: ClusterDir, name: str) -> bool:
+    node = here.config.nodes.get(name)
+    return node is not None and node.kind is NodeKind.DATABASE
+
+
+def _with(host: Wanted, files: tuple[File, ...]) -> Wanted:
+    rooms = {str(Path(file.path).parent): Owned(0o755, "root:root") for file in files}
+    return replace(host, files=(*files, *host.files), directories={**host.directories, **rooms})

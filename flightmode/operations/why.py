@@ -1,0 +1,99 @@
+"""The decisions of all nodes in time order, and whether a replay gives the same results."""
+
+import os
+from collections import deque
+from collections.abc import Iterable, Iterator
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+from flightmode.agent.replay import Replayed, records, replay
+from flightmode.api.state.agent import told
+from flightmode.api.state.snapshot import TALES
+from flightmode.decide.words import PUBLISHED, in_words
+from flightmode.errors import FileMissing, FlightmodeError
+from flightmode.operations.clients.requests import by_operator
+from flightmode.operations.local.cluster_dir import ClusterDir
+
+
+async def last_decisions(
+    here: ClusterDir, tls: Path | None, node: str | None, count: int, *, every: bool
+) -> tuple[list[dict[str, Any]], list[FlightmodeError]]:
+    """The last ones, oldest first, and why others can't be told; `every`: also the routine.
+
+    On a node, and without `node`, from its own journal; else as the nodes tell them.
+    """
+    local = here.here() if node is None else None
+    journal = None if local is None else here.locations(local).state_dir / "journal.jsonl"
+    silent: list[FlightmodeError] = []
+    if journal is not None and os.access(journal, os.R_OK):
+        tales = recorded(journal, str(local))
+    else:
+        only = None if node is None else here.known(node)
+        most = count if every else TALES
+        found, silent = await told_by_nodes(here, here.tls(tls, node), only, most)
+        tales = iter(found)
+    return list(deque(tales, maxlen=count)) if every else that_matter(tales, count), silent
+
+
+async def told_by_nodes(
+    here: ClusterDir, tls: tuple[Path, str], only: str | None, count: int
+) -> tuple[list[dict[str, Any]], list[FlightmodeError]]:
+    """By all nodes, or by one, oldest first; and why others told nothing."""
+    async with by_operator(here, tls, only) as cluster:
+        answers, missing = await cluster.all(f"/why?count={count}")
+    tales = [{"node": each.node, **tale} for each in answers for tale in each.body]
+    ordered = sorted(tales, key=lambda tale: float(tale["wall_s"]))
+    return ordered[-count:], list(missing.values())
+
+
+def recorded(journal: Path, node: str) -> Iterator[dict[str, Any]]:
+    """A journal, oldest first.  Raises RecordUnreadable."""
+    for _, each in records(journal):
+        yield {"node": node, **asdict(told(each.view.wall_s, each.decision, each.errors))}
+
+
+def that_matter(tales: Iterable[dict[str, Any]], count: int) -> list[dict[str, Any]]:
+    """The last ones that did something, or with which a node came into another situation.
+
+    If there is none, the very last one: it says how things stand.  Nearly each of them
+    also writes the node's state to etcd: that is left out, unless it failed.
+    """
+    kept: deque[dict[str, Any]] = deque(maxlen=count)
+    rules: dict[str, str] = {}
+    tale: dict[str, Any] | None = None
+    for tale in tales:
+        before = rules.get(tale["node"])
+        rules[tale["node"]] = tale["rule"]
+        # An agent of an earlier release does not say what is routine.
+        if not tale.get("routine", False) or before not in (None, tale["rule"]):
+            kept.append(tale)
+    shown = list(kept) or ([] if tale is None else [tale])
+    return [each | {"did": [one for one in each["did"] if one != PUBLISHED]} for each in shown]
+
+
+def decided_otherwise(journal: Path) -> tuple[int, list[dict[str, Any]]]:
+    """How many decisions the journal has, and those that this version would make differently.
+
+    Raises FileMissing, RecordUnreadable.
+    """
+    if not journal.is_file():
+        raise FileMissing(f"{journal} is not a file")
+    total, changed = 0, []
+    for each in replay(journal):
+        total += 1
+        if not each.same:
+            changed.append(_difference(each))
+    return total, changed
+
+
+def _difference(each: Replayed) -> dict[str, Any]:
+    then, now = each.record.decision, each.now
+    return {
+        "line": each.line,
+        "wall_s": each.record.view.wall_s,
+        "then": then.rule,
+        "now": now.rule,
+        "did_then": [in_words(action) for action in then.actions],
+        "did_now": [in_words(action) for action in now.actions],
+    }

@@ -1,0 +1,1 @@
+"""Inspects an existing server before it becomes a cluster's first node."""

@@ -1,0 +1,80 @@
+"""Asks a running server, before its adoption, which clients could not connect afterwards."""
+
+import json
+import os
+import pwd
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from flightmode.errors import PostgresCommandFailed
+from flightmode.postgres.system.run import run_now
+
+_SOCKET_LINE: Final = 4
+"""In postmaster.pid (miscadmin.h); the port is in the line before."""
+_ASKED: Final = """
+SELECT json_build_object(
+    'md5', (SELECT coalesce(json_agg(rolname ORDER BY rolname), '[]') FROM pg_authid
+        WHERE rolpassword LIKE 'md5%' AND rolcanlogin),
+    'clients', (SELECT coalesce(json_agg(DISTINCT host(client_addr)), '[]') FROM pg_stat_activity
+        WHERE backend_type = 'client backend' AND NOT client_addr <<= '127.0.0.0/8'
+            AND client_addr <> '::1'))
+"""
+_CRON: Final = ("etc/crontab", "etc/cron.d/*", "etc/cron.*ly/*", "var/spool/cron/crontabs/*")
+_USES_POSTGRES: Final = re.compile(r"^(?!\s*#).*\b(?:pg_dump(?:all)?|psql|vacuumdb)\b", re.M)
+
+
+@dataclass(frozen=True, slots=True)
+class Past:
+    """What is known only while it runs."""
+
+    md5: tuple[str, ...]
+    """Roles whose passwords are kept in the old form."""
+    clients: tuple[str, ...]
+    """Addresses of other machines that are connected now."""
+
+
+def asked(programs: Path, data_dir: Path) -> Past | None:
+    """Over its own socket, as the superuser postgres.  None: that one does not get in."""
+    lines = (data_dir / "postmaster.pid").read_text().splitlines()
+    port, socket = lines[_SOCKET_LINE - 1], lines[_SOCKET_LINE]
+    owner = pwd.getpwuid(data_dir.stat().st_uid).pw_name
+    drops = ["runuser", "-u", owner, "--"] if os.geteuid() == 0 else []
+    where = ["-w", "-U", "postgres", "-d", "template1", "-h", socket, "-p", port]
+    try:
+        answer = run_now([*drops, str(programs / "psql"), "-XqAt", *where, "-c", _ASKED])
+    except PostgresCommandFailed:
+        return None
+    told: dict[str, Any] = json.loads(answer)
+    return Past(tuple(told["md5"]), tuple(told["clients"]))
+
+
+def notes(past: Past) -> Iterator[str]:
+    """What a person has to do, or somebody stays out."""
+    if past.md5:
+        again = " and ".join(f"\\password {_typed(role)}" for role in past.md5)
+        yield (
+            f"the proxy can't log in as {', '.join(past.md5)}: the password is stored as md5, "
+            "which is not safe. Set it again in psql (the same password will do): "
+            f"SET password_encryption = 'scram-sha-256'; then {again}"
+        )
+    if past.clients:
+        yield (
+            f"these machines are connected now: {', '.join(past.clients)}. The firewall only "
+            "accepts nodes, [provision.apps] and [provision] clients: add the machines there"
+        )
+
+
+def _typed(role: str) -> str:
+    """As psql takes it (its manual, "Meta-Commands")."""
+    if re.fullmatch("[a-z_][a-z0-9_]*", role):
+        return role
+    return '"' + role.replace('"', '""') + '"'
+
+
+def cron_jobs(root: Path = Path("/")) -> list[str]:
+    """The files of those that use a PostgreSQL."""
+    found = [path for pattern in _CRON for path in sorted(root.glob(pattern)) if path.is_file()]
+    return [str(each) for each in found if _USES_POSTGRES.search(each.read_text(errors="replace"))]

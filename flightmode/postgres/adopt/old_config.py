@@ -1,0 +1,202 @@
+"""The settings, access rules and environment of a server that is being adopted.
+
+Settings are not parsed but asked for (`postgres -C`, manual, chapter 20.1 and `postgres`' own
+page); only their names are read from the files, with every file that these include.  Debian keeps
+them outside the data directory, where a copy of that would not find them.
+"""
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from flightmode.config.reserved import RESERVED_PARAMETERS
+from flightmode.errors import NotAdoptable, PostgresCommandFailed, typed
+from flightmode.postgres.system.environment import ENVIRONMENT, SETTING, environment_in, plain
+from flightmode.postgres.system.run import run_now
+
+DEBIAN: Final = Path("/etc/postgresql")
+_PLACES: Final = frozenset({"data_directory", "config_file", "hba_file", "ident_file"})
+_OF_ONE_MACHINE: Final = frozenset(
+    {
+        "krb_server_keyfile",
+        "ssl_crl_dir",
+        "ssl_crl_file",
+        "ssl_dh_params_file",
+        "ssl_passphrase_command",
+        # In a directory that only Debian's starter makes (PostgreSQL 14).
+        "stats_temp_directory",
+    }
+)
+"""They name files that no other machine has: no standby would start."""
+_METHODS: Final = frozenset({"scram-sha-256", "md5", "peer", "cert", "reject", "ident"})
+_HOST_TYPES: Final = frozenset({"host", "hostssl", "hostnossl"})
+
+
+@dataclass(frozen=True, slots=True)
+class Brought:
+    """What stands outside the data directory, or ends with the old server."""
+
+    parameters: dict[str, str]
+    """Settings that differ from the defaults."""
+    port: int
+    also_at: tuple[str, ...]
+    """Where it takes connections: directories of sockets, and addresses."""
+    clients_ca: str
+    """The authorities of its clients' certificates, in PEM; empty: it asks for none."""
+    environment: dict[str, str]
+    """Variables that Debian starts it with: they may hold keys."""
+    environment_file: Path | None
+    """Where they stand."""
+    left: tuple[str, ...]
+    """Settings that are not taken over, because they name files of this machine."""
+
+
+def config_of(data_dir: Path, programs: Path, major: int, debian: Path = DEBIAN) -> Path | None:
+    """Its postgresql.conf, where Debian keeps it; None: it is in the data directory.
+
+    Debian is asked first: what lies in the directory may be of another time.
+    Raises NotAdoptable when it is in neither place.
+    """
+    for conf in sorted(debian.glob(f"{major}/*/postgresql.conf")):
+        with suppress(PostgresCommandFailed):  # It is another's, and may be broken.
+            its = _asked(programs, "data_directory", conf)
+            if os.path.realpath(its) == os.path.realpath(data_dir):
+                return conf
+    if (data_dir / "postgresql.conf").exists():
+        return None
+    text = f"{data_dir}: it has no postgresql.conf, and no cluster in {debian}/{major} uses it"
+    raise NotAdoptable(text, hint=f"ls {typed(data_dir)}")
+
+
+def brought(programs: Path, data_dir: Path, conf: Path | None) -> Brought:
+    """All of it.  `conf`: as `config_of` says.  Raises PostgresCommandFailed."""
+    file = conf or data_dir / "postgresql.conf"
+
+    def now(name: str) -> str:
+        return _asked(programs, name, file, data_dir)
+
+    parameters = {} if conf is None else _parameters(programs, data_dir, conf)
+    left = sorted(_OF_ONE_MACHINE & parameters.keys() - {"stats_temp_directory"})
+    authority = now("ssl_ca_file") if now("ssl") == "on" else ""
+    environment = file.with_name(ENVIRONMENT)
+    has = conf is not None and environment.exists()
+    return Brought(
+        {name: value for name, value in parameters.items() if name not in _OF_ONE_MACHINE},
+        int(now("port")),
+        (*_listed(now("unix_socket_directories")), *_listed(now("listen_addresses"))),
+        (data_dir / authority).read_text() if authority else "",
+        environment_in(environment.read_text()) if has else {},
+        environment if has else None,
+        tuple(left),
+    )
+
+
+def _asked(programs: Path, name: str, conf: Path, data_dir: Path | None = None) -> str:
+    # Without a data directory it wants to know where these are, and reads neither.
+    other = ["-c", f"hba_file={os.devnull}", "-c", f"ident_file={os.devnull}"]
+    where = other if data_dir is None else ["-D", str(data_dir)]
+    argv = [str(programs / "postgres"), "-C", name, *where, "-c", f"config_file={conf}"]
+    return run_now(argv).strip()
+
+
+def _listed(value: str) -> tuple[str, ...]:
+    return tuple(word for each in value.split(",") if (word := each.strip().strip('"')))
+
+
+def _parameters(programs: Path, data_dir: Path, conf: Path) -> dict[str, str]:
+    """Every setting that differs from its default and is not ours to make.
+
+    Only names that occur in a file are asked for: each is a run of Postgres.
+    Its --describe-config does not tell the defaults, whatever it prints (guc.c, PG 15).
+    """
+    described = run_now([str(programs / "postgres"), "--describe-config"]).splitlines()
+    known = {fields[0].lower() for fields in (line.split("\t") for line in described)}
+    names = {name.lower(): name for name in names_in(conf)}
+    found = {}
+    for lower, name in sorted(names.items()):
+        # An extension's has a dot, and no default that is known without the extension.
+        if lower in known - RESERVED_PARAMETERS - _PLACES or "." in lower:
+            value = _asked(programs, name, conf, data_dir)
+            if value != _default(programs, name, data_dir):
+                found[name] = value
+    return found
+
+
+def _default(programs: Path, name: str, data_dir: Path) -> str:
+    if "." in name:
+        return ""
+    return _asked(programs, name, Path(os.devnull), data_dir)
+
+
+def names_in(conf: Path) -> Iterator[str]:
+    """The names that a file sets, and those of all that it includes."""
+    for line in conf.read_text(errors="replace").splitlines():
+        found = SETTING.match(line)
+        if found is None:
+            continue
+        name, value = found.groups()
+        if name.lower() in ("include", "include_if_exists", "include_dir"):
+            for each in _included(conf, name.lower(), plain(value)):
+                yield from names_in(each)
+        else:
+            yield name
+
+
+def _included(conf: Path, how: str, where: str) -> list[Path]:
+    path = conf.parent / where
+    if how == "include_dir":
+        return sorted(each for each in path.glob("*.conf") if not each.name.startswith("."))
+    return [path] if path.exists() else []
+
+
+def included_from_elsewhere(data_dir: Path) -> list[str]:
+    """Lines of the postgresql.conf in the data directory whose files no copy of it would have."""
+    conf, found = data_dir / "postgresql.conf", []
+    for line in conf.read_text(errors="replace").splitlines() if conf.exists() else ():
+        setting = SETTING.match(line)
+        if setting is not None and setting[1].lower() in ("include", "include_dir"):
+            where = os.path.realpath(data_dir / plain(setting[2]))
+            if not Path(where).is_relative_to(os.path.realpath(data_dir)):
+                found.append(line.strip())
+    return found
+
+
+def rules_in(hba_text: str) -> tuple[tuple[dict[str, str], ...], tuple[str, ...]]:
+    """The plain rules of a pg_hba.conf, and the lines that a person has to carry over.
+
+    Rules for replication are left away: ours replace them.
+    """
+    rules, left_out = [], []
+    for line in (each.partition("#")[0].strip() for each in hba_text.splitlines()):
+        fields = line.split()
+        if len(fields) < 2 or fields[1] == "replication":
+            continue
+        rule = _rule(fields)
+        if rule is None:
+            left_out.append(line)
+        else:
+            rules.append(rule)
+    return tuple(rules), tuple(left_out)
+
+
+def _rule(fields: list[str]) -> dict[str, str] | None:
+    if any(mark in field for field in fields for mark in ('"', "@", "/^")):
+        return None
+    match fields:
+        case ["local", database, user, method] if method in _METHODS:
+            return {"type": "local", "database": database, "user": user, "method": method}
+        case [kind, database, user, address, method] if kind in _HOST_TYPES:
+            if method not in _METHODS:
+                return None
+            return {
+                "type": kind,
+                "database": database,
+                "user": user,
+                "address": address,
+                "method": method,
+            }
+        case _:
+            return None

@@ -1,0 +1,1 @@
+"""Writes and checks PostgreSQL's configuration."""

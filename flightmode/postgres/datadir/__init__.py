@@ -1,0 +1,1 @@
+"""Creates and reads a data directory."""

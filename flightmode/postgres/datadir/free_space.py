@@ -1,0 +1,78 @@
+"""Free space on the data disk, and how much of it slots may use."""
+
+import re
+import shutil
+import time
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from flightmode.errors import DataUnreadable
+from flightmode.postgres import settings
+from flightmode.postgres.system import files
+from flightmode.postgres.system.nonblocking_reads import Disk
+
+_WRITTEN: Final = re.compile(r"^max_slot_wal_keep_size = '?(\d+)MB", re.MULTILINE)
+_WORTH_A_RELOAD: Final = 1.5
+_EVERY_S: Final = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Room:
+    """What is left, as a part of all, and what might be removed."""
+
+    read_s: float
+    free: float = 1.0
+    replaced: tuple[str, ...] = ()
+
+
+def room_of(data_dir: Path, now_s: float) -> Room:
+    """Raises OSError."""
+    usage = shutil.disk_usage(data_dir.parent)
+    return Room(now_s, usage.free / usage.total, files.replaced(data_dir))
+
+
+class RoomKept:
+    """As it was seen last.  A file system that does not answer at once keeps its last figure."""
+
+    def __init__(self, data_dir: Path, disk: Disk) -> None:
+        self._data_dir, self._disk = data_dir, disk
+        self._seen = Room(-1e9)
+
+    async def look(self) -> Room:
+        """Cheap: the disk is asked now and then."""
+        now_s = time.monotonic()
+        if now_s - self._seen.read_s >= _EVERY_S:
+            try:
+                self._seen = await self._disk.ask(
+                    "its room", partial(room_of, self._data_dir, now_s)
+                )
+            except (DataUnreadable, OSError):
+                self._seen = replace(self._seen, read_s=now_s)
+        return self._seen
+
+
+def keep_mb(data_dir: Path) -> int:
+    """How much WAL slots may hold on this disk, as it is now.  Raises OSError."""
+    usage = shutil.disk_usage(data_dir)
+    return settings.slot_keep_mb(usage.total, usage.free + _held(data_dir))
+
+
+def _held(data_dir: Path) -> int:
+    """What is held already was free before."""
+    segments = [each for each in (data_dir / "pg_wal").glob("*") if len(each.name) == 24]
+    return len(segments) * segments[0].stat().st_size if segments else 0
+
+
+def is_outdated(data_dir: Path) -> bool:
+    """Whether the limit is of a time with far more room, or far less.
+
+    With more: a lost standby could fill the disk.  With less, as while a large query had its files
+    there: a consumer that is away for an hour would lose its slot for want of room that there is.
+    """
+    found = _WRITTEN.search((data_dir / settings.CONF).read_text())
+    if found is None:
+        return False
+    written_mb, now_mb = int(found[1]), keep_mb(data_dir)
+    return max(written_mb, now_mb) > _WORTH_A_RELOAD * min(written_mb, now_mb)

@@ -1,0 +1,101 @@
+"""WAL that pg_rewind takes away and the start after it needs.
+
+pg_rewind removes every segment that its source no longer has.  Recovery goes on from the last
+checkpoint that both have, and replays from where that began: on a busy server that is hundreds of
+megabytes before it, which a primary that has written a checkpoint since has removed.  So each
+segment has a second name meanwhile, and what belongs to the common history gets its first one back.
+
+Source: `filemap.c`, `pg_rewind.c`; that the rewound server looks for it: `xlogrecovery.c`.
+"""
+
+import os
+import re
+import shutil
+from pathlib import Path
+
+import structlog
+
+from flightmode.model.archive import expected
+from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import History
+from flightmode.postgres.system import files
+
+_log = structlog.get_logger("postgres.segments")
+
+_NAME = re.compile("[0-9A-F]{24}")
+_BEGIN = re.compile(r"^START WAL LOCATION: (\S+)", re.MULTILINE)
+
+
+def _home(data_dir: Path) -> Path:
+    return data_dir / "pg_wal"
+
+
+def aside(data_dir: Path) -> Path:
+    """On the same disk, and not where pg_rewind looks."""
+    wal = _home(data_dir)
+    near = wal.resolve() if wal.is_symlink() else data_dir
+    return near.with_name(f"{near.name}.wal")
+
+
+def keep(data_dir: Path) -> None:
+    """A second name for each segment.  Without the right to it the rewind may do all the same."""
+    place = aside(data_dir)
+    try:
+        forget(data_dir)
+        place.mkdir(mode=0o700)
+        for segment in _home(data_dir).iterdir():
+            if _NAME.fullmatch(segment.name):
+                os.link(segment, place / segment.name)
+    except OSError as failure:
+        _log.warning("could not hard-link the WAL to keep it during the rewind", why=str(failure))
+
+
+def put_back(data_dir: Path, history: History, segment_bytes: int) -> int:
+    """What is missing and lies whole before the place where its timeline was left; how many.
+
+    What lies behind that is what the rewind undoes, and MUST NOT be found.
+    """
+    place, count = aside(data_dir), 0
+    for kept in sorted(place.iterdir()) if place.is_dir() else ():
+        first = _home(data_dir) / kept.name
+        if not first.exists() and _is_common(kept.name, history, segment_bytes):
+            kept.rename(first)
+            count += 1
+    if count:
+        files.sync_directory(_home(data_dir))
+    forget(data_dir)
+    return count
+
+
+def first_gap(data_dir: Path, history: History, until: Lsn, segment_bytes: int) -> str | None:
+    """A segment that recovery needs on its way to `until`, and that the source has removed.
+
+    pg_rewind copies all WAL of its source.  Segments after the last one that is here were written
+    meanwhile, and will be streamed.
+    """
+    label = data_dir / "backup_label"
+    begin = _BEGIN.search(label.read_text()) if label.exists() else None
+    if begin is None:
+        return None
+    missing = None
+    first, last = Lsn.parse(begin[1]) // segment_bytes, until // segment_bytes
+    for segment in expected(history, first, last + 1, segment_bytes):
+        name = segment.name(segment_bytes)
+        if not (_home(data_dir) / name).exists():
+            missing = missing or name
+        elif missing is not None:
+            return missing
+    return None
+
+
+def forget(data_dir: Path) -> None:
+    """Also what a run that was cut off has left."""
+    shutil.rmtree(aside(data_dir), ignore_errors=True)
+
+
+def _is_common(name: str, history: History, segment_bytes: int) -> bool:
+    """By its name (manual, "WAL Internals"): timeline, and two parts of its place."""
+    timeline, high, low = (int(name[at : at + 8], 16) for at in (0, 8, 16))
+    end = Lsn((high << 32) + (low + 1) * segment_bytes)
+    left_at = history.end_of(timeline)
+    return left_at is not None and end <= left_at

@@ -1,0 +1,1 @@
+"""Checks whether PostgreSQL works, and whether it could become the primary."""

@@ -1,0 +1,74 @@
+"""Occasional checks of a running server: whether anything has overridden our settings."""
+
+from dataclasses import dataclass
+from typing import Final
+
+from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.postgres import roles
+from flightmode.postgres.conf import safety_settings, standby_minimums, validate
+from flightmode.postgres.health import locales
+from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.sql import queries
+from flightmode.postgres.sql.connection import Connection, fetch
+
+EVERY_S: Final = 30.0
+_HAS_COLLATION_VERSIONS: Final = 15
+
+
+@dataclass(frozen=True, slots=True)
+class Audit:
+    """The fields of a `Server` that are called the same, or tell more there."""
+
+    started: str = ""
+    """Which postmaster it was, by its start time."""
+    lowered_commit: tuple[str, ...] = ()
+    stray_settings: tuple[str, ...] = ()
+    unfit_locales: tuple[str, ...] = ()
+    oldest_wal: Lsn = NOWHERE
+    in_files: tuple[str, ...] = ()
+    """What the server has against its files."""
+    outgrown: bool = False
+    roles: tuple[tuple[str, str | None], ...] = ()
+    """Our own that can do their work, with the verifiers of their passwords."""
+
+
+async def audit(
+    connection: Connection, config: PostgresConfig, started: str, within_s: float
+) -> Audit:
+    """Each question has `within_s`.  Raises PostgresError."""
+    await roles.stay(connection, within_s)
+    lowered = await fetch(connection, queries.LOWERED_COMMIT, within_s=within_s)
+    names = list(safety_settings.NAMES)
+    rows = await fetch(connection, queries.EFFECTIVE, (names,), within_s=within_s)
+    in_files = await against_files(connection, within_s)
+    await fetch(connection, queries.FORGET_SLOTS, within_s=within_s)
+    oldest = await fetch(connection, queries.OLDEST_WAL, within_s=within_s)
+    return Audit(
+        started=started,
+        lowered_commit=tuple(str(row[0]) for row in lowered),
+        stray_settings=safety_settings.strays(config, {str(row[0]): str(row[1]) for row in rows}),
+        unfit_locales=await _unfit_locales(connection, config, within_s),
+        oldest_wal=NOWHERE if oldest[0][0] is None else Lsn.parse(oldest[0][0]),
+        in_files=in_files,
+        outgrown=await standby_minimums.outgrown(config, connection, within_s),
+        roles=tuple(await fetch(connection, queries.FIT_ROLES, within_s=within_s)),
+    )
+
+
+async def _unfit_locales(
+    connection: Connection, config: PostgresConfig, within_s: float
+) -> tuple[str, ...]:
+    needed = await fetch(connection, queries.LOCALES, within_s=within_s)
+    unfit = locales.missing((str(a), str(b), str(c)) for a, b, c in needed)
+    if config.pg_major >= _HAS_COLLATION_VERSIONS:
+        others = await fetch(connection, queries.SORTED_OTHERWISE, within_s=within_s)
+        unfit += locales.changed((str(a), str(b), str(c)) for a, b, c in others)
+    return unfit
+
+
+async def against_files(connection: Connection, within_s: float) -> tuple[str, ...]:
+    """What the server has against its files.  Raises PostgresError."""
+    rows = await fetch(connection, queries.FILE_ERRORS, within_s=within_s)
+    # Asked after it: the view before has this very session find out what waits for a restart.
+    waiting = await fetch(connection, queries.WAITING, within_s=within_s) if rows else ()
+    return validate.in_files(rows, (row[0] for row in waiting))

@@ -1,0 +1,1 @@
+"""Servers that run restored data beside the cluster."""

@@ -1,0 +1,57 @@
+"""Before a planned stop: wait for the transactions that are under way.
+
+A client's own work gets a short time, because one that sleeps in a transaction holds up all others.
+A commit gets longer.  It waits for the disk or the standby, and the stop needs both as well.  A
+stop in its middle would leave the client without an answer to whether it has committed.
+"""
+
+import asyncio
+from typing import Final, LiteralString
+
+from flightmode.postgres.port import QUIET_S
+from flightmode.postgres.sql.connection import Connection, fetch
+
+COMMITS_S: Final = 3.0
+_ANSWERS_S = 5.0
+_POLL_S = 0.01
+
+_AT_WORK: Final = """
+SELECT EXISTS (
+  SELECT FROM pg_stat_activity
+  WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
+    AND state <> 'idle' AND application_name <> 'flightmode'
+)
+"""
+# Only older transactions count: clients that bypass the proxies begin new ones all the time.
+# A statement that commits by itself shows only in its wait event (WAL… or, from 17 on, Wal…).
+_COMMITTING: Final = r"""
+SELECT EXISTS (
+  SELECT FROM pg_stat_activity
+  WHERE backend_type = 'client backend' AND state = 'active' AND application_name <> 'flightmode'
+    AND xact_start < %s
+    AND (wait_event ~* '^(syncrep|wal)' OR query ~* '^\s*(commit|end)\M')
+)
+"""
+
+
+async def settle(connection: Connection, within_s: float) -> None:
+    """As `Postgres.settle`."""
+    if await _gets_quiet(connection, within_s, _AT_WORK):
+        return
+    ((now,),) = await fetch(connection, "SELECT now()", within_s=_ANSWERS_S)
+    await _gets_quiet(connection, COMMITS_S, _COMMITTING, now)
+
+
+async def _gets_quiet(
+    connection: Connection, within_s: float, query: LiteralString, *values: object
+) -> bool:
+    """Whether the query finds nobody for `QUIET_S`, before the time is over."""
+    now_s = asyncio.get_running_loop().time
+    began_s = busy_s = now_s()
+    while now_s() - began_s < within_s:
+        await asyncio.sleep(_POLL_S)
+        if (await fetch(connection, query, values, within_s=_ANSWERS_S))[0][0]:
+            busy_s = now_s()
+        elif now_s() - busy_s >= QUIET_S:
+            return True
+    return False

@@ -1,0 +1,54 @@
+"""Ends the queries that delay a standby's promotion.
+
+A promotion first replays what was received, and PostgreSQL lets a query that is in the way of that
+go on for `max_standby_streaming_delay`, 30 s by default (manual, 27.4.2 "Handling Query
+Conflicts").  All writers would wait for one reader.
+"""
+
+import asyncio
+
+import structlog
+
+from flightmode.errors import PostgresError
+from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.sql import queries
+from flightmode.postgres.sql.connection import fetch, local
+
+_log = structlog.get_logger("postgres.readers")
+
+_ACT_S = 5.0
+_POLL_S = 0.05
+
+
+class Readers:
+    """Of one standby."""
+
+    def __init__(self, config: PostgresConfig) -> None:
+        self._config = config
+        self._going: asyncio.Task[None] | None = None
+
+    def make_way(self) -> None:
+        """Until it is a primary, end the sessions that its recovery waits for; meanwhile."""
+        if self._going is None or self._going.done():
+            self._going = asyncio.create_task(self._end_those_in_the_way())
+
+    async def _end_those_in_the_way(self) -> None:
+        try:
+            async with local(self._config) as connection:
+                while (await fetch(connection, queries.RECOVERS, within_s=_ACT_S))[0][0]:
+                    ended = await fetch(connection, queries.END_READERS, within_s=_ACT_S)
+                    if ended:
+                        _log.warning(
+                            "ended the sessions that delayed the promotion", sessions=len(ended)
+                        )
+                    await asyncio.sleep(_POLL_S)
+        except PostgresError as failure:
+            # It was stopped; or it takes nobody, and then there are no readers to end.
+            _log.info("stopped checking for sessions that delay the promotion", why=str(failure))
+
+    async def close(self) -> None:
+        """Leave it to itself."""
+        if self._going is not None:
+            self._going.cancel()
+            await asyncio.wait({self._going})
+            self._going = None

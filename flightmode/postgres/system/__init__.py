@@ -1,0 +1,1 @@
+"""Runs PostgreSQL's programs, and reads and writes its files."""

@@ -1,0 +1,1 @@
+"""Keeps and fetches WAL, and keeps logical slots current."""

@@ -1,0 +1,287 @@
+"""A standby gets from the backups the WAL that its leader no longer has, and keeps its data.
+
+The files are put where a WAL receiver would have written them.  With a `restore_command` instead, a
+promotion would wait for the storage.
+
+After a forced failover, two timelines may have one number, and the WAL of both has the same names.
+So the last whole segment that is here must be equal to the stored one, and the segments after it
+must have been stored later: by the node that has led since.
+"""
+
+import asyncio
+import os
+import re
+import shutil
+import struct
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Protocol
+
+import structlog
+
+from flightmode.errors import ArchiveError, PostgresError
+from flightmode.model.archive import Segment
+from flightmode.model.lsn import Lsn
+from flightmode.postgres.datadir import controldata
+from flightmode.postgres.datadir import rewind_wal as segments
+from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.system import commands, files, password_files
+from flightmode.postgres.system.run import run
+from flightmode.postgres.system.threads import in_thread
+from flightmode.postgres.wal.leader_queries import Source
+from flightmode.postgres.wal.logical_slots import segment_of
+
+_log = structlog.get_logger("postgres.refilling")
+
+_STORED_WITHIN_S: Final = 30.0
+"""The newest segments may be on their way to the storage."""
+_POLL_S: Final = 1.0
+_AT_ONCE: Final = 4
+"""How many are fetched at the same time.  The steward stores as many at the same time."""
+_LEAST_S: Final = 60.0
+_BESIDE_S: Final = 2.0
+"""How much earlier a segment may be stored than the one before it."""
+_NAME: Final = re.compile(r"[0-9A-F]{24}|[0-9A-F]{8}\.history")
+_WHOLE_NAME: Final = 24
+_PAGE: Final = 8192
+_PIECE: Final = 1 << 20
+_HEADER: Final = struct.Struct("=HHIQ")
+"""How a page of WAL begins; the last of these is its own address (XLogPageHeaderData)."""
+
+
+class Backups(Protocol):
+    """What is asked of the repository: `archive.port.Archive`."""
+
+    async def segments(self, folder: str = "") -> dict[str, float]: ...
+
+    async def fetch(self, name: str, into: Path) -> None: ...
+
+
+class Leader(Protocol):
+    """The server that the standby will follow.  Each raises PostgresError if it does not answer."""
+
+    async def timeline(self) -> int:
+        """The one that it writes."""
+
+    async def new_slot(self) -> Lsn:
+        """Make this node's slot anew.  Returns where the WAL begins that it holds."""
+
+    async def database_bytes(self) -> int: ...
+
+
+@dataclass(frozen=True, slots=True)
+class _Lack:
+    """The segments to fetch: from the last whole one that is here, up to what the leader holds."""
+
+    segments: tuple[Segment, ...]
+    size: int
+    replayed: Lsn
+    """The data hold what WAL says up to here."""
+
+    @property
+    def names(self) -> list[str]:
+        return [each.name(self.size) for each in self.segments]
+
+    @property
+    def bytes(self) -> int:
+        return len(self.segments) * self.size
+
+
+class FromBackups:
+    """Implements `port.Refilling`."""
+
+    def __init__(
+        self,
+        config: PostgresConfig,
+        backups: Callable[[], Backups],
+        leader: Callable[[PostgresConfig, str], Leader] = Source,
+        stored_within_s: float = _STORED_WITHIN_S,
+    ) -> None:
+        """`backups`: called for each use, since keys and flightmode.toml change."""
+        self._config, self._backups, self._leader = config, backups, leader
+        self._stored_within_s = stored_within_s
+
+    async def refill(self, member: str) -> None:
+        try:
+            await self._refill(member)
+        except OSError as failure:
+            raise PostgresError(f"can't put the WAL in place: {failure}") from None
+        finally:
+            await in_thread(segments.forget, self._config.data_dir)
+
+    async def _refill(self, member: str) -> None:
+        config, leader = self._config, self._leader(self._config, member)
+        backups = await in_thread(self._backups)
+        await in_thread(password_files.write, config)
+        control = controldata.fields(await run(config, commands.controldata(config)))
+        size, timeline = (
+            int(control[name])
+            for name in ("Bytes per WAL segment", "Latest checkpoint's TimeLineID")
+        )
+        redo, replayed = (
+            Lsn.parse(control[name])
+            for name in ("Latest checkpoint's REDO location", "Minimum recovery ending location")
+        )
+        wal = config.data_dir / "pg_wal"
+        last = await in_thread(_last, wal, Segment(timeline, redo // size), size)
+        # First: a new slot hides that WAL is missing.
+        await _check_timeline(leader, timeline)
+        begins = await leader.new_slot() // size
+        if begins <= last.number:
+            _log.info("no WAL is missing", leader=member)
+            return
+        numbers = range(last.number - 1, begins)
+        lack = _Lack(tuple(Segment(timeline, number) for number in numbers), size, replayed)
+        within_s = await self._worth(leader, lack)
+        began_s = time.monotonic()
+        try:
+            async with asyncio.timeout(within_s):
+                await self._fetch(backups, leader, lack)
+        except TimeoutError:
+            raise ArchiveError(
+                f"WAL did not arrive within {within_s:.0f} s: a copy is quicker"
+            ) from None
+        await in_thread(_put, config, lack)
+        took_s = round(time.monotonic() - began_s, 1)
+        _log.info("fetched WAL from the backups", segments=len(lack.segments), took_s=took_s)
+
+    async def _worth(self, leader: Leader, lack: _Lack) -> float:
+        """How long it may take: as long as a copy would.  Raises PostgresError.
+
+        WAL has to be replayed too, so more of it than the database has is never worth it.
+        """
+        config, database = self._config, await leader.database_bytes()
+        free = (await in_thread(shutil.disk_usage, config.data_dir / "pg_wal")).free
+        if lack.bytes >= database or lack.bytes > free / 2:
+            text = f"{lack.bytes >> 20} MB of WAL are missing, and the database has"
+            raise PostgresError(f"{text} {database >> 20} MB: a copy is quicker")
+        return _LEAST_S + database / (config.copy_mb_per_s << 20)
+
+    async def _fetch(self, backups: Backups, leader: Leader, lack: _Lack) -> None:
+        """All of them, into a directory beside pg_wal."""
+        stored = await _stored(backups, lack.names, self._stored_within_s)
+        first, *others = lack.names
+        if any(stored[name] < stored[first] - _BESIDE_S for name in others):
+            raise ArchiveError(
+                f"WAL after {first} was stored before it: two timelines may have the ID {first[:8]}"
+            )
+        place = segments.aside(self._config.data_dir)
+        await in_thread(files.fresh_directory, self._config, place)
+        for begin in range(0, len(lack.names), _AT_ONCE):
+            await _check_timeline(leader, lack.segments[0].timeline)
+            some = lack.names[begin : begin + _AT_ONCE]
+            ended = await asyncio.gather(
+                *(backups.fetch(name, place / name) for name in some), return_exceptions=True
+            )
+            for each in ended:
+                if each is not None:
+                    raise each
+
+
+async def _check_timeline(leader: Leader, ours: int) -> None:
+    """Raises PostgresError, also when the leader is gone: a person may want this node to lead."""
+    written = await leader.timeline()
+    if written != ours:
+        raise PostgresError(f"the leader is on timeline {written}, but this node is on {ours}")
+
+
+async def _stored(backups: Backups, names: Sequence[str], within_s: float) -> dict[str, float]:
+    """When each of them was stored; waits for the newest ones.  Raises ArchiveError."""
+    until_s = time.monotonic() + within_s
+    while True:
+        found: dict[str, float] = {}
+        for folder in sorted({name[:16] for name in names}):
+            found |= await backups.segments(folder)
+        missing = [name for name in names if name not in found]
+        if not missing:
+            return found
+        later = sum(name > missing[0] for name in found)
+        # The first ones are old.  Where nothing is stored, they are not on their way either.
+        if not found or later >= _AT_ONCE or time.monotonic() >= until_s:
+            raise ArchiveError(f"{missing[0]} is not in the backups")
+        await asyncio.sleep(_POLL_S)
+
+
+def _address(page: bytes) -> int:
+    """The place in the WAL for which it was written.  PostgreSQL gives new names to old files."""
+    return int(_HEADER.unpack_from(page)[3]) if len(page) >= _HEADER.size else -1
+
+
+def _is_written(wal: Path, segment: Segment, size: int) -> bool:
+    """Whether it holds WAL of its own, and is not an old file that waits to be written."""
+    path = wal / segment.name(size)
+    if not path.exists():
+        return False
+    with path.open("rb") as file:
+        return _address(file.read(_HEADER.size)) == segment.number * size
+
+
+def _last(wal: Path, redo: Segment, size: int) -> Segment:
+    """The last one with WAL in it; recovery begins in `redo`.  Raises PostgresError."""
+    names = [each.name for each in wal.iterdir() if _NAME.fullmatch(each.name)]
+    if max(names, default="")[:8] > f"{redo.timeline:08X}":
+        raise PostgresError(f"{max(names)} is from a later timeline than this node's data")
+    here = [
+        Segment(redo.timeline, segment_of(name, size))
+        for name in names
+        if len(name) == _WHOLE_NAME and int(name[:8], 16) == redo.timeline
+    ]
+    last = max((each for each in here if _is_written(wal, each, size)), default=redo)
+    for number in range(min(redo.number, last.number - 1), last.number + 1):
+        each = Segment(redo.timeline, number)
+        if not _is_written(wal, each, size):
+            raise PostgresError(f"{each.name(size)} is missing on this node")
+    return last
+
+
+def _put(config: PostgresConfig, lack: _Lack) -> None:
+    """Check what was fetched, and move it into pg_wal.  Raises ArchiveError: nothing has changed.
+
+    If this is cut off, recovery ends where the first segment is missing: the rest is lacking still.
+    """
+    place, wal, size = segments.aside(config.data_dir), config.data_dir / "pg_wal", lack.size
+    whole, cut, *_ = lack.names
+    for each in lack.segments:
+        path = place / each.name(size)
+        if path.stat().st_size != size or not _is_written(place, each, size):
+            raise ArchiveError(f"{path.name} in the backups is not a complete segment")
+        # As PostgreSQL makes them; pgBackRest lets the group read.
+        path.chmod(0o600)
+        with path.open("rb") as file:
+            os.fsync(file.fileno())
+    written = _written(wal / cut, Lsn(lack.segments[1].number * size), lack.replayed)
+    if not all(
+        _same(wal / name, place / name, end) for name, end in ((whole, size), (cut, written))
+    ):
+        raise ArchiveError(f"{whole} or {cut} differs between the backups and this node")
+    for name in lack.names[1:]:
+        (place / name).replace(wal / name)
+    files.sync_directory(wal)
+
+
+def _written(cut: Path, begin: Lsn, replayed: Lsn) -> int:
+    """How many bytes of this segment certainly are WAL, and have to be stored too (I2, I10).
+
+    The last page with WAL may end with what the file held before, so it counts only as far as it
+    was replayed.
+    """
+    end = 0
+    with cut.open("rb") as file:
+        while True:
+            file.seek(end + _PAGE)
+            if _address(file.read(_HEADER.size)) != begin + end + _PAGE:
+                break
+            end += _PAGE
+    return max(end, replayed - begin)
+
+
+def _same(one: Path, other: Path, end: int) -> bool:
+    """Whether the first `end` bytes are equal.  In pieces: a segment may have a gigabyte."""
+    with one.open("rb") as ours, other.open("rb") as theirs:
+        pieces = (min(_PIECE, end - at) for at in range(0, end, _PIECE))
+        return all(ours.read(piece) == theirs.read(piece) for piece in pieces)
+
+
+__all__ = ["FromBackups"]

@@ -1,0 +1,55 @@
+"""What a standby that lacks WAL asks of its leader's server.  Implements `refilling.Leader`."""
+
+import asyncio
+import time
+from typing import Final
+
+from psycopg import sql
+
+from flightmode.errors import PostgresError
+from flightmode.model.lsn import Lsn
+from flightmode.postgres.datadir.create import ask, remote
+from flightmode.postgres.settings import MONITOR, REPLICATION, PostgresConfig, name_of
+from flightmode.postgres.sql import queries
+from flightmode.postgres.sql.connection import GONE_ALREADY, THERE_ALREADY, bring_about
+
+_ANSWER_S: Final = 5.0
+_SIZE_S: Final = 60.0
+"""It looks at each file."""
+_POLL_S: Final = 0.05
+_RENEW: Final = ((queries.DROP_OWN_SLOT, GONE_ALREADY), (queries.CREATE_OWN_SLOT, THERE_ALREADY))
+
+
+class Source:
+    """The server of `member`, as this node reaches it."""
+
+    def __init__(self, config: PostgresConfig, member: str) -> None:
+        self._config, self._member = config, member
+
+    async def timeline(self) -> int:
+        ((_, written),) = await ask(self._config, self._member, queries.TIMELINES, _ANSWER_S)
+        return int(written)
+
+    async def new_slot(self) -> Lsn:
+        """The leader's agent makes a slot that it misses, too.  That one is as good as ours."""
+        config, member, name = self._config, self._member, name_of(self._config.name)
+        async with remote(config, member, REPLICATION, replication="true") as source:
+            for text, done in _RENEW:
+                query = sql.SQL(text).format(sql.Identifier(name))
+                await bring_about(source, query, done=done, within_s=_ANSWER_S)
+        # A slot has its name a moment before it holds WAL.
+        until_s = time.monotonic() + _ANSWER_S
+        while True:
+            held = dict(await ask(config, member, queries.RESERVED, _ANSWER_S, role=MONITOR))
+            if name in held:
+                return Lsn.parse(held[name])
+            if time.monotonic() >= until_s:
+                raise PostgresError(f"could not recreate the slot {name} on {member}")
+            await asyncio.sleep(_POLL_S)
+
+    async def database_bytes(self) -> int:
+        rows = await ask(self._config, self._member, queries.SIZE, _SIZE_S, role=MONITOR)
+        return int(rows[0][0])
+
+
+__all__ = ["Source"]

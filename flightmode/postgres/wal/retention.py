@@ -1,0 +1,143 @@
+"""What the steward asks of the local PostgreSQL: how far its WAL goes, and to keep some of it."""
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from flightmode.errors import PostgresError
+from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import History
+from flightmode.postgres.datadir import timeline_history as history
+from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.sql.connection import fetch, local
+
+HOLD: Final = "archive_hold"
+"""The slot that keeps WAL until it is stored.  Its name must not look like a node's."""
+
+_ANSWER_S: Final = 10.0
+_LOOK: Final = """
+SELECT (SELECT system_identifier::text FROM pg_control_system()),
+  pg_current_wal_flush_lsn()::text,
+  ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int,
+  pg_size_bytes(current_setting('wal_segment_size'))::bigint,
+  CASE WHEN pg_snapshot_xmin(now) = pg_snapshot_xmax(now) THEN pg_snapshot_xmax(now)::text END,
+  (SELECT timeline_id FROM pg_control_checkpoint()),
+  extract(epoch FROM current_setting('checkpoint_timeout')::interval)::float8
+FROM pg_current_snapshot() AS now
+"""
+_BACKUP_WAITS: Final = """
+SELECT 1 FROM pg_stat_activity
+WHERE starts_with(application_name, 'pgBackRest')
+  AND wait_event IN ('CheckpointStart', 'CheckpointDone')
+"""
+_REPLAYED: Final = """
+SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()::text END,
+  pg_size_bytes(current_setting('wal_segment_size'))::bigint
+"""
+_MARK: Final = "SELECT pg_logical_emit_message(true, 'flightmode', 'restore')"
+_SWITCH: Final = "SELECT pg_walfile_name(pg_switch_wal())"
+_IS_STANDBY: Final = "SELECT pg_is_in_recovery()"
+_HELD: Final = "SELECT restart_lsn::text, wal_status FROM pg_replication_slots WHERE slot_name = %s"
+_CREATE: Final = "SELECT pg_create_physical_replication_slot(%s, true)"
+_DROP: Final = "SELECT pg_drop_replication_slot(%s)"
+_ADVANCE: Final = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
+
+
+@dataclass(frozen=True, slots=True)
+class Written:
+    """How far a primary has written WAL."""
+
+    system_identifier: str
+    position: Lsn
+    history: History
+    segment_bytes: int
+    settled: str | None = None
+    """All transactions before this one have ended, and it has not begun; None: some are open."""
+    checkpoint_s: float | None = None
+    """How long a spread checkpoint takes at most.  None: it was just promoted, and needs a
+    checkpoint at once, for its control file still names the timeline of before."""
+
+
+@dataclass(frozen=True, slots=True)
+class Replayed:
+    """How far a standby has what its primary wrote."""
+
+    position: Lsn
+    segment_bytes: int
+
+
+class Archiving:
+    """The local server, as far as its WAL is concerned.  Every call raises PostgresError."""
+
+    def __init__(self, config: PostgresConfig, slot: str = HOLD) -> None:
+        """`slot`: what keeps its WAL; each archive is at its own place."""
+        self._config, self._slot = config, slot
+
+    @property
+    def wal(self) -> Path:
+        """Where its segments are."""
+        return self._config.data_dir / "pg_wal"
+
+    async def written(self) -> Written | None:
+        """None on a standby."""
+        async with local(self._config) as link:
+            if (await fetch(link, _IS_STANDBY, within_s=_ANSWER_S))[0][0]:
+                return None
+            (row,) = await fetch(link, _LOOK, within_s=_ANSWER_S)
+        system, position, timeline, size, settled, controlled, checkpoint_s = row
+        known = history.read(self._config.data_dir, timeline)
+        if known is None:
+            raise PostgresError(f"the history of timeline {timeline} is missing")
+        checkpoint_s = checkpoint_s if controlled == timeline else None
+        return Written(system, Lsn.parse(position), known, size, settled, checkpoint_s)
+
+    async def replayed(self) -> Replayed | None:
+        """None on a primary, and on a standby that has just begun."""
+        async with local(self._config) as link:
+            ((position, size),) = await fetch(link, _REPLAYED, within_s=_ANSWER_S)
+        return None if position is None else Replayed(Lsn.parse(position), size)
+
+    async def hold(self, since: Lsn) -> None:
+        """Keep all WAL from there on, also over a promotion.  May be repeated, with a later one.
+
+        `max_slot_wal_keep_size` bounds it: beyond that PostgreSQL gives the slot up, and a new one
+        keeps what is left.
+        """
+        async with local(self._config) as link:
+            rows = await fetch(link, _HELD, (self._slot,), within_s=_ANSWER_S)
+            if rows and rows[0][1] == "lost":
+                await fetch(link, _DROP, (self._slot,), within_s=_ANSWER_S)
+            if not rows or rows[0][1] == "lost":
+                await fetch(link, _CREATE, (self._slot,), within_s=_ANSWER_S)
+                rows = await fetch(link, _HELD, (self._slot,), within_s=_ANSWER_S)
+            if rows[0][0] is not None and Lsn.parse(rows[0][0]) < since:
+                await fetch(link, _ADVANCE, (self._slot, str(since)), within_s=_ANSWER_S)
+
+    async def release(self) -> None:
+        """Keep nothing: there are no backups any more."""
+        async with local(self._config) as link:
+            if await fetch(link, _HELD, (self._slot,), within_s=_ANSWER_S):
+                await fetch(link, _DROP, (self._slot,), within_s=_ANSWER_S)
+
+    async def finish_segment(self) -> str:
+        """End the segment that is being written, so that it can be stored; its name."""
+        async with local(self._config) as link:
+            # A restore to a time ends at the first commit after it: this is one.
+            await fetch(link, _MARK, within_s=_ANSWER_S)
+            ((name,),) = await fetch(link, _SWITCH, within_s=_ANSWER_S)
+        return str(name)
+
+    async def end_segment(self) -> None:
+        """What is written by now can be stored then.  May be repeated: an empty one goes on."""
+        async with local(self._config) as link:
+            await fetch(link, _SWITCH, within_s=_ANSWER_S)
+
+    async def backup_waits(self) -> bool:
+        """Whether a backup waits for its checkpoint."""
+        async with local(self._config) as link:
+            return bool(await fetch(link, _BACKUP_WAITS, within_s=_ANSWER_S))
+
+    async def checkpoint(self) -> None:
+        """A fast one.  It also makes a spread one that is under way write the rest at once."""
+        async with local(self._config) as link:
+            await fetch(link, "CHECKPOINT", within_s=None)

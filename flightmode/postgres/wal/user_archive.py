@@ -1,0 +1,136 @@
+"""A user's own archive_command: what it has stored, and what it is to store once more.
+
+PostgreSQL writes `archive_status/NAME.ready` for each segment that waits, and `.done` once it is
+stored.  A standby marks as done whatever it receives, so a new primary would store nothing of what
+the old one had left (walreceiver.c, XLogArchiveForceDone).
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from flightmode.model.archive import expected
+from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import History
+from flightmode.postgres.datadir import timeline_history as history
+from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.sql.connection import fetch, local
+from flightmode.postgres.system import files
+from flightmode.postgres.system.threads import in_thread
+from flightmode.postgres.wal.logical_slots import segment_of
+from flightmode.postgres.wal.retention import Archiving
+
+_SLOT: Final = "their_archive_hold"
+"""Its name must not look like a node's."""
+_MARK: Final = "flightmode.led"
+"""Tells who led, and in which term; PostgreSQL passes it over.  Once a rewind or a copy has
+replaced what is beside it, it is gone, or somebody else's."""
+_ANSWER_S: Final = 10.0
+_LOOK: Final = """
+SELECT current_setting('archive_mode') = 'on' AND (current_setting('archive_command') <> ''
+    OR coalesce(current_setting('archive_library', true), '') <> ''),
+  CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
+    ELSE pg_current_wal_flush_lsn() END::text,
+  CASE WHEN pg_is_in_recovery() THEN (SELECT timeline_id FROM pg_control_checkpoint())
+    ELSE ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int END,
+  pg_size_bytes(current_setting('wal_segment_size'))::bigint
+"""
+"""With archive_mode = always each node stores everything, and nothing is left."""
+
+
+@dataclass(frozen=True, slots=True)
+class WalPosition:
+    """Where the local server is."""
+
+    position: Lsn
+    history: History
+    segment_bytes: int
+
+
+class UserArchive:
+    """Of the local server.  Every call raises PostgresError or OSError."""
+
+    def __init__(self, config: PostgresConfig) -> None:
+        self._config = config
+        self._holding = Archiving(config, _SLOT)
+        self._holds = True
+
+    async def place(self) -> WalPosition | None:
+        """None: nobody archives anything."""
+        async with local(self._config) as link:
+            ((active, position, timeline, size),) = await fetch(link, _LOOK, within_s=_ANSWER_S)
+        known = history.read(self._config.data_dir, timeline) if active else None
+        return None if known is None else WalPosition(Lsn.parse(position or "0/0"), known, size)
+
+    async def hold(self, since: Lsn) -> None:
+        """Keep the WAL that may have to be stored from here."""
+        self._holds = True
+        await self._holding.hold(since)
+
+    async def release(self) -> None:
+        """Keep none.  May be repeated."""
+        if self._holds:
+            await self._holding.release()
+            self._holds = False
+
+    async def leads(self, term: int) -> None:
+        """From here on what waits here is what the archive lacks."""
+        await in_thread(files.write, self._config, self._status / _MARK, self._led(term))
+
+    async def has_led(self, term: int) -> bool:
+        """Whether what is there is still what it left as it led in that term."""
+        return await in_thread(self._has_led, term)
+
+    def _has_led(self, term: int) -> bool:
+        mark = self._status / _MARK
+        return mark.exists() and mark.read_text() == self._led(term)
+
+    def _led(self, term: int) -> str:
+        return f"{self._config.name} led term {term}"
+
+    async def waits_since(self, place: WalPosition) -> Lsn:
+        """Where the oldest segment begins that waits, or else the one that is written now."""
+        return await in_thread(self._waits_since, place)
+
+    def _waits_since(self, place: WalPosition) -> Lsn:
+        size, now = place.segment_bytes, place.position // place.segment_bytes
+        waiting = (_number(each.name, size) for each in self._status.glob("*.ready"))
+        return Lsn(min([now, *(each for each in waiting if each is not None)]) * size)
+
+    async def store_again(self, place: WalPosition, since: Lsn) -> tuple[str, ...]:
+        """Have PostgreSQL store what was complete as this timeline began, from there on.
+
+        Returns the names of those that are not here.
+        """
+        size, before = place.segment_bytes, place.history.ancestors
+        until = before[-1].end // size if before else 0
+        names = [each.name(size) for each in expected(place.history, since // size, until, size)]
+        return await in_thread(self._mark, names)
+
+    def _mark(self, names: Iterable[str]) -> tuple[str, ...]:
+        lost = []
+        for name in names:
+            done, ready = (self._status / f"{name}.{state}" for state in ("done", "ready"))
+            if ready.exists():
+                continue
+            if not (self._status.parent / name).exists():
+                lost.append(name)
+            elif done.exists():
+                done.rename(ready)
+            else:
+                files.write(self._config, ready, "")
+        files.sync_directory(self._status)
+        return tuple(lost)
+
+    @property
+    def _status(self) -> Path:
+        return self._config.data_dir / "pg_wal" / "archive_status"
+
+
+def _number(name: str, size: int) -> int | None:
+    """Of the segment whose status a file tells; None: it is another file's."""
+    segment = name.partition(".")[0]
+    if len(segment) != 24 or name.count(".") != 1:
+        return None
+    return segment_of(segment, size)

@@ -1,0 +1,268 @@
+"""Takes over from a Debian PostgreSQL, which restarts by itself unless ours serves.  Pure.
+
+At every moment only one of the two may start, and neither the link to the host nor a reboot changes
+that (`guarding`):
+
+- Ours may while there is a trial.  That is a unit of systemd: however its first part ends, also
+  when it is killed, the second runs, and starts the old server again.  A reboot forgets it.
+- Else Debian's may, as long as its `start.conf` does not say `disabled`.
+- But nothing goes back once a standby may lead: the old server would write beside the new primary.
+  Our settings tell: PostgreSQL waits for a standby before etcd says that this one may lead (I5),
+  and whoever has lost the lead to it follows it.
+"""
+
+import os.path
+from shlex import join, quote
+
+from flightmode.config import Config, locations_of
+from flightmode.postgres.settings import CONF, HBA, OPEN, SUPERUSER, name_of
+from flightmode.provision.desired import AGENT, ETCD, FENCE, STAND_IN, UNITS, Wanted
+from flightmode.provision.facts import ADOPTION, DebianCluster
+from flightmode.provision.service_check import PYTHON
+from flightmode.provision.step import Step
+from flightmode.provision.units import literal, of_node, quoted
+
+SERVES_WITHIN_S = 60
+TRIAL = "/run/flightmode-trial"
+_STOPS_WITHIN_S = 30
+_WRITES_WITHIN_S = 240
+_RETURNS_WITHIN_S = 600
+_TRIES = "flightmode-rehearsal.service"
+_ASKED = "-XqAt -d template1 -c"
+_ROOM = "/run/flightmode-adoption"
+"""Emptied by a reboot."""
+
+
+OF_OLD = f"{UNITS}/postgresql@*.service.d/adoption.conf"
+"""What Debian's servers have of ours: a pattern of the shell."""
+
+
+def start_conf(old: DebianCluster) -> str:
+    """The file by which Debian starts it, or does not."""
+    return f"/etc/postgresql/{old.major}/{old.name}/start.conf"
+
+
+def _drop_ins(old: DebianCluster) -> list[str]:
+    return [f"{UNITS}/{name}.d/adoption.conf" for name in (FENCE, AGENT, old.unit)]
+
+
+def _bound(wanted: Wanted) -> str:
+    """A shell command: whether a standby may lead, or does."""
+    not_empty = "^(synchronous_standby_names|primary_conninfo) = .{3}"
+    return f"grep -qsE {quote(not_empty)} {quote(f'{wanted.data_dir}/{CONF}')}"
+
+
+def _debian_s(old: DebianCluster) -> str:
+    """A shell command: whether Debian may start it."""
+    start = start_conf(old)
+    there = quote(os.path.join(os.path.dirname(start), "postgresql.conf"))
+    return f"[ -e {there} ] && ! grep -qsE '^[[:space:]]*disabled' {quote(start)}"
+
+
+def _disabling(old: DebianCluster) -> str:
+    """A shell command.  As root it would follow whatever a link there leads to."""
+    start = quote(start_conf(old))
+    write = 'echo disabled > "$0.flightmode" && sync "$0.flightmode" && mv -fT "$0.flightmode" "$0"'
+    write += ' && sync "$(dirname "$0")"'
+    return f'runuser -u "$(stat -c %U "$(dirname {start})")" -- sh -c {quote(write)} {start}'
+
+
+def _as_it_was(wanted: Wanted) -> str:
+    """A shell command, before the old server starts: what ours leaves in the data directory.
+
+    Nobody will fetch what our slots keep, and a server with `wal_level = minimal` does not start
+    with one.  PostgreSQL removes what is called .tmp there (slot.c, StartupReplicationSlots).
+    """
+    slots = f"pg_replslot/{name_of('')}*"
+    return f"""cd {quote(wanted.data_dir)} || exit
+for slot in {slots}; do [ ! -e "$slot" ] || mv -T "$slot" "$slot.tmp"; done
+[ ! -e postgresql.conf ] || sed -i --follow-symlinks "/^include .{CONF}.$/d" postgresql.conf"""
+
+
+def guarding(wanted: Wanted, old: DebianCluster) -> Step:
+    """Before ours are enabled: who may start, at boot and at any other time."""
+    ours = f"[ -e {TRIAL} ] || {_bound(wanted)}"
+    told = (
+        "# Made by `flightmode provision`: the server of before starts until this one has served."
+    )
+    for_ours = f"""{told}
+[Service]
+ExecCondition=+/bin/sh -c {quoted(f"{ours} || ! {{ {_debian_s(old)}; }}")}
+ExecStartPre=-+/bin/sh -c {quoted(f"[ -e {TRIAL} ] || {_disabling(old)}")}
+"""
+    before = join(["runuser", "-u", wanted.postgres_user, "--", "sh", "-c", _as_it_was(wanted)])
+    for_old = f"""{told}
+[Service]
+ExecCondition=/bin/sh -c {quoted(f"! {{ {ours}; }}")}
+ExecStartPre=-/bin/sh -c {quoted(before)}
+"""
+    fence, agent, its = _drop_ins(old)
+    # Of a cluster that was before: as long as the old server runs nobody follows ours.
+    stale = quote(f"{wanted.data_dir}/{CONF}")
+    command = f"""set -e
+mkdir -p {" ".join(quote(os.path.dirname(path)) for path in (fence, agent, its))}
+[ -e {TRIAL} ] || ! systemctl is-active --quiet {quote(old.unit)} || rm -f {stale}
+tee {fence} {agent} >/dev/null
+printf %s {quote(for_old)} > {quote(its)}
+systemctl daemon-reload
+"""
+    return Step(f"start {old.unit} at boot until Flightmode serves", command, for_ours.encode())
+
+
+def rehearsing(config: Config, wanted: Wanted, old: DebianCluster) -> Step:
+    """While the old one serves: another PostgreSQL starts once, and sees what the agent would."""
+    unit = f"""[Unit]
+Description=Flightmode tries whether PostgreSQL starts
+[Service]
+Type=oneshot
+User={literal(config.postgres.user)}
+ExecStart={PYTHON} -m flightmode.daemon.trial_start {quoted(wanted.name)}
+StandardError=truncate:{_ROOM}/tried
+TimeoutStartSec=300
+{of_node(config, wanted.name)}"""
+    command = f"""set -e
+mkdir -p {_ROOM} /run/systemd/system
+printf %s {quote(unit)} > /run/systemd/system/{_TRIES}
+systemctl daemon-reload
+systemctl start {_TRIES} 2>/dev/null || {{ tail -c 1000 {_ROOM}/tried >&2; exit 1; }}
+"""
+    return Step(f"try PostgreSQL with these settings, beside {old.unit}", command)
+
+
+def changing_over(config: Config, wanted: Wanted, old: DebianCluster) -> list[Step]:
+    """Short: all else is there before.  The host goes on with it by itself, whatever becomes of the
+    link, and ends with one of the two servers."""
+    forth_s = 2 * _WRITES_WITHIN_S + _STOPS_WITHIN_S + SERVES_WITHIN_S
+    unit = f"""[Unit]
+Description=Flightmode takes over {old.unit}
+[Service]
+Type=oneshot
+ExecStart=/bin/sh {_ROOM}/script forth
+ExecStopPost=/bin/sh {_ROOM}/script back
+TimeoutStartSec={forth_s + 30}
+TimeoutStopSec={_RETURNS_WITHIN_S + 300}
+"""
+    command = f"""set -e
+mkdir -p {_ROOM} /run/systemd/system
+cat > {_ROOM}/script.new
+mv -f {_ROOM}/script.new {_ROOM}/script
+printf %s {quote(unit)} > /run/systemd/system/{ADOPTION}
+systemctl daemon-reload
+failed=
+systemctl start {ADOPTION} 2>/dev/null || failed=yes
+while [ "$(systemctl show --property=ActiveState --value {ADOPTION})" = deactivating ]; do
+    sleep 0.2
+done
+[ -z "$failed" ] || {{ cat {_ROOM}/said >&2; exit 1; }}
+"""
+    return [
+        rehearsing(config, wanted, old),
+        # A first primary also waits for the others to say that they have no data.
+        Step("wait for etcd and the other hosts", f"systemctl start {ETCD}", last=True),
+        Step(
+            f"take over from {old.unit}, and restart it if Flightmode does not serve",
+            command,
+            script(config, wanted, old).encode(),
+            meets=True,
+        ),
+    ]
+
+
+def script(config: Config, wanted: Wanted, old: DebianCluster) -> str:
+    """A shell script for root: `forth` fails unless ours serves; `back` comes after it, however it
+    has ended.  Its last line calls them: one that did not arrive whole does nothing."""
+    places, settings = locations_of(config, wanted.name), config.postgres
+    asks = join(["runuser", "-u", settings.user, "--", "psql"])
+    port = str(config.nodes[wanted.name].postgres_port)
+    ours = join(["-U", SUPERUSER, "-h", wanted.socket_dir, "-p", port])
+    return f"""old={quote(old.unit)}
+cluster={quote(f"{old.major}/{old.name}")}
+start={quote(start_conf(old))}
+data={quote(wanted.data_dir)}
+log={quote(str(places.postgres_log))}
+theirs() {{ timeout "$1" {asks} --cluster "$cluster" {_ASKED} "$2" </dev/null; }}
+ours() {{ timeout 5 {asks} {ours} {_ASKED} "$1" </dev/null 2>/dev/null; }}
+is_ours() {{ ! {{ {_debian_s(old)}; }}; }}
+is_bound() {{ {_bound(wanted)}; }}
+becomes_ours() {{
+    {_disabling(old)}
+}}
+forget() {{ rm -f {" ".join(map(quote, _drop_ins(old)))}; }}
+{_SCRIPT}"""
+
+
+_SCRIPT = f"""
+now_s() {{ cut -d. -f1 /proc/uptime; }}
+fails() {{ echo "$1" > {_ROOM}/said; exit 1; }}
+serves() {{
+    [ "$(head -n 1 "$data/{HBA}" 2>/dev/null)" = "{OPEN}" ] &&
+        [ "$(ours 'SELECT pg_is_in_recovery()')" = f ]
+}}
+forth() {{
+    ! is_ours || return 0
+    systemctl is-active "$old" > {_ROOM}/was
+    stat -c %s "$log" > {_ROOM}/log 2>/dev/null
+    # What is written now need not be written while nobody serves.
+    for _ in 1 2; do
+        theirs {_WRITES_WITHIN_S} CHECKPOINT
+        [ $? != 124 ] || fails "its CHECKPOINT takes longer than {_WRITES_WITHIN_S} s"
+    done
+    touch {TRIAL}
+    timeout {_STOPS_WITHIN_S} systemctl stop "$old" ||
+        fails "$old did not stop within {_STOPS_WITHIN_S} s"
+    until_s=$(($(now_s) + {SERVES_WITHIN_S}))
+    # It would wait for etcd, however long that takes.
+    systemctl start --no-block {FENCE} {AGENT}
+    until serves; do
+        [ "$(now_s)" -lt $until_s ] || fails "Flightmode did not serve within {SERVES_WITHIN_S} s"
+        sleep 0.2
+    done
+    becomes_ours
+    is_ours || fails "$start can't be written"
+}}
+back() {{
+    if ! is_ours; then
+        systemctl stop {STAND_IN} {AGENT}
+        if is_bound; then
+            echo "a standby may take over by now, so Flightmode goes on" >> {_ROOM}/said
+            becomes_ours
+            systemctl start --no-block {FENCE} {AGENT}
+        else
+            systemctl stop {FENCE}
+            rm -f {TRIAL}
+            old_again
+        fi
+    fi
+    if is_ours; then
+        forget
+        systemctl daemon-reload
+        systemctl mask postgresql.service
+    fi
+    rm -f {TRIAL}
+}}
+old_again() {{
+    grep -qx active {_ROOM}/was || return
+    if [ "$(systemctl is-active "$old")" = deactivating ]; then
+        set -- "${{cluster%%/*}}" "${{cluster#*/}}"
+        pg_ctlcluster --skip-systemctl-redirect -m immediate "$@" stop
+    fi
+    until_s=$(($(now_s) + {_RETURNS_WITHIN_S}))
+    ended="$old serves again"
+    # Debian's unit ignores that its server did not start.
+    until systemctl start "$old"; [ "$(systemctl is-active "$old")" = active ]; do
+        if [ "$(now_s)" -ge $until_s ] || [ "$(systemctl is-system-running)" = stopping ]; then
+            ended="$old does not start: journalctl -u $old"
+            break
+        fi
+        systemctl reset-failed "$old"
+        sleep 2
+    done
+    tail -c "+$(($(cat {_ROOM}/log 2>/dev/null || echo 0) + 1))" "$log" 2>/dev/null |
+        grep -E "FATAL|PANIC" | grep -v "the database system is" | tail -n 1 >> {_ROOM}/said
+    # Its own words, and not systemd's about it; of a traceback the last line.
+    journalctl -q _SYSTEMD_UNIT={AGENT} -n 1 -o cat |
+        sed 's/.*\\\\n//' | cut -c 1-400 >> {_ROOM}/said
+    echo "$ended" >> {_ROOM}/said
+}}
+"$1"
+"""

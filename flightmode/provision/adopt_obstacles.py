@@ -1,0 +1,101 @@
+"""Whether a Debian PostgreSQL becomes the first node, and what prevents that.  Pure.
+
+It is stopped for good before the cluster is made of it, so everything that would keep the cluster
+from being made has to be found before (FM611: another node has data).
+"""
+
+from collections.abc import Sequence
+from shlex import quote
+
+from flightmode.config import Config
+from flightmode.model.member import NodeKind
+from flightmode.provision.adopt_cutover import start_conf
+from flightmode.provision.desired import FENCE, Wanted
+from flightmode.provision.facts import DebianCluster, Facts
+
+
+def taken_over(wanted: Wanted, facts: Facts) -> DebianCluster | None:
+    """Debian's own cluster whose data directory is to be ours, as long as Debian may start it.
+
+    Only where the cluster is made: elsewhere its data would be in the way of that.
+    """
+    if not wanted.bootstraps:
+        return None
+    may_start = (each for each in facts.clusters if each.active or each.start != "disabled")
+    return next((each for each in may_start if each.data_dir == wanted.data_dir), None)
+
+
+def obstacles(config: Config, looked: Sequence[tuple[Wanted, Facts]]) -> list[tuple[str, str]]:
+    """Host and reason, for each that keeps a server from being taken over in this run."""
+    for host, facts in looked:
+        old = taken_over(host, facts)
+        # A fence that runs has its data already: nothing is stopped any more.
+        if old is not None and not facts.runs(FENCE):
+            return [
+                *_unseen(config, host, old, looked),
+                *_with_data(host, old, looked),
+                *_without_return(host, old),
+            ]
+    return []
+
+
+def _without_return(host: Wanted, old: DebianCluster) -> list[tuple[str, str]]:
+    """It has to come back by itself, should ours not serve (`fallback`)."""
+    if old.start != "disabled":
+        return []
+    start = start_conf(old)
+    told = (
+        f"runs {old.unit}, which could not restart if the adoption fails: {start} disables it. "
+        f"Enable it: `echo auto > {quote(start)}`"
+    )
+    return [(host.name, told)]
+
+
+def _unseen(
+    config: Config, host: Wanted, old: DebianCluster, looked: Sequence[tuple[Wanted, Facts]]
+) -> list[tuple[str, str]]:
+    seen = {each.name for each, _ in looked}
+    databases = [n for n, each in config.nodes.items() if each.kind is NodeKind.DATABASE]
+    left_out = ", ".join(name for name in databases if name not in seen)
+    if not left_out:
+        return []
+    told = (
+        f"has {old.unit} ({old.data_dir}). Adopting it needs a check of every database node, "
+        f"but this run leaves out {left_out}: run `flightmode provision` without --only. "
+        f"If the cluster already exists, move the data away: `{away(old, old.data_dir)}`"
+    )
+    return [(host.name, told)]
+
+
+def _with_data(
+    host: Wanted, old: DebianCluster, looked: Sequence[tuple[Wanted, Facts]]
+) -> list[tuple[str, str]]:
+    return [
+        (each.name, _in_its_way(host.name, old, each, facts))
+        for each, facts in looked
+        if each.name != host.name and each.data_dir and facts.has_data
+    ]
+
+
+def _in_its_way(first: str, old: DebianCluster, other: Wanted, facts: Facts) -> str:
+    told = (
+        f"has files in {other.data_dir}, and the PostgreSQL on {first} can't be adopted "
+        "while another node has data"
+    )
+    if facts.runs(FENCE):
+        return (
+            f"{told}. If this node is already its standby, disable Debian's service on {first}: "
+            f"`echo disabled > /etc/postgresql/{old.major}/{old.name}/start.conf`"
+        )
+    its = next((each for each in facts.clusters if each.data_dir == other.data_dir), None)
+    return f"{told}. If nobody needs the files, move them away: `{away(its, other.data_dir)}`"
+
+
+def away(cluster: DebianCluster | None, data_dir: str) -> str:
+    """A command for a person that deletes nothing."""
+    stop = (
+        f"systemctl stop {quote(cluster.unit)} && "
+        if cluster is not None and cluster.active
+        else ""
+    )
+    return f"{stop}mv -T {quote(data_dir)} {quote(f'{data_dir}.before')}"

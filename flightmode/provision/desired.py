@@ -1,0 +1,419 @@
+"""The desired state of a host.  Pure: texts in, texts out."""
+
+import os.path
+import shlex
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from flightmode.config import Config, locations_of
+from flightmode.config.derive import bootstrap_of
+from flightmode.model.member import NodeKind
+from flightmode.pki.files import APPS, CLIENTS
+from flightmode.postgres.system.password_files import OWN
+from flightmode.provision.units import (
+    RETIRED,
+    agent_unit,
+    etcd_neighbours,
+    etcd_unit,
+    fence_unit,
+    firewall_unit,
+    proxy_socket,
+    proxy_unit,
+    stand_in_unit,
+    steward_unit,
+)
+from flightmode.repository.settings import PROGRAM
+
+OWN_USER = "flightmode"
+"""Runs etcd, the witness' agent and the proxy: a system user that owns nothing else."""
+ETCD = "flightmode-etcd.service"
+"""A unit of type `notify`: a blocking restart returns when etcd answers again."""
+FENCE = "flightmode-fence.service"
+AGENT = "flightmode-agent.service"
+STEWARD = "flightmode-steward.service"
+STAND_IN = "flightmode-agent-stand-in.service"
+"""Runs only while the agent restarts."""
+FIREWALL = "flightmode-firewall.service"
+PROXY = "flightmode-proxy.service"
+PROXY_SOCKET = "flightmode-proxy.socket"
+ETC = "/etc/flightmode"
+TOML = f"{ETC}/flightmode.toml"
+AUTHORITY = f"{ETC}/tls/ca.crt"
+STATE = "/var/lib/flightmode"
+AGENT_S = f"{STATE}/agent.lock"
+"""Owned by the agent's user, and closed to all other users (`daemon/agent_lock.py`)."""
+UNITS = "/etc/systemd/system"
+KERNEL = "/etc/sysctl.d/60-flightmode.conf"
+LOGROTATE = "/etc/logrotate.d/flightmode"
+LOGROTATE_TIMES = f"{UNITS}/logrotate.timer.d/flightmode.conf"
+ETCD_DROP_INS = f"{UNITS}/{ETCD}.d"
+
+
+_FITS = (
+    '$1 == "MemTotal:" { m = $2 } $1 == "SwapTotal:" { s = $2 } $1 == "Committed_AS:" '
+    '{ c = $2 } $1 == "Hugetlb:" { h = $2 } END { exit !(c < (m - h) * 0.9 + s) }'
+)
+_TOO_LITTLE = "it has too little memory for vm.overcommit_memory = 2: provision.tune_kernel = false"
+MEMORY_FITS = (
+    f"[ ! -w /proc/sys/vm/overcommit_memory ] || awk {shlex.quote(_FITS)} /proc/meminfo || "
+    f"{{ echo '{_TOO_LITTLE}' >&2; false; }}"
+)
+"""A shell command that fails if more memory is already committed than the new limit allows."""
+
+
+class Role(StrEnum):
+    DATABASE = "database"
+    WITNESS = "witness"
+    APP = "app"
+
+
+@dataclass(frozen=True, slots=True)
+class Owned:
+    """The owner and mode of a file or directory."""
+
+    mode: int
+    owner: str
+    """`user:group`."""
+
+
+@dataclass(frozen=True, slots=True)
+class File:
+    """The desired state of a file."""
+
+    path: str
+    content: bytes
+    owned: Owned
+    restarts: tuple[str, ...] = ()
+    """The units that read it only when they start."""
+    judge: str = ""
+    """A shell command that reads the content from standard input, and fails if it is invalid."""
+    together: str = ""
+    """Files with the same group name only work together, so they are put in place at once."""
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """The desired state of one host."""
+
+    name: str
+    host: str
+    role: Role
+    packages: tuple[str, ...]
+    masked: tuple[str, ...]
+    """The packages' units that must never start, because our units run these programs (R44)."""
+    directories: Mapping[str, Owned]
+    files: tuple[File, ...]
+    units: tuple[str, ...]
+    """The units to enable and run, in start order. A socket unit may have to wait: it can't listen
+    while a proxy that predates it holds the port, and it listens once that proxy exits."""
+    ports: tuple[int, ...]
+    """The ports that our services will listen on. No other program may use them."""
+    kernel: Mapping[str, str] = field(default_factory=dict)
+    """Kernel settings, named as in sysctl(8)."""
+    data_dir: str = ""
+    """PostgreSQL's data directory; empty on a host without PostgreSQL."""
+    postgres_user: str = ""
+    socket_dir: str = ""
+    bootstraps: bool = False
+    """Whether this is the one host that creates a new cluster."""
+
+
+@dataclass(frozen=True, slots=True)
+class Bundle:
+    """What `flightmode init` made for one host: paths below /etc/flightmode, and their content."""
+
+    files: Mapping[str, bytes]
+    let_into_etcd: frozenset[str] = frozenset()
+    """Application hosts whose proxies still ask etcd for the leader, instead of the nodes."""
+    retired: bytes | None = None
+    """Certificates that etcd refuses; None: there is no such list."""
+
+
+def wanted(config: Config, name: str, bundle: Bundle) -> Wanted:
+    """The desired state of this node or application host."""
+    if name in config.provision.apps:
+        return _app(config, name, bundle)
+    return _node(config, name, bundle)
+
+
+def _kernel(config: Config, *, database: bool) -> dict[str, str]:
+    """Kernel settings. A query that needs too much memory gets an error, instead of PostgreSQL
+    getting a kill -9. Dirty pages are written early, because every fsync waits for them, including
+    etcd's.
+
+    Source: PostgreSQL's manual, "Linux Memory Overcommit"; the kernel's "sysctl/vm".
+    """
+    if not config.provision.tune_kernel:
+        return {}
+    memory = {"vm.overcommit_memory": "2", "vm.overcommit_ratio": "95"} if database else {}
+    # A vanished client with unacknowledged data holds its locks for 50 s instead of 15 minutes.
+    gone = {"net.ipv4.tcp_retries2": "7"} if database else {}
+    return {
+        **memory,
+        **gone,
+        "vm.dirty_background_bytes": str(64 << 20),
+        "vm.dirty_bytes": str(256 << 20),
+    }
+
+
+def _node(config: Config, name: str, bundle: Bundle) -> Wanted:
+    me = config.nodes[name]
+    database = me.kind is NodeKind.DATABASE
+    user = config.postgres.user if database else OWN_USER
+    major = config.cluster.postgres_major
+    own = Owned(0o600, f"{user}:{user}")
+    units = _units_of_a_node(config, name, user, bundle)
+    services = (AGENT, STEWARD)
+    files = [
+        *_unit_files({**units, STAND_IN: stand_in_unit(config, name, user)}),
+        File(f"{ETCD_DROP_INS}/neighbours.conf", etcd_neighbours(config).encode(), _PUBLIC),
+        File(
+            f"{ETC}/firewall.nft",
+            firewall(config, name, bundle.let_into_etcd).encode(),
+            _PUBLIC,
+            (FIREWALL,),
+            judge="nft -c -f -",
+        ),
+        *_brought(bundle, own, services),
+        *_copies_for_etcd(bundle),
+    ]
+    kernel = _kernel(config, database=database)
+    if kernel:
+        lines = "".join(f"{key} = {value}\n" for key, value in kernel.items())
+        text = f"# Made by `flightmode provision`.\n{lines}".encode()
+        # The file applies at the next boot, so it is validated before it is written.
+        files.append(File(KERNEL, text, _PUBLIC, judge=MEMORY_FITS if database else ""))
+    ports = [me.etcd_client_port, me.etcd_peer_port, me.api_port, me.heartbeat_port]
+    packages = ["etcd-server", "nftables", "python3", "python3-venv"]
+    masked = ["etcd.service"]
+    directories = _directories(user)
+    if database:
+        files.append(File(LOGROTATE, rotation(config, name).encode(), _PUBLIC))
+        files.append(File(LOGROTATE_TIMES, _HOURLY.encode(), _PUBLIC))
+        directories[os.path.dirname(LOGROTATE_TIMES)] = Owned(0o755, "root:root")
+        packages += [f"postgresql-{major}", "logrotate"]
+        packages += [] if config.backup.kind is None else [PROGRAM]
+        masked.append("postgresql.service")
+        ports.append(me.postgres_port)
+        # Manage only Debian's data location; a directory elsewhere is left to its owner.
+        above = locations_of(config, name).data_dir.parent
+        if above.is_relative_to("/var/lib/postgresql"):
+            directories[str(above)] = Owned(0o755, f"{user}:{user}")
+    role = Role.DATABASE if database else Role.WITNESS
+    return Wanted(
+        name,
+        me.host,
+        role,
+        tuple(packages),
+        tuple(masked),
+        directories,
+        tuple(files),
+        tuple(units),
+        tuple(ports),
+        kernel,
+        str(locations_of(config, name).data_dir) if database else "",
+        user if database else "",
+        str(locations_of(config, name).socket_dir) if database else "",
+        bootstraps=name == bootstrap_of(config),
+    )
+
+
+def _directories(user: str) -> dict[str, Owned]:
+    return {
+        ETC: Owned(0o755, "root:root"),
+        f"{ETC}/tls": Owned(0o700, f"{user}:{user}"),
+        f"{ETC}/secrets": Owned(0o700, f"{user}:{user}"),
+        f"{ETC}/etcd-tls": Owned(0o700, f"{OWN_USER}:{OWN_USER}"),
+        STATE: Owned(0o755, f"{user}:{user}"),
+        f"{STATE}-etcd": Owned(0o700, f"{OWN_USER}:{OWN_USER}"),
+        ETCD_DROP_INS: Owned(0o755, "root:root"),
+    }
+
+
+def _units_of_a_node(config: Config, name: str, user: str, bundle: Bundle) -> dict[str, str]:
+    database = config.nodes[name].kind is NodeKind.DATABASE
+    fence = {FENCE: fence_unit(config, name)} if database else {}
+    return {
+        FIREWALL: firewall_unit(),
+        ETCD: etcd_unit(config, name, OWN_USER, retired=bundle.retired is not None),
+        **fence,
+        AGENT: agent_unit(config, name, user, fenced=database),
+        STEWARD: steward_unit(config, name, user),
+    }
+
+
+def _app(config: Config, name: str, bundle: Bundle) -> Wanted:
+    own = Owned(0o600, f"{OWN_USER}:{OWN_USER}")
+    socket = proxy_socket(config)
+    # The socket unit starts first: a proxy that is already running listens on the port itself.
+    units = {} if socket is None else {PROXY_SOCKET: socket}
+    units |= {PROXY: proxy_unit(config, OWN_USER)}
+    files = [
+        *_unit_files(units),
+        *_brought(bundle, own, (PROXY,)),
+    ]
+    directories = {
+        ETC: Owned(0o755, "root:root"),
+        f"{ETC}/tls": Owned(0o700, f"{OWN_USER}:{OWN_USER}"),
+        f"{ETC}/secrets": Owned(0o700, f"{OWN_USER}:{OWN_USER}"),
+    }
+    return Wanted(
+        name,
+        config.provision.apps[name].host,
+        Role.APP,
+        ("python3", "python3-venv"),
+        (),
+        directories,
+        tuple(files),
+        tuple(units),
+        (config.proxy.port,),
+    )
+
+
+_PUBLIC = Owned(0o644, "root:root")
+_HOURLY = """# Made by `flightmode provision`: in a day Postgres' log may fill the disk.
+[Timer]
+OnCalendar=hourly
+AccuracySec=1min
+"""
+
+
+def _unit_files(units: Mapping[str, str]) -> list[File]:
+    """A changed unit file restarts its unit, with these exceptions.
+
+    Restarting the fence would stop PostgreSQL. The firewall gains nothing from a restart. A socket
+    with a new address comes with new proxy settings, and those restart the proxy.
+    """
+    never = (FENCE, FIREWALL, PROXY_SOCKET, STAND_IN)
+    return [
+        File(
+            f"{UNITS}/{name}",
+            text.encode(),
+            _PUBLIC,
+            () if name in never else (name,),
+        )
+        for name, text in units.items()
+    ]
+
+
+_READ_ANEW = frozenset(f"secrets/{name}" for name in OWN.values())
+"""The agent notices changes to these files without a restart."""
+
+
+def _brought(bundle: Bundle, own: Owned, restarts: tuple[str, ...]) -> list[File]:
+    """The bundle's files. TLS files change together: a key without its certificate makes the host
+    unreachable.
+
+    flightmode.toml names programs that root runs, so the user who reads it MUST NOT write it.
+    """
+    read = Owned(0o640, f"root:{own.owner.partition(':')[2]}")
+    return [
+        File(
+            f"{ETC}/{path}",
+            content,
+            read if f"{ETC}/{path}" == TOML else own,
+            () if path in _READ_ANEW else restarts,
+            together="tls" if _is_tls(path) else "",
+        )
+        for path, content in bundle.files.items()
+    ]
+
+
+def _copies_for_etcd(bundle: Bundle) -> list[File]:
+    """etcd gets its own copies: it runs as its own user, and only a key's owner can read the key.
+
+    etcd MUST NOT trust the applications' CA: any client that can write to etcd decides who leads.
+    """
+    own = Owned(0o600, f"{OWN_USER}:{OWN_USER}")
+    copies = [
+        File(f"{ETC}/etcd-{path}", content, own, (ETCD,), together="etcd-tls")
+        for path, content in bundle.files.items()
+        if _is_tls(path) and path not in (f"tls/{APPS}", f"tls/{CLIENTS}")
+    ]
+    # etcd rereads this file at each handshake, so it needs no restart.
+    retired = [] if bundle.retired is None else [File(str(RETIRED), bundle.retired, own)]
+    return [*copies, *retired]
+
+
+def _is_tls(path: str) -> bool:
+    return path.startswith("tls/")
+
+
+def rotation(config: Config, name: str) -> str:
+    """The logrotate configuration for PostgreSQL's log. Everything else logs to journald.
+
+    It uses copytruncate, because PostgreSQL keeps the file open (O_APPEND) as long as it runs.
+    """
+    user = config.postgres.user
+    log = _for_logrotate(str(locations_of(config, name).postgres_log))
+    return (
+        "# Made by `flightmode provision`.\n"
+        f"{log} {{\n"
+        f"    su {user} {user}\n"
+        "    daily\n"
+        "    maxsize 100M\n"
+        "    rotate 14\n"
+        "    copytruncate\n"
+        "    compress\n"
+        "    delaycompress\n"
+        "    missingok\n"
+        "    notifempty\n"
+        "}\n"
+    )
+
+
+def _for_logrotate(path: str) -> str:
+    """Escape a path to match one file: logrotate expands wildcards (logrotate(8), glob(7))."""
+    plain = "".join(f"[{each}]" if each in "*?[" else each for each in path)
+    if not any(mark in path for mark in " '\"\\{}#"):
+        return plain
+    return '"' + plain.replace("\\", "\\\\").replace('"', '\\"') + '"'
+
+
+def firewall(config: Config, name: str, let_into_etcd: Collection[str] = ()) -> str:
+    """Open our ports only to the hosts that need them, and leave all other ports alone."""
+    me = config.nodes[name]
+    nodes = [node.host for node in config.nodes.values()]
+    apps = [app.host for app in config.provision.apps.values()]
+    of_before = [app.host for name, app in config.provision.apps.items() if name in let_into_etcd]
+    rules = [
+        _admit((me.etcd_client_port,), nodes + of_before),
+        _admit((me.etcd_peer_port, me.heartbeat_port), nodes),
+        _admit((me.heartbeat_port,), nodes, "udp"),
+    ]
+    closed = [me.etcd_client_port, me.etcd_peer_port, me.heartbeat_port]
+    if me.kind is NodeKind.DATABASE:
+        rules.append(_admit((me.postgres_port,), [*nodes, *apps, *config.provision.clients]))
+        closed.append(me.postgres_port)
+    if config.provision.api_clients:
+        rules.append(_admit((me.api_port,), [*nodes, *apps, *config.provision.api_clients]))
+        closed.append(me.api_port)
+    return (
+        "# Made by `flightmode provision`.  Without provision.api_clients the API's port is open: "
+        "its certificates guard it.\n"
+        "table inet flightmode_firewall\n"
+        "delete table inet flightmode_firewall\n"
+        "table inet flightmode_firewall {\n"
+        "  chain input {\n"
+        "    type filter hook input priority filter; policy accept;\n"
+        '    iif "lo" accept\n'
+        "    ct state established,related accept\n"
+        + "".join(f"    {rule}\n" for group in rules for rule in group)
+        + f"    tcp dport {{ {', '.join(map(str, closed))} }} drop\n"
+        f"    udp dport {me.heartbeat_port} drop\n"
+        "  }\n"
+        "}\n"
+    )
+
+
+def _admit(ports: tuple[int, ...], hosts: list[str], over: str = "tcp") -> list[str]:
+    listed = ", ".join(map(str, ports))
+    rules = []
+    for family, colons in (("ip", False), ("ip6", True)):
+        chosen = list(dict.fromkeys(host for host in hosts if (":" in host) is colons))
+        if chosen:
+            rules.append(
+                f"{family} saddr {{ {', '.join(chosen)} }} {over} dport {{ {listed} }} accept"
+            )
+    return rules

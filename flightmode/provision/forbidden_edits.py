@@ -1,0 +1,102 @@
+"""Edits of flightmode.toml that can't be applied to a running machine.  Pure.
+
+They would be found out one restart after the other: an agent that looks for its PostgreSQL, or its
+cluster, where there is none neither leads nor follows.
+"""
+
+from collections.abc import Iterator
+
+from flightmode.config import Config
+from flightmode.config.storage import Kind
+from flightmode.pki import keys_of
+from flightmode.provision.desired import AGENT, AGENT_S, AUTHORITY, OWN_USER, Role, Wanted
+from flightmode.provision.facts import Facts
+from flightmode.repository.settings import PROGRAM
+
+
+def impossible(config: Config, wanted: Wanted, facts: Facts) -> Iterator[str]:
+    """Each with what to put back."""
+    if config.backup.kind is Kind.SFTP and PROGRAM in wanted.packages and facts.version == "12":
+        yield "has Debian 12, whose pgBackRest lacks SFTP: choose another backup.kind"
+    if _serves_another(wanted, facts):
+        yield ANOTHER_S
+    elif wanted.role is Role.APP:
+        return
+    elif facts.member_of is not None and facts.member_of[0] != config.cluster.name:
+        yield (
+            f"is a node of the cluster {facts.member_of[0]}, but flightmode.toml says "
+            f"{config.cluster.name}: put back cluster.name, which can't change. A new cluster "
+            "needs its own machines; to reuse these, run `flightmode destroy` first"
+        )
+    elif (agent := _agent(wanted, facts)) is not None:
+        yield agent
+    elif facts.serves is not None:
+        yield from _data_elsewhere(config, wanted, facts.serves)
+        yield from _port(config, wanted, facts)
+
+
+ANOTHER_S = "trusts a different certificate authority from the `ca/` beside this flightmode.toml"
+WHOSE = (
+    "Continuing would replace the certificates, passwords and firewall of a cluster. Use the "
+    "directory that the cluster was created from. If that directory is lost, run "
+    "`flightmode regain` as root on a database node. If nobody needs that cluster, run "
+    "`flightmode destroy --lost-directory` first"
+)
+"""Told once, for all machines that are another's."""
+
+
+def is_another_s(wanted: Wanted, authority: bytes) -> bool:
+    """`authority`: whom that host trusts.  Whether none of those is one of this directory."""
+    brought = next((file.content for file in wanted.files if file.path == AUTHORITY), b"")
+    ours, theirs = keys_of(brought), keys_of(authority)
+    return bool(ours and theirs) and not ours & theirs
+
+
+def _serves_another(wanted: Wanted, facts: Facts) -> bool:
+    """A host that another `init` had only begun with has nothing to lose."""
+    enabled = [each for each in wanted.units if each in facts.units]
+    in_use = facts.has_data or any(facts.units[each].enabled == "enabled" for each in enabled)
+    return in_use and is_another_s(wanted, facts.authority)
+
+
+def _data_elsewhere(config: Config, wanted: Wanted, serves: tuple[str, str]) -> Iterator[str]:
+    """An agent with another data directory than its PostgreSQL can neither follow nor take over;
+    programs of another major version can't read what is there."""
+    there = (str(config.cluster.postgres_major), wanted.data_dir)
+    if wanted.data_dir and serves != there:
+        major, home = serves
+        yield (
+            f"has PostgreSQL {major} data in {home}, but flightmode.toml says "
+            f"{there[1]} and PostgreSQL {there[0]}: an edit can't move or upgrade data. Put back "
+            "postgres.data_dir and cluster.postgres_major"
+        )
+
+
+def _port(config: Config, wanted: Wanted, facts: Facts) -> Iterator[str]:
+    """PostgreSQL goes on at the old one, where its agent no longer looks."""
+    port = config.nodes[wanted.name].postgres_port
+    if facts.member_of is not None and facts.member_of[1] != port:
+        yield (
+            f"runs PostgreSQL on port {facts.member_of[1]}, but flightmode.toml says {port}: an "
+            f"edit can't change the port. Put back nodes.{wanted.name}.postgres_port"
+        )
+
+
+def _agent(wanted: Wanted, facts: Facts) -> str | None:
+    """An agent that began as another user can't open what it has written, and never starts again.
+    What is left where none is to start is in nobody's way."""
+    unit, mine = facts.units.get(AGENT), facts.held.get(AGENT_S)
+    if unit is None or unit.enabled != "enabled" or mine is None:
+        return None
+    before, now = mine.owner.partition(":")[0], wanted.postgres_user or OWN_USER
+    if before == now:
+        return None
+    if OWN_USER not in (before, now):
+        return f"runs as the user {before}, and an edit can't change that: put back postgres.user"
+    kind, way = "database", f"flightmode node remove {wanted.name} --witness NAME=HOST"
+    if wanted.role is Role.DATABASE:
+        kind, way = "witness", "flightmode node add NAME=HOST"
+    return (
+        f"runs as {kind}, but flightmode.toml says {wanted.role}: an edit can't change that. Put "
+        f"back nodes.{wanted.name}.kind. To make another machine a {wanted.role}, run `{way}`"
+    )

@@ -1,0 +1,138 @@
+"""Whether Flightmode can run on a host, before anything is changed.  Pure."""
+
+import os.path
+from collections.abc import Iterator
+
+from flightmode.config import Config
+from flightmode.provision.adopt_obstacles import away, taken_over
+from flightmode.provision.clock_check import CLOCK_OFF_S
+from flightmode.provision.desired import PROXY_SOCKET, Role, Wanted
+from flightmode.provision.facts import Above, DebianCluster, Facts
+from flightmode.provision.forbidden_edits import impossible
+
+SUPPORTED = {("debian", "12"): "15", ("debian", "13"): "17"}
+"""And the major version of PostgreSQL that each has itself."""
+MACHINES = ("x86_64", "aarch64")
+FREE_MB = 2048
+ROOM_MB = 256
+"""For another release of Flightmode, on a machine that has one."""
+POSTGRESQL = "postgresql.service"
+
+
+def reasons_against(config: Config, wanted: Wanted, facts: Facts, now_s: float) -> tuple[str, ...]:
+    """Each is a sentence that begins after the name of the host, with what to do about it."""
+    problems = []
+    if (facts.distribution, facts.version) not in SUPPORTED:
+        problems.append(
+            f"runs {facts.distribution} {facts.version}; Flightmode supports Debian 12 and 13"
+        )
+    if facts.machine not in MACHINES:
+        problems.append(f"has the architecture {facts.machine}, which Flightmode does not support")
+    problems += _unknown(wanted, facts)
+    problems += impossible(config, wanted, facts)
+    problems += _no_home(wanted, facts)
+    if wanted.role is not Role.APP and not facts.forwards:
+        problems.append(
+            "has an sshd that forbids port forwarding (AllowTcpForwarding, DisableForwarding in "
+            "sshd_config): Flightmode reaches etcd through ssh. Allow forwarding for your login"
+        )
+    # Who serves already goes on doing so: it must not be in the way of what helps the others.
+    needed_mb = FREE_MB if not facts.release else ROOM_MB
+    if facts.free_mb < needed_mb:
+        problems.append(
+            f"has {facts.free_mb} MB free in {facts.free_in}; {needed_mb} MB are needed: delete "
+            "something there, or use a larger disk"
+        )
+    slow = facts.fsync_ms > config.provision.fsync_max_ms and not facts.release
+    if slow and wanted.role is not Role.APP:
+        limit = config.provision.fsync_max_ms
+        problems.append(
+            f"takes {facts.fsync_ms:.1f} ms to fsync 8 kB; the limit is {limit:g} ms "
+            "(provision.fsync_max_ms). Each commit waits that long: use a faster disk, or raise "
+            "the limit"
+        )
+    if abs(facts.clock_s - now_s) > CLOCK_OFF_S:
+        off = facts.clock_s - now_s
+        problems.append(
+            f"has a clock that is off by {off:+.1f} s, so certificate checks may fail: run "
+            "`timedatectl set-ntp true` there"
+        )
+    ours = {"etcd", "postgres", "flightmode", "python", "python3"}
+    if facts.runs(PROXY_SOCKET):
+        ours.add("systemd")
+    adopts = taken_over(wanted, facts) is not None
+    for port, name in facts.listeners.items():
+        if not (_is_ours(facts, name, ours) or (adopts and name == "postgres")):
+            problems.append(
+                f"has another program, {name}, listening on port {port}: stop it, or choose "
+                "another port in flightmode.toml"
+            )
+    if facts.changes_over:
+        problems.append("is switching to Flightmode right now: try again in two minutes")
+    problems += [_somebody_s(each, wanted) for each in _in_the_way(wanted, facts)]
+    return tuple(problems)
+
+
+def _unknown(wanted: Wanted, facts: Facts) -> Iterator[str]:
+    """Before anything is done: apt would say so when the others have made room already."""
+    own = SUPPORTED.get((facts.distribution, facts.version))
+    for name in wanted.packages:
+        there = name in facts.packages or name in facts.offered
+        if name.startswith("postgresql-") and own is not None and not there:
+            major = name.rpartition("-")[2]
+            if major != own:
+                yield (
+                    f"has no {name} to install: Debian {facts.version} has PostgreSQL {own}. For "
+                    f"a new cluster, set cluster.postgres_major = {own} in flightmode.toml. If the "
+                    f"cluster has data already, add the apt source that the other nodes use for "
+                    f"{major}, and run `apt-get update`"
+                )
+
+
+def _no_home(wanted: Wanted, facts: Facts) -> Iterator[str]:
+    """Copies are made beside the data, so their directory has to be PostgreSQL's."""
+    above, user = os.path.dirname(wanted.data_dir), wanted.postgres_user
+    closed = facts.above_data is Above.CLOSED
+    if facts.above_data is Above.ROOT_S:
+        # Data that are there already stay where they are.
+        closed = taken_over(wanted, facts) is None
+    if has_own_home(wanted) and closed and facts.serves is None:
+        yield (
+            f"has other files in {above}, and {user} can't write there: give postgres.data_dir a "
+            f"directory of its own, like {above}/flightmode/postgres"
+        )
+
+
+def _somebody_s(cluster: DebianCluster, wanted: Wanted) -> str:
+    told = (
+        f"runs another PostgreSQL, {cluster.unit} "
+        f"({cluster.data_dir or 'data unknown'}), which Debian could no longer start afterwards"
+    )
+    if cluster.data_dir == wanted.data_dir:
+        return f"{told}. If nobody needs it, move it away: `{away(cluster, wanted.data_dir)}`"
+    return (
+        f"{told}: adopt it, or move it elsewhere (`pg_dropcluster --stop {cluster.major} "
+        f"{cluster.name}` deletes it)"
+    )
+
+
+def _in_the_way(wanted: Wanted, facts: Facts) -> list[DebianCluster]:
+    """Those that run, and that masking Debian's service would stop, now or at the next boot."""
+    masks = POSTGRESQL in wanted.masked and POSTGRESQL in unmasked(wanted, facts)
+    adopted = taken_over(wanted, facts)
+    return [each for each in facts.clusters if masks and each.active and each != adopted]
+
+
+def _is_ours(facts: Facts, name: str, ours: set[str]) -> bool:
+    """A known program is ours once our units exist there; before that it is somebody's own."""
+    return name in ours and any(unit.enabled == "enabled" for unit in facts.units.values())
+
+
+def unmasked(wanted: Wanted, facts: Facts) -> list[str]:
+    units = facts.units
+    return [n for n in wanted.masked if n not in units or units[n].enabled != "masked"]
+
+
+def has_own_home(wanted: Wanted) -> bool:
+    """PostgreSQL's data are to be where none of our directories are."""
+    return wanted.data_dir != "" and os.path.dirname(wanted.data_dir) not in wanted.directories

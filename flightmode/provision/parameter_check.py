@@ -1,0 +1,65 @@
+"""Has the host's PostgreSQL check [postgres.parameters] before they are written there."""
+
+import inspect
+import json
+import shlex
+from hashlib import sha256
+
+from flightmode.config import Config
+from flightmode.config.derive import parameters_of
+from flightmode.model.member import NodeKind
+from flightmode.postgres.conf import dry_run
+from flightmode.postgres.settings import least_of, quoted
+from flightmode.provision.desired import TOML, Role, Wanted
+from flightmode.provision.facts import Facts
+from flightmode.remote.port import Remote
+
+_RUN = """
+import json, sys
+asked = json.load(sys.stdin)
+exec(asked.pop("code"))
+sys.exit("\\n".join("[postgres.parameters]: " + each for each in complaints(asked)) or 0)
+"""
+
+
+def changes(wanted: Wanted, facts: Facts) -> bool:
+    """Whether this host has a PostgreSQL, or gets one, and another flightmode.toml."""
+    held = facts.held.get(TOML)
+    new = (sha256(file.content).hexdigest() for file in wanted.files if file.path == TOML)
+    return wanted.role is Role.DATABASE and any(held is None or held.digest != it for it in new)
+
+
+async def refusals(config: Config, wanted: Wanted, facts: Facts, remote: Remote) -> list[str]:
+    """What this host's PostgreSQL has against them, where it is there already.  Changes nothing.
+
+    Raises HostUnreachable.
+    """
+    there = f"postgresql-{config.cluster.postgres_major}" in facts.packages
+    if not there or not changes(wanted, facts):
+        return []
+    done = await remote.run(judging(config), stdin=judged(config, wanted.data_dir))
+    return [] if done.status == 0 else done.err.strip().splitlines()
+
+
+def question(config: Config, data_dir: str) -> dry_run.Question:
+    """Whether the PostgreSQL of a host would run with them."""
+    lines = (f"{name} = {quoted(value)}\n" for name, value in parameters_of(config))
+    major = config.cluster.postgres_major
+    databases = [each for each in config.nodes.values() if each.kind is NodeKind.DATABASE]
+    return dry_run.Question(
+        program=f"{config.postgres.bin_dir or f'/usr/lib/postgresql/{major}/bin'}/postgres",
+        data_dir=data_dir,
+        conf="".join(lines),
+        least=least_of(len(databases) - 1),
+    )
+
+
+def judged(config: Config, data_dir: str) -> bytes:
+    """What `judging` reads: a setting may hold what not everybody on the host should see."""
+    return json.dumps({"code": inspect.getsource(dry_run), **question(config, data_dir)}).encode()
+
+
+def judging(config: Config) -> str:
+    """A shell command, for root, that fails where PostgreSQL would not run with them, and says
+    which one it is.  It leaves nothing."""
+    return shlex.join(["runuser", "-u", config.postgres.user, "--", "python3", "-I", "-c", _RUN])

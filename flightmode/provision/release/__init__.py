@@ -1,0 +1,1 @@
+"""Builds Flightmode's wheels, and installs them on a host."""

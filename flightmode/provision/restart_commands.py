@@ -1,0 +1,70 @@
+"""Shell commands that replace the agent or the proxy without an interruption.  Pure."""
+
+from shlex import quote
+
+from flightmode.provision.desired import AGENT, PROXY, STAND_IN
+
+TAKEN_OVER_S = 60
+"""A proxy that is to take over learns who is primary first, which may take 15 s."""
+
+NOT_YET = 75
+"""The status that asks for another try, as EX_TEMPFAIL of sysexits(3) does."""
+_ASKS_S = 10
+_COMES_WITHIN_S = 120
+
+_FUNCTIONS = f"""
+agent={AGENT}
+stand_in={STAND_IN}
+is() {{ [ "$(systemctl show --property="$1" --value "$stand_in")" = "$2" ]; }}
+told() {{
+    text=$(systemctl show --property=StatusText --value "$stand_in")
+    echo "${{text:-$stand_in is loading}}" >&2
+}}
+"""
+
+
+def restart_agent() -> str:
+    """Ends when the new agent has the turn; a stand-in works meanwhile (daemon/agent_lock.py).
+
+    Status `NOT_YET`: the machine has no time for it now, and nothing has changed.  An older release
+    of Flightmode knows no stand-in (its status is 2): there the agent simply restarts.
+    """
+    comes = f'until systemctl is-active --quiet {AGENT} && [ "$(systemctl show --property='
+    comes += f'ActiveState --value {STAND_IN})" = inactive ]; do sleep 0.1; done'
+    late = f"the new agent did not start; the stand-in keeps running: journalctl -u {AGENT}"
+    return f"""{_FUNCTIONS}
+if ! is LoadState loaded; then
+    systemctl restart "$agent"
+    exit
+fi
+systemctl start --no-block "$stand_in"
+tries=0
+while ! is ActiveState active; do
+    if is ActiveState failed; then
+        if is ExecMainStatus 2; then
+            systemctl reset-failed "$stand_in"
+            systemctl restart "$agent"
+            exit
+        fi
+        echo "the agent was not restarted, as nothing can stand in: journalctl -u $stand_in" >&2
+        exit 1
+    fi
+    tries=$((tries + 1))
+    [ $tries -lt {_ASKS_S * 5} ] || {{ told; exit {NOT_YET}; }}
+    sleep 0.2
+done
+systemctl restart "$agent"
+timeout {_COMES_WITHIN_S} sh -c {quote(comes)} || {{ echo {quote(late)} >&2; exit 1; }}
+"""
+
+
+def take_over_proxy() -> str:
+    """Ended when the new one is the service, and not before."""
+    main = f"$(systemctl show --property=MainPID --value {PROXY})"
+    begin = f"systemctl kill --kill-whom=main --signal=USR2 {PROXY}"
+    wait = f'until [ "{main}" != "$0" ]; do sleep 0.1; done'
+    told = f"no new proxy took over; the old one keeps running: journalctl -u {PROXY}"
+    return (
+        f'old="{main}" && {begin} && timeout {TAKEN_OVER_S} sh -c {quote(wait)} "$old" || '
+        f"{{ echo '{told}' >&2; false; }}"
+    )

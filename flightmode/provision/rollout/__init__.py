@@ -1,0 +1,1 @@
+"""The order in which hosts and servers are changed."""

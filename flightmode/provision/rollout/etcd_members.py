@@ -1,0 +1,288 @@
+"""Keeps etcd's members in line with the nodes: removes old members, announces new ones first.
+
+A member whose disk is gone is both: it gets a new life, and starts empty.
+
+Who comes has no vote before it has started and has everything (a learner).  So etcd decides as long
+as a majority of those that run before does, whatever keeps the new machine from coming.
+
+Source: etcd's operations guide, "Runtime reconfiguration": remove first, then add, so that the
+quorum is never larger than it has to be; etcd's "Learner" design.
+"""
+
+import asyncio
+import re
+import shlex
+import time
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from typing import TypeVar
+
+from flightmode.config import Config
+from flightmode.errors import RequestRefused, RequestUnfinished, StoreUnknown
+from flightmode.model.contact import bracketed
+from flightmode.provision.desired import ETCD, ETCD_DROP_INS, STATE, File, Owned
+from flightmode.provision.plan import Plan, Step
+from flightmode.store.etcd_members import EtcdHealth, EtcdMember, EtcdMembers
+
+DROP_IN = f"{ETCD_DROP_INS}/rejoin.conf"
+ETCD_DATA = f"{STATE}-etcd"
+_MEMBER = "for etcd's member "
+_KNOWN_WITHIN_S = 20.0
+_AGAIN_S = 0.5
+
+T = TypeVar("T")
+
+
+async def announce(
+    members: EtcdMembers,
+    config: Config,
+    name: str,
+    *,
+    gone: int | None = None,
+    held: int | None = None,
+) -> int:
+    """Make etcd expect this node as a new member; its number.
+
+    `gone`: the member that goes; `held`: the one whose data the node's machine has.  A member that
+    has started and whose data are not there may never come back under its number: it would have
+    forgotten what it voted.  May be repeated: what is done already is left alone.  Raises
+    StoreUnknown, RequestRefused.
+    """
+    return await _until_known(lambda: _announce(members, config, name, {gone}, held))
+
+
+async def _announce(
+    members: EtcdMembers, config: Config, name: str, gone: set[int | None], held: int | None
+) -> int:
+    url, ours = _peer_url(config, name), {_peer_url(config, each) for each in config.nodes}
+
+    def is_over(each: EtcdMember) -> bool:
+        if not each.name:
+            # Announced, and its machine never came.
+            return not ours & set(each.peer_urls)
+        return each.name == name and (url not in each.peer_urls or each.id != held)
+
+    for each in await members.list():
+        if each.id in gone or is_over(each):
+            await members.remove(each.id)
+    if not any(url in each.peer_urls for each in await members.list()):
+        await members.add(url)
+    for each in await members.list():
+        if url in each.peer_urls:
+            return each.id
+    raise RequestRefused(f"etcd did not accept {url} as a new member", hint="flightmode status")
+
+
+async def get_votes(
+    members: EtcdMembers, config: Config, names: Collection[str], within_s: float
+) -> None:
+    """Wait until the members of these nodes have their votes: each gets its own once it has
+    started, and has what etcd has.
+
+    May be repeated.  Raises RequestUnfinished: etcd goes on without them.
+    """
+    urls, last = {_peer_url(config, name): name for name in names}, "etcd does not answer"
+    until_s = time.monotonic() + within_s
+    while True:
+        try:
+            waiting = [
+                each
+                for each in await members.list()
+                if each.learner and urls.keys() & set(each.peer_urls)
+            ]
+            if not waiting:
+                return
+            for each in waiting:
+                last = f"no contact from {', '.join(each.peer_urls)}"
+                if each.name:
+                    await members.promote(each.id)
+        except StoreUnknown as unknown:
+            last = unknown.message
+        if time.monotonic() > until_s:
+            text = (
+                f"etcd on {', '.join(names)} has not joined the others after {within_s:.0f} s, and "
+                f"they continue without it: {last}. The machines must reach each other at "
+                f"{', '.join(urls)}: check your provider's firewall"
+            )
+            raise RequestUnfinished(text, hint="flightmode node finish")
+        await asyncio.sleep(_AGAIN_S)
+
+
+async def listed(members: EtcdMembers) -> Sequence[EtcdMember]:
+    """All members, also while etcd elects a leader.  Raises StoreUnknown."""
+    return await _until_known(members.list)
+
+
+def number_of(known: Sequence[EtcdMember], name: str) -> int | None:
+    """The number of the member of that name; None: none has started."""
+    return next((each.id for each in known if each.name == name), None)
+
+
+async def strike_off(members: EtcdMembers, config: Config) -> None:
+    """Strike off the member that is none of flightmode.toml's nodes.
+
+    May be repeated.  Raises StoreUnknown, RequestRefused: two have changed at once.
+    """
+    await _until_known(lambda: _strike_off(members, config))
+
+
+async def _strike_off(members: EtcdMembers, config: Config) -> None:
+    urls = {_peer_url(config, name) for name in config.nodes}
+    known = await members.list()
+    strays = [each for each in known if not urls & set(each.peer_urls)]
+    if len(strays) > 1:
+        text = f"{len(strays)} of etcd's {len(known)} members are not in flightmode.toml"
+        raise RequestRefused(text, hint="flightmode status")
+    stay = [each for each in known if each.name and not each.learner and each not in strays]
+    for stray in strays:
+        await _lead_elsewhere(members, stray, stay)
+        await members.remove(stray.id)
+
+
+def memberless(known: Sequence[EtcdMember], config: Config) -> frozenset[str]:
+    """The nodes that etcd goes on without: a person has made it, for their machines are lost.
+
+    None, where a member is of no node of flightmode.toml: that one has another name or address.
+    """
+    urls = {_peer_url(config, name): name for name in config.nodes}
+    have = {each.name or _at(each, urls) for each in known}
+    nodes = frozenset(config.nodes)
+    return nodes - have if known and have <= nodes else frozenset()
+
+
+def _at(member: EtcdMember, urls: Mapping[str, str]) -> str:
+    """The node at whose address it was announced; empty: none."""
+    return next((urls[url] for url in member.peer_urls if url in urls), "")
+
+
+def moved(known: Sequence[EtcdMember], config: Config) -> Mapping[str, str]:
+    """The nodes that are another machine by flightmode.toml than by etcd, with how, in words.
+
+    A member that has not started yet has no name, and is known by its address alone.  Of no
+    members at all nothing is known.  Who has none has not moved, if no other is left over.
+    """
+    if not known:
+        return {}
+    urls = {_peer_url(config, name): name for name in config.nodes}
+    at = {url: each.name for each in known for url in each.peer_urls}
+    where = {each.name: ", ".join(each.peer_urls) for each in known if each.name}
+    found, gone = {}, memberless(known, config)
+    for url, name in urls.items():
+        if at.get(url) in (name, "") or name in gone:
+            continue
+        if name in where:
+            found[name] = f"etcd has {name} at {where[name]}, but flightmode.toml says {url}"
+        elif url in at:
+            found[name] = f"etcd has {at[url]} at {url}, but flightmode.toml has {name} there"
+        else:
+            told = ", ".join(f"{each} at {there}" for each, there in where.items())
+            found[name] = f"etcd has no member {name} at {url}; it has {told}"
+    return found
+
+
+def _peer_url(config: Config, name: str) -> str:
+    node = config.nodes[name]
+    return f"https://{bracketed(node.host)}:{node.etcd_peer_port}"
+
+
+async def _lead_elsewhere(members: EtcdMembers, gone: EtcdMember, stay: list[EtcdMember]) -> None:
+    """A leader that is struck off takes with it what the others forward to it meanwhile."""
+    said = [each for each in (await members.health()).values() if isinstance(each, EtcdHealth)]
+    if stay and any(each.leader_id == gone.id for each in said):
+        await members.move_leader(stay[0].id)
+
+
+async def _until_known(act: Callable[[], Awaitable[T]]) -> T:
+    """Again, while etcd does not answer: the list tells by then what was done.
+
+    For a moment it elects a leader, or refuses a change ("unhealthy cluster") because a member has
+    been connected for less than 5 s.
+    """
+    until_s = time.monotonic() + _KNOWN_WITHIN_S
+    while True:
+        try:
+            return await act()
+        except StoreUnknown:
+            if time.monotonic() > until_s:
+                raise
+        await asyncio.sleep(_AGAIN_S)
+
+
+def existing(member: int, known: Sequence[EtcdMember], config: Config) -> File:
+    """Tells etcd, when it starts without data, that the others are there already, and who they are:
+    it ends unless it is told of just the members that there are.  And whoever comes by later,
+    which member these data are of.
+
+    With data it means nothing to etcd, so it may stay.
+    """
+    urls = {_peer_url(config, name): name for name in config.nodes}
+    others = ",".join(f"{_at(each, urls) or each.name}={each.peer_urls[0]}" for each in known)
+    text = f"""# {_of(member)}
+[Service]
+Environment=ETCD_INITIAL_CLUSTER_STATE=existing
+Environment="ETCD_INITIAL_CLUSTER={others}"
+"""
+    return File(DROP_IN, text.encode(), Owned(0o644, "root:root"), ())
+
+
+def clearing(name: str, member: int) -> Plan:
+    """Before a member starts anew: data of one that was struck off keep etcd from starting.
+
+    They are kept under another name; those of this very member are left alone, so it may be
+    repeated, also once it has started.
+    """
+    command = f"""set -e
+grep -qsx {shlex.quote(f"# {_of(member)}")} {DROP_IN} && exit 0
+known=$(systemctl show --property=LoadState --value {ETCD})
+[ "$known" = not-found ] || systemctl stop {ETCD}
+[ -e {ETCD_DATA}/member ] || exit 0
+aside={ETCD_DATA}.old-$(date +%Y%m%dT%H%M%S)
+mv -T {ETCD_DATA} "$aside"
+echo "$aside"
+"""
+    return Plan(name, (), (Step("move etcd's old data aside", command, tells=True),))
+
+
+OFFERED = """
+. /etc/os-release
+known=$(apt-cache policy etcd-server 2>/dev/null |
+    sed -nE 's/^ +(Installed|Candidate): ([0-9].*)/\\2/p')
+case "$VERSION_ID" in 12) usual=3.4 ;; *) usual=3.5 ;; esac
+echo "${known:-$usual}" | head -n 1
+"""
+"""A shell command that prints the version of etcd that a machine has, or would get."""
+
+
+def too_old(offered: str, members: Iterable[str]) -> str | None:
+    """Why etcd of that version can't become a member beside these; None: it can.
+
+    etcd starts only where its minor version is no less than that of the cluster, which is the least
+    of its members' (membership/cluster.go, version/version.go).
+    """
+    least = min(map(_minor, members), default=(0, 0))
+    if _minor(offered) >= least:
+        return None
+    return (
+        f"would get etcd {offered.strip()}, but the others have {least[0]}.{least[1]} and accept "
+        "no older member: use a machine with the same Debian release as theirs, or a newer one"
+    )
+
+
+def _minor(version: str) -> tuple[int, int]:
+    """Of what is no version: later than all, for nothing is known against it."""
+    found = re.match(r"(\d+)\.(\d+)", version.strip())
+    return (int(found[1]), int(found[2])) if found else (99, 0)
+
+
+HELD = f"[ ! -e {ETCD_DATA}/member ] || cat {DROP_IN} 2>/dev/null || true"
+"""A shell command; `held_in` reads what it prints."""
+
+
+def held_in(printed: str) -> int | None:
+    """The member whose data a machine has, as far as it was announced by a command of ours."""
+    first, _, _ = printed.partition("\n")
+    _, said, number = first.partition(_MEMBER)
+    return int(number, 16) if said else None
+
+
+def _of(member: int) -> str:
+    return f"{_MEMBER}{member:x}"

@@ -1,0 +1,72 @@
+"""Checks that a host's services work, by asking systemd and the proxy there.  Pure.
+
+Of etcd, systemd knows no more than that it runs: its members are asked themselves, elsewhere.
+"""
+
+import shlex
+
+from flightmode.config import Config
+from flightmode.provision.desired import ETC, Role, Wanted
+from flightmode.provision.facts import RELEASES
+
+PYTHON = f"{RELEASES}/current/bin/python3"
+_QUERY = """
+import psycopg
+with open({secret!r}) as file:
+    password = file.read().strip()
+where = dict(host={host!r}, port={port}, dbname={dbname!r}, user="app", connect_timeout=5)
+with psycopg.connect(password=password, **where) as there:
+    there.execute("SELECT 1")
+"""
+_KNOCK = """
+import socket
+with socket.create_connection(({host!r}, {port}), 5) as there:
+    there.sendall({hello!r})
+    there.recv(1) or exit("it closes whoever comes")
+"""
+_TLS = b"\0\0\0\x08\x04\xd2\x16\x2f"
+"""May we speak by TLS?  Whatever it says, it is there; systemd alone takes the connection, and is
+silent.  Source: Postgres' manual, 55.7 Message Formats, SSLRequest."""
+_FROM_HERE = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"
+"""What a balancer puts before a connection of its own.  Source: HAProxy, "The PROXY protocol",
+version 2, LOCAL."""
+_ANYWHERE = {"0.0.0.0": "127.0.0.1", "::": "::1", "*": "127.0.0.1"}
+
+
+def script(config: Config, wanted: Wanted) -> str:
+    """A shell command that prints a line for each thing that does not serve, and then `end`."""
+    # A socket may wait until the proxy of before it has ended; that one is asked itself.
+    units = [name for name in wanted.units if not name.endswith(".socket")]
+    lines = [
+        f"for unit in {' '.join(map(shlex.quote, units))}; do",
+        '    state=$(systemctl show --property=ActiveState --value "$unit")',
+        '    [ "$state" = active ] || echo "$unit is ${state:-unknown}"',
+        "done",
+    ]
+    if wanted.role is Role.APP:
+        lines.append(
+            f"said=$(timeout 10 {PYTHON} -c {shlex.quote(probe(config))} 2>&1) || "
+            'echo "its proxy does not serve: $(echo "$said" | tail -n 1)"'
+        )
+    return "\n".join((*lines, "echo end\n"))
+
+
+def probe(config: Config) -> str:
+    """A Python program that asks a server something through the proxy of its own machine.
+
+    Where the proxy has users or rules of its own nobody here knows who may come in, and behind a
+    balancer no driver of Postgres does: then it only looks whether somebody answers.
+    """
+    proxy = config.proxy
+    host = _ANYWHERE.get(proxy.host, proxy.host)
+    if proxy.users_file is not None or proxy.hba or proxy.proxy_protocol:
+        hello = _FROM_HERE + _TLS if proxy.proxy_protocol else _TLS
+        return _KNOCK.format(host=host, port=proxy.port, hello=hello)
+    dbname = next(iter(proxy.databases), "postgres")
+    return _QUERY.format(secret=f"{ETC}/secrets/app", host=host, port=proxy.port, dbname=dbname)
+
+
+def read(answer: str) -> tuple[str, ...]:
+    """What does not serve, in words."""
+    *lines, last = answer.splitlines() or [""]
+    return tuple(lines) if last == "end" else (*lines, "the check of its services did not finish")

@@ -1,0 +1,202 @@
+"""The real repository: pgBackRest, with a deadline for each command.  Implements `port.Archive`."""
+
+import asyncio
+import json
+import os
+import re
+import secrets
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from flightmode.config.storage import Kind
+from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable, MomentUnreachable
+from flightmode.model.archive import Backup, BackupKind, Contents, Moment, Trial
+from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import History, parse
+from flightmode.repository import bucket, commands
+from flightmode.repository.program import error_of, run
+from flightmode.repository.settings import ArchiveConfig, conf
+
+_ANSWER_S: Final = 60.0
+_PREPARE_S: Final = 120.0
+_EXPIRE_S: Final = 3600.0
+_FOLDER_S: Final = 600.0
+"""For the names in a folder of WAL, of which there are up to 1024."""
+_AT_ONCE: Final = 4
+_FOLDER: Final = re.compile("[0-9A-F]{16}")
+_STORED: Final = re.compile(r"([0-9A-F]{24}|[0-9A-F]{8}\.history)(?:-[0-9a-f]{40}.*)?")
+"""A segment carries its checksum and the ending of its compression."""
+_HISTORY: Final = re.compile(r"[0-9A-F]{8}\.history")
+_NOTHING_STORED: Final = (1, 2, 3)
+"""pgBackRest's `status` of a repository without the cluster, or without a backup."""
+_TOO_EARLY: Final = "unable to find backup set with stop time less than"
+
+
+class PgBackRest:
+    """One cluster's repository, as this node reaches it."""
+
+    def __init__(self, config: ArchiveConfig, answer_s: float = _ANSWER_S) -> None:
+        """`answer_s`: the deadline for what only asks, or stores one segment."""
+        self._config = config
+        self._answer_s = answer_s
+        self._written = False
+        self.prepared = False
+
+    async def _ask(self, argv: Sequence[str], given: bytes | None = None) -> str:
+        return await self._run(argv, self._answer_s, given)
+
+    async def _run(
+        self, argv: Sequence[str], within_s: float | None, given: bytes | None = None
+    ) -> str:
+        if not self._written:
+            await asyncio.to_thread(_write_settings, self._config)
+            self._written = True
+        return await run(self._config, argv, within_s=within_s, given=given)
+
+    async def try_out(self) -> Trial:
+        name, words = f"flightmode-check-{secrets.token_hex(8)}", secrets.token_hex(32)
+        await self._ask(commands.trial(self._config, "put", name), words.encode())
+        if await self._ask(commands.trial(self._config, "get", name)) != words:
+            raise ArchiveError("the backup storage returned different data than was written")
+        deletes = True
+        try:
+            await self._ask(commands.trial(self._config, "rm", name))
+        except ArchiveRefused:
+            deletes = False
+        keeps = None
+        if self._config.place.kind is Kind.S3:
+            keeps = await asyncio.to_thread(bucket.keeps_versions, self._config, self._answer_s)
+        return Trial(deletes, keeps)
+
+    async def prepare(self) -> None:
+        self.prepared = False
+        await self._run(commands.prepare(self._config), _PREPARE_S)
+        self.prepared = True
+
+    async def contents(self) -> Contents:
+        # It quotes what it could not read, with control characters.
+        told = json.loads(await self._ask(commands.info(self._config)), strict=False)
+        return contents_of(told)
+
+    async def segments(self, folder: str = "") -> dict[str, float]:
+        version = await self._version()
+        if version is None:
+            return {}
+        listed = await (self._folder(version, folder) if folder else self._stored(version))
+        found = ((_STORED.fullmatch(name), each) for name, each in listed.items())
+        return {match[1]: float(each["time"]) for match, each in found if match is not None}
+
+    async def _version(self) -> str | None:
+        """The folder of this major version of PostgreSQL: the last part of its name grows."""
+        versions = [name for name in await self._list("") if re.fullmatch(r"\d+-\d+", name)]
+        return max(versions, key=lambda name: int(name.partition("-")[2]), default=None)
+
+    async def _stored(self, version: str) -> dict[str, Any]:
+        """All of it, folder by folder.
+
+        Over SFTP each file is asked for by itself, and a month has tens of thousands: no deadline
+        would fit all of them together.
+        """
+        listed = await self._list(version)
+        folders = [name for name in listed if _FOLDER.fullmatch(name)]
+        for begin in range(0, len(folders), _AT_ONCE):
+            some = folders[begin : begin + _AT_ONCE]
+            for each in await asyncio.gather(*(self._folder(version, name) for name in some)):
+                listed |= each
+        return listed
+
+    async def _folder(self, version: str, name: str) -> dict[str, Any]:
+        return await self._list(f"{version}/{name}", _FOLDER_S)
+
+    async def history(self) -> History:
+        version = await self._version()
+        names = [] if version is None else await self._list(version)
+        newest = max((name for name in names if _HISTORY.fullmatch(name)), default=None)
+        if newest is None:
+            return History(1)
+        text = await self._ask(commands.content(self._config, f"{version}/{newest}"))
+        return parse(int(newest[:8], 16), text)
+
+    async def _list(self, folder: str, within_s: float | None = None) -> dict[str, Any]:
+        argv = commands.listing(self._config, folder)
+        listed: dict[str, Any] = json.loads(await self._run(argv, within_s or self._answer_s))
+        return listed
+
+    async def push(self, path: Path) -> None:
+        await self._ask(commands.push(self._config, path))
+
+    async def fetch(self, name: str, into: Path) -> None:
+        await self._ask(commands.fetch(self._config, name, into))
+
+    async def back_up(self, kind: BackupKind, spread_s: float | None = None) -> None:
+        await self._run(commands.back_up(self._config, kind, spread_s), None)
+
+    async def expire(self) -> None:
+        await self._run(commands.expire(self._config), _EXPIRE_S)
+
+    async def size(self) -> int:
+        version = await self._version()
+        wal = {} if version is None else await self._stored(version)
+        backups = json.loads(await self._run(commands.backups(self._config), _EXPIRE_S))
+        return sum(int(each.get("size", 0)) for each in (*wal.values(), *backups.values()))
+
+    async def restore(self, into: Path, moment: Moment, backup: str | None = None) -> None:
+        argv = commands.restore(self._config, into, moment, backup)
+        try:
+            await self._run(argv, None)
+        except ArchiveUnreachable:
+            raise
+        except ArchiveError as failure:
+            if _TOO_EARLY in failure.message:
+                raise MomentUnreachable("the first backup ended after that moment") from None
+            raise
+
+
+def _write_settings(config: ArchiveConfig) -> None:
+    """Once in the life of a process: they follow flightmode.toml and the secrets."""
+    for room in (config.home, config.home / "lock"):
+        room.mkdir(mode=0o700, parents=True, exist_ok=True)
+        _own(config, room)
+    beside = config.conf.with_name(f".{secrets.token_hex(8)}")
+    number = os.open(beside, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    with os.fdopen(number, "w") as file:
+        file.write(conf(config))
+    _own(config, beside)
+    beside.replace(config.conf)
+
+
+def _own(config: ArchiveConfig, path: Path) -> None:
+    if os.geteuid() == 0:
+        os.chown(path, config.uid, config.gid)
+
+
+def contents_of(told: list[dict[str, Any]]) -> Contents:
+    """From the answer of `info`, which tells also of errors.  Raises ArchiveError."""
+    if not told:
+        return Contents(None)
+    (stanza,) = told
+    status = stanza["status"]
+    if status["code"] not in (0, *_NOTHING_STORED):
+        words = [each["status"]["message"] for each in stanza["repo"]]
+        raise error_of("; ".join(words) or status["message"])
+    servers = sorted(stanza["db"], key=lambda each: int(each["id"]))
+    if not servers:
+        return Contents(None)
+    complete = [each for each in stanza["backup"] if not each["error"]]
+    return Contents(str(servers[-1]["system-id"]), tuple(_backup(each) for each in complete))
+
+
+def _backup(told: dict[str, Any]) -> Backup:
+    kind = BackupKind.FULL if told["type"] == "full" else BackupKind.INCREMENTAL
+    return Backup(
+        label=told["label"],
+        kind=kind,
+        began_wall_s=float(told["timestamp"]["start"]),
+        ended_wall_s=float(told["timestamp"]["stop"]),
+        start=Lsn.parse(told["lsn"]["start"]),
+        stop=Lsn.parse(told["lsn"]["stop"]),
+        database_bytes=int(told["info"]["size"]),
+        stored_bytes=int(told["info"]["repository"]["delta"]),
+        timeline=int(told["archive"]["start"][:8], 16),
+    )

@@ -1,0 +1,1 @@
+"""The duties that raise alerts and deliver them."""

@@ -1,0 +1,263 @@
+"""Sends messages to people, falls back to their next address, and collects their answers."""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta, tzinfo
+from typing import Final
+
+import structlog
+
+from flightmode.alert.book import Book, Sent, acknowledged, sent
+from flightmode.alert.due import Kind, Message, Plan, due
+from flightmode.alert.reach import Trouble
+from flightmode.alert.signal import Level
+from flightmode.alert.texts import digest, text_of
+from flightmode.errors import NotDelivered
+from flightmode.notify.port import Channel, Note
+from flightmode.preflight.week import Week, told
+from flightmode.steward.alerts.stop_ringing import Hushing
+
+_log = structlog.get_logger("steward.telling")
+
+_DEAF_S: Final = 60.0
+"""How long a node that could not deliver something leaves the duty to others.  Three nodes that
+fail take it from each other within that time, so that it is never left lying."""
+_MAIL_AGAIN_S: Final = 600.0
+_NO_ADDRESS: Final = "there is no usable address"
+
+
+@dataclass(frozen=True, slots=True)
+class _Taken:
+    """By which address of a person a message went."""
+
+    address: int
+    receipt: str
+
+
+@dataclass(frozen=True, slots=True)
+class _Wait:
+    """A provider wants to be left alone."""
+
+    since_s: float
+    for_s: float
+    why: str
+
+    def lasts(self, wall_s: float) -> bool:
+        """Not before its begin: then the clock was set back."""
+        return 0 <= wall_s - self.since_s < self.for_s
+
+
+@dataclass(slots=True)
+class Telling:
+    """The people of flightmode.toml, with the addresses of the secrets directory."""
+
+    cluster: str
+    plan: Plan
+    names: Mapping[str, str]
+    """How people are called in messages."""
+    channels: Mapping[str, Sequence[Channel]]
+    zone: tzinfo
+    digest_at: tuple[int, int]
+    marks: Mapping[str, str] = field(default_factory=dict)
+    """Of each person, what changes with their addresses, and tells nothing of them."""
+    flies: bool = False
+    """The owner is out of reach: whoever is no deputy is called last."""
+    deputies: frozenset[str] = frozenset()
+    links: Callable[[str, str, float], str] = lambda *_: ""
+    """The address at which that person can acknowledge that question, as of now."""
+    _failed_s: float = -1e18
+    _unreached: set[str] = field(default_factory=set)
+    """People whom none of their addresses reached the last time."""
+    _not_taken_s: float = -1e18
+    """When nobody took a summary: it waits for a while."""
+    _waits: dict[tuple[str, int], _Wait] = field(default_factory=dict)
+    """By person and address.  Two people may use the same provider, and what it refuses one of them
+    it may take for the other."""
+    _tried: dict[str, Trouble] = field(default_factory=dict)
+    """How the last message to each person went, since somebody asked."""
+    _hushing: Hushing = field(default_factory=Hushing)
+
+    def works(self, wall_s: float) -> bool:
+        """Whether messages leave this node."""
+        return not 0 <= wall_s - self._failed_s < _DEAF_S
+
+    async def send(
+        self,
+        book: Book,
+        wall_s: Callable[[], float],
+        save: Callable[[Book], Awaitable[None]],
+        week: Week | None = None,
+    ) -> Book:
+        """Everything that is due.  The book is saved after each message: nothing is sent twice."""
+        self._hushing.note(book)
+        book = await self._alerts(book, wall_s, save)
+        await self._hushing.hush(book, self.channels, wall_s())
+        now_s = wall_s()
+        if not 0 <= now_s - self._not_taken_s < _MAIL_AGAIN_S:
+            book = await self._summaries(book, now_s, save, week)
+        return book
+
+    def tried(self) -> Sequence[Trouble]:
+        """How the last message to each person went; each is told once."""
+        found, self._tried = tuple(self._tried.values()), {}
+        return found
+
+    async def _alerts(
+        self, book: Book, wall_s: Callable[[], float], save: Callable[[Book], Awaitable[None]]
+    ) -> Book:
+        tried, unreached = set[tuple[str, str]](), set[str]()
+        while True:
+            messages = due(book, self._plan(), wall_s(), unreached)
+            # Whoever could not be reached has made it the next person's turn.
+            new = [each for each in messages if (each.alert.id, each.person) not in tried]
+            if unreached & self._unreached and all(each.person in unreached for each in new):
+                # Not while somebody is left to call: whoever leaves the duty is stopped at once.
+                self._failed_s = wall_s()
+            if not new:
+                break
+            message = new[0]
+            tried.add((message.alert.id, message.person))
+            delivered = await self._deliver(message, wall_s())
+            if delivered is None:
+                unreached.add(message.person)
+                continue
+            book = sent(book, message.alert.id, delivered)
+            await save(book)
+        return book
+
+    async def _summaries(
+        self,
+        book: Book,
+        now_s: float,
+        save: Callable[[Book], Awaitable[None]],
+        week: Week | None,
+    ) -> Book:
+        """Of each day and each week."""
+        if book.digest_wall_s < self._last_digest_s(now_s) and await self._digest(book, now_s):
+            book = book.after_digest(now_s)
+            await save(book)
+        is_due = book.week_wall_s < self._last_week_s(now_s)
+        # The first look only sets the clock.
+        if is_due and (not book.week_wall_s or await self._week(week, now_s)):
+            book = book.after_week(now_s)
+            await save(book)
+        return book
+
+    def _plan(self) -> Plan:
+        if not self.flies:
+            return self.plan
+        away = tuple(each for each in self.plan.people if each not in self.deputies)
+        return replace(self.plan, away=away)
+
+    async def _deliver(self, message: Message, wall_s: float) -> Sent | None:
+        """By the person's first address that takes it; None: none did."""
+        text = text_of(message, self.cluster, self.zone)
+        link = self.links(text.question, message.person, wall_s) if text.question else ""
+        note = Note(text.title, text.body, text.loud, text.question, link)
+        taken = await self._hand_over(message.person, note, wall_s)
+        if taken is not None:
+            over = message.kind is Kind.CLEARED
+            self._unreached.discard(message.person)
+            if not self._unreached:
+                self._failed_s = -1e18
+            return Sent(message.person, wall_s, over, taken.address, taken.receipt)
+        if self.channels.get(message.person):
+            self._unreached.add(message.person)
+        return None
+
+    async def _hand_over(self, person: str, note: Note, wall_s: float) -> _Taken | None:
+        """By their first address that takes it; None: none did."""
+        refusals, sure = list[str](), True
+        for index, channel in enumerate(self.channels.get(person, ())):
+            wait = self._waits.get((person, index))
+            if wait is not None and wait.lasts(wall_s):
+                refusals.append(wait.why)
+                sure = False
+                continue
+            try:
+                receipt = await channel.send(note)
+            except NotDelivered as failure:
+                _log.warning("not delivered", person=person, why=failure.message)
+                self._waits[person, index] = _Wait(wall_s, failure.wait_s, failure.message)
+                refusals.append(failure.message)
+                sure = sure and failure.refused
+                continue
+            why = "; ".join(refusals)
+            self._tried[person] = Trouble(person, wall_s, why, channel.label, sure=True)
+            return _Taken(index, receipt)
+        why = "; ".join(refusals) or _NO_ADDRESS
+        self._tried[person] = Trouble(person, wall_s, why, sure=sure)
+        return None
+
+    async def answered(self, book: Book, wall_s: float) -> Book:
+        """The book with what people have acknowledged on their phones."""
+        waiting = [
+            each
+            for each in book.alerts
+            if each.open and each.signal.level is Level.ALARM and each.acknowledged_by is None
+        ]
+        for person, channels in self.channels.items():
+            for index, channel in enumerate(channels):
+                asked = [
+                    (alert.question, each.receipt)
+                    for alert in waiting
+                    for each in alert.sent
+                    if (each.person, each.address, each.cleared) == (person, index, False)
+                    and each.wall_s >= alert.began_wall_s
+                ]
+                for question in await self._answers(channel, asked):
+                    (alert,) = (each for each in waiting if each.question == question)
+                    book = acknowledged(book, alert.id, self.names[person], wall_s)
+        return book
+
+    async def _answers(self, channel: Channel, asked: Sequence[tuple[str, str]]) -> Sequence[str]:
+        if not asked:
+            return ()
+        try:
+            return tuple(dict.fromkeys(await channel.answers(asked)))
+        except NotDelivered as failure:
+            _log.warning(
+                "acknowledgements can't be fetched", channel=channel.label, why=failure.message
+            )
+            return ()
+
+    def _last_digest_s(self, wall_s: float) -> float:
+        """When the last one was due: each day at the hour that the owner wants."""
+        now = datetime.fromtimestamp(wall_s, self.zone)
+        hour, minute = self.digest_at
+        today = now.replace(hour=hour, minute=minute, second=0, microsecond=0)
+        return (today if now >= today else today - timedelta(days=1)).timestamp()
+
+    def _last_week_s(self, wall_s: float) -> float:
+        """The same on Mondays."""
+        last = datetime.fromtimestamp(self._last_digest_s(wall_s), self.zone)
+        return (last - timedelta(days=last.weekday())).timestamp()
+
+    async def _digest(self, book: Book, wall_s: float) -> bool:
+        """Without news there is none, and the first look only sets the clock."""
+        fresh = tuple(each for each in book.alerts if each.raised_wall_s >= book.digest_wall_s)
+        if not fresh or not book.digest_wall_s:
+            return True
+        text = digest(fresh, self.zone)
+        return await self._mail(Note(f"{self.cluster}: yesterday and last night", text), wall_s)
+
+    async def _week(self, week: Week | None, wall_s: float) -> bool:
+        """Before a whole day has been looked at there is nothing to tell."""
+        today = datetime.fromtimestamp(wall_s, self.zone).date().isoformat()
+        found = None if week is None else told(week, today)
+        if found is None:
+            return False
+        return await self._mail(Note(f"{self.cluster}: {found[0]}", found[1]), wall_s)
+
+    async def _mail(self, note: Note, wall_s: float) -> bool:
+        """To the first person; where nothing takes it, again a little later."""
+        if self.plan.people and await self._hand_over(self.plan.people[0], note, wall_s):
+            return True
+        self._not_taken_s = wall_s
+        return False
+
+    async def close(self) -> None:
+        """Give all connections back."""
+        for channels in self.channels.values():
+            for channel in channels:
+                await channel.close()

@@ -1,0 +1,328 @@
+"""The duty `alerts`: look at the cluster, keep the alert book, and send what is due.
+
+One node has it.  While etcd does not answer, every node looks, and the first one in the file whose
+steward can deliver messages speaks: from its own copy of the book, and from what the others say
+that they have told, so that nothing is sent again.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import structlog
+
+from flightmode.alert.backups import backup_signals
+from flightmode.alert.book import Book, acknowledged, as_of_now, news, noted
+from flightmode.alert.clients import client_signals, newest, serves
+from flightmode.alert.from_status import blind, signals_of, sooner, took_over
+from flightmode.alert.machines import machine_signals, service_signals
+from flightmode.alert.offline import Spoken, continued, joined, name_of
+from flightmode.alert.reach import after, reach_signals
+from flightmode.alert.signal import Signal
+from flightmode.alert.trial_alarm import with_tests
+from flightmode.alert.wishes import (
+    ANSWER,
+    DUTY,
+    FLIGHT,
+    LOOKS,
+    SERVICES,
+    TEST,
+    Acknowledgement,
+    Flight,
+    ReachTest,
+)
+from flightmode.errors import FlightmodeError
+from flightmode.model.archive import (
+    ARCHIVE_DUTY,
+    BACKUP_DUTY,
+    REHEARSAL_DUTY,
+    Kept,
+    Rehearsed,
+    Stored,
+)
+from flightmode.pki.files import make_directory
+from flightmode.preflight.flight import Dependencies
+from flightmode.preflight.readings import Readings
+from flightmode.preflight.week import Week
+from flightmode.steward.alerts import weekly_report
+from flightmode.steward.alerts.deliver import Telling
+from flightmode.steward.duty import Scene
+from flightmode.steward.state_file import KeptFile
+from flightmode.store import codec
+
+_log = structlog.get_logger("steward.alerting")
+
+_LOOK_AGAIN_S: Final = 1.0
+_SPOKE_S: Final = 120.0
+"""A look may take as long as several addresses that don't answer."""
+
+
+class Eyes(Protocol):
+    """How the cluster is seen: through the nodes' APIs."""
+
+    async def status(self) -> dict[str, Any] | None:
+        """As this node's agent has it, else another's; None: no agent answers."""
+
+    async def speaks(self, node: str) -> bool:
+        """Whether that node answers, and its steward looks for alerts and can deliver them."""
+
+    async def told(self, nodes: Collection[str]) -> Sequence[Spoken]:
+        """What those nodes know that people were told, as far as they answer."""
+
+    async def clients(self, nodes: Collection[str]) -> Sequence[Mapping[str, Any]]:
+        """What proxies have told those nodes of clients that are not served."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Reports:
+    """What the other duties have said."""
+
+    backups: tuple[Signal, ...]
+    readings: tuple[Readings, ...]
+    services: Dependencies | None
+    week: Week | None
+
+
+class Alerting:
+    """The duty of one node."""
+
+    def __init__(
+        self,
+        me: str,
+        nodes: Sequence[str],
+        eyes: Eyes,
+        telling: Telling,
+        copy: Path,
+        wall_s: Callable[[], float],
+        backups_late_s: float | None = None,
+    ) -> None:
+        """`backups_late_s`: how old the newest backup may be; None: the cluster wants none."""
+        self._backups_late_s = backups_late_s
+        self._me, self._nodes, self._eyes = me, tuple(nodes), eyes
+        self._telling, self._room, self._wall_s = telling, copy.parent, wall_s
+        self._copy, self._answer = KeptFile(copy), KeptFile(copy.with_name(ANSWER))
+        self._spoken = KeptFile(copy.with_name("spoken-alone.json"))
+        self._flight = KeptFile(copy.with_name("flight.json"))
+        self._lands_s = 0.0
+        """When the owner is back; 0: nobody flies."""
+        self._said: Sequence[Spoken] = ()
+        """What the other nodes knew, at the last look without etcd, that people were told."""
+        self._done_s = -1e18
+        """When all that was due had been sent last."""
+
+    def fit(self) -> bool:
+        """Whether messages leave this node; if not, another one has to send them."""
+        return self._telling.works(self._wall_s())
+
+    def speaks(self) -> bool:
+        """Whether this node has looked lately, and its messages leave it."""
+        return self.fit() and 0 <= self._wall_s() - self._done_s < _SPOKE_S
+
+    async def work(self, scene: Scene) -> None:
+        """One turn with etcd: the book there is the truth."""
+        book = await self._joined(await scene.desk.report(Book, DUTY) or self._kept(), scene)
+        wish = await scene.desk.wish(Acknowledgement, DUTY)
+        if wish is not None:
+            book = _with_answer(book, wish, self._telling.names)
+        self._heed(await scene.desk.wish(Flight, FLIGHT))
+        test = await scene.desk.wish(ReachTest, TEST)
+        if test is not None:
+            people, marks = self._telling.plan.people, self._telling.marks
+            book = with_tests(book, test, people, self._wall_s(), marks)
+        await self._turn(book, scene.desk.publish, await self._of_reports(scene))
+
+    def _heed(self, flight: Flight | None) -> None:
+        """While the owner flies, the deputy is called first, and sooner."""
+        flies = flight is not None and flight.flying(self._wall_s())
+        self._telling.flies = flies
+        self._lands_s = flight.until_wall_s if flight is not None and flies else 0.0
+
+    async def _joined(self, book: Book, scene: Scene) -> Book:
+        """The book with what single nodes have said while etcd did not answer."""
+        before = book
+        for node in self._nodes:
+            spoken = await scene.desk.report(Spoken, name_of(node))
+            book = book if spoken is None else joined(book, spoken)
+        if book != before:
+            await scene.desk.publish(book)
+        return book
+
+    async def _of_reports(self, scene: Scene) -> "_Reports":
+        services = await scene.desk.report(Dependencies, SERVICES)
+        week = await scene.desk.report(Week, weekly_report.NAME)
+        if self._backups_late_s is None:
+            return _Reports((), await scene.desk.readings(), services, week)
+        backups = backup_signals(
+            await scene.desk.report(Stored, ARCHIVE_DUTY),
+            await scene.desk.report(Kept, BACKUP_DUTY),
+            await scene.desk.report(Rehearsed, REHEARSAL_DUTY),
+            self._backups_late_s,
+            self._wall_s(),
+        )
+        return _Reports(backups, await scene.desk.readings(), services, week)
+
+    async def alone(self) -> None:
+        """One turn without etcd."""
+        self._show()
+        if await self._may_speak():
+            flight = self._flight.read()
+            self._heed(None if flight is None else codec.load_known(Flight, flight))
+            await self._turn(self._answered(self._kept()), self._remember, None)
+
+    async def _may_speak(self) -> bool:
+        """Whether it is this node's turn without etcd; it hears what others have said meanwhile."""
+        others = [each for each in self._nodes if each != self._me]
+        first, self._said = await asyncio.gather(self.is_first(), self._eyes.told(others))
+        return first
+
+    def _answered(self, book: Book) -> Book:
+        """With what somebody has acknowledged on this node meanwhile."""
+        said = self._answer.read()
+        if said is None:
+            return book
+        self._answer.remove()
+        answer = codec.load_known(Acknowledgement, said)
+        return book if answer is None else _with_answer(book, answer, self._telling.names)
+
+    async def _remember(self, book: Book) -> None:
+        """Without etcd the others hear later of what people have been told."""
+        if any(each.sent for each in book.alerts):
+            self._spoken.write(codec.dump(Spoken(self._me, self._wall_s(), book)))
+
+    async def hand_in(self, scene: Scene, put: Callable[[str, bytes], Awaitable[None]]) -> None:
+        """What this node has said alone, now that etcd answers; and what it needs the next time.
+
+        `put`: under that name.
+        """
+        self._show()
+        flight = await scene.desk.wish(Flight, FLIGHT)
+        known = None if flight is None else codec.dump(flight)
+        if known is None:
+            self._flight.remove()
+        elif known != self._flight.read():
+            self._flight.write(known)
+        book = await scene.desk.report(Book, DUTY)
+        said = self._spoken.read()
+        if said is None:
+            if book is not None and book != self._kept():
+                self._keep(book)
+            return
+        await put(name_of(self._me), said)
+        if self._spoken.read() == said:
+            self._spoken.remove()
+
+    async def is_first(self) -> bool:
+        """Whether no node that comes earlier in the file can speak."""
+        earlier = self._nodes[: self._nodes.index(self._me)]
+        return not any(await asyncio.gather(*map(self._eyes.speaks, earlier)))
+
+    async def _turn(
+        self,
+        book: Book,
+        publish: Callable[[Book], Awaitable[None]],
+        reports: "_Reports | None",
+    ) -> None:
+        """Look, and look again at once while something is too fresh to be told.
+
+        `reports`: of the other duties; None: nobody can say.
+        """
+
+        async def save(now: Book) -> None:
+            self._keep(now)
+            await publish(now)
+
+        week = None if reports is None else reports.week
+        while True:
+            self._show()
+            now = await self._noted(as_of_now(book, self._wall_s()), reports)
+            if reports is None:
+                now = continued(now, self._said)
+            now = await self._telling.answered(now, self._wall_s())
+            if now != book:
+                await save(now)
+            book = await self._telling.send(now, self._wall_s, save, week)
+            troubles = after(book.troubles, self._telling.tried(), self._me)
+            if troubles != book.troubles:
+                book = replace(book, troubles=troubles)
+                await save(book)
+            self._done_s = self._wall_s()
+            if not any(each.soon_ripe for each in book.alerts):
+                return
+            if reports is None:
+                # Whoever comes earlier may only have been slow to answer: then it speaks.
+                _, first = await asyncio.gather(asyncio.sleep(_LOOK_AGAIN_S), self._may_speak())
+                if not first:
+                    return
+            else:
+                await asyncio.sleep(_LOOK_AGAIN_S)
+
+    async def _noted(self, book: Book, reports: "_Reports | None") -> Book:
+        status, wall_s = await self._eyes.status(), self._wall_s()
+        backups = () if reports is None else reports.backups
+        if status is None:
+            return noted(book, (blind(self._nodes), *backups), wall_s, sure=False)
+        sure = bool(status["store_reachable"]) and reports is not None
+        found = [*signals_of(status), *backups]
+        if reports is not None:
+            heard = {each["name"] for each in status["nodes"] if each["heard"]}
+            until_s = max(wall_s, self._lands_s)
+            found += machine_signals(reports.readings, heard, wall_s, until_s)
+            found += service_signals(reports.services, wall_s)
+            found += reach_signals(book.troubles, self._telling.names)
+            if serves(status):
+                found += client_signals(newest(await self._eyes.clients(heard)))
+        if self._telling.flies:
+            found = [sooner(each) for each in found]
+        return noted(_with_news(book, status["state"], wall_s), found, wall_s, sure=sure)
+
+    def _show(self) -> None:
+        """The API beside it tells the others: who is silent leaves it to them to speak."""
+        sign = self._room / LOOKS
+        try:
+            if self.fit():
+                make_directory(self._room)
+                sign.touch()
+            else:
+                sign.unlink(missing_ok=True)
+        except OSError as broken:
+            _log.warning(
+                "the other nodes can't tell whether this node is watching for alerts",
+                why=str(broken),
+            )
+
+    def _kept(self) -> Book:
+        """This node's copy; a new book, where it has none that can be read."""
+        copy = self._copy.read()
+        if copy is None:
+            return Book()
+        try:
+            return codec.load(Book, copy)
+        except FlightmodeError as wrong:
+            _log.warning("the copy of the alert book can't be read", why=wrong.message)
+            return Book()
+
+    def _keep(self, book: Book) -> None:
+        self._copy.write(codec.dump(book))
+
+
+def _with_answer(book: Book, answer: Acknowledgement, names: Mapping[str, str]) -> Book:
+    """One from before the alert began, or came back, was meant for another."""
+    for each in answer.every:
+        found = book.find(each.alert)
+        # A test proves that its own person is reached: nobody else can answer it.
+        theirs = found is None or names.get(found.signal.person, each.by) == each.by
+        if found is not None and theirs and each.wall_s >= found.began_wall_s:
+            book = acknowledged(book, found.id, each.by, each.wall_s)
+    return book
+
+
+def _with_news(book: Book, state: Mapping[str, Any] | None, wall_s: float) -> Book:
+    """A failover since the last look is news; the first look knows of none."""
+    if state is None or state["term"] <= book.term:
+        return book
+    signal = took_over(state["term"], state["leader"], state["previous"], state["reason"])
+    if book.term and signal is not None:
+        book = news(book, signal, wall_s)
+    return book.at_term(state["term"])

@@ -1,0 +1,101 @@
+"""The cluster as the agents' APIs show it."""
+
+import asyncio
+import json
+import ssl
+from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+from contextlib import aclosing
+from typing import Any, Final
+
+import aiohttp
+
+from flightmode.alert.offline import Spoken
+from flightmode.errors import RecordUnreadable
+from flightmode.model.contact import STALE_S
+from flightmode.store import codec
+
+_WITHIN_S: Final = 3.0
+_ALIVE_WITHIN_S: Final = 1.5
+_FAILURES: Final = (aiohttp.ClientError, TimeoutError, OSError, ValueError)
+
+
+class ApiEyes:
+    """Implements `alerting.Eyes`."""
+
+    def __init__(self, me: str, urls: Mapping[str, str], tls: ssl.SSLContext) -> None:
+        """`urls`: the base URL of each node's API, by name."""
+        self._me, self._urls, self._tls = me, urls, tls
+
+    async def status(self) -> dict[str, Any] | None:
+        """This node's own view first: another one may not see what is cut off from here.
+
+        A node whose agent hangs has an old one: then the next node's counts.
+        """
+        found: dict[str, Any]
+        stale: dict[str, Any] | None = None
+        async with aclosing(self._answers("/status", dict)) as answers:
+            async for found in answers:
+                if found["age_s"] <= STALE_S:
+                    return found
+                stale = min(stale or found, found, key=lambda each: float(each["age_s"]))
+        return stale
+
+    async def ask(self, path: str) -> Any:
+        """What the first node answers that can, this one first; None: none can."""
+        async with aclosing(self._answers(path, dict, list)) as answers:
+            return await anext(answers, None)
+
+    async def _answers(self, path: str, *kinds: type) -> AsyncGenerator[Any, None]:
+        async with self._session(_WITHIN_S) as session:
+            for node in sorted(self._urls, key=lambda name: name != self._me):
+                found = await _json(session, self._urls[node] + path, *kinds)
+                if found is not None and "error" not in found:
+                    yield found
+
+    async def speaks(self, node: str) -> bool:
+        """A node of an older version does not say it: its agent's answer has to do.
+
+        Of a node whose agent hangs nobody knows it, and two who speak are better than nobody.
+        """
+        async with self._session(_ALIVE_WITHIN_S) as session:
+            found = await _json(session, f"{self._urls[node]}/health", dict)
+        return found is not None and "error" not in found and found.get("speaks") is not False
+
+    async def told(self, nodes: Collection[str]) -> Sequence[Spoken]:
+        """Of all of them at once.  A node of an older version does not say it."""
+        async with self._session(_ALIVE_WITHIN_S) as session:
+            urls = [f"{self._urls[name]}/alerts/copy" for name in nodes]
+            answers = await asyncio.gather(*(_json(session, url, dict) for url in urls))
+        return [each for each in map(_spoken, answers) if each is not None]
+
+    async def clients(self, nodes: Collection[str]) -> Sequence[Mapping[str, Any]]:
+        """Of all of them at once.  A node of an older version has heard nothing."""
+        async with self._session(_ALIVE_WITHIN_S) as session:
+            urls = [f"{self._urls[name]}/clients" for name in nodes if name in self._urls]
+            answers = await asyncio.gather(*(_json(session, url, dict) for url in urls))
+        return [each for found in answers if found for each in found.get("proxies", ())]
+
+    def _session(self, within_s: float) -> aiohttp.ClientSession:
+        timeout = aiohttp.ClientTimeout(total=within_s)
+        connector = aiohttp.TCPConnector(ssl=self._tls)
+        return aiohttp.ClientSession(connector=connector, timeout=timeout)
+
+
+def _spoken(answer: Mapping[str, Any] | None) -> Spoken | None:
+    """None: it is no record, or one that only a newer version can read."""
+    if answer is None:
+        return None
+    try:
+        return codec.from_data(Spoken, answer)
+    except RecordUnreadable:
+        return None
+
+
+async def _json(session: aiohttp.ClientSession, url: str, *kinds: type) -> Any:
+    """The JSON of that address, whatever its status; None: no answer, or none of those kinds."""
+    try:
+        async with session.get(url) as reply:
+            found = json.loads(await reply.read())
+    except _FAILURES:
+        return None
+    return found if isinstance(found, kinds) else None

@@ -1,0 +1,1 @@
+"""The duties that store WAL, take backups and test them."""

@@ -1,0 +1,206 @@
+"""The duty `archive`, of the leader: all WAL of the cluster's history is stored, without a gap.
+
+PostgreSQL's own archiving is not used.  A standby that is promoted never stores what the old
+primary had not, and a server that stops waits for its archiver, which waits for the storage.  So
+the steward takes complete segments from pg_wal, where a slot keeps them (`holding.py`).  A leader
+whose data are a fresh copy lacks what came before it: the others are asked for that (`lending.py`).
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, Protocol
+
+import structlog
+
+from flightmode.backup import gaps
+from flightmode.backup.reach import Sample, along, newest
+from flightmode.errors import ArchiveError, ProgramMissing
+from flightmode.model.archive import (
+    ARCHIVE_DUTY,
+    AT_ONCE,
+    BACKUP_DUTY,
+    Gap,
+    Kept,
+    MarkWish,
+    Segment,
+    Stored,
+    expected,
+)
+from flightmode.model.lsn import Lsn
+from flightmode.postgres.wal.retention import Written
+from flightmode.repository.port import Archive
+from flightmode.steward.duty import Scene
+
+_log = structlog.get_logger("steward.archiving")
+
+_WHOLE_EVERY_S: Final = 86400.0
+_SOUGHT: Final = 100
+"""Of so many at a time the others are told."""
+_GIVES_UP_S: Final = 60.0
+"""When nobody has stored any of them for so long, nobody will."""
+
+
+class Server(Protocol):
+    """What is asked of PostgreSQL: `postgres.archiving.Archiving`."""
+
+    @property
+    def wal(self) -> Path: ...
+
+    async def written(self) -> Written | None: ...
+
+    async def end_segment(self) -> None: ...
+
+    async def finish_segment(self) -> str: ...
+
+
+class KeepArchive:
+    """Stores WAL, and says up to which moment everything can be restored."""
+
+    def __init__(self, server: Server, archive: Archive) -> None:
+        self._server = server
+        self._archive = archive
+        self._samples = deque[Sample](maxlen=1000)
+        self._settled: str | None = None
+        """Which transaction came next at the last sample, if none was open."""
+        self._begun = 0
+        """The term in which samples are taken."""
+        self._prepared = ""
+        self._whole: tuple[int, float] = (0, 0.0)
+        """In which term all that is stored was last compared, and when."""
+        self._seeking: tuple[int, float] = (0, 0.0)
+        """How many segments are sought, and since when it is so many."""
+        self._marked: tuple[int, str] | None = None
+        """In which term the last commit for a `MarkWish` was made, and for which."""
+
+    async def work(self, scene: Scene) -> None:
+        before = await scene.desk.report(Stored, ARCHIVE_DUTY)
+        kept = await scene.desk.report(Kept, BACKUP_DUTY)
+        wish = await scene.desk.wish(MarkWish, ARCHIVE_DUTY)
+        if wish is not None and (before is None or before.wish != wish.id):
+            await self._mark(scene.state.term, wish)
+        written = await self._server.written()
+        if written is None:
+            return
+        if self._begun != scene.state.term:
+            # A server that rests would not end it before the next change.
+            await self._server.end_segment()
+            self._begun, self._settled = scene.state.term, None
+        self._sample(scene.wall_s, written)
+        at = Lsn(written.position // written.segment_bytes * written.segment_bytes)
+        if before is None or before.system_identifier != written.system_identifier:
+            before = Stored(scene.me, scene.wall_s, written.system_identifier, at)
+        known = replace(before, node=scene.me, wall_s=scene.wall_s, problem=None, sought=())
+        try:
+            if self._prepared != written.system_identifier or not self._archive.prepared:
+                await self._archive.prepare()
+                self._prepared = written.system_identifier
+            if kept is None:
+                # etcd may be new, and the backups older than it.
+                backups = along(written.history, (await self._archive.contents()).backups)
+                kept = Kept(scene.me, scene.wall_s, backups)
+            if not kept.backups and kept.running is None:
+                # Nothing needs the WAL from before the first backup.
+                known = replace(known, until=at)
+            else:
+                known = await self._go_on(scene, written, known, kept)
+        except (ArchiveError, ProgramMissing) as failure:
+            # The next turn asks what is stored: some of it may be.
+            self._whole = (0, 0.0)
+            await scene.desk.publish(replace(known, problem=str(failure)))
+            raise
+        if wish is not None and self._marked == (scene.state.term, wish.id) and not known.sought:
+            known = replace(known, wish=wish.id)
+        await scene.desk.publish(replace(known, term=scene.state.term))
+
+    async def _mark(self, term: int, wish: MarkWish) -> None:
+        """Once, also while the storage is away: each time ends a segment."""
+        if self._marked != (term, wish.id) and await self._server.written() is not None:
+            await self._server.finish_segment()
+            self._marked = (term, wish.id)
+
+    def _sample(self, wall_s: float, written: Written) -> None:
+        """A server at rest writes a little WAL that changes no data, and ends no segment for it.
+
+        All that there is at this moment was there at the last one, and is stored once that is.
+        """
+        rests = written.settled is not None and written.settled == self._settled
+        position = self._samples[-1].position if rests else written.position
+        self._settled = written.settled
+        self._samples.append(Sample(wall_s, position))
+
+    async def _go_on(self, scene: Scene, written: Written, known: Stored, kept: Kept) -> Stored:
+        size = written.segment_bytes
+        last = written.position // size
+        term, looked_s = self._whole
+        whole = term != scene.state.term or not 0 <= scene.wall_s - looked_s <= _WHOLE_EVERY_S
+        if whole and kept.backups:
+            stored = await self._archive.segments()
+            await self._store_histories(written, stored)
+            first = kept.backups[0].start // size
+            missing = gaps.missing(written.history, first, last, size, stored)
+            self._whole = (scene.state.term, scene.wall_s)
+        else:
+            stored = {}
+            missing = tuple(expected(written.history, known.until // size, last, size))
+        lost = await self._store(missing, size)
+        new = tuple(each for each in lost if not _given_up(each, size, known))
+        sought = self._sought(new, scene)
+        if sought:
+            known = replace(known, until=Lsn(sought[0].number * size), sought=sought[:_SOUGHT])
+        else:
+            known = replace(known, gaps=() if stored else known.gaps)
+            for each in lost:
+                known = replace(known, gaps=_with(known.gaps, each, size, known, stored))
+            known = replace(known, until=Lsn(last * size))
+        fit = [each for each in kept.backups if each.stop <= known.until]
+        told_s = newest(self._samples, known.until, known.gaps, fit, known.newest_wall_s)
+        return replace(known, newest_wall_s=told_s)
+
+    async def _store_histories(self, written: Written, stored: Mapping[str, float]) -> None:
+        for name in gaps.history_files(written.history):
+            if name not in stored and (self._server.wal / name).exists():
+                await self._archive.push(self._server.wal / name)
+
+    async def _store(self, missing: Sequence[Segment], size: int) -> list[Segment]:
+        """Store them; those that are not here, oldest first."""
+        here = [each for each in missing if (self._server.wal / each.name(size)).exists()]
+        for begin in range(0, len(here), AT_ONCE):
+            some = [self._server.wal / each.name(size) for each in here[begin : begin + AT_ONCE]]
+            await asyncio.gather(*map(self._archive.push, some))
+        return sorted(set(missing) - set(here), key=lambda each: each.number)
+
+    def _sought(self, lost: tuple[Segment, ...], scene: Scene) -> tuple[Segment, ...]:
+        """Those that another node may still store; none when nobody does."""
+        count, since_s = self._seeking
+        if len(lost) != count or scene.wall_s < since_s:  # The clock was set back.
+            count, since_s = self._seeking = (len(lost), scene.wall_s)
+        if not lost or scene.wall_s - since_s > _GIVES_UP_S:
+            return ()
+        # What they have stored by then is seen in the storage only.
+        self._whole = (0, 0.0)
+        return lost
+
+
+def _given_up(lost: Segment, size: int, known: Stored) -> bool:
+    """Whether it is in a gap that was told already."""
+    return any(gap.begin < lost.end(size) <= gap.end for gap in known.gaps)
+
+
+def _with(
+    before: tuple[Gap, ...], lost: Segment, size: int, known: Stored, stored: Mapping[str, float]
+) -> tuple[Gap, ...]:
+    """One segment more that is lost for good: in the last gap, or a new one."""
+    begin, end = Lsn(lost.number * size), lost.end(size)
+    if before and before[-1].end == begin:
+        return (*before[:-1], replace(before[-1], end=end))
+    _log.error(
+        "WAL is lost: it is neither in the backups nor on this node", segment=lost.name(size)
+    )
+    earlier = [came_s for name, came_s in stored.items() if name[8:] < lost.name(size)[8:]]
+    from_s = max(earlier, default=0.0)
+    if known.newest_wall_s is not None:
+        from_s = min(from_s or known.newest_wall_s, known.newest_wall_s)
+    return (*before, Gap(begin, end, from_s))

@@ -1,0 +1,111 @@
+"""The duty `archived`, of each database node: a user's own archive lacks nothing after a failover.
+
+Who led before tells what its archive_command had left undone, and the new leader has its own do
+that.  Of a leader that is gone only that is known which it said last: then a segment may be stored
+twice, as PostgreSQL itself may after a crash (manual, 26.3.1).
+"""
+
+from dataclasses import replace
+from typing import Final, Protocol
+
+import structlog
+
+from flightmode.model.archive import Foreign
+from flightmode.model.lsn import Lsn
+from flightmode.postgres.wal.user_archive import WalPosition
+from flightmode.steward.duty import Scene
+from flightmode.store import codec, keys
+from flightmode.store.port import Put, Store
+
+_log = structlog.get_logger("steward.handing_on")
+
+NAME: Final = "archived"
+EVERY_S: Final = 5.0
+_RETURNS_S: Final = 60.0
+"""How long a leader of before may take until it tells exactly what it has left."""
+
+
+class Server(Protocol):
+    """What is asked of PostgreSQL: `postgres.user_archive.UserArchive`."""
+
+    async def place(self) -> WalPosition | None: ...
+
+    async def hold(self, since: Lsn) -> None: ...
+
+    async def release(self) -> None: ...
+
+    async def waits_since(self, place: WalPosition) -> Lsn: ...
+
+    async def leads(self, term: int) -> None: ...
+
+    async def has_led(self, term: int) -> bool: ...
+
+    async def store_again(self, place: WalPosition, since: Lsn) -> tuple[str, ...]: ...
+
+
+class HandOn:
+    """One node's part in it."""
+
+    def __init__(self, cluster: str, store: Store, server: Server) -> None:
+        self._cluster, self._store, self._server = cluster, store, server
+
+    async def work(self, scene: Scene) -> None:
+        """Raises PostgresError, StoreError."""
+        place = await self._server.place()
+        if place is None:
+            await self._server.release()
+        elif scene.leads:
+            await self._lead(scene, place)
+        else:
+            await self._follow(scene, place)
+
+    async def _lead(self, scene: Scene, place: WalPosition) -> None:
+        term, mine = scene.state.term, await self._read(scene.me)
+        await self._server.leads(term)
+        waits_since = await self._server.waits_since(place)
+        told = Foreign(scene.me, scene.wall_s, term, True, waits_since, term)
+        if mine is None or mine.settled < term:
+            left = await self._left(scene)
+            if left is not None and not self._is_known(scene, left):
+                # Until then another failover must not forget it.
+                settled = 0 if mine is None else mine.settled
+                told = replace(told, since=min(waits_since, left.since), settled=settled)
+            elif left is not None:
+                lost = await self._server.store_again(place, left.since)
+                if lost:
+                    _log.error("WAL is missing in archive_command's archive", segments=lost)
+        await self._server.hold(told.since)
+        await self._write(told)
+
+    async def _left(self, scene: Scene) -> Foreign | None:
+        """What the leader before this one has said last."""
+        previous = scene.state.previous
+        return None if previous in (None, scene.me) else await self._read(str(previous))
+
+    def _is_known(self, scene: Scene, left: Foreign) -> bool:
+        """It has told since it leads no more; or it won't."""
+        told = not left.leads and left.term >= scene.state.term
+        return told or scene.wall_s - scene.state.since_wall_s > _RETURNS_S
+
+    async def _follow(self, scene: Scene, place: WalPosition) -> None:
+        mine, leader = await self._read(scene.me), await self._read(scene.state.leader)
+        if mine is not None and mine.leads:
+            since = mine.since
+            if await self._server.has_led(mine.term):
+                since = await self._server.waits_since(place)
+            mine = replace(mine, term=scene.state.term, leads=False, since=since)
+            await self._write(mine)
+        held = [each.since for each in (leader, mine) if each is not None]
+        if leader is not None:
+            await self._server.hold(
+                min(held) if leader.settled < scene.state.term else leader.since
+            )
+
+    async def _read(self, node: str) -> Foreign | None:
+        key = keys.archived(self._cluster, node)
+        entry = (await self._store.read(key)).entries.get(key)
+        return None if entry is None else codec.load_known(Foreign, entry.value)
+
+    async def _write(self, told: Foreign) -> None:
+        put = Put(keys.archived(self._cluster, told.node), codec.dump(told))
+        await self._store.commit((), (put,))

@@ -1,0 +1,1 @@
+"""The duties that watch the machine, domains and third-party services."""

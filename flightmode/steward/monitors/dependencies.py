@@ -1,0 +1,99 @@
+"""The duty `dependencies`: do the services that the business needs answer?
+
+Nothing in the cluster ever follows from that: it only tells whose fault an outage is.
+"""
+
+import asyncio
+import ssl
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+import aiohttp
+
+from flightmode.alert.wishes import SERVICES
+from flightmode.preflight.flight import Dependencies, Dependency
+from flightmode.steward.duty import Scene
+from flightmode.steward.monitors.domains import Domains
+
+NAME: Final = SERVICES
+EVERY_S: Final = 20.0
+_WITHIN_S: Final = 10.0
+_HTTPS_PORT: Final = 443
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """One table of [dependencies]."""
+
+    url: str
+    status_below: int
+    """An answer below this HTTP status is a good one."""
+    domain_ends: str = ""
+    """As its owner says it; empty: its registry is asked."""
+
+
+class Depending:
+    """The services of [dependencies]."""
+
+    def __init__(self, services: Mapping[str, Service], domains: Domains) -> None:
+        self._services, self._domains = services, domains
+
+    async def work(self, scene: Scene) -> None:
+        """Raises StoreError, DutyLost."""
+        timeout = aiohttp.ClientTimeout(total=_WITHIN_S)
+        # Made anew: the machine's list of authorities may have changed since the last turn.
+        connector = aiohttp.TCPConnector(ssl=ssl.create_default_context())
+        async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:
+            looks = (self._look(session, name, each) for name, each in self._services.items())
+            found = await asyncio.gather(*looks)
+        await scene.desk.publish(Dependencies(scene.wall_s, tuple(found)))
+
+    async def _look(self, session: aiohttp.ClientSession, name: str, one: Service) -> Dependency:
+        found, domain = await asyncio.gather(
+            _asked(session, name, one),
+            self._domains.ending(session, one.url, one.domain_ends),
+        )
+        return replace(
+            found,
+            domain=domain.domain,
+            domain_ends_wall_s=domain.wall_s,
+            domain_problem=domain.problem,
+        )
+
+
+async def _asked(session: aiohttp.ClientSession, name: str, one: Service) -> Dependency:
+    try:
+        ends_s = await _certificate_end(one.url)
+        async with session.get(one.url, allow_redirects=False) as reply:
+            answers = reply.status < one.status_below
+            return Dependency(name, answers, f"HTTP {reply.status}", ends_s)
+    except ssl.SSLCertVerificationError as wrong:
+        return Dependency(name, False, f"its TLS certificate is not valid: {wrong.verify_message}")
+    except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as failure:
+        reason = "no answer within 10 s" if isinstance(failure, TimeoutError) else _reason(failure)
+        return Dependency(name, False, reason)
+
+
+def _reason(failure: Exception) -> str:
+    return str(failure)[:200] or type(failure).__name__
+
+
+async def _certificate_end(url: str) -> float | None:
+    """By a handshake of its own: of an answer that has ended, the certificate is gone.
+
+    None: it needs none.  Raises ssl.SSLCertVerificationError, OSError, TimeoutError.
+    """
+    parts = urlsplit(url)
+    if parts.scheme != "https":
+        return None
+    tls, port = ssl.create_default_context(), parts.port or _HTTPS_PORT
+    async with asyncio.timeout(_WITHIN_S):
+        _, writer = await asyncio.open_connection(parts.hostname, port, ssl=tls)
+    # Nobody waits for the other side's farewell.
+    writer.transport.abort()
+    found: Any = writer.get_extra_info("peercert")
+    moment = datetime.strptime(found["notAfter"], "%b %d %H:%M:%S %Y %Z")
+    return moment.replace(tzinfo=UTC).timestamp()

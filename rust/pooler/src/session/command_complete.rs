@@ -1,0 +1,166 @@
+//! What it means to a session that one of its statements is done, as the tag of the answer says.
+
+use flightmode_wire::server::TxStatus;
+
+use super::{Deallocated, Pins, Session, Step};
+use crate::invalidation::Touch;
+use crate::listen_client::Listening;
+use crate::startup_parameters::{in_words_of_server, DATE_STYLE};
+use crate::statement::{Pin, Said, Statement};
+
+impl Session {
+    /// The statement at hand is done.
+    pub(super) fn on_tag(&mut self, tag: &[u8]) -> Option<Deallocated> {
+        let running = self.running.front_mut();
+        let done = running.and_then(|running| {
+            let is_query = running.step == Step::Query;
+            // Most say nothing that matters here, and cost no copy.
+            let done = running.pop().filter(|done| done.said != Said::Other);
+            let done = done.cloned();
+            // The last tag of a query comes when it is committed (`exec_simple_query`).
+            self.has_ended = is_query && running.left().is_empty();
+            done
+        });
+        done.and_then(|done| self.on_done(done, tag))
+    }
+
+    pub(super) fn on_done(&mut self, done: Statement, tag: &[u8]) -> Option<Deallocated> {
+        match done.said {
+            // Outside of a block the server warns of it, by the same tag, and commits.
+            Said::PrepareTransaction
+                if tag == b"ROLLBACK" && self.flow.status() != TxStatus::Failed =>
+            {
+                self.on_committed();
+            }
+            // COMMIT of a failed transaction is a ROLLBACK, and its tag says so.
+            Said::Commit | Said::Rollback | Said::PrepareTransaction => {
+                if tag == b"ROLLBACK" {
+                    self.on_rolled_back();
+                } else {
+                    self.on_committed();
+                }
+                self.failed = false;
+                self.opened = Some(done.chains);
+                self.has_ended = true;
+            }
+            Said::Savepoint(name) => {
+                self.settings.savepoint(&name);
+                self.on_listening(|listening| listening.savepoint(&name));
+            }
+            Said::RollbackTo(name) => {
+                self.settings.rollback_to(&name);
+                self.on_listening(|listening| listening.rollback_to(&name));
+                // Which of them came after the savepoint is not kept: they pin on.
+                self.unpinned = Pins::default();
+            }
+            Said::Release(name) => {
+                self.settings.release(&name);
+                self.on_listening(|listening| listening.release(&name));
+            }
+            said @ (Said::Set { .. } | Said::SetLocal { .. }) => self.on_set(said),
+            Said::SetLocalUnseen => self.settings.set_local_unseen(),
+            Said::Sets(all) => {
+                for said in all {
+                    self.on_set(said);
+                }
+            }
+            Said::ResetAll => self.settings.reset_all(),
+            Said::Pins(pin) => {
+                // What has undone one like it came before.
+                self.unpinned.remove(pin);
+            }
+            Said::Unpins(Pin::Temporary) => self.unpinned.insert(Pin::Temporary),
+            Said::Listen(channel) => {
+                self.unpinned.remove(Pin::Listen);
+                self.on_listening(|listening| listening.listen(channel));
+            }
+            Said::Unlisten(Some(channel)) => {
+                self.on_listening(|listening| listening.unlisten(channel));
+            }
+            Said::Unlisten(None) => {
+                self.unpinned.insert(Pin::Listen);
+                self.on_listening(Listening::unlisten_all);
+            }
+            // No ROLLBACK brings back a lock or a cursor.
+            Said::Unpins(pin) => self.unpin(pin),
+            Said::MayUnpin(pin) => {
+                self.doubt(pin);
+                if pin == Pin::Temporary {
+                    self.touched.get_or_insert_default().add(&Touch::Plans);
+                }
+            }
+            Said::Touches(touch @ (Touch::Plans | Touch::Settings)) => {
+                self.touched.get_or_insert_default().add(&touch);
+            }
+            Said::Deallocate(name) => {
+                let Some(name) = name else {
+                    return Some(self.forget_statements());
+                };
+                self.statements.remove(&name);
+                self.doubt(Pin::SqlPrepare);
+                return Some(Deallocated::One(name));
+            }
+            Said::DiscardAll => {
+                self.settings.discard_all();
+                self.unpinned.extend(self.pins);
+                self.portals.clear();
+                self.on_listening(Listening::unlisten_all);
+                return Some(self.forget_statements());
+            }
+            Said::Begin => self.opened = Some(true),
+            Said::SetTransaction
+            | Said::SetBound(_)
+            | Said::Touches(Touch::Database(_))
+            | Said::Notify
+            | Said::Other => (),
+        }
+        None
+    }
+
+    fn on_set(&mut self, said: Said) {
+        match said {
+            Said::Set { name, value } => {
+                let value = value.map(|value| self.in_full(&name, value));
+                self.settings.set(&name, value.as_deref());
+            }
+            Said::SetLocal { name, value } => {
+                let value = value.map(|value| self.in_full(&name, value));
+                self.settings.set_local(&name, value.as_deref());
+            }
+            _ => (),
+        }
+    }
+
+    /// `SET DateStyle = 'SQL'` keeps the order of day and month that held before it: the next server
+    /// may have another one.
+    fn in_full(&self, name: &[u8], value: Vec<u8>) -> Vec<u8> {
+        if name != DATE_STYLE {
+            return value;
+        }
+        let held = self.settings.holding(name);
+        let told = self.told.told().get(&b"DateStyle"[..]).map(Vec::as_slice);
+        let mut before = held.into_iter().chain(told);
+        let full = before.find_map(|said| in_words_of_server(name, &value, said));
+        full.unwrap_or(value)
+    }
+
+    pub(super) fn on_committed(&mut self) {
+        self.settings.commit();
+        self.on_listening(Listening::commit);
+        for pin in std::mem::take(&mut self.unpinned).iter() {
+            self.unpin(pin);
+        }
+    }
+
+    pub(super) fn on_rolled_back(&mut self) {
+        self.settings.rollback();
+        self.on_listening(Listening::rollback);
+        self.unpinned = Pins::default();
+    }
+
+    fn forget_statements(&mut self) -> Deallocated {
+        self.statements.clear_named();
+        self.unpin(Pin::SqlPrepare);
+        Deallocated::All
+    }
+}

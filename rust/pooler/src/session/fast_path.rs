@@ -1,0 +1,115 @@
+//! A client whose next words are a round and change nothing but data, or begin or end a transaction
+//! (see `wire::round`): of such a one the session need not hear before something else than its answer
+//! comes.
+//!
+//! Rule: what a round leaves behind is what its messages would have left, one by one.
+
+use std::rc::Rc;
+
+use flightmode_wire::round::Way;
+use flightmode_wire::server::TxStatus;
+
+use super::{Effect, Ledger, Reading, Said, Session, Statement};
+use crate::statement_cache::Text;
+
+/// What a round says, and what its server is ready for after it.
+#[derive(Clone, Debug)]
+pub struct Plain {
+    pub text: Rc<Text>,
+    pub after: TxStatus,
+}
+
+impl Session {
+    /// Whether nothing of the client is under way, and all that was is known to have been done.
+    pub fn is_at_rest(&self) -> bool {
+        let is_known = match self.flow.status() {
+            TxStatus::Idle => self.unit.is_untouched(),
+            TxStatus::Open => !self.failed,
+            TxStatus::Failed => false,
+        };
+        is_known
+            && self.flow.is_at_rest()
+            && self.aftermath.is_none()
+            && self.listening.is_none()
+            && !self.settings.has_strays()
+    }
+
+    /// How texts are read, as far as its last server knows.
+    pub fn reading(&self) -> Reading {
+        self.reading
+    }
+
+    /// What a text says, if the tag of its answer tells all that it changes: no setting, nothing that
+    /// binds the client to its server.  That holds for a server by which `reading` is the same.
+    pub fn plain(&self, sql: &[u8], is_query: bool) -> Option<Plain> {
+        let text = if is_query {
+            self.read(sql)
+        } else {
+            self.read_prepared(sql)
+        };
+        let after = after(&text, self.flow.status())?;
+        Some(Plain { text, after })
+    }
+
+    /// The same of a statement that the client has prepared.
+    pub fn plain_prepared(&self, name: &[u8]) -> Option<Plain> {
+        let text = self.statements.get(name)?;
+        let after = after(text, self.flow.status())?;
+        let text = Rc::clone(text);
+        Some(Plain { text, after })
+    }
+
+    /// A round was answered, by this `tag`; `said` is all of it.
+    pub fn on_round(
+        &mut self,
+        round: &Plain,
+        way: Way,
+        said: &[u8],
+        tag: &[u8],
+        ledger: &mut Ledger,
+    ) {
+        let text = &round.text;
+        if let Way::Unnamed(_) = way {
+            self.statements.insert(b"", Rc::clone(text));
+        }
+        if (self.flow.status(), round.after) == (TxStatus::Idle, TxStatus::Idle) {
+            return;
+        }
+        if way != Way::Query {
+            self.portals.insert(b"", Rc::clone(text));
+        }
+        let begins = |one: &Statement| one.said == Said::Begin;
+        if way == Way::Query && text.statements.first().is_some_and(begins) {
+            self.unit.on_begin_sent();
+        }
+        let effects = text.statements.iter().map(|one| one.effect);
+        let effect = effects.max().unwrap_or(Effect::ReadOnly);
+        self.unit.on_sent(said, effect, ledger);
+        self.unit.on_seen();
+        let others = text.statements.iter().filter(|one| one.said != Said::Other);
+        for one in others {
+            self.on_done(one.clone(), tag);
+        }
+        self.flow.set_status(round.after);
+        self.on_ready(round.after, ledger);
+    }
+}
+
+/// What the server is ready for after a text that changes nothing of the session but that.
+fn after(text: &Text, before: TxStatus) -> Option<TxStatus> {
+    let is_plain = |one: &Statement| one.said == Said::Other;
+    if text.deafens {
+        None
+    } else if text.statements.iter().all(is_plain) {
+        Some(before)
+    } else if let [one] = &text.statements[..] {
+        match (&one.said, before) {
+            (Said::Begin, TxStatus::Idle) => Some(TxStatus::Open),
+            (Said::Savepoint(_) | Said::Release(_), TxStatus::Open) => Some(before),
+            (Said::Commit | Said::Rollback, TxStatus::Open) if !one.chains => Some(TxStatus::Idle),
+            _ => None,
+        }
+    } else {
+        None
+    }
+}

@@ -1,0 +1,59 @@
+//! What a message asks for, and which kind of answer one is.
+
+use flightmode_wire::client::{FromClient, Object};
+use flightmode_wire::server::{FromServer, TxStatus};
+
+use crate::pending_replies::Step;
+
+/// Whether it waits in `naming` for its answer.
+pub fn names(step: Step) -> bool {
+    matches!(step, Step::Parse | Step::Close)
+}
+
+pub fn step_of(message: &FromClient) -> Option<Step> {
+    Some(match message {
+        FromClient::Query(_) => Step::Query,
+        FromClient::Parse(_) => Step::Parse,
+        FromClient::Bind(_) => Step::Bind,
+        FromClient::Describe(Object::Statement(_)) => Step::DescribeStatement,
+        FromClient::Describe(Object::Portal(_)) => Step::DescribePortal,
+        FromClient::Execute { .. } => Step::Execute,
+        FromClient::Close(_) => Step::Close,
+        FromClient::Sync => Step::Sync,
+        FromClient::FunctionCall(_) => Step::FunctionCall,
+        _ => return None,
+    })
+}
+
+pub fn tag_of(message: &FromServer) -> (u8, Option<TxStatus>) {
+    if let FromServer::ReadyForQuery(status) = message {
+        return (b'Z', Some(*status));
+    }
+    let tag = match message {
+        FromServer::ParseComplete => b'1',
+        FromServer::BindComplete => b'2',
+        FromServer::CloseComplete => b'3',
+        FromServer::NoData => b'n',
+        FromServer::PortalSuspended => b's',
+        FromServer::EmptyQueryResponse => b'I',
+        FromServer::CopyDone => b'c',
+        FromServer::RowDescription(_) => b'T',
+        FromServer::ParameterDescription(_) => b't',
+        FromServer::DataRow(_) => b'D',
+        FromServer::FunctionCallResponse(_) => b'V',
+        FromServer::CopyIn(_) => b'G',
+        FromServer::CopyOut(_) => b'H',
+        FromServer::CopyBoth(_) => b'W',
+        FromServer::CopyData(_) => b'd',
+        FromServer::CommandComplete(_) => b'C',
+        FromServer::Error(_) => b'E',
+        FromServer::Notice(_) => b'N',
+        FromServer::ParameterStatus { .. } => b'S',
+        FromServer::Notification { .. } => b'A',
+        FromServer::Authentication(_) => b'R',
+        FromServer::BackendKeyData(_) => b'K',
+        FromServer::NegotiateProtocolVersion { .. } => b'v',
+        FromServer::ReadyForQuery(_) => b'Z',
+    };
+    (tag, None)
+}

@@ -1,0 +1,76 @@
+//! What a transaction may be, as it is begun or as all of a session are (manual, "BEGIN").
+
+use super::set_config::together;
+use super::{Pin, Said};
+use crate::lexer::Token;
+
+/// The words of a mode, and the setting that says the same of the transactions to come.
+type Mode = (&'static [&'static str], &'static str, &'static str);
+
+const ISOLATION: &str = "default_transaction_isolation";
+const READ_ONLY: &str = "default_transaction_read_only";
+const DEFERRABLE: &str = "default_transaction_deferrable";
+
+const MODES: [Mode; 8] = [
+    (
+        &["isolation", "level", "serializable"],
+        ISOLATION,
+        "serializable",
+    ),
+    (
+        &["isolation", "level", "repeatable", "read"],
+        ISOLATION,
+        "repeatable read",
+    ),
+    (
+        &["isolation", "level", "read", "committed"],
+        ISOLATION,
+        "read committed",
+    ),
+    (
+        &["isolation", "level", "read", "uncommitted"],
+        ISOLATION,
+        "read uncommitted",
+    ),
+    (&["read", "write"], READ_ONLY, "off"),
+    (&["read", "only"], READ_ONLY, "on"),
+    (&["not", "deferrable"], DEFERRABLE, "off"),
+    (&["deferrable"], DEFERRABLE, "on"),
+];
+
+/// All modes that are named, with or without commas; `None`: something else is, too.
+pub(super) fn modes(mut rest: &[Token]) -> Option<Vec<Mode>> {
+    let mut found = Vec::new();
+    while !rest.is_empty() {
+        let comes_next = |(words, ..): &&Mode| {
+            let mut both = rest.iter().zip(words.iter());
+            rest.len() >= words.len() && both.all(|(token, word)| token.is(word))
+        };
+        let mode = MODES.iter().find(comes_next)?;
+        found.push(*mode);
+        rest = &rest[mode.0.len()..];
+        match rest {
+            [Token::Sign(b','), next @ ..] if !next.is_empty() => rest = next,
+            _ => (),
+        }
+    }
+    Some(found)
+}
+
+/// `SET SESSION CHARACTERISTICS AS TRANSACTION …`, from behind the second word.
+pub(super) fn characteristics(rest: &[Token]) -> Said {
+    let modes = match rest {
+        [word, transaction, rest @ ..] if word.is("as") && transaction.is("transaction") => {
+            modes(rest)
+        }
+        _ => None,
+    };
+    let set = |(_, name, value): Mode| Said::Set {
+        name: name.into(),
+        value: Some(value.into()),
+    };
+    match modes {
+        Some(modes) if !modes.is_empty() => together(modes.into_iter().map(set).collect()),
+        _ => Said::Pins(Pin::Setting),
+    }
+}

@@ -1,0 +1,189 @@
+//! How a wait, a statement or the client itself comes to its end.
+
+use flightmode_pooler::session::Waits;
+use tokio::time::timeout;
+
+use super::takeover::Bound;
+use super::{
+    on_budget_over, server, Duration, FromClient, FromServer, Held, Listens, Phase, Rc, Relay,
+    Report, TxStatus, CANCEL_ABANDONED,
+};
+
+/// How long a statement may still take whose client has left.
+const LAST_WORDS: Duration = Duration::from_secs(1);
+/// What a client has sent ahead is here after that, also if a packet of it was lost and sent again.
+const MOMENT_S: f64 = 0.5;
+
+impl Relay {
+    /// Nobody could serve in time.
+    pub(super) fn on_expired(&mut self) {
+        let now_s = self.hub.now_s();
+        let held_s = now_s - self.held_since_s.take().unwrap_or(now_s);
+        self.hub.on_waited(held_s, false);
+        let failure = on_budget_over(self.source.has_again(), held_s);
+        let has_primary = self.hub.topology.borrow().serving().is_some();
+        let message = match (self.pause(), self.pool.failure.borrow().as_ref()) {
+            (Some(words), _) => words,
+            (None, Some(words)) if has_primary => {
+                format!("no server connection was available for {held_s:.0} s ({words})")
+            }
+            (None, Some(words)) => format!("{} ({words})", failure.message),
+            (None, None) if has_primary => {
+                format!("all servers of this pool have been in use for {held_s:.0} s")
+            }
+            (None, None) => failure.message.to_string(),
+        };
+        self.fail(failure.sqlstate, &message);
+    }
+
+    /// That an operator lets nobody to the database, if it is so.
+    pub(super) fn pause(&self) -> Option<String> {
+        let name = &self.pool.key.database;
+        let words = || format!("database \"{name}\" is paused: run RESUME at the proxy's console");
+        self.hub.is_paused(name).then(words)
+    }
+
+    /// The primary will have none of its user or database, and will say so again.
+    pub(super) fn on_denied(&mut self, sqlstate: &str, message: &str) {
+        // Whoever knows a new password has to log in with it: see `hub::proof`.
+        let is_outdated = self.pool.outdated_since_s.get().is_some() && sqlstate == "28P01";
+        let in_vain = self.pool.machine.borrow().waits_in_vain(self.id);
+        if self.phase.is_waiting() && in_vain && !is_outdated {
+            self.pool.leave(self.id);
+            self.fail_by(Report::new("ERROR", sqlstate, message));
+        }
+    }
+
+    /// The statement (or group) that waits for a server fails; the connection stays.
+    pub fn fail(&mut self, sqlstate: &str, message: &str) {
+        let hint = if self.source.is_to_be_read() {
+            "Retry if the statement only reads; else first check whether the change was applied."
+        } else {
+            "Try again; run `flightmode status` to see what the cluster is waiting for."
+        };
+        self.fail_by(Report::new("ERROR", sqlstate, message).with(b'H', hint));
+    }
+
+    fn fail_by(&mut self, report: Report) {
+        match self.phase {
+            Phase::Waiting(_) => self.phase = Phase::Idle,
+            Phase::Idle | Phase::Skipping => (),
+            // Word of a wait that is over.
+            Phase::Serving(_) | Phase::Judging(_) | Phase::Ending(_) => return,
+        }
+        self.held_since_s = None;
+        self.on_told();
+        let dropped = self.source.drop_statement();
+        let raw = dropped.as_deref();
+        match raw.map_or(Ok(FromClient::Sync), |raw| {
+            FromClient::read(raw[0], &raw[5..])
+        }) {
+            Ok(said) => self.refuse(&said, report),
+            Err(wrong) => self.end_with("08P01", &wrong.to_string()),
+        }
+    }
+
+    /// The client has its answer: what it says next has a budget and chances of its own.
+    pub(super) fn on_told(&mut self) {
+        self.was_held_s = 0.0;
+        self.stale_plans = 0;
+        self.reruns = 0;
+    }
+
+    /// An error answers what the client has said, which goes to no server; of a group the rest too.
+    fn refuse(&mut self, said: &FromClient, report: Report) {
+        let mut bytes = Vec::new();
+        self.session.on_unserved(said);
+        let mut status = TxStatus::Idle;
+        match said {
+            FromClient::Query(_) | FromClient::FunctionCall(_) | FromClient::Sync => {
+                let Some(after) = self.session.on_unserved_over(self.waits()) else {
+                    return self.end_by(report);
+                };
+                status = after;
+                report.write_error(&mut bytes);
+                FromServer::ReadyForQuery(status).write(&mut bytes);
+            }
+            _ => {
+                report.write_error(&mut bytes);
+                self.phase = Phase::Skipping;
+            }
+        }
+        self.to_client.extend_from_slice(&bytes);
+        self.at.pace.on_over(status, self.hub.now_s());
+    }
+
+    /// Whether the client waits for what we are about to answer.
+    pub(super) fn waits(&self) -> Waits {
+        if !self.source.is_empty() {
+            Waits::No
+        } else if self.hub.now_s() - self.heard_s >= MOMENT_S {
+            Waits::Yes
+        } else {
+            Waits::Unknown
+        }
+    }
+
+    pub(super) fn leave(&mut self) {
+        self.pool.leave(self.id);
+        self.forget_hearing();
+        self.statements.forget(&self.hub);
+        if let Some(held) = self.phase.take_held() {
+            self.abandon(held, LAST_WORDS);
+        }
+        self.events.close();
+        while let Some(event) = self.events.try_recv() {
+            self.refuse_event(event);
+        }
+        let _ = self
+            .session
+            .on_server_lost(&mut self.hub.ledger.borrow_mut());
+        self.hub.memory.account(self.kept, 0);
+        self.hub.on_left(self.id);
+    }
+
+    /// What the client had under way may end `within` this, as it would without a proxy: some say what
+    /// they want and leave.  But not for ever, nor when the server next has a row to send.
+    pub(super) fn abandon(&self, mut held: Held, within: Duration) {
+        self.at.on_parted();
+        let (hub, pool) = (Rc::clone(&self.hub), Rc::clone(&self.pool));
+        let target = pool.node_of(held.id).and_then(|node| hub.target_of(node));
+        let (Some(target), Some(key), true) =
+            (target, &held.server.key, self.session.flow().is_running())
+        else {
+            return pool.lost(&hub, held.id);
+        };
+        let (key, owed) = (key.clone(), self.session.flow().ready_owed());
+        let inside = held.passing.map_or(0, |(left, _)| left);
+        // This process is not to end before that has.
+        let bound = Bound::new(&hub);
+        tokio::task::spawn_local(async move {
+            let end = held.server.finish(inside, owed);
+            let may_end = owed > 0 && within > Duration::ZERO;
+            let has_ended = may_end && timeout(within, end).await.is_ok();
+            if !has_ended {
+                // It is closed in any case.
+                if let Err(wrong) = server::cancel(&target, &key, CANCEL_ABANDONED).await {
+                    tracing::debug!("could not cancel the statement of a lost client: {wrong}");
+                }
+            }
+            pool.lost(&hub, held.id);
+            drop(bound);
+        });
+    }
+
+    /// A client that says goodbye between transactions leaves its server to the others.
+    pub fn on_terminate(&mut self) {
+        self.to_client.clear();
+        let is_clean = self.session.flow().is_free() && self.session.pins().next().is_none();
+        let is_quiet = |held: &Held| {
+            held.server.has_sent() && held.listens != Listens::Yes && !held.is_settling()
+        };
+        if is_clean && self.phase.held().is_some_and(is_quiet) {
+            self.check_in();
+        } else if let Some(held) = self.phase.take_held() {
+            self.abandon(held, LAST_WORDS);
+        }
+        self.end();
+    }
+}

@@ -1,0 +1,38 @@
+"""The words of an alert: customers first, then the cause, then one command."""
+
+from datetime import UTC
+
+from flightmode.alert.book import CALM_S, Book, acknowledged, noted
+from flightmode.alert.due import Kind, Message
+from flightmode.alert.signal import Level, Signal
+from flightmode.alert.texts import text_of
+
+DOWN = Signal(
+    "FM902",
+    "",
+    Level.ALARM,
+    "Your customers can't save anything.",
+    "No primary.",
+    "flightmode status",
+)
+
+
+def test_an_alarm_begins_with_the_customers_and_ends_with_what_to_type() -> None:
+    (alert,) = noted(Book(), [DOWN], 0.0).alerts
+    text = text_of(Message(Kind.RAISED, alert, "jo"), "shop", UTC)
+    assert text.title == "shop: Your customers can't save anything."
+    assert text.body.splitlines() == [
+        "No primary. (since 01 Jan 00:00 UTC)",
+        "Run: flightmode status",
+        "More: flightmode explain FM902",
+        "To acknowledge without a button: flightmode ack A1",
+    ]
+    assert (text.loud, text.question) == (True, "A1-0-alarm")
+
+
+def test_the_end_says_how_long_it_took_and_asks_nothing() -> None:
+    book = acknowledged(noted(Book(), [DOWN], 0.0), "A1", "Anna", 5.0)
+    (alert,) = noted(book, [], 5 * CALM_S).alerts
+    text = text_of(Message(Kind.CLEARED, alert, "jo"), "shop", UTC)
+    assert "after 5 min. Anna had acknowledged it." in text.body
+    assert (text.loud, text.question) == (False, "")

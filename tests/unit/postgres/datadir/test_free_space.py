@@ -1,0 +1,17 @@
+"""How much WAL slots may hold goes by the room on the disk, which comes and goes."""
+
+from pathlib import Path
+
+import pytest
+
+from flightmode.postgres.datadir.free_space import is_outdated, keep_mb
+from flightmode.postgres.settings import CONF
+
+
+@pytest.mark.parametrize(("of_now", "outdated"), [(1.0, False), (2.0, True), (0.5, True)])
+def test_a_limit_is_outdated_when_there_was_far_more_or_less_room(
+    tmp_path: Path, of_now: float, outdated: bool
+) -> None:
+    limit_mb = int(keep_mb(tmp_path) * of_now)
+    (tmp_path / CONF).write_text(f"max_slot_wal_keep_size = '{limit_mb}MB'\n")
+    assert is_outdated(tmp_path) is outdated

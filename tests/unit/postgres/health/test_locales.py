@@ -1,0 +1,21 @@
+"""What is said of thousands of databases goes to etcd each second, and fits there."""
+
+from flightmode.postgres.health import locales
+
+MANY = [f"shop{number}" for number in range(1000)]
+
+
+def test_a_locale_that_is_missing_is_told_once_for_all_databases():
+    (told,) = locales.missing((name, "tlh_QO", "tlh_QO") for name in MANY)
+    assert told == (
+        "the databases shop0, shop1, shop2 and 997 more cannot be opened here: "
+        "this machine has no locale tlh_QO"
+    )
+
+
+def test_another_order_of_text_is_told_once_for_each_version():
+    told = locales.changed([("old", "2.31", "2.36"), *((name, "2.28", "2.36") for name in MANY)])
+    assert [each.partition(" may")[0] for each in told] == [
+        "the database old",
+        "the databases shop0, shop1, shop2 and 997 more",
+    ]

@@ -1,0 +1,36 @@
+"""Which libraries a machine lacks, and which settings differ, without telling their values."""
+
+from pathlib import Path
+
+from flightmode.postgres.health.readiness import LibraryPath, digests, missing
+from tests.unit.postgres.ams import CONFIG
+
+
+def test_a_library_is_looked_for_where_postgresql_does(tmp_path: Path) -> None:
+    own, data = tmp_path / "lib", tmp_path / "data"
+    for path in (own / "ltree.so", tmp_path / "more" / "mine.so", data / "here" / "x.so"):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+    place = LibraryPath(own, f"$libdir:{tmp_path}/more", data)
+    there = ("$libdir/ltree", "ltree", "mine", "mine.so", "here/x", f"{own}/ltree.so")
+    assert missing({"shop": there}, place) == []
+    gone = missing({"shop": ("$libdir/ip4r", "$libdir/mine"), "till": ("$libdir/ip4r",)}, place)
+    assert gone == ["ip4r (shop)", "mine (shop)"]
+    since_18 = LibraryPath(own, place.path, data, searches_for_all=True)
+    assert missing({"shop": ("$libdir/mine",)}, since_18) == []
+
+
+def test_settings_are_told_apart_without_their_values() -> None:
+    one = digests(CONFIG, [("Work_Mem", "64MB"), ("archive_command", "secret"), ("port", "1")])
+    same = digests(CONFIG, [("archive_command", "secret"), ("work_mem", "65536kB"), ("port", "2")])
+    other = digests(CONFIG, [("archive_command", "Secret"), ("work_mem", "64MB")])
+    assert one == same, "a size in another unit is the same, and a port is ours"
+    assert set(one) ^ set(other) == {one[0], other[0]}
+    assert not any("secret" in each for each in one)
+
+
+def test_of_very_many_settings_the_rest_is_told_as_one() -> None:
+    many = [(f"app.s{number:03}", "1") for number in range(200)]
+    changed = [*many[:-1], ("app.s199", "2")]
+    assert len(digests(CONFIG, many)) == 41
+    assert set(digests(CONFIG, many)) ^ set(digests(CONFIG, changed))

@@ -1,0 +1,18 @@
+"""Whose password a verifier is of: the example of RFC 7677, as PostgreSQL stores it."""
+
+from flightmode.postgres.sql.scram_verifier import is_of
+
+PENCIL = (
+    "SCRAM-SHA-256$4096:W22ZaJ0SNY7soEsUEjb6gQ==$"
+    "WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=:wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU="
+)
+
+
+def test_a_verifier_is_of_its_password_alone() -> None:
+    assert is_of(PENCIL, "pencil")
+    assert not is_of(PENCIL, "Pencil")
+
+
+def test_a_role_without_a_password_or_with_an_older_kind_of_it_has_another_one() -> None:
+    assert not is_of(None, "pencil")
+    assert not is_of("md5b0c6e4a0e4ac6ab9d4e6a5e5c0a1a7d3", "pencil")

@@ -1,0 +1,65 @@
+"""The loop waits for no disk, and what is late is not written over what came after it."""
+
+import asyncio
+
+import pytest
+
+from flightmode.errors import DiskSilent
+from flightmode.postgres.system.nonblocking_writes import Writing
+from tests.stopwatch import Stopwatch
+
+SOON_S = 0.05
+
+
+class File:
+    """What a disk takes when `answers` is set."""
+
+    def __init__(self) -> None:
+        self.answers = asyncio.Event()
+        self.lines: list[str] = []
+
+    async def late(self) -> None:
+        await self.answers.wait()
+        self.lines.append("late")
+
+
+async def test_what_is_written_in_time_is_done_and_its_errors_are_told() -> None:
+    writing, file = Writing(), File()
+    file.answers.set()
+    await writing.at_once("a file", file.late)
+    assert file.lines == ["late"]
+
+    async def fails() -> None:
+        raise OSError("No space left on device")
+
+    with pytest.raises(OSError, match="No space"):
+        await writing.at_once("a file", fails)
+
+
+async def test_what_is_late_holds_up_the_loop_no_longer_and_is_done_before_a_job_writes() -> None:
+    writing, file = Writing(), File()
+    watch = Stopwatch()
+    for _ in range(3):
+        with pytest.raises(DiskSilent):
+            await writing.at_once("a file", file.late, SOON_S)
+    assert watch.ours_s < 1.0
+    job = asyncio.create_task(writing.over())
+    await asyncio.sleep(0)
+    assert not job.done()
+    file.answers.set()
+    await job
+    assert file.lines == ["late"], "what had to wait behind it was never begun"
+    await writing.at_once("a file", file.late)
+
+
+async def test_an_agent_that_ends_leaves_nothing_that_is_still_written() -> None:
+    writing, file = Writing(), File()
+    act = asyncio.create_task(writing.at_once("a file", file.late))
+    await asyncio.sleep(0)
+    act.cancel()
+    await asyncio.sleep(0)
+    assert not act.done()
+    file.answers.set()
+    with pytest.raises(asyncio.CancelledError):
+        await act
+    assert file.lines == ["late"]

@@ -1,0 +1,68 @@
+"""The proxy of a copy for staging pools as production's does, and reaches nothing but the copy."""
+
+import json
+from pathlib import Path
+
+from flightmode import _native
+from flightmode.config import parse
+from flightmode.proxy.staging_settings import settings_beside, users_text
+
+TOML = """
+[cluster]
+name = "main"
+
+[nodes.ams]
+host = "10.0.0.1"
+
+[nodes.fra]
+host = "10.0.0.2"
+
+[nodes.wit]
+host = "10.0.0.3"
+kind = "witness"
+
+[proxy]
+pool_size = 7
+
+[proxy.databases.shop]
+dbname = "orders"
+user = "app"
+secret_file = "/etc/flightmode/secrets/app"
+
+[[postgres.hba]]
+type = "host"
+address = "10.9.0.0/16"
+method = "md5"
+
+[[postgres.hba]]
+type = "hostssl"
+user = "ada"
+address = "all"
+method = "reject"
+"""
+
+
+def test_it_has_productions_pools_and_the_copy_alone_behind_it(tmp_path: Path) -> None:
+    config = parse(TOML, base=tmp_path)
+    found = settings_beside(config, "10.0.0.2", 5433, 6433, tmp_path)
+    _native.check(json.dumps(found))
+    assert found["nodes"] == {"copy": {"host": "10.0.0.2", "port": 5433}}
+    assert found["listen"] == [{"host": "10.0.0.2", "port": 6433}]
+    databases = json.loads(json.dumps(found["databases"]))
+    assert {name: each["pool_size"] for name, each in databases.items()} == {"*": 7, "shop": 7}
+    assert databases["shop"]["secret_file"] is None, "production's password"
+
+
+def test_who_may_come_to_production_may_come_encrypted_and_with_a_password(tmp_path: Path) -> None:
+    found = settings_beside(parse(TOML, base=tmp_path), "10.0.0.2", 5433, 6433, tmp_path)
+    rules = json.loads(json.dumps(found["auth"]))["rules"]
+    told = [(each["type"], each["user"], each["address"], each["method"]) for each in rules]
+    assert told[:2] == [
+        ("hostssl", "all", "10.9.0.0/16", "scram-sha-256"),
+        ("host", "ada", "all", "reject"),
+    ]
+    assert {each[0] for each in told[2:]} == {"hostssl"}
+
+
+def test_a_name_or_a_password_with_a_quote_is_one_word() -> None:
+    assert users_text({'a"b': "x y"}) == '"a""b" "x y"\n'

@@ -1,0 +1,68 @@
+"""Once an hour: could the owner have flown?  The same checks as those of `flightmode preflight`."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from datetime import UTC
+from typing import Any
+
+from flightmode.preflight.flight import Token
+from flightmode.preflight.gathered import Expected
+from flightmode.preflight.week import Week
+from flightmode.steward.alerts.weekly_report import Judging
+from flightmode.steward.duty import Scene
+from tests.unit.preflight.test_gathered import ALERTS, HISTORY, NOW, STATUS
+from tests.unit.sights import STATE
+
+
+@dataclass
+class Cluster:
+    """What the nodes answer, and the record in etcd."""
+
+    answers: dict[str, Any] = field(
+        default_factory=lambda: {
+            "/status": STATUS,
+            "/alerts": ALERTS,
+            "/history?count=200": HISTORY,
+        }
+    )
+    week: Week | None = None
+
+    async def ask(self, path: str) -> Any:
+        return self.answers.get(path)
+
+    async def report(self, kind: type, duty: str) -> Any:
+        assert (kind, duty) == (Week, "week")
+        return self.week
+
+    async def publish(self, value: Any) -> None:
+        self.week = value
+
+
+async def no_tokens() -> Sequence[Token]:
+    return ()
+
+
+async def test_each_look_counts_for_its_day_with_its_reasons() -> None:
+    cluster = Cluster()
+    judge = Judging(cluster, Expected({}, ()), no_tokens, UTC, lambda: NOW)
+    scene = Scene("wit", NOW, STATE, (), cluster)  # type: ignore[arg-type]
+    for _ in range(2):
+        await judge.work(scene)
+    assert cluster.week is not None
+    (day,) = cluster.week.days
+    assert (day.date, day.looks, day.go) == ("2001-09-09", 2, 0)
+    assert {each.name for each in day.reasons} == {
+        "capacity",
+        "backup",
+        "disk",
+        "people",
+        "updates",
+    }, "what nobody answered; the rest is in order"
+
+
+async def test_without_a_status_there_is_nothing_to_judge() -> None:
+    """Of that the alarms tell."""
+    cluster = Cluster(answers={})
+    judge = Judging(cluster, Expected({}, ()), no_tokens, UTC, lambda: NOW)
+    await judge.work(Scene("wit", NOW, STATE, (), cluster))  # type: ignore[arg-type]
+    assert cluster.week is None

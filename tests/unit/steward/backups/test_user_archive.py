@@ -1,0 +1,108 @@
+"""What a user's archive_command had left undone is done by the next leader's, and once."""
+
+from dataclasses import dataclass, field, replace
+
+from flightmode.model.archive import Foreign
+from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import History, Switch
+from flightmode.postgres.wal.user_archive import WalPosition
+from flightmode.steward.backups.user_archive import HandOn
+from flightmode.steward.duty import Scene
+from flightmode.store import codec, keys
+from flightmode.store.memory import MemoryCluster, MemoryStore
+from tests.unit.sights import STATE
+
+SIZE = 16 << 20
+
+
+@dataclass
+class Archiver:
+    """A server whose archive has all up to `since`."""
+
+    since: int
+    now: int = 9
+    history: History = field(default_factory=lambda: History(1))
+    rewound: bool = False
+    held: Lsn | None = None
+    again: list[int] = field(default_factory=list)
+
+    async def place(self) -> WalPosition:
+        return WalPosition(Lsn(self.now * SIZE), self.history, SIZE)
+
+    async def hold(self, since: Lsn) -> None:
+        self.held = since
+
+    async def release(self) -> None:
+        self.held = None
+
+    async def leads(self, term: int) -> None:
+        self.rewound = False
+
+    async def has_led(self, term: int) -> bool:
+        return not self.rewound
+
+    async def waits_since(self, place: WalPosition) -> Lsn:
+        return Lsn(self.since * SIZE)
+
+    async def store_again(self, place: WalPosition, since: Lsn) -> tuple[str, ...]:
+        self.again.append(since // SIZE)
+        return ()
+
+
+class Nodes:
+    """ams led term 1; fra leads term 2 from the 100th second on."""
+
+    def __init__(self, ams: Archiver, fra: Archiver) -> None:
+        self.cluster = MemoryCluster()
+        self.servers = {"ams": ams, "fra": fra}
+
+    async def turn(self, node: str, term: int, wall_s: float) -> Foreign | None:
+        leader, previous = ("ams", None) if term == 1 else ("fra", "ams")
+        state = replace(STATE, term=term, leader=leader, previous=previous, since_wall_s=100.0)
+        store = MemoryStore(self.cluster)
+        scene = Scene(node, wall_s, state, (), None)  # type: ignore[arg-type]
+        await HandOn("main", store, self.servers[node]).work(scene)
+        key = keys.archived("main", node)
+        entry = (await store.read(key)).entries.get(key)
+        return None if entry is None else codec.load(Foreign, entry.value)
+
+
+LATER = History(2, (Switch(1, Lsn(9 * SIZE + 5)),))
+
+
+async def test_after_a_switchover_exactly_what_waited_is_stored() -> None:
+    ams, fra = Archiver(since=4), Archiver(since=9)
+    nodes = Nodes(ams, fra)
+    await nodes.turn("ams", 1, 90.0)
+    await nodes.turn("fra", 1, 91.0)
+    assert fra.held == 4 * SIZE, "it may have to be stored from there"
+    ams.since, fra.history = 6, LATER
+    told = await nodes.turn("fra", 2, 101.0)
+    assert fra.again == [], "the old leader may have stored more since"
+    assert told is not None
+    assert told.since == 4 * SIZE, "another failover must not forget it"
+    await nodes.turn("ams", 2, 103.0)
+    await nodes.turn("fra", 2, 106.0)
+    await nodes.turn("fra", 2, 111.0)
+    assert fra.again == [6]
+
+
+async def test_of_a_leader_that_is_gone_its_last_word_counts() -> None:
+    ams, fra = Archiver(since=4), Archiver(since=9, history=LATER)
+    nodes = Nodes(ams, fra)
+    await nodes.turn("ams", 1, 90.0)
+    await nodes.turn("fra", 2, 101.0)
+    assert fra.again == []
+    await nodes.turn("fra", 2, 170.0)
+    await nodes.turn("fra", 2, 175.0)
+    assert fra.again == [4]
+
+
+async def test_what_a_rewind_has_replaced_tells_nothing() -> None:
+    ams, fra = Archiver(since=4), Archiver(since=9, history=LATER)
+    nodes = Nodes(ams, fra)
+    await nodes.turn("ams", 1, 90.0)
+    ams.rewound, ams.since = True, 9
+    await nodes.turn("ams", 2, 103.0)
+    await nodes.turn("fra", 2, 106.0)
+    assert fra.again == [4]

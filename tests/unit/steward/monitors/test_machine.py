@@ -1,0 +1,109 @@
+"""What a node measures of its machine is there after a restart of its steward, too."""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from flightmode.machine.debian import DebianMachine, security_updates
+from flightmode.machine.port import Load, Upkeep
+from flightmode.model.cluster import ClusterState, Mode
+from flightmode.model.survey import Readiness
+from flightmode.preflight.readings import Readings
+from flightmode.steward.duty import Desk, Scene
+from flightmode.steward.monitors.machine import Measuring
+from flightmode.store import codec, keys
+from flightmode.store.memory import MemoryCluster, MemoryStore
+from tests.apt import Apt
+from tests.unit.sights import member
+
+STATE = ClusterState("7", 3, "ams", Mode.SYNC, ("fra",), 1, "bootstrap", 0.0)
+
+
+@dataclass
+class Machine:
+    """Two cores; busier by the hour."""
+
+    wall: float = 3600.0 * 300000
+    upkeeps: int = 0
+
+    def wall_s(self) -> float:
+        return self.wall
+
+    def load(self) -> Load:
+        return Load((self.wall % 7200) / 3600, 2, 1 << 30, 4 << 30, 10 << 30, 100 << 30)
+
+    async def upkeep(self) -> Upkeep:
+        self.upkeeps += 1
+        return Upkeep(updates=2)
+
+
+async def test_readings_go_on_where_the_last_steward_stopped() -> None:
+    store, machine = MemoryStore(MemoryCluster()), Machine()
+    desk: Desk = None  # type: ignore[assignment]
+    scene = Scene("ams", machine.wall, STATE, (), desk)
+    for _ in range(3):
+        one = Measuring("ams", "shop", store, machine, machine.wall_s)
+        for _ in range(70):
+            await one.work(scene)
+            machine.wall += 60
+    key = keys.reading("shop", "ams")
+    found = codec.load(Readings, (await store.read(key)).entries[key].value)
+    assert (found.node, found.cores, found.updates, len(found.hours)) == ("ams", 2, 2, 4)
+    assert machine.upkeeps == 3 * 7, "it looks again soon while something is missing"
+
+
+async def test_a_new_cluster_is_not_held_up_by_apt() -> None:
+    store, machine = MemoryStore(MemoryCluster()), Machine()
+    desk: Desk = None  # type: ignore[assignment]
+    one = Measuring("ams", "shop", store, machine, machine.wall_s)
+    await one.work(Scene("ams", machine.wall, STATE, (), desk))
+    key = keys.reading("shop", "ams")
+    assert (machine.upkeeps, (await store.read(key)).entries) == (0, {}), "nothing is claimed"
+    machine.wall += 60
+    await one.work(Scene("ams", machine.wall, STATE, (), desk))
+    assert machine.upkeeps == 1
+    assert codec.load(Readings, (await store.read(key)).entries[key].value).updates == 2
+
+
+async def test_clients_are_counted_as_the_agent_has_seen_them() -> None:
+    """And how many come in is told at once, also by a steward that started before the agent."""
+    store, machine = MemoryStore(MemoryCluster()), Machine()
+    desk: Desk = None  # type: ignore[assignment]
+    one = Measuring("fra", "shop", store, machine, machine.wall_s)
+    for clients in (None, 40, 12):
+        seen = None if clients is None else Readiness(connections=clients, connections_max=97)
+        there = (member("ams"), member("fra", readiness=seen))
+        await one.work(Scene("fra", machine.wall, STATE, there, desk))
+        machine.wall += 60
+    key = keys.reading("shop", "fra")
+    found = codec.load(Readings, (await store.read(key)).entries[key].value)
+    assert (found.connections_max, found.peak_connections) == (97, 40)
+
+
+def test_only_updates_of_a_security_archive_are_counted() -> None:
+    said = (
+        "Inst libc6 [2.36-9] (2.36-9+deb12u7 Debian-Security:12/stable-security [amd64])\n"
+        "Inst bash [5.2.15-2+b8] (5.2.15-2+b13 Debian:12.15/oldstable [amd64])\n"
+        "Conf libc6 (2.36-9+deb12u7 Debian-Security:12/stable-security [amd64])\n"
+    )
+    assert security_updates(said) == 1
+
+
+async def test_apt_itself_says_what_is_missing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A machine of its own, as far as apt can tell, with one package and one security archive."""
+    with Apt(tmp_path) as apt:
+        monkeypatch.setenv("APT_CONFIG", str(apt.config))
+        machine = DebianMachine(tmp_path)
+        assert await machine.upkeep() == Upkeep()
+        apt.offer("2.0")
+        assert (await machine.upkeep()).updates == 1
+        apt.install("2.0")
+        assert (await machine.upkeep()).updates == 0
+        apt.forget()
+        assert "days old" in (await machine.upkeep()).unseen
+        monkeypatch.setenv("APT_CONFIG", str(tmp_path / "broken"))
+        (tmp_path / "broken").write_text("what { is this")
+        assert "apt-config" in (await machine.upkeep()).unseen
