@@ -3,20 +3,22 @@
 They are for measuring what stands in front of them, so they neither flush nor log much.
 """
 
+import atexit
 import os
 import pwd
 import shutil
 import signal
 import subprocess
-import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 
 import psycopg
 from ports import free_port
 from psycopg.conninfo import make_conninfo
+from scratch import scratch_dir
 
 from flightmode.demo.lab.kill import remove
 
@@ -61,7 +63,7 @@ def server_user() -> str | None:
 @contextmanager
 def room(prefix: str) -> Iterator[Path]:
     """A directory that the servers may write to; it goes when we do."""
-    base = Path(tempfile.mkdtemp(prefix=prefix, dir="/tmp"))
+    base = scratch_dir(prefix)
     give(base)
     try:
         yield base
@@ -73,6 +75,21 @@ def give(path: Path) -> None:
     if (user := server_user()) is not None:
         entry = pwd.getpwnam(user)
         os.chown(path, entry.pw_uid, entry.pw_gid)
+
+
+def _run(program: str, *args: str | Path) -> None:
+    argv = [BIN / program, *args]
+    subprocess.run(argv, check=True, capture_output=True, user=server_user(), cwd="/tmp")
+
+
+@cache
+def _template() -> Path:
+    """Run `initdb` once in this process: a copy of its result takes a tenth of the time."""
+    base = scratch_dir("fm-template-")
+    atexit.register(shutil.rmtree, base)
+    give(base)
+    _run("initdb", "-D", base / "data", "-U", "postgres", "-A", "trust", "--no-sync")
+    return base / "data"
 
 
 class Server:
@@ -89,7 +106,7 @@ class Server:
 
     def create(self) -> None:
         """A new, empty cluster."""
-        self._run("initdb", "-D", self.data, "-U", "postgres", "-A", "trust", "--no-sync", "-N")
+        subprocess.run(["cp", "-a", _template(), self.data], check=True)
         with (self.data / "postgresql.conf").open("a") as conf:
             conf.write(self._settings)
         (self.data / "pg_hba.conf").write_text(HBA.format(method=self._method))
@@ -98,16 +115,7 @@ class Server:
         """Become a standby of `other`; what was here is lost."""
         shutil.rmtree(self.data, ignore_errors=True)
         source = f"host={HOST} port={other.port} user=postgres"
-        self._run("pg_basebackup", "-D", self.data, "-d", source, "-R", "-c", "fast", "--no-sync")
-
-    def _run(self, program: str, *args: str | Path) -> None:
-        subprocess.run(
-            [BIN / program, *args],
-            check=True,
-            capture_output=True,
-            user=server_user(),
-            cwd="/tmp",
-        )
+        _run("pg_basebackup", "-D", self.data, "-d", source, "-R", "-c", "fast", "--no-sync")
 
     def start(self) -> None:
         """Start it and wait until it answers."""
@@ -147,7 +155,7 @@ class Server:
 
     def promote(self) -> None:
         """Ask for it; when it accepts writes is another matter."""
-        self._run("pg_ctl", "promote", "-D", self.data, "--no-wait")
+        _run("pg_ctl", "promote", "-D", self.data, "--no-wait")
 
     @property
     def in_recovery(self) -> bool:

@@ -89,7 +89,13 @@ def sftp() -> Iterator[SftpServer]:
         yield made
 
 
-@pytest.fixture(params=["memory", "directory", "s3", "sftp"])
+@pytest.fixture(
+    params=[
+        "memory",
+        "directory",
+        *(pytest.param(x, marks=pytest.mark.slow) for x in ("s3", "sftp")),
+    ]
+)
 async def scene(request: pytest.FixtureRequest) -> AsyncIterator[Scene]:
     need("15")
     async with Machine("15") as machine:

@@ -28,7 +28,9 @@ async def here(shared: Shared, request: pytest.FixtureRequest) -> AsyncIterator[
         yield cluster
 
 
-@pytest.fixture(params=FLAVOURS)
+@pytest.fixture(
+    params=[pytest.param(each, marks=[] if each == "15" else pytest.mark.slow) for each in FLAVOURS]
+)
 async def machine(request: pytest.FixtureRequest) -> AsyncIterator[Machine]:
     """Room for PostgreSQL servers of each version that is installed."""
     need(request.param)

@@ -16,7 +16,6 @@ from tests.integration.proxy.test_takeover import Hall, count, hall
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.slow,
     pytest.mark.timeout(40),
     needs_servers,
 ]

@@ -26,7 +26,6 @@ from tests.integration.proxy.frames import query, words
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.slow,
     pytest.mark.skipif(
         not (ROOT / "rust/proxy/Cargo.toml").exists(), reason="the data path is not built yet"
     ),

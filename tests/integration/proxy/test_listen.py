@@ -31,7 +31,6 @@ from tests.integration.proxy.test_takeover import hall, hand_over
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.slow,
     pytest.mark.timeout(120),
     needs_servers,
 ]

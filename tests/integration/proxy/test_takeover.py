@@ -27,7 +27,6 @@ from tests.integration.proxy.stage import certificate
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.slow,
     pytest.mark.timeout(40),
     needs_servers,
 ]

@@ -50,7 +50,11 @@ class Stage:
 
 @pytest.fixture(
     scope="module",
-    params=[("transaction", "15"), ("session", "15"), ("transaction", "18")],
+    params=[
+        ("transaction", "15"),
+        ("session", "15"),
+        pytest.param(("transaction", "18"), marks=pytest.mark.slow),
+    ],
     ids=["transaction", "session", "transaction-tools-18"],
 )
 def stage(request: pytest.FixtureRequest) -> Iterator[Stage]:

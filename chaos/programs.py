@@ -1,0 +1,11 @@
+"""Where `./dev` installs the programs that Debian 12 lacks. They come from conda-forge."""
+
+from pathlib import Path
+from typing import Final
+
+_ROOT: Final = Path("/var/cache/flightmode-programs")
+
+
+def bin_dir(name: str) -> Path:
+    """Return the directory with the programs of `postgresql-18`, `seaweedfs` and so on."""
+    return _ROOT / name / "bin"
