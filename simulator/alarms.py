@@ -19,7 +19,7 @@ from random import Random
 from flightmode.alert.book import Alert, Book, Sent, noted, sent
 from flightmode.alert.due import Kind, Plan, due
 from flightmode.alert.from_status import FAILOVER_S, PERHAPS, signals_of
-from flightmode.alert.offline import Spoken, joined
+from flightmode.alert.offline import OfflineBook, joined
 from flightmode.alert.signal import Level
 from flightmode.api.routes.status import ClusterStatus, status_of
 from flightmode.model.cluster import RequestKind
@@ -142,13 +142,13 @@ class Watch:
             return
         self._holder, self._held_s = name, now_s
         for other in [each for each in self._alone if self._reaches_etcd(each)]:
-            self._book = joined(self._book, Spoken(other, now_s, self._copies[other]))
+            self._book = joined(self._book, OfflineBook(other, now_s, self._copies[other]))
             self._alone.remove(other)
         self._book = self._send(name, noted(self._book, signals, now_s), now_s)
         self._copies[name] = self._book
 
     def _status(self, name: str) -> ClusterStatus:
-        """Its own agent's picture, or a fresher one that it can reach (`steward.eyes`)."""
+        """Its own agent's picture, or a fresher one that it can reach (`ApiStatusClient`)."""
         shown = []
         for each in sorted(NODES, key=lambda other: other != name):
             node = self._world.nodes[each]

@@ -5,7 +5,7 @@ from typing import Final
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.texts import duration
 from flightmode.errors import BackupsLate, BackupsUnsound
-from flightmode.model.archive import Kept, Rehearsed, Stored
+from flightmode.model.archive import BackupReport, RehearsalReport, WalReport
 
 _NOTHING: Final = "Your customers notice nothing."
 _FIRST_S: Final = 3600.0
@@ -13,9 +13,9 @@ _FIRST_S: Final = 3600.0
 
 
 def backup_signals(
-    stored: Stored | None,
-    kept: Kept | None,
-    rehearsed: Rehearsed | None,
+    stored: WalReport | None,
+    kept: BackupReport | None,
+    rehearsed: RehearsalReport | None,
     late_s: float,
     wall_s: float,
 ) -> tuple[Signal, ...]:
@@ -30,7 +30,7 @@ def backup_signals(
 
 
 def _late(
-    stored: Stored | None, kept: Kept | None, late_s: float, wall_s: float
+    stored: WalReport | None, kept: BackupReport | None, late_s: float, wall_s: float
 ) -> tuple[Signal, ...]:
     """A steward that says nothing is late too: what it said last grows old."""
     newest_s = None if stored is None else stored.newest_wall_s
@@ -48,7 +48,7 @@ def _late(
     return (Signal(BackupsLate.code, "", level, _NOTHING, cause, command, after_s=after_s),)
 
 
-def _unsound(rehearsed: Rehearsed | None, wall_s: float) -> tuple[Signal, ...]:
+def _unsound(rehearsed: RehearsalReport | None, wall_s: float) -> tuple[Signal, ...]:
     if rehearsed is None or rehearsed.problem is None:
         return ()
     ago = duration(wall_s - rehearsed.wall_s)

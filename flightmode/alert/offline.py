@@ -15,7 +15,7 @@ def name_of(node: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Spoken:
+class OfflineBook:
     """The book of a node that sent messages alone."""
 
     node: str
@@ -28,7 +28,7 @@ class Spoken:
         return f"{self.node} {self.wall_s:.3f}"
 
 
-def joined(book: Book, spoken: Spoken) -> Book:
+def joined(book: Book, spoken: OfflineBook) -> Book:
     """The book with the alerts that people have already been told of."""
     if spoken.id in book.joined:
         return book
@@ -50,7 +50,7 @@ def joined(book: Book, spoken: Spoken) -> Book:
     return replace(book, alerts=tuple(ordered), next_id=next_id, joined=known)
 
 
-def continued(book: Book, said: Sequence[Spoken]) -> Book:
+def continued(book: Book, said: Sequence[OfflineBook]) -> Book:
     """The book of the node that speaks now, with what others have just told of the same things.
 
     So nobody is called again for what they know, or have in hand.  What others had seen long ago is
@@ -66,7 +66,7 @@ def continued(book: Book, said: Sequence[Spoken]) -> Book:
             and mine[alert.signal.key] - alert.seen_wall_s < FLAP_S
         )
         if any(alert.sent for alert in theirs):
-            of_now = Spoken(each.node, book.looked_wall_s, replace(each.book, alerts=theirs))
+            of_now = OfflineBook(each.node, book.looked_wall_s, replace(each.book, alerts=theirs))
             book = joined(book, of_now)
     return book
 

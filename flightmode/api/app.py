@@ -23,7 +23,7 @@ from flightmode.api.routes import bodies
 from flightmode.api.routes.ack_page import Linked
 from flightmode.api.routes.backups import (
     BackupWish,
-    RehearsalRequest,
+    RehearsalBody,
     ask_for_backup,
     ask_for_rehearsal,
     backups_of,
@@ -257,7 +257,7 @@ class _Handlers:
 
     async def rehearse(self, request: HttpRequest) -> Response:
         caller = self.access.caller(request)
-        await bodies.read(request, RehearsalRequest)
+        await bodies.read(request, RehearsalBody)
         accepted = await ask_for_rehearsal(self.store, self.cluster, caller)
         return JSONResponse(accepted.model_dump(), 202)
 

@@ -6,7 +6,7 @@ from typing import Final
 from pydantic import BaseModel
 
 from flightmode.api.routes import alerts, bodies, proxy_reports
-from flightmode.api.routes.backups import BackupAccepted, Backups, BackupWish, RehearsalRequest
+from flightmode.api.routes.backups import BackupAccepted, Backups, BackupWish, RehearsalBody
 from flightmode.api.routes.consumers import ConsumersAnswer
 from flightmode.api.routes.status import ClusterStatus
 
@@ -180,7 +180,7 @@ ENDPOINTS: Final = (
             **_NOT,
         },
         BackupAccepted,
-        RehearsalRequest,
+        RehearsalBody,
     ),
     Endpoint(
         "GET",

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from flightmode.backup.due import covered
-from flightmode.model.archive import Backup, Gap, Stored
+from flightmode.model.archive import Backup, Gap, WalReport
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History
 
@@ -44,7 +44,7 @@ class Span:
     to_wall_s: float
 
 
-def spans(backups: Sequence[Backup], stored: Stored) -> tuple[Span, ...]:
+def spans(backups: Sequence[Backup], stored: WalReport) -> tuple[Span, ...]:
     """Oldest first.  A gap ends one; the first backup that began after it begins the next."""
     found = []
     begin = Lsn(0)
@@ -59,7 +59,7 @@ def spans(backups: Sequence[Backup], stored: Stored) -> tuple[Span, ...]:
     return tuple(found)
 
 
-def along(history: History, backups: Sequence[Backup]) -> tuple[Backup, ...]:
+def on_timeline(history: History, backups: Sequence[Backup]) -> tuple[Backup, ...]:
     """Those that lead to the present.
 
     A cluster that has gone back to an earlier moment has backups of what had come after it: these

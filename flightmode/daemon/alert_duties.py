@@ -25,11 +25,11 @@ from flightmode.pki.files import private_text
 from flightmode.preflight.flight import Token
 from flightmode.preflight.gathered import Expected
 from flightmode.steward.alerts import outside_heartbeat, weekly_report
-from flightmode.steward.alerts.deliver import Telling
+from flightmode.steward.alerts.deliver import Delivery
 from flightmode.steward.alerts.evaluate import Alerting
-from flightmode.steward.alerts.status_client import ApiEyes
+from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.alerts.weekly_report import Judging
-from flightmode.steward.duty import Duty, Scene, Where
+from flightmode.steward.duty import Duty, DutyContext, Where
 from flightmode.steward.monitors import dependencies
 from flightmode.steward.monitors.dependencies import Depending, Service
 from flightmode.steward.monitors.domains import Domains
@@ -50,33 +50,33 @@ def alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
     """Without people there is nobody to alert."""
     places = locations_of(config, node)
     urls = {name: api_url(config, name) for name in config.nodes}
-    eyes = ApiEyes(node, urls, hasty_context(places.tls_dir))
+    client = ApiStatusClient(node, urls, hasty_context(places.tls_dir))
     copy = places.state_dir / "steward" / COPY
-    telling = telling_of(config, places.secrets_dir)
-    telling.links = links_of(config, node, places.secrets_dir)
+    delivery = delivery_of(config, places.secrets_dir)
+    delivery.links = links_of(config, node, places.secrets_dir)
     late_s = None if config.backup.kind is None else _LATE_S + 3 * config.backup.archive_every_s
     nodes, clock = tuple(config.nodes), SystemClock()
-    one = Alerting(node, nodes, eyes, telling, copy, clock.wall_s, late_s)
+    one = Alerting(node, nodes, client, delivery, copy, clock.wall_s, late_s)
     duties = []
     if config.people:
         work, alone = one.work, one.alone
-        duty = Duty(DUTY, Where.ANYWHERE, 5.0, work, _LASTS_S, fit=one.fit, alone=alone)
+        duty = Duty(DUTY, Where.ANYWHERE, 5.0, work, _LASTS_S, fit=one.can_deliver, alone=alone)
         duties.append(duty)
 
-        async def hand_in(scene: Scene) -> None:
+        async def upload_offline_book(context: DutyContext) -> None:
             async def put(name: str, said: bytes) -> None:
                 await store.commit((), (Put(keys.report(config.cluster.name, name), said),))
 
-            await one.hand_in(scene, put)
+            await one.upload_offline_book(context, put)
 
-        duties.append(Duty("alerts-alone", Where.EVERYWHERE, 5.0, hand_in))
-        expected = Expected(telling.names, tuple(config.dependencies), deputies=telling.deputies)
+        duties.append(Duty("alerts-alone", Where.EVERYWHERE, 5.0, upload_offline_book))
+        expected = Expected(delivery.names, tuple(config.dependencies), deputies=delivery.deputies)
 
         async def tokens() -> Sequence[Token]:
             known = {key: addresses_of(key, places.secrets_dir) for key in config.people}
             return await tokens_of(config, known)
 
-        judge = Judging(eyes, expected, tokens, telling.zone, clock.wall_s).work
+        judge = Judging(client, expected, tokens, delivery.zone, clock.wall_s).work
         duties.append(Duty(weekly_report.NAME, Where.ANYWHERE, weekly_report.EVERY_S, judge))
     if config.dependencies:
         services = {
@@ -108,11 +108,11 @@ def links_of(config: "Config", node: str, secrets_dir: Path) -> Callable[[str, s
     return link
 
 
-def telling_of(config: "Config", secrets_dir: Path) -> Telling:
+def delivery_of(config: "Config", secrets_dir: Path) -> Delivery:
     """The people of flightmode.toml, and how they are reached."""
     people, alerts = config.people, config.alerts
     hour, _, minute = alerts.digest_at.partition(":")
-    return Telling(
+    return Delivery(
         cluster=config.cluster.name,
         plan=Plan(tuple(people), alerts.escalate_after_s, alerts.repeat_every_s),
         names={key: each.name or key for key, each in people.items()},

@@ -11,7 +11,7 @@ from flightmode.model.timeline import History
 ARCHIVE_DUTY: Final = "archive"
 BACKUP_DUTY: Final = "backups"
 REHEARSAL_DUTY: Final = "rehearsal"
-"""Duties of the steward, whose reports are a `Stored`, a `Kept` and a `Rehearsed`."""
+"""Duties of the steward, whose reports are a `WalReport`, a `BackupReport` and a `RehearsalReport`."""
 
 AT_ONCE: Final = 4
 """Segments that are stored side by side: most of the time goes into waiting for the storage.
@@ -105,7 +105,7 @@ class Gap:
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class WalReport:
     """How far the WAL of the cluster is stored, as whoever leads said last."""
 
     node: str
@@ -124,11 +124,11 @@ class Stored:
     sought: tuple[Segment, ...] = ()
     """Neither stored nor on the leader: whoever has one of them stores it."""
     wish: str | None = None
-    """The id of the last `MarkWish` whose commit is stored."""
+    """The id of the last `EndMarkerRequest` whose commit is stored."""
 
 
 @dataclass(frozen=True, slots=True)
-class MarkWish:
+class EndMarkerRequest:
     """A restore on another node asks the leader to commit something, and to store it at once.
 
     Recovery to a moment ends at the first commit after it, and a quiet database has none.
@@ -138,7 +138,7 @@ class MarkWish:
 
 
 @dataclass(frozen=True, slots=True)
-class Foreign:
+class UserArchiveReport:
     """How far a user's own archive_command is, at `archived/<node>` of what the stewards write."""
 
     node: str
@@ -153,7 +153,7 @@ class Foreign:
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class BackupRequest:
     """A backup that a person asks for."""
 
     id: str
@@ -162,7 +162,7 @@ class Wish:
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class BackupReport:
     """The backups, as the node that makes them said last."""
 
     node: str
@@ -180,7 +180,7 @@ class Kept:
 
 
 @dataclass(frozen=True, slots=True)
-class Rehearsed:
+class RehearsalReport:
     """The last time that the backups were restored to see whether they can be."""
 
     node: str
@@ -195,7 +195,7 @@ class Rehearsed:
 
 
 @dataclass(frozen=True, slots=True)
-class RehearsalWish:
+class RehearsalRequest:
     """A rehearsal that a person asks for."""
 
     id: str

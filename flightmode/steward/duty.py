@@ -25,7 +25,7 @@ class Where(Enum):
     """By each node for itself: it belongs to nobody."""
 
 
-class Desk(Protocol):
+class Reports(Protocol):
     """Where a duty finds what others said, and leaves what it has to say.  Raises StoreError.
 
     Within one turn it finds what was there at its begin, also after it has published something.
@@ -45,14 +45,14 @@ class Desk(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Scene:
+class DutyContext:
     """The cluster as a duty finds it."""
 
     me: str
     wall_s: float
     state: ClusterState
     members: tuple[Member, ...]
-    desk: Desk
+    reports: Reports
 
     @property
     def leads(self) -> bool:
@@ -70,7 +70,7 @@ class Duty:
     name: str
     where: Where
     every_s: float
-    work: Callable[[Scene], Awaitable[None]]
+    work: Callable[[DutyContext], Awaitable[None]]
     lasts_s: float = 30.0
     """A node that has been silent for so long has lost it."""
     fit: Callable[[], bool] = lambda: True

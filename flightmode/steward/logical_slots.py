@@ -3,7 +3,7 @@
 from typing import Final, Protocol
 
 from flightmode.model.consumers import Consumers, LogicalSlot
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store
 
@@ -29,13 +29,15 @@ class KeepSlots:
         self._any = True
         """Whether the last turn had any: nobody needs to hear again that there are none."""
 
-    async def work(self, scene: Scene) -> None:
+    async def work(self, context: DutyContext) -> None:
         """Raises PostgresError, StoreError."""
-        leader = scene.state.leader
-        slots = await (self._server.as_leader() if scene.leads else self._server.as_standby(leader))
-        unlogged = await self._server.unlogged() if scene.leads else ()
+        leader = context.state.leader
+        slots = await (
+            self._server.as_leader() if context.leads else self._server.as_standby(leader)
+        )
+        unlogged = await self._server.unlogged() if context.leads else ()
         if slots or unlogged or self._any:
-            told = Consumers(scene.me, scene.wall_s, scene.state.term, slots, unlogged)
-            key = keys.slots(self._cluster, scene.me)
+            told = Consumers(context.me, context.wall_s, context.state.term, slots, unlogged)
+            key = keys.slots(self._cluster, context.me)
             await self._store.commit((), (Put(key, codec.dump(told)),))
         self._any = bool(slots or unlogged)

@@ -13,7 +13,7 @@ from flightmode.model.cluster import ClusterState
 from flightmode.model.member import Member
 from flightmode.preflight.readings import Readings
 from flightmode.steward.claims import Claims, Holding
-from flightmode.steward.duty import Duty, Scene, Where
+from flightmode.steward.duty import Duty, DutyContext, Where
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Snapshot, Store
 
@@ -68,7 +68,7 @@ class Steward:
     async def look(self) -> None:
         """Once.  Without an answer of the store nothing begins, and a duty ends with its term."""
         try:
-            scene = await self._scene()
+            context = await self._scene()
             held = await self._store.read(keys.steward(self._cluster))
         except StoreError as silence:
             _log.warning("the store does not answer", why=str(silence))
@@ -78,16 +78,18 @@ class Steward:
                 if duty.alone is not None:
                     self._begin(duty, duty.alone)
             return
-        for duty in self._duties if scene is not None else ():
-            assert scene is not None
-            desk = _Desk(self._store, self._cluster, duty, self._me)
+        for duty in self._duties if context is not None else ():
+            assert context is not None
+            reports = _EtcdReports(self._store, self._cluster, duty, self._me)
             mine = duty.where is Where.EVERYWHERE or (
-                _fits(duty.where, leads=scene.leads)
+                _fits(duty.where, leads=context.leads)
                 and duty.fit()
-                and await self._claims.hold(duty, held, _leads_term(duty, scene))
+                and await self._claims.hold(duty, held, _leads_term(duty, context))
             )
             if mine:
-                found = Scene(self._me, scene.wall_s, scene.state, scene.members, desk)
+                found = DutyContext(
+                    self._me, context.wall_s, context.state, context.members, reports
+                )
                 self._begin(duty, partial(duty.work, found))
             else:
                 await self._end(duty)
@@ -137,8 +139,8 @@ def _fits(where: Where, *, leads: bool) -> bool:
     return where is Where.ANYWHERE or (where is Where.LEADER) is leads
 
 
-def _leads_term(duty: Duty, scene: _Seen) -> int:
-    return scene.state.term if duty.where is Where.LEADER else 0
+def _leads_term(duty: Duty, context: _Seen) -> int:
+    return context.state.term if duty.where is Where.LEADER else 0
 
 
 async def _done(duty: Duty, work: Callable[[], Awaitable[None]]) -> None:
@@ -152,8 +154,8 @@ async def _done(duty: Duty, work: Callable[[], Awaitable[None]]) -> None:
 
 
 @dataclass(slots=True)
-class _Desk:
-    """Implements `duty.Desk`, for one turn of one duty: all that it finds is of one moment."""
+class _EtcdReports:
+    """Implements `duty.Reports`, for one turn of one duty: all that it finds is of one moment."""
 
     store: Store
     cluster: str

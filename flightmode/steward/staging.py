@@ -18,10 +18,10 @@ from typing import Final, Protocol
 import structlog
 
 from flightmode.errors import RequestOpen
-from flightmode.model.archive import REHEARSAL_DUTY, Rehearsed
+from flightmode.model.archive import REHEARSAL_DUTY, RehearsalReport
 from flightmode.model.staging import Staged
 from flightmode.pki.files import write_private
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store
 
@@ -132,11 +132,11 @@ class KeepStaging:
         self._copy, self._pool, self._book = copy, pool, book
         self._store, self._cluster, self._wall_s = store, cluster, wall_s
 
-    async def work(self, scene: Scene) -> None:
+    async def work(self, context: DutyContext) -> None:
         await self.alone()
         staged = self._book.read()
         if staged is not None and staged.open and not staged.counted:
-            await self._count(scene.me, staged)
+            await self._count(context.me, staged)
 
     async def alone(self) -> None:
         """Without etcd as well."""
@@ -181,11 +181,11 @@ class KeepStaging:
         """
         key = keys.report(self._cluster, REHEARSAL_DUTY)
         entry = (await self._store.read(key)).entries.get(key)
-        before = None if entry is None else codec.load_known(Rehearsed, entry.value)
+        before = None if entry is None else codec.load_known(RehearsalReport, entry.value)
         if before is None or before.wall_s < staged.made_wall_s:
             moment_s = staged.moment_wall_s or staged.made_wall_s
             size, wish = staged.database_bytes, None if before is None else before.wish
-            done = Rehearsed(me, staged.made_wall_s, moment_s, size, staged.took_s, wish=wish)
+            done = RehearsalReport(me, staged.made_wall_s, moment_s, size, staged.took_s, wish=wish)
             compare = Compare(key, 0 if entry is None else entry.mod_revision)
             if not (await self._store.commit((compare,), (Put(key, codec.dump(done)),))).succeeded:
                 return

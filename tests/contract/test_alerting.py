@@ -12,7 +12,7 @@ from aiohttp import web
 
 from flightmode.alert.book import Book, with_alert
 from flightmode.alert.due import Plan
-from flightmode.alert.offline import Spoken
+from flightmode.alert.offline import OfflineBook
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.wishes import LOOKS, Acknowledgement, Flight
 from flightmode.api.state.steward_files import Beside
@@ -24,9 +24,9 @@ from flightmode.preflight.flight import Check
 from flightmode.preflight.readings import Readings
 from flightmode.preflight.shortfalls import NobodyServes
 from flightmode.preflight.week import Week, with_look
-from flightmode.steward.alerts.deliver import Telling
+from flightmode.steward.alerts.deliver import Delivery
 from flightmode.steward.alerts.evaluate import Alerting
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 from flightmode.steward.loop import TICK_S
 from flightmode.store import codec
 from tests.contract.providers import NtfyServer
@@ -56,7 +56,7 @@ class Cluster:
     book: Book | None = None
     wish: Acknowledgement | Flight | None = None
     answers: bool = True
-    spoken: dict[str, Spoken] = field(default_factory=dict)
+    spoken: dict[str, OfflineBook] = field(default_factory=dict)
     readings: tuple[Readings, ...] = ()
     week: Week | None = None
     complaints: list[dict[str, Any]] = field(default_factory=list)
@@ -64,7 +64,7 @@ class Cluster:
     """The books of the stewards whose nodes answer."""
 
     async def put(self, name: str, said: bytes) -> None:
-        self.spoken[name] = codec.load(Spoken, said)
+        self.spoken[name] = codec.load(OfflineBook, said)
 
     def wall_s(self) -> float:
         """Each look takes a second."""
@@ -82,13 +82,13 @@ class Cluster:
             "nodes": [{"name": "ams", "heard": True}, {"name": "fra", "heard": False}],
         }
 
-    async def speaks(self, node: str) -> bool:
+    async def is_sending(self, node: str) -> bool:
         return node in self.alive and self.wall >= self.slow_until_s
 
-    async def told(self, nodes: Collection[str]) -> Sequence[Spoken]:
+    async def told(self, nodes: Collection[str]) -> Sequence[OfflineBook]:
         books = {name: self.copies[name] for name in nodes if name in self.copies}
         return [
-            Spoken(name, self.wall, codec.load(Book, path.read_bytes()))
+            OfflineBook(name, self.wall, codec.load(Book, path.read_bytes()))
             for name, path in books.items()
         ]
 
@@ -96,8 +96,8 @@ class Cluster:
         assert set(nodes) == {"ams"}, "nobody waits for a node that is silent"
         return self.complaints
 
-    def scene(self) -> Scene:
-        return Scene("wit", self.wall, LED, (), Desk(self))
+    def scene(self) -> DutyContext:
+        return DutyContext("wit", self.wall, LED, (), Desk(self))
 
 
 @dataclass
@@ -133,7 +133,7 @@ class Bed:
 
     def alerting(self, me: str = "wit") -> Alerting:
         """A steward that has just started."""
-        telling = Telling(
+        telling = Delivery(
             cluster="shop",
             plan=Plan(("jo",), escalate_after_s=600, repeat_every_s=300),
             names={"jo": "Jo"},
@@ -229,7 +229,7 @@ async def test_what_one_node_has_said_alone_is_ended_by_another(bed: Bed) -> Non
     (alarm,) = bed.phone.messages
     bed.cluster.answers = True
     await bed.alerting("ams").work(bed.cluster.scene())
-    await witness.hand_in(bed.cluster.scene(), bed.cluster.put)
+    await witness.upload_offline_book(bed.cluster.scene(), bed.cluster.put)
     assert bed.cluster.spoken
     await bed.alerting("ams").work(bed.cluster.scene())
     assert bed.cluster.book is not None
@@ -240,7 +240,7 @@ async def test_what_one_node_has_said_alone_is_ended_by_another(bed: Bed) -> Non
     await bed.alerting("ams").work(bed.cluster.scene())
     assert [title.endswith(": resolved") for title in bed.titles()] == [False, True]
     bed.cluster.spoken.clear()
-    await witness.hand_in(bed.cluster.scene(), bed.cluster.put)
+    await witness.upload_offline_book(bed.cluster.scene(), bed.cluster.put)
     assert bed.cluster.spoken == {}, "once is enough"
 
 
@@ -270,11 +270,11 @@ async def test_a_node_whose_messages_stay_behind_leaves_the_duty_to_others(bed: 
     bed.cluster.findings = [OUTAGE]
     bed.phone.lost_answers = 1
     one = bed.alerting()
-    assert one.fit()
+    assert one.can_deliver()
     await one.work(bed.cluster.scene())
-    assert not one.fit()
+    assert not one.can_deliver()
     bed.cluster.wall += 301
-    assert one.fit()
+    assert one.can_deliver()
 
 
 async def test_what_one_address_does_not_take_arrives_by_the_next_and_is_answered_there(
@@ -288,7 +288,7 @@ async def test_what_one_address_does_not_take_arrives_by_the_next_and_is_answere
         one._telling.channels = {"jo": (bed.owner, second)}
         await one.work(bed.cluster.scene())
         assert (len(bed.titles()), len(second_phone.messages)) == (0, 1)
-        assert one.fit(), "another node could do no better"
+        assert one.can_deliver(), "another node could do no better"
         assert bed.cluster.book is not None
         second_phone.press(bed.cluster.book.alerts[0].question)
         await one.work(bed.cluster.scene())
@@ -330,15 +330,15 @@ async def test_an_alarm_that_cannot_reach_the_owner_reaches_the_deputy_at_once(b
 
 async def test_only_a_node_that_looks_and_delivers_gives_a_sign_of_life(bed: Bed) -> None:
     one, other = bed.alerting("ams"), bed.alerting("fra")
-    assert not one.speaks()
+    assert not one.is_sending()
     await one.work(bed.cluster.scene())
-    assert (one.speaks(), other.speaks()) == (True, False)
+    assert (one.is_sending(), other.is_sending()) == (True, False)
     bed.cluster.findings, bed.phone.lost_answers = [OUTAGE], 1
     await one.work(bed.cluster.scene())
-    assert not one.speaks(), "its message was not delivered"
+    assert not one.is_sending(), "its message was not delivered"
     await other.work(bed.cluster.scene())
     bed.cluster.wall += 200
-    assert not other.speaks(), "it has not looked for long"
+    assert not other.is_sending(), "it has not looked for long"
 
 
 async def test_without_etcd_a_node_that_cannot_speak_leaves_it_to_the_next_one(bed: Bed) -> None:
@@ -366,7 +366,7 @@ async def test_three_nodes_that_can_deliver_nothing_never_leave_the_duty_lying(b
     one = bed.alerting()
     await one.work(bed.cluster.scene())
     bed.cluster.wall += 3 * (_LASTS_S + TICK_S)
-    assert one.fit()
+    assert one.can_deliver()
 
 
 async def test_once_a_week_the_owner_hears_on_which_days_they_could_have_flown(bed: Bed) -> None:
@@ -408,13 +408,13 @@ async def test_every_node_knows_what_was_said_before_it_has_to_speak_alone(bed: 
     witness, ams = bed.alerting("wit"), bed.alerting("ams")
     await witness.alone()
     bed.cluster.answers = True
-    await witness.hand_in(bed.cluster.scene(), bed.cluster.put)
+    await witness.upload_offline_book(bed.cluster.scene(), bed.cluster.put)
     for _ in range(2):
         await ams.work(bed.cluster.scene())
         bed.cluster.wall += 61
     await ams.work(bed.cluster.scene())
     bed.cluster.spoken.clear()
-    await witness.hand_in(bed.cluster.scene(), bed.cluster.put)
+    await witness.upload_offline_book(bed.cluster.scene(), bed.cluster.put)
     bed.cluster.answers = False
     await witness.alone()
     called = [title for title in bed.titles() if "probably" in title]

@@ -17,7 +17,7 @@ from flightmode.api.server.socket import bind
 from flightmode.errors import PortTaken
 from flightmode.pki import Authority, client_context, server_context
 from flightmode.proxy.client_reports import Complaint, told
-from flightmode.steward.alerts.status_client import ApiEyes
+from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.store.memory import MemoryCluster, MemoryStore
 from tests.unit.test_api import NAMES, TOKEN, Face
 
@@ -97,7 +97,7 @@ async def test_a_steward_sees_what_a_proxy_has_told_any_node(url: str, tls: Path
         down = f"https://127.0.0.1:{closed.getsockname()[1]}"
     assert not await told([down], web, found)
     assert await told([down, url], web, found)
-    eyes = ApiEyes("ams", {"ams": url, "fra": down}, client_context(tls / "ours", "node"))
+    eyes = ApiStatusClient("ams", {"ams": url, "fra": down}, client_context(tls / "ours", "node"))
     (shown,) = await eyes.clients({"ams", "fra"})
     assert {"proxy": "web", **asdict(found)}.items() <= dict(shown).items()
 

@@ -18,7 +18,7 @@ from aiohttp.test_utils import TestServer
 from flightmode.model.cluster import ClusterState, Mode
 from flightmode.preflight.flight import Dependencies, Dependency
 from flightmode.preflight.readings import Readings
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 from flightmode.steward.monitors.dependencies import Depending, Service
 from flightmode.steward.monitors.domains import Domains, Ending, host_with_domain
 
@@ -191,7 +191,7 @@ async def looked_at(*urls: str) -> tuple[Dependency, ...]:
     services = {f"s{number}": Service(url, 500) for number, url in enumerate(urls)}
     with closed_port() as no_registries:
         work = Depending(services, Domains(no_registries)).work
-        await work(Scene("wit", 1.0e9, LED, (), desk))
+        await work(DutyContext("wit", 1.0e9, LED, (), desk))
     (found,) = desk.said
     return found.services
 

@@ -9,13 +9,13 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from flightmode.alert.book import Book
-from flightmode.alert.offline import Spoken
-from flightmode.steward.alerts.status_client import ApiEyes
+from flightmode.alert.offline import OfflineBook
+from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.store import codec
 
 
 @asynccontextmanager
-async def eyes(**age_s: float | None) -> AsyncIterator[ApiEyes]:
+async def eyes(**age_s: float | None) -> AsyncIterator[ApiStatusClient]:
     """Nodes by name, with the age of what each shows; None: it does not answer."""
     async with AsyncExitStack() as stack:
         urls = {}
@@ -32,7 +32,7 @@ async def eyes(**age_s: float | None) -> AsyncIterator[ApiEyes]:
             await server.start_server()
             stack.push_async_callback(server.close)
             urls[name] = str(server.make_url("")).rstrip("/")
-        yield ApiEyes("ams", urls, ssl.create_default_context())
+        yield ApiStatusClient("ams", urls, ssl.create_default_context())
 
 
 async def believed(**age_s: float | None) -> str | None:
@@ -69,14 +69,16 @@ async def test_a_node_speaks_if_its_steward_can(health: dict[str, object], speak
     app.router.add_get("/health", answer)
     async with TestServer(app) as server:
         url = str(server.make_url("")).rstrip("/")
-        looking = ApiEyes("ams", {"ams": url, "fra": url + "1"}, ssl.create_default_context())
-        assert await looking.speaks("ams") is speaks
-        assert not await looking.speaks("fra")
+        looking = ApiStatusClient(
+            "ams", {"ams": url, "fra": url + "1"}, ssl.create_default_context()
+        )
+        assert await looking.is_sending("ams") is speaks
+        assert not await looking.is_sending("fra")
 
 
 async def test_what_people_were_told_is_asked_of_each_node_that_has_it() -> None:
     """One of an older version, and one that is down, have nothing to say."""
-    said = Spoken("ams", 7.0, Book(next_id=3))
+    said = OfflineBook("ams", 7.0, Book(next_id=3))
 
     async def copy(_: web.Request) -> web.Response:
         return web.Response(body=codec.dump(said), content_type="application/json")
@@ -90,7 +92,7 @@ async def test_what_people_were_told_is_asked_of_each_node_that_has_it() -> None
     async with TestServer(app) as server:
         url = str(server.make_url("")).rstrip("/")
         urls = {name: f"{url}/{name}" for name in ("ams", "fra", "wit")}
-        looking = ApiEyes("wit", urls, ssl.create_default_context())
+        looking = ApiStatusClient("wit", urls, ssl.create_default_context())
         assert await looking.told(["ams", "fra", "wit"]) == [said]
 
 
@@ -104,7 +106,7 @@ async def test_the_changes_of_the_primary_are_a_list() -> None:
     app.router.add_get("/history", history)
     async with TestServer(app) as server:
         url = str(server.make_url("")).rstrip("/")
-        looking = ApiEyes("ams", {"ams": url}, ssl.create_default_context())
+        looking = ApiStatusClient("ams", {"ams": url}, ssl.create_default_context())
         assert await looking.ask("/history?count=200") == [{"term": 1}]
         assert await looking.ask("/nothing") is None
 

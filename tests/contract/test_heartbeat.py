@@ -22,7 +22,7 @@ class Speaker:
 
     is_it: bool = False
 
-    def speaks(self) -> bool:
+    def is_sending(self) -> bool:
         return self.is_it
 
     async def is_first(self) -> bool:

@@ -15,7 +15,7 @@ from flightmode.api.endpoints import ENDPOINTS
 from flightmode.api.routes.requests import PATIENCE_S
 from flightmode.api.state.agent import Told, told
 from flightmode.model.action import Admit, Promote
-from flightmode.model.archive import Wish
+from flightmode.model.archive import BackupRequest
 from flightmode.model.cluster import HistoryEntry, Outcome, Pause, Request, RequestKind
 from flightmode.model.decision import Decision
 from flightmode.model.lsn import Lsn
@@ -299,7 +299,7 @@ async def test_a_backup_is_asked_of_the_steward_which_has_not_answered_yet() -> 
     reply = await api.post("/backups", {"full": True})
     assert reply.status == 202
     (entry,) = (await api.store.read(keys.steward("main"))).entries.values()
-    wish = codec.load(Wish, entry.value)
+    wish = codec.load(BackupRequest, entry.value)
     assert (wish.id, wish.kind, wish.asked_by) == (reply.json["id"], "full", "operator")
     shown = (await call(api.app, "GET", "/backups")).json
     assert (shown["wish"], shown["newest_wall_s"], shown["backups"]) == (None, None, [])

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.alert.book import Book, acknowledged, noted
 from flightmode.alert.links import Link, signed
-from flightmode.alert.offline import Spoken
+from flightmode.alert.offline import OfflineBook
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.wishes import ANSWER, COPY, DUTY, LOOKS, Acknowledgement
 from flightmode.api.app import Access, make_app
@@ -123,7 +123,7 @@ async def test_without_etcd_the_steward_beside_it_is_asked_and_told(node: Node) 
     (told,) = found["alerts"]
     assert told["id"] == ALERT.id
     assert (found["flight"], found["flight_known"]) == (None, False)
-    copy = codec.from_data(Spoken, (await node.asks("GET", "/alerts/copy")).json)
+    copy = codec.from_data(OfflineBook, (await node.asks("GET", "/alerts/copy")).json)
     assert (copy.node, copy.book) == ("ams", BOOK)
     done = await node.asks("POST", "/alerts/acknowledge", {"alert": "A1"})
     assert done.status == 202, done.body

@@ -16,11 +16,11 @@ from flightmode.model.archive import (
     BACKUP_DUTY,
     REHEARSAL_DUTY,
     BackupKind,
-    Kept,
-    Rehearsed,
+    BackupReport,
+    BackupRequest,
+    RehearsalReport,
     Segment,
-    Stored,
-    Wish,
+    WalReport,
 )
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.timeline import History, Switch
@@ -31,7 +31,7 @@ from flightmode.steward.backups.archive_wal import KeepArchive
 from flightmode.steward.backups.base_backup import BackUp
 from flightmode.steward.backups.rehearsal import Rehearse
 from flightmode.steward.backups.retain_wal import HoldWal
-from flightmode.steward.duty import Duty, Scene, Where
+from flightmode.steward.duty import Duty, DutyContext, Where
 from flightmode.steward.loop import Clocks, Steward
 from flightmode.store import codec, keys
 from flightmode.store.memory import MemoryCluster, MemoryStore
@@ -73,8 +73,8 @@ async def looks(*stewards: Steward) -> None:
             await asyncio.sleep(0)
 
 
-def notes(into: list[str], who: str) -> Callable[[Scene], Awaitable[None]]:
-    async def work(_: Scene) -> None:
+def notes(into: list[str], who: str) -> Callable[[DutyContext], Awaitable[None]]:
+    async def work(_: DutyContext) -> None:
         into.append(who)
 
     return work
@@ -116,7 +116,7 @@ async def test_a_new_leader_takes_the_duties_of_the_old_one_at_once() -> None:
 async def test_what_is_under_way_ends_when_another_node_leads() -> None:
     world, ended = World(), list[str]()
 
-    async def lasts(_: Scene) -> None:
+    async def lasts(_: DutyContext) -> None:
         try:
             await asyncio.Event().wait()
         finally:
@@ -147,7 +147,7 @@ async def test_without_the_store_nothing_begins_and_a_mistake_ends_one_turn_only
     world, done = World(), list[str]()
     await world.leads("ams", 1)
 
-    async def breaks(_: Scene) -> None:
+    async def breaks(_: DutyContext) -> None:
         done.append("broke")
         raise ZeroDivisionError
 
@@ -209,18 +209,18 @@ class Stage:
     repository: MemoryRepository
     steward: Steward
 
-    async def stored(self) -> Stored:
+    async def stored(self) -> WalReport:
         self.world.now += 60
         await looks(self.steward)
         duties = (ARCHIVE_DUTY, BACKUP_DUTY)
         await asyncio.gather(*(t for t in asyncio.all_tasks() if t.get_name() in duties))
-        found = await self.world.report(Stored, ARCHIVE_DUTY)
-        assert isinstance(found, Stored)
+        found = await self.world.report(WalReport, ARCHIVE_DUTY)
+        assert isinstance(found, WalReport)
         return found
 
-    async def kept(self) -> Kept:
-        found = await self.world.report(Kept, BACKUP_DUTY)
-        assert isinstance(found, Kept)
+    async def kept(self) -> BackupReport:
+        found = await self.world.report(BackupReport, BACKUP_DUTY)
+        assert isinstance(found, BackupReport)
         return found
 
 
@@ -353,7 +353,7 @@ async def test_a_storage_that_is_away_is_told_and_what_it_missed_is_stored(stage
 
 
 async def test_a_backup_that_is_asked_for_is_made_once(stage: Stage) -> None:
-    wish = codec.dump(Wish("7", BackupKind.INCREMENTAL, "operator"))
+    wish = codec.dump(BackupRequest("7", BackupKind.INCREMENTAL, "operator"))
     await MemoryStore(stage.world.cluster).commit((), (Put(keys.wish("main", BACKUP_DUTY), wish),))
     for _ in range(3):
         await stage.stored()
@@ -366,7 +366,7 @@ async def test_a_full_backup_that_is_asked_for_is_full_also_when_a_small_one_is_
     stage: Stage,
 ) -> None:
     stage.world.now += DAY + 1
-    wish = codec.dump(Wish("7", BackupKind.FULL, "operator"))
+    wish = codec.dump(BackupRequest("7", BackupKind.FULL, "operator"))
     await MemoryStore(stage.world.cluster).commit((), (Put(keys.wish("main", BACKUP_DUTY), wish),))
     await stage.stored()
     kept = await stage.kept()
@@ -376,12 +376,12 @@ async def test_a_full_backup_that_is_asked_for_is_full_also_when_a_small_one_is_
 async def test_a_key_that_may_delete_nothing_makes_no_backup_fail(
     stage: Stage, tmp_path: Path
 ) -> None:
-    class Kept(MemoryArchive):
+    class BackupReport(MemoryArchive):
         async def expire(self) -> None:
             raise ArchiveUnreachable("access denied")
 
     now_s = lambda: stage.world.now  # noqa: E731
-    archive = Kept(stage.repository, "1", tmp_path, now_s, stage.server.position)
+    archive = BackupReport(stage.repository, "1", tmp_path, now_s, stage.server.position)
     work = BackUp(stage.server, archive, Plan(7 * DAY, DAY)).work
     stage.steward = stage.world.steward(
         "ams",
@@ -413,7 +413,7 @@ async def test_a_backup_is_made_once_also_if_nobody_can_tell_what_it_takes(
         Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, KeepArchive(server, archive).work),
         Duty(BACKUP_DUTY, Where.LEADER, 1.0, work),
     )
-    wish = codec.dump(Wish("7", BackupKind.INCREMENTAL, "operator"))
+    wish = codec.dump(BackupRequest("7", BackupKind.INCREMENTAL, "operator"))
     await MemoryStore(stage.world.cluster).commit((), (Put(keys.wish("main", BACKUP_DUTY), wish),))
     for _ in range(4):
         await stage.stored()
@@ -425,8 +425,8 @@ async def test_a_backup_is_made_once_also_if_nobody_can_tell_what_it_takes(
 async def test_a_backup_that_was_cut_off_is_made_again_unless_it_happens_twice(
     stage: Stage,
 ) -> None:
-    async def ask(wish: str) -> Kept:
-        record = codec.dump(Wish(wish, BackupKind.INCREMENTAL, "operator"))
+    async def ask(wish: str) -> BackupReport:
+        record = codec.dump(BackupRequest(wish, BackupKind.INCREMENTAL, "operator"))
         await MemoryStore(stage.world.cluster).commit(
             (), (Put(keys.wish("main", BACKUP_DUTY), record),)
         )
@@ -510,11 +510,11 @@ async def test_a_standby_restores_the_backups_once_a_week_and_tells_how_it_went(
     work = Rehearse(archive, copy, 7 * DAY).work
     fra = stage.world.steward("fra", Duty(REHEARSAL_DUTY, Where.STANDBY, 1.0, work))
 
-    async def after(seconds: float) -> Rehearsed | None:
+    async def after(seconds: float) -> RehearsalReport | None:
         stage.world.now += seconds
         await looks(fra)
-        found = await stage.world.report(Rehearsed, REHEARSAL_DUTY)
-        assert found is None or isinstance(found, Rehearsed)
+        found = await stage.world.report(RehearsalReport, REHEARSAL_DUTY)
+        assert found is None or isinstance(found, RehearsalReport)
         return found
 
     assert await after(60) is None, "a new cluster has other things to do"
@@ -543,12 +543,12 @@ async def test_a_person_may_ask_for_a_rehearsal_at_any_time(stage: Stage, tmp_pa
     fra = stage.world.steward("fra", Duty(REHEARSAL_DUTY, Where.STANDBY, 1.0, never))
     stage.world.now += 30 * DAY
     await looks(fra)
-    assert await stage.world.report(Rehearsed, REHEARSAL_DUTY) is None
+    assert await stage.world.report(RehearsalReport, REHEARSAL_DUTY) is None
     asked = await ask_for_rehearsal(MemoryStore(stage.world.cluster), "main", "operator")
     stage.world.now += 60
     await looks(fra)
-    done = await stage.world.report(Rehearsed, REHEARSAL_DUTY)
-    assert isinstance(done, Rehearsed)
+    done = await stage.world.report(RehearsalReport, REHEARSAL_DUTY)
+    assert isinstance(done, RehearsalReport)
     assert (done.wish, done.problem) == (asked.id, None)
     stage.world.now += 60
     await looks(fra)
@@ -564,12 +564,12 @@ async def test_a_turn_asks_the_store_once_for_all_that_others_said() -> None:
             asked.append(key)
             return await super().read(key)
 
-    async def work(scene: Scene) -> None:
+    async def work(scene: DutyContext) -> None:
         asked.clear()
         for duty in (ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY):
-            await scene.desk.report(Stored, duty)
-            await scene.desk.wish(Wish, duty)
-        await scene.desk.readings()
+            await scene.reports.report(WalReport, duty)
+            await scene.reports.wish(BackupRequest, duty)
+        await scene.reports.readings()
 
     await world.leads("ams", 1)
     duty = Duty("look", Where.ANYWHERE, 1.0, work)

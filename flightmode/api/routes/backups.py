@@ -12,11 +12,11 @@ from flightmode.model.archive import (
     REHEARSAL_DUTY,
     Backup,
     BackupKind,
-    Kept,
-    RehearsalWish,
-    Rehearsed,
-    Stored,
-    Wish,
+    BackupReport,
+    BackupRequest,
+    RehearsalReport,
+    RehearsalRequest,
+    WalReport,
 )
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Snapshot, Store
@@ -30,7 +30,7 @@ class BackupWish(BaseModel):
     full: bool = Field(False, description="true: a full backup. false: only the changes.")
 
 
-class RehearsalRequest(BaseModel):
+class RehearsalBody(BaseModel):
     """Test now that the newest point in time can be restored."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
@@ -111,9 +111,9 @@ class Backups(Answer):
 async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
     """What the reports say.  Raises StoreUnknown."""
     taken = await store.read(keys.steward(cluster))
-    stored = codec.load_at(Stored, taken, keys.report(cluster, ARCHIVE_DUTY))
-    kept = codec.load_at(Kept, taken, keys.report(cluster, BACKUP_DUTY))
-    tried = codec.load_at(Rehearsed, taken, keys.report(cluster, REHEARSAL_DUTY))
+    stored = codec.load_at(WalReport, taken, keys.report(cluster, ARCHIVE_DUTY))
+    kept = codec.load_at(BackupReport, taken, keys.report(cluster, BACKUP_DUTY))
+    tried = codec.load_at(RehearsalReport, taken, keys.report(cluster, REHEARSAL_DUTY))
     backups = () if kept is None else kept.backups
     hindrance = (stored.problem if stored else None) or (kept.hindrance if kept else None)
     return Backups(
@@ -134,12 +134,14 @@ async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
         rehearsal_wish=None if tried is None else tried.wish,
         heard_wall_s=None if stored is None else stored.wall_s,
         hindrance=hindrance,
-        backup_duty=_duty(Wish, taken, cluster, BACKUP_DUTY),
-        rehearsal_duty=_duty(RehearsalWish, taken, cluster, REHEARSAL_DUTY),
+        backup_duty=_duty(BackupRequest, taken, cluster, BACKUP_DUTY),
+        rehearsal_duty=_duty(RehearsalRequest, taken, cluster, REHEARSAL_DUTY),
     )
 
 
-def _duty(kind: type[Wish | RehearsalWish], taken: Snapshot, cluster: str, name: str) -> DutyStatus:
+def _duty(
+    kind: type[BackupRequest | RehearsalRequest], taken: Snapshot, cluster: str, name: str
+) -> DutyStatus:
     held = taken.entries.get(keys.duty(cluster, name))
     wish = codec.load_at(kind, taken, keys.wish(cluster, name))
     return DutyStatus(
@@ -164,13 +166,13 @@ async def ask_for_backup(
 ) -> BackupAccepted:
     """A later request replaces an earlier one.  Raises StoreUnknown."""
     kind = BackupKind.FULL if wish.full else BackupKind.INCREMENTAL
-    asked = Wish(uuid.uuid4().hex, kind, caller)
+    asked = BackupRequest(uuid.uuid4().hex, kind, caller)
     await store.commit((), (Put(keys.wish(cluster, BACKUP_DUTY), codec.dump(asked)),))
     return BackupAccepted(id=asked.id)
 
 
 async def ask_for_rehearsal(store: Store, cluster: str, caller: str) -> BackupAccepted:
     """A later request replaces an earlier one.  Raises StoreUnknown."""
-    asked = RehearsalWish(uuid.uuid4().hex, caller)
+    asked = RehearsalRequest(uuid.uuid4().hex, caller)
     await store.commit((), (Put(keys.wish(cluster, REHEARSAL_DUTY), codec.dump(asked)),))
     return BackupAccepted(id=asked.id)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.alert.book import Book
-from flightmode.alert.offline import Spoken
+from flightmode.alert.offline import OfflineBook
 from flightmode.alert.wishes import ANSWER, COPY, LOOKS, Acknowledgement
 from flightmode.errors import FlightmodeError
 from flightmode.pki.files import make_directory, write_private
@@ -32,14 +32,14 @@ class Beside:
         except (OSError, FlightmodeError):
             return None
 
-    def copy(self, node: str) -> Spoken | None:
+    def copy(self, node: str) -> OfflineBook | None:
         """The same for the steward of another node.  `node`: this one."""
         try:
             written_s = (self.room / COPY).stat().st_mtime
         except OSError:
             return None
         book = self.book()
-        return None if book is None else Spoken(node, written_s, book)
+        return None if book is None else OfflineBook(node, written_s, book)
 
     def speaks(self) -> bool:
         """Whether it could alert people: it has looked lately, and its messages leave."""

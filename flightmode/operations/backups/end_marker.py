@@ -10,7 +10,7 @@ import uuid
 from typing import Final
 
 from flightmode.errors import MomentUnreachable, StoreError
-from flightmode.model.archive import ARCHIVE_DUTY, MarkWish, Stored
+from flightmode.model.archive import ARCHIVE_DUTY, EndMarkerRequest, WalReport
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store
 
@@ -27,15 +27,15 @@ async def have_marked(store: Store, cluster: str, within_s: float) -> None:
     while True:
         try:
             if not asked:
-                await store.commit((), (Put(key, codec.dump(MarkWish(uuid.uuid4().hex))),))
+                await store.commit((), (Put(key, codec.dump(EndMarkerRequest(uuid.uuid4().hex))),))
                 asked = True
             taken = await store.read(keys.steward(cluster))
         except StoreError as silence:
             why = f"etcd does not answer: {silence.message}"
         else:
             # Another restore may have replaced the wish.  Its commit is later, and serves as well.
-            wish = codec.load_at(MarkWish, taken, key)
-            stored = codec.load_at(Stored, taken, keys.report(cluster, ARCHIVE_DUTY))
+            wish = codec.load_at(EndMarkerRequest, taken, key)
+            stored = codec.load_at(WalReport, taken, keys.report(cluster, ARCHIVE_DUTY))
             if wish is not None and stored is not None and stored.wish == wish.id:
                 return
             why = (stored and stored.problem) or "its steward has not answered"

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Final
 
-from flightmode.backup.reach import along, fitting
+from flightmode.backup.reach import fitting, on_timeline
 from flightmode.errors import ArchiveUnreachable, MomentUnreachable, PostgresError, RequestWrong
 from flightmode.model.archive import AT_ONCE, Backup, Moment, expected
 from flightmode.operations.local.progress import Report
@@ -89,7 +89,7 @@ class Restoring:
     async def bring_up(self, wall_s: float | None) -> None:
         """When it fails, or is cut off, nothing of it stays on the disk."""
         backups = (await self.archive.contents()).backups
-        backup = fitting(along(await self.archive.history(), backups), wall_s)
+        backup = fitting(on_timeline(await self.archive.history(), backups), wall_s)
         if backup is None:
             raise MomentUnreachable("there is no backup from before that moment")
         is_primary = await _is_primary(self.server)

@@ -48,7 +48,7 @@ class _Wait:
 
 
 @dataclass(slots=True)
-class Telling:
+class Delivery:
     """The people of flightmode.toml, with the addresses of the secrets directory."""
 
     cluster: str

@@ -18,7 +18,7 @@ from flightmode.alert.book import Book, acknowledged, as_of_now, news, noted
 from flightmode.alert.clients import client_signals, newest, serves
 from flightmode.alert.from_status import blind, signals_of, sooner, took_over
 from flightmode.alert.machines import machine_signals, service_signals
-from flightmode.alert.offline import Spoken, continued, joined, name_of
+from flightmode.alert.offline import OfflineBook, continued, joined, name_of
 from flightmode.alert.reach import after, reach_signals
 from flightmode.alert.signal import Signal
 from flightmode.alert.trial_alarm import with_tests
@@ -38,17 +38,17 @@ from flightmode.model.archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
-    Kept,
-    Rehearsed,
-    Stored,
+    BackupReport,
+    RehearsalReport,
+    WalReport,
 )
 from flightmode.pki.files import make_directory
 from flightmode.preflight.flight import Dependencies
 from flightmode.preflight.readings import Readings
 from flightmode.preflight.week import Week
 from flightmode.steward.alerts import weekly_report
-from flightmode.steward.alerts.deliver import Telling
-from flightmode.steward.duty import Scene
+from flightmode.steward.alerts.deliver import Delivery
+from flightmode.steward.duty import DutyContext
 from flightmode.steward.state_file import KeptFile
 from flightmode.store import codec
 
@@ -59,16 +59,16 @@ _SPOKE_S: Final = 120.0
 """A look may take as long as several addresses that don't answer."""
 
 
-class Eyes(Protocol):
+class StatusClient(Protocol):
     """How the cluster is seen: through the nodes' APIs."""
 
     async def status(self) -> dict[str, Any] | None:
         """As this node's agent has it, else another's; None: no agent answers."""
 
-    async def speaks(self, node: str) -> bool:
+    async def is_sending(self, node: str) -> bool:
         """Whether that node answers, and its steward looks for alerts and can deliver them."""
 
-    async def told(self, nodes: Collection[str]) -> Sequence[Spoken]:
+    async def told(self, nodes: Collection[str]) -> Sequence[OfflineBook]:
         """What those nodes know that people were told, as far as they answer."""
 
     async def clients(self, nodes: Collection[str]) -> Sequence[Mapping[str, Any]]:
@@ -76,7 +76,7 @@ class Eyes(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class _Reports:
+class _OtherReports:
     """What the other duties have said."""
 
     backups: tuple[Signal, ...]
@@ -92,89 +92,89 @@ class Alerting:
         self,
         me: str,
         nodes: Sequence[str],
-        eyes: Eyes,
-        telling: Telling,
+        client: StatusClient,
+        delivery: Delivery,
         copy: Path,
         wall_s: Callable[[], float],
         backups_late_s: float | None = None,
     ) -> None:
         """`backups_late_s`: how old the newest backup may be; None: the cluster wants none."""
         self._backups_late_s = backups_late_s
-        self._me, self._nodes, self._eyes = me, tuple(nodes), eyes
-        self._telling, self._room, self._wall_s = telling, copy.parent, wall_s
+        self._me, self._nodes, self._client = me, tuple(nodes), client
+        self._delivery, self._room, self._wall_s = delivery, copy.parent, wall_s
         self._copy, self._answer = KeptFile(copy), KeptFile(copy.with_name(ANSWER))
         self._spoken = KeptFile(copy.with_name("spoken-alone.json"))
         self._flight = KeptFile(copy.with_name("flight.json"))
         self._lands_s = 0.0
         """When the owner is back; 0: nobody flies."""
-        self._said: Sequence[Spoken] = ()
+        self._said: Sequence[OfflineBook] = ()
         """What the other nodes knew, at the last look without etcd, that people were told."""
         self._done_s = -1e18
         """When all that was due had been sent last."""
 
-    def fit(self) -> bool:
+    def can_deliver(self) -> bool:
         """Whether messages leave this node; if not, another one has to send them."""
-        return self._telling.works(self._wall_s())
+        return self._delivery.works(self._wall_s())
 
-    def speaks(self) -> bool:
+    def is_sending(self) -> bool:
         """Whether this node has looked lately, and its messages leave it."""
-        return self.fit() and 0 <= self._wall_s() - self._done_s < _SPOKE_S
+        return self.can_deliver() and 0 <= self._wall_s() - self._done_s < _SPOKE_S
 
-    async def work(self, scene: Scene) -> None:
+    async def work(self, context: DutyContext) -> None:
         """One turn with etcd: the book there is the truth."""
-        book = await self._joined(await scene.desk.report(Book, DUTY) or self._kept(), scene)
-        wish = await scene.desk.wish(Acknowledgement, DUTY)
+        book = await self._joined(await context.reports.report(Book, DUTY) or self._kept(), context)
+        wish = await context.reports.wish(Acknowledgement, DUTY)
         if wish is not None:
-            book = _with_answer(book, wish, self._telling.names)
-        self._heed(await scene.desk.wish(Flight, FLIGHT))
-        test = await scene.desk.wish(ReachTest, TEST)
+            book = _with_answer(book, wish, self._delivery.names)
+        self._apply_flight(await context.reports.wish(Flight, FLIGHT))
+        test = await context.reports.wish(ReachTest, TEST)
         if test is not None:
-            people, marks = self._telling.plan.people, self._telling.marks
+            people, marks = self._delivery.plan.people, self._delivery.marks
             book = with_tests(book, test, people, self._wall_s(), marks)
-        await self._turn(book, scene.desk.publish, await self._of_reports(scene))
+        await self._turn(book, context.reports.publish, await self._of_reports(context))
 
-    def _heed(self, flight: Flight | None) -> None:
+    def _apply_flight(self, flight: Flight | None) -> None:
         """While the owner flies, the deputy is called first, and sooner."""
         flies = flight is not None and flight.flying(self._wall_s())
-        self._telling.flies = flies
+        self._delivery.flies = flies
         self._lands_s = flight.until_wall_s if flight is not None and flies else 0.0
 
-    async def _joined(self, book: Book, scene: Scene) -> Book:
+    async def _joined(self, book: Book, context: DutyContext) -> Book:
         """The book with what single nodes have said while etcd did not answer."""
         before = book
         for node in self._nodes:
-            spoken = await scene.desk.report(Spoken, name_of(node))
+            spoken = await context.reports.report(OfflineBook, name_of(node))
             book = book if spoken is None else joined(book, spoken)
         if book != before:
-            await scene.desk.publish(book)
+            await context.reports.publish(book)
         return book
 
-    async def _of_reports(self, scene: Scene) -> "_Reports":
-        services = await scene.desk.report(Dependencies, SERVICES)
-        week = await scene.desk.report(Week, weekly_report.NAME)
+    async def _of_reports(self, context: DutyContext) -> "_OtherReports":
+        services = await context.reports.report(Dependencies, SERVICES)
+        week = await context.reports.report(Week, weekly_report.NAME)
         if self._backups_late_s is None:
-            return _Reports((), await scene.desk.readings(), services, week)
+            return _OtherReports((), await context.reports.readings(), services, week)
         backups = backup_signals(
-            await scene.desk.report(Stored, ARCHIVE_DUTY),
-            await scene.desk.report(Kept, BACKUP_DUTY),
-            await scene.desk.report(Rehearsed, REHEARSAL_DUTY),
+            await context.reports.report(WalReport, ARCHIVE_DUTY),
+            await context.reports.report(BackupReport, BACKUP_DUTY),
+            await context.reports.report(RehearsalReport, REHEARSAL_DUTY),
             self._backups_late_s,
             self._wall_s(),
         )
-        return _Reports(backups, await scene.desk.readings(), services, week)
+        return _OtherReports(backups, await context.reports.readings(), services, week)
 
     async def alone(self) -> None:
         """One turn without etcd."""
-        self._show()
+        self._touch_alive_file()
         if await self._may_speak():
             flight = self._flight.read()
-            self._heed(None if flight is None else codec.load_known(Flight, flight))
+            self._apply_flight(None if flight is None else codec.load_known(Flight, flight))
             await self._turn(self._answered(self._kept()), self._remember, None)
 
     async def _may_speak(self) -> bool:
         """Whether it is this node's turn without etcd; it hears what others have said meanwhile."""
         others = [each for each in self._nodes if each != self._me]
-        first, self._said = await asyncio.gather(self.is_first(), self._eyes.told(others))
+        first, self._said = await asyncio.gather(self.is_first(), self._client.told(others))
         return first
 
     def _answered(self, book: Book) -> Book:
@@ -184,26 +184,28 @@ class Alerting:
             return book
         self._answer.remove()
         answer = codec.load_known(Acknowledgement, said)
-        return book if answer is None else _with_answer(book, answer, self._telling.names)
+        return book if answer is None else _with_answer(book, answer, self._delivery.names)
 
     async def _remember(self, book: Book) -> None:
         """Without etcd the others hear later of what people have been told."""
         if any(each.sent for each in book.alerts):
-            self._spoken.write(codec.dump(Spoken(self._me, self._wall_s(), book)))
+            self._spoken.write(codec.dump(OfflineBook(self._me, self._wall_s(), book)))
 
-    async def hand_in(self, scene: Scene, put: Callable[[str, bytes], Awaitable[None]]) -> None:
+    async def upload_offline_book(
+        self, context: DutyContext, put: Callable[[str, bytes], Awaitable[None]]
+    ) -> None:
         """What this node has said alone, now that etcd answers; and what it needs the next time.
 
         `put`: under that name.
         """
-        self._show()
-        flight = await scene.desk.wish(Flight, FLIGHT)
+        self._touch_alive_file()
+        flight = await context.reports.wish(Flight, FLIGHT)
         known = None if flight is None else codec.dump(flight)
         if known is None:
             self._flight.remove()
         elif known != self._flight.read():
             self._flight.write(known)
-        book = await scene.desk.report(Book, DUTY)
+        book = await context.reports.report(Book, DUTY)
         said = self._spoken.read()
         if said is None:
             if book is not None and book != self._kept():
@@ -216,13 +218,13 @@ class Alerting:
     async def is_first(self) -> bool:
         """Whether no node that comes earlier in the file can speak."""
         earlier = self._nodes[: self._nodes.index(self._me)]
-        return not any(await asyncio.gather(*map(self._eyes.speaks, earlier)))
+        return not any(await asyncio.gather(*map(self._client.is_sending, earlier)))
 
     async def _turn(
         self,
         book: Book,
         publish: Callable[[Book], Awaitable[None]],
-        reports: "_Reports | None",
+        reports: "_OtherReports | None",
     ) -> None:
         """Look, and look again at once while something is too fresh to be told.
 
@@ -235,15 +237,15 @@ class Alerting:
 
         week = None if reports is None else reports.week
         while True:
-            self._show()
+            self._touch_alive_file()
             now = await self._noted(as_of_now(book, self._wall_s()), reports)
             if reports is None:
                 now = continued(now, self._said)
-            now = await self._telling.answered(now, self._wall_s())
+            now = await self._delivery.answered(now, self._wall_s())
             if now != book:
                 await save(now)
-            book = await self._telling.send(now, self._wall_s, save, week)
-            troubles = after(book.troubles, self._telling.tried(), self._me)
+            book = await self._delivery.send(now, self._wall_s, save, week)
+            troubles = after(book.troubles, self._delivery.tried(), self._me)
             if troubles != book.troubles:
                 book = replace(book, troubles=troubles)
                 await save(book)
@@ -258,8 +260,8 @@ class Alerting:
             else:
                 await asyncio.sleep(_LOOK_AGAIN_S)
 
-    async def _noted(self, book: Book, reports: "_Reports | None") -> Book:
-        status, wall_s = await self._eyes.status(), self._wall_s()
+    async def _noted(self, book: Book, reports: "_OtherReports | None") -> Book:
+        status, wall_s = await self._client.status(), self._wall_s()
         backups = () if reports is None else reports.backups
         if status is None:
             return noted(book, (blind(self._nodes), *backups), wall_s, sure=False)
@@ -270,18 +272,18 @@ class Alerting:
             until_s = max(wall_s, self._lands_s)
             found += machine_signals(reports.readings, heard, wall_s, until_s)
             found += service_signals(reports.services, wall_s)
-            found += reach_signals(book.troubles, self._telling.names)
+            found += reach_signals(book.troubles, self._delivery.names)
             if serves(status):
-                found += client_signals(newest(await self._eyes.clients(heard)))
-        if self._telling.flies:
+                found += client_signals(newest(await self._client.clients(heard)))
+        if self._delivery.flies:
             found = [sooner(each) for each in found]
         return noted(_with_news(book, status["state"], wall_s), found, wall_s, sure=sure)
 
-    def _show(self) -> None:
+    def _touch_alive_file(self) -> None:
         """The API beside it tells the others: who is silent leaves it to them to speak."""
         sign = self._room / LOOKS
         try:
-            if self.fit():
+            if self.can_deliver():
                 make_directory(self._room)
                 sign.touch()
             else:

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import aiohttp
 
-from flightmode.alert.offline import Spoken
+from flightmode.alert.offline import OfflineBook
 from flightmode.errors import RecordUnreadable
 from flightmode.model.contact import STALE_S
 from flightmode.store import codec
@@ -19,8 +19,8 @@ _ALIVE_WITHIN_S: Final = 1.5
 _FAILURES: Final = (aiohttp.ClientError, TimeoutError, OSError, ValueError)
 
 
-class ApiEyes:
-    """Implements `alerting.Eyes`."""
+class ApiStatusClient:
+    """Implements `evaluate.StatusClient`."""
 
     def __init__(self, me: str, urls: Mapping[str, str], tls: ssl.SSLContext) -> None:
         """`urls`: the base URL of each node's API, by name."""
@@ -52,7 +52,7 @@ class ApiEyes:
                 if found is not None and "error" not in found:
                     yield found
 
-    async def speaks(self, node: str) -> bool:
+    async def is_sending(self, node: str) -> bool:
         """A node of an older version does not say it: its agent's answer has to do.
 
         Of a node whose agent hangs nobody knows it, and two who speak are better than nobody.
@@ -61,7 +61,7 @@ class ApiEyes:
             found = await _json(session, f"{self._urls[node]}/health", dict)
         return found is not None and "error" not in found and found.get("speaks") is not False
 
-    async def told(self, nodes: Collection[str]) -> Sequence[Spoken]:
+    async def told(self, nodes: Collection[str]) -> Sequence[OfflineBook]:
         """Of all of them at once.  A node of an older version does not say it."""
         async with self._session(_ALIVE_WITHIN_S) as session:
             urls = [f"{self._urls[name]}/alerts/copy" for name in nodes]
@@ -81,12 +81,12 @@ class ApiEyes:
         return aiohttp.ClientSession(connector=connector, timeout=timeout)
 
 
-def _spoken(answer: Mapping[str, Any] | None) -> Spoken | None:
+def _spoken(answer: Mapping[str, Any] | None) -> OfflineBook | None:
     """None: it is no record, or one that only a newer version can read."""
     if answer is None:
         return None
     try:
-        return codec.from_data(Spoken, answer)
+        return codec.from_data(OfflineBook, answer)
     except RecordUnreadable:
         return None
 

@@ -9,14 +9,14 @@ from typing import Any, Final, Protocol
 from flightmode.preflight.flight import DAY_S, Token, checks
 from flightmode.preflight.gathered import ASKED, Answers, Expected, facts_from
 from flightmode.preflight.week import Week, with_look
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 
 NAME: Final = "week"
 EVERY_S: Final = 3600.0
 
 
-class Eyes(Protocol):
-    """How the cluster is seen: `eyes.ApiEyes`."""
+class StatusClient(Protocol):
+    """How the cluster is seen: `status_client.ApiStatusClient`."""
 
     async def ask(self, path: str) -> Any:
         """What the first node answers that can; None: none can."""
@@ -27,19 +27,19 @@ class Judging:
 
     def __init__(
         self,
-        eyes: Eyes,
+        client: StatusClient,
         expected: Expected,
         tokens: Callable[[], Awaitable[Sequence[Token]]],
         zone: tzinfo,
         wall_s: Callable[[], float],
     ) -> None:
         """`tokens`: asks when they end."""
-        self._eyes, self._expected, self._tokens = eyes, expected, tokens
+        self._client, self._expected, self._tokens = client, expected, tokens
         self._zone, self._wall_s = zone, wall_s
 
-    async def work(self, scene: Scene) -> None:
+    async def work(self, context: DutyContext) -> None:
         """Raises StoreError, DutyLost."""
-        status, *said = await asyncio.gather(*map(self._eyes.ask, ("/status", *ASKED)))
+        status, *said = await asyncio.gather(*map(self._client.ask, ("/status", *ASKED)))
         if status is None:
             # Of that the alarms tell.
             return
@@ -47,5 +47,5 @@ class Judging:
         answers, wall_s = Answers(status, *said), self._wall_s()
         found = checks(facts_from(answers, expected, wall_s, wall_s + DAY_S))
         today = datetime.fromtimestamp(wall_s, self._zone).date().isoformat()
-        before = await scene.desk.report(Week, NAME) or Week()
-        await scene.desk.publish(with_look(before, today, found))
+        before = await context.reports.report(Week, NAME) or Week()
+        await context.reports.publish(with_look(before, today, found))

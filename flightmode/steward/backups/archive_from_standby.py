@@ -7,10 +7,10 @@ has what was not stored (`holding.py`).
 from pathlib import Path
 from typing import Final, Protocol
 
-from flightmode.model.archive import ARCHIVE_DUTY, Stored
+from flightmode.model.archive import ARCHIVE_DUTY, WalReport
 from flightmode.postgres.wal.retention import Replayed
 from flightmode.repository.port import Archive
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 
 NAME: Final = "lend"
 EVERY_S: Final = 5.0
@@ -31,10 +31,10 @@ class LendWal:
     def __init__(self, server: Server, archive: Archive) -> None:
         self._server, self._archive = server, archive
 
-    async def work(self, scene: Scene) -> None:
+    async def work(self, context: DutyContext) -> None:
         """Raises ArchiveError, PostgresError."""
-        stored = await scene.desk.report(Stored, ARCHIVE_DUTY)
-        if scene.leads or stored is None or not stored.sought:
+        stored = await context.reports.report(WalReport, ARCHIVE_DUTY)
+        if context.leads or stored is None or not stored.sought:
             return
         replayed = await self._server.replayed()
         if replayed is None:

@@ -16,23 +16,23 @@ from typing import Final, Protocol
 import structlog
 
 from flightmode.backup import gaps
-from flightmode.backup.reach import Sample, along, newest
+from flightmode.backup.reach import Sample, newest, on_timeline
 from flightmode.errors import ArchiveError, ProgramMissing
 from flightmode.model.archive import (
     ARCHIVE_DUTY,
     AT_ONCE,
     BACKUP_DUTY,
+    BackupReport,
+    EndMarkerRequest,
     Gap,
-    Kept,
-    MarkWish,
     Segment,
-    Stored,
+    WalReport,
     expected,
 )
 from flightmode.model.lsn import Lsn
 from flightmode.postgres.wal.retention import Written
 from flightmode.repository.port import Archive
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 
 _log = structlog.get_logger("steward.archiving")
 
@@ -73,49 +73,49 @@ class KeepArchive:
         self._seeking: tuple[int, float] = (0, 0.0)
         """How many segments are sought, and since when it is so many."""
         self._marked: tuple[int, str] | None = None
-        """In which term the last commit for a `MarkWish` was made, and for which."""
+        """In which term the last commit for a `EndMarkerRequest` was made, and for which."""
 
-    async def work(self, scene: Scene) -> None:
-        before = await scene.desk.report(Stored, ARCHIVE_DUTY)
-        kept = await scene.desk.report(Kept, BACKUP_DUTY)
-        wish = await scene.desk.wish(MarkWish, ARCHIVE_DUTY)
+    async def work(self, context: DutyContext) -> None:
+        before = await context.reports.report(WalReport, ARCHIVE_DUTY)
+        kept = await context.reports.report(BackupReport, BACKUP_DUTY)
+        wish = await context.reports.wish(EndMarkerRequest, ARCHIVE_DUTY)
         if wish is not None and (before is None or before.wish != wish.id):
-            await self._mark(scene.state.term, wish)
+            await self._mark(context.state.term, wish)
         written = await self._server.written()
         if written is None:
             return
-        if self._begun != scene.state.term:
+        if self._begun != context.state.term:
             # A server that rests would not end it before the next change.
             await self._server.end_segment()
-            self._begun, self._settled = scene.state.term, None
-        self._sample(scene.wall_s, written)
+            self._begun, self._settled = context.state.term, None
+        self._sample(context.wall_s, written)
         at = Lsn(written.position // written.segment_bytes * written.segment_bytes)
         if before is None or before.system_identifier != written.system_identifier:
-            before = Stored(scene.me, scene.wall_s, written.system_identifier, at)
-        known = replace(before, node=scene.me, wall_s=scene.wall_s, problem=None, sought=())
+            before = WalReport(context.me, context.wall_s, written.system_identifier, at)
+        known = replace(before, node=context.me, wall_s=context.wall_s, problem=None, sought=())
         try:
             if self._prepared != written.system_identifier or not self._archive.prepared:
                 await self._archive.prepare()
                 self._prepared = written.system_identifier
             if kept is None:
                 # etcd may be new, and the backups older than it.
-                backups = along(written.history, (await self._archive.contents()).backups)
-                kept = Kept(scene.me, scene.wall_s, backups)
+                backups = on_timeline(written.history, (await self._archive.contents()).backups)
+                kept = BackupReport(context.me, context.wall_s, backups)
             if not kept.backups and kept.running is None:
                 # Nothing needs the WAL from before the first backup.
                 known = replace(known, until=at)
             else:
-                known = await self._go_on(scene, written, known, kept)
+                known = await self._go_on(context, written, known, kept)
         except (ArchiveError, ProgramMissing) as failure:
             # The next turn asks what is stored: some of it may be.
             self._whole = (0, 0.0)
-            await scene.desk.publish(replace(known, problem=str(failure)))
+            await context.reports.publish(replace(known, problem=str(failure)))
             raise
-        if wish is not None and self._marked == (scene.state.term, wish.id) and not known.sought:
+        if wish is not None and self._marked == (context.state.term, wish.id) and not known.sought:
             known = replace(known, wish=wish.id)
-        await scene.desk.publish(replace(known, term=scene.state.term))
+        await context.reports.publish(replace(known, term=context.state.term))
 
-    async def _mark(self, term: int, wish: MarkWish) -> None:
+    async def _mark(self, term: int, wish: EndMarkerRequest) -> None:
         """Once, also while the storage is away: each time ends a segment."""
         if self._marked != (term, wish.id) and await self._server.written() is not None:
             await self._server.finish_segment()
@@ -131,23 +131,25 @@ class KeepArchive:
         self._settled = written.settled
         self._samples.append(Sample(wall_s, position))
 
-    async def _go_on(self, scene: Scene, written: Written, known: Stored, kept: Kept) -> Stored:
+    async def _go_on(
+        self, context: DutyContext, written: Written, known: WalReport, kept: BackupReport
+    ) -> WalReport:
         size = written.segment_bytes
         last = written.position // size
         term, looked_s = self._whole
-        whole = term != scene.state.term or not 0 <= scene.wall_s - looked_s <= _WHOLE_EVERY_S
+        whole = term != context.state.term or not 0 <= context.wall_s - looked_s <= _WHOLE_EVERY_S
         if whole and kept.backups:
             stored = await self._archive.segments()
             await self._store_histories(written, stored)
             first = kept.backups[0].start // size
             missing = gaps.missing(written.history, first, last, size, stored)
-            self._whole = (scene.state.term, scene.wall_s)
+            self._whole = (context.state.term, context.wall_s)
         else:
             stored = {}
             missing = tuple(expected(written.history, known.until // size, last, size))
         lost = await self._store(missing, size)
         new = tuple(each for each in lost if not _given_up(each, size, known))
-        sought = self._sought(new, scene)
+        sought = self._sought(new, context)
         if sought:
             known = replace(known, until=Lsn(sought[0].number * size), sought=sought[:_SOUGHT])
         else:
@@ -172,25 +174,25 @@ class KeepArchive:
             await asyncio.gather(*map(self._archive.push, some))
         return sorted(set(missing) - set(here), key=lambda each: each.number)
 
-    def _sought(self, lost: tuple[Segment, ...], scene: Scene) -> tuple[Segment, ...]:
+    def _sought(self, lost: tuple[Segment, ...], context: DutyContext) -> tuple[Segment, ...]:
         """Those that another node may still store; none when nobody does."""
         count, since_s = self._seeking
-        if len(lost) != count or scene.wall_s < since_s:  # The clock was set back.
-            count, since_s = self._seeking = (len(lost), scene.wall_s)
-        if not lost or scene.wall_s - since_s > _GIVES_UP_S:
+        if len(lost) != count or context.wall_s < since_s:  # The clock was set back.
+            count, since_s = self._seeking = (len(lost), context.wall_s)
+        if not lost or context.wall_s - since_s > _GIVES_UP_S:
             return ()
         # What they have stored by then is seen in the storage only.
         self._whole = (0, 0.0)
         return lost
 
 
-def _given_up(lost: Segment, size: int, known: Stored) -> bool:
+def _given_up(lost: Segment, size: int, known: WalReport) -> bool:
     """Whether it is in a gap that was told already."""
     return any(gap.begin < lost.end(size) <= gap.end for gap in known.gaps)
 
 
 def _with(
-    before: tuple[Gap, ...], lost: Segment, size: int, known: Stored, stored: Mapping[str, float]
+    before: tuple[Gap, ...], lost: Segment, size: int, known: WalReport, stored: Mapping[str, float]
 ) -> tuple[Gap, ...]:
     """One segment more that is lost for good: in the last gap, or a new one."""
     begin, end = Lsn(lost.number * size), lost.end(size)

@@ -6,21 +6,21 @@ from typing import Final, Protocol
 import structlog
 
 from flightmode.backup.due import Plan, covered, due, spread
-from flightmode.backup.reach import along
+from flightmode.backup.reach import on_timeline
 from flightmode.errors import ArchiveError, BackupCutShort, ProgramMissing
 from flightmode.model.archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     Backup,
     BackupKind,
-    Kept,
-    Stored,
-    Wish,
+    BackupReport,
+    BackupRequest,
+    WalReport,
 )
 from flightmode.model.timeline import History
 from flightmode.postgres.wal.retention import Written
 from flightmode.repository.port import Archive
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 
 _log = structlog.get_logger("steward.backing_up")
 
@@ -50,80 +50,87 @@ class BackUp:
         self._spreads = False
         """A backup with a spread checkpoint is under way."""
 
-    async def hurry(self, scene: Scene) -> None:
+    async def hurry(self, context: DutyContext) -> None:
         """The duty `hurry`: a spread checkpoint ends at once when a backup has become urgent."""
         if not self._spreads:
             return
-        wish = await scene.desk.wish(Wish, BACKUP_DUTY)
-        kept = await scene.desk.report(Kept, BACKUP_DUTY)
-        stored = await scene.desk.report(Stored, ARCHIVE_DUTY)
+        wish = await context.reports.wish(BackupRequest, BACKUP_DUTY)
+        kept = await context.reports.report(BackupReport, BACKUP_DUTY)
+        stored = await context.reports.report(WalReport, ARCHIVE_DUTY)
         if kept is None or stored is None:
             return
         asked = wish is not None and wish.id != kept.wish
         if (asked or not covered(stored.gaps, kept.backups)) and await self._server.backup_waits():
             await self._server.checkpoint()
 
-    async def work(self, scene: Scene) -> None:
-        stored = await scene.desk.report(Stored, ARCHIVE_DUTY)
-        if stored is None or stored.node != scene.me:
+    async def work(self, context: DutyContext) -> None:
+        stored = await context.reports.report(WalReport, ARCHIVE_DUTY)
+        if stored is None or stored.node != context.me:
             # There is no room for a backup yet.
             return
-        before = await scene.desk.report(Kept, BACKUP_DUTY) or Kept(scene.me, scene.wall_s)
+        before = await context.reports.report(BackupReport, BACKUP_DUTY) or BackupReport(
+            context.me, context.wall_s
+        )
         if stored.problem is not None:
             if before.running is not None:
                 # That one has ended with its steward, and nobody is to wait for it.
-                await scene.desk.publish(replace(before, running=None))
+                await context.reports.publish(replace(before, running=None))
             return
         if not self._archive.prepared:
             # The report is from before this steward started.  The duty `archive` prepares the
             # repository now, and needs the same lock of pgBackRest as a backup.
             return
-        wish = await scene.desk.wish(Wish, BACKUP_DUTY)
+        wish = await context.reports.wish(BackupRequest, BACKUP_DUTY)
         if wish is not None and wish.id == before.wish:
             wish = None
         written = await self._server.written()
         if written is None:
             return
-        backups = along(written.history, await self._backups(scene))
-        now = replace(before, node=scene.me, wall_s=scene.wall_s, backups=backups)
+        backups = on_timeline(written.history, await self._backups(context))
+        now = replace(before, node=context.me, wall_s=context.wall_s, backups=backups)
         now = replace(now, running=None, hindrance=None)
-        kind = due(self._plan, backups, stored.gaps, scene.wall_s)
+        kind = due(self._plan, backups, stored.gaps, context.wall_s)
         if wish is not None:
             asked = (kind, wish.kind)
             kind = BackupKind.FULL if BackupKind.FULL in asked else wish.kind
-        elif 0 <= scene.wall_s - self._failed_s < _AGAIN_S:
+        elif 0 <= context.wall_s - self._failed_s < _AGAIN_S:
             kind = None
         if kind is not None:
             # One that was cut off has left something that only a full one gets rid of.
             kind = BackupKind.FULL if self._cut_short else kind
-            await scene.desk.publish(replace(now, running=kind))
+            await context.reports.publish(replace(now, running=kind))
             was_cut_short = self._cut_short
             spread_s = spread(self._plan, backups, stored.gaps, written.checkpoint_s)
             if wish is not None or was_cut_short:
                 # A person waits; or the last one has failed, maybe because it waited.
                 spread_s = None
-            now = await self._back_up(scene, now, kind, spread_s, written.history)
+            now = await self._back_up(context, now, kind, spread_s, written.history)
             # A server that died meanwhile is no answer to a person, unless it happens again.
             if wish is not None and (was_cut_short or not self._cut_short):
                 now = replace(now, wish=wish.id)
         if now != replace(before, wall_s=now.wall_s):
-            await scene.desk.publish(now)
+            await context.reports.publish(now)
 
-    async def _backups(self, scene: Scene) -> tuple[Backup, ...]:
+    async def _backups(self, context: DutyContext) -> tuple[Backup, ...]:
         """A quiet database stores no WAL, so only this notices that the storage is away."""
         try:
             return (await self._archive.contents()).backups
         except (ArchiveError, ProgramMissing) as failure:
-            before = await scene.desk.report(Kept, BACKUP_DUTY)
+            before = await context.reports.report(BackupReport, BACKUP_DUTY)
             # A first report would say that there are no backups, and then no WAL is stored.
             if before is not None:
-                now = replace(before, node=scene.me, wall_s=scene.wall_s, running=None)
-                await scene.desk.publish(replace(now, hindrance=str(failure)))
+                now = replace(before, node=context.me, wall_s=context.wall_s, running=None)
+                await context.reports.publish(replace(now, hindrance=str(failure)))
             raise
 
     async def _back_up(
-        self, scene: Scene, now: Kept, kind: BackupKind, spread_s: float | None, history: History
-    ) -> Kept:
+        self,
+        context: DutyContext,
+        now: BackupReport,
+        kind: BackupKind,
+        spread_s: float | None,
+        history: History,
+    ) -> BackupReport:
         _log.info("a backup begins", kind=str(kind), spread=spread_s is not None)
         self._spreads = spread_s is not None
         try:
@@ -133,7 +140,7 @@ class BackUp:
             await self._archive.back_up(kind, spread_s)
         except ArchiveError as failure:
             self._cut_short = isinstance(failure, BackupCutShort)
-            self._failed_s = scene.wall_s
+            self._failed_s = context.wall_s
             _log.warning("a backup has failed", kind=str(kind), why=failure.message)
             return replace(now, problem=str(failure))
         finally:
@@ -151,13 +158,15 @@ class BackUp:
             return f"the last backup is complete, but old ones can't be removed: {failure.message}"
         return None
 
-    async def _counted(self, now: Kept, history: History) -> Kept:
+    async def _counted(self, now: BackupReport, history: History) -> BackupReport:
         """With the new backup, and what all of it takes.
 
         Nobody has to make it again because this gets no answer: the next turn tells of it.
         """
         try:
-            now = replace(now, backups=along(history, (await self._archive.contents()).backups))
+            now = replace(
+                now, backups=on_timeline(history, (await self._archive.contents()).backups)
+            )
             now = replace(now, stored_bytes=await self._archive.size())
         except ArchiveError as failure:
             _log.warning("the backups can't be counted", why=failure.message)

@@ -12,21 +12,21 @@ from typing import Any, Final, Protocol, TypeVar
 
 import structlog
 
-from flightmode.backup.reach import along, fitting
+from flightmode.backup.reach import fitting, on_timeline
 from flightmode.errors import ArchiveError, MomentUnreachable, PostgresError, ProgramMissing
 from flightmode.model.archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
     REHEARSAL_DUTY,
-    Kept,
+    BackupReport,
     Moment,
-    RehearsalWish,
-    Rehearsed,
-    Stored,
+    RehearsalReport,
+    RehearsalRequest,
+    WalReport,
 )
 from flightmode.postgres.wal.retention import Written
 from flightmode.repository.port import Archive
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 
 _log = structlog.get_logger("steward.rehearsing")
 
@@ -69,22 +69,22 @@ class Rehearse:
         self._scratch = scratch
         self._every_s = every_s
 
-    async def work(self, scene: Scene) -> None:
-        stored = await scene.desk.report(Stored, ARCHIVE_DUTY)
-        kept = await scene.desk.report(Kept, BACKUP_DUTY)
-        before = await scene.desk.report(Rehearsed, REHEARSAL_DUTY)
+    async def work(self, context: DutyContext) -> None:
+        stored = await context.reports.report(WalReport, ARCHIVE_DUTY)
+        kept = await context.reports.report(BackupReport, BACKUP_DUTY)
+        before = await context.reports.report(RehearsalReport, REHEARSAL_DUTY)
         if stored is None or stored.newest_wall_s is None or kept is None:
             return
         if fitting(kept.backups, stored.newest_wall_s) is None:
             # Right after the first backup nothing newer than its end is stored.
             return
         carried_out = None if before is None else before.wish
-        wish = await scene.desk.wish(RehearsalWish, REHEARSAL_DUTY)
+        wish = await context.reports.wish(RehearsalRequest, REHEARSAL_DUTY)
         wanted = wish is not None and wish.id != carried_out
-        if not (wanted or self._is_due(scene.wall_s, kept, before)):
+        if not (wanted or self._is_due(context.wall_s, kept, before)):
             return
         size = kept.backups[-1].database_bytes
-        done = Rehearsed(scene.me, scene.wall_s, stored.newest_wall_s, size)
+        done = RehearsalReport(context.me, context.wall_s, stored.newest_wall_s, size)
         done = replace(done, wish=carried_out if wish is None else wish.id)
         _log.info("a rehearsal begins", moment_wall_s=stored.newest_wall_s)
         began_s = time.monotonic()
@@ -95,14 +95,14 @@ class Rehearse:
             await self._scratch.with_room(self._rehearse(stored))
         except (ArchiveError, PostgresError, ProgramMissing, OSError) as failure:
             _log.error("the backups could not be restored", why=str(failure))
-            await scene.desk.publish(replace(done, problem=str(failure)))
+            await context.reports.publish(replace(done, problem=str(failure)))
             return
         finally:
             await self._scratch.remove()
         _log.info("the backups were restored and are intact")
-        await scene.desk.publish(replace(done, took_s=time.monotonic() - began_s))
+        await context.reports.publish(replace(done, took_s=time.monotonic() - began_s))
 
-    def _is_due(self, wall_s: float, kept: Kept, before: Rehearsed | None) -> bool:
+    def _is_due(self, wall_s: float, kept: BackupReport, before: RehearsalReport | None) -> bool:
         if not self._every_s:
             return False
         if before is None:
@@ -110,13 +110,13 @@ class Rehearse:
         every_s = self._every_s if before.problem is None else min(_AGAIN_S, self._every_s)
         return wall_s - before.wall_s >= every_s
 
-    async def _rehearse(self, stored: Stored) -> None:
+    async def _rehearse(self, stored: WalReport) -> None:
         """To the end of what is stored.  Raises MomentUnreachable: that is before what was told.
 
         PostgreSQL stops at a moment only where a commit follows it, and a calm night has none.
         """
         backups = (await self._archive.contents()).backups
-        backup = fitting(along(await self._archive.history(), backups), stored.newest_wall_s)
+        backup = fitting(on_timeline(await self._archive.history(), backups), stored.newest_wall_s)
         label = None if backup is None else backup.label
         await self._archive.restore(self._scratch.data_dir, Moment(None), label)
         self._scratch.check_apart(None)

@@ -5,9 +5,9 @@ The next leader stores what this one had not.  It can do so only with WAL that i
 
 from typing import Final, Protocol
 
-from flightmode.model.archive import ARCHIVE_DUTY, Stored
+from flightmode.model.archive import ARCHIVE_DUTY, WalReport
 from flightmode.model.lsn import NOWHERE, Lsn
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 
 NAME: Final = "hold"
 
@@ -26,12 +26,12 @@ class HoldWal:
     def __init__(self, server: Holder) -> None:
         self._server = server
 
-    async def work(self, scene: Scene) -> None:
-        stored = await scene.desk.report(Stored, ARCHIVE_DUTY)
+    async def work(self, context: DutyContext) -> None:
+        stored = await context.reports.report(WalReport, ARCHIVE_DUTY)
         if stored is None:
             return
         # A cluster that has gone back to an earlier moment writes these positions once more.
-        is_new = stored.term in (0, scene.state.term)
+        is_new = stored.term in (0, context.state.term)
         await self._server.hold(stored.until if is_new else NOWHERE)
 
 
@@ -42,7 +42,7 @@ class ReleaseWal:
         self._server = server
         self._released = False
 
-    async def work(self, _: Scene) -> None:
+    async def work(self, _: DutyContext) -> None:
         if not self._released:
             await self._server.release()
             self._released = True

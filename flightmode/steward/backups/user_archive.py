@@ -10,10 +10,10 @@ from typing import Final, Protocol
 
 import structlog
 
-from flightmode.model.archive import Foreign
+from flightmode.model.archive import UserArchiveReport
 from flightmode.model.lsn import Lsn
 from flightmode.postgres.wal.user_archive import WalPosition
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store
 
@@ -49,24 +49,24 @@ class HandOn:
     def __init__(self, cluster: str, store: Store, server: Server) -> None:
         self._cluster, self._store, self._server = cluster, store, server
 
-    async def work(self, scene: Scene) -> None:
+    async def work(self, context: DutyContext) -> None:
         """Raises PostgresError, StoreError."""
         place = await self._server.place()
         if place is None:
             await self._server.release()
-        elif scene.leads:
-            await self._lead(scene, place)
+        elif context.leads:
+            await self._lead(context, place)
         else:
-            await self._follow(scene, place)
+            await self._follow(context, place)
 
-    async def _lead(self, scene: Scene, place: WalPosition) -> None:
-        term, mine = scene.state.term, await self._read(scene.me)
+    async def _lead(self, context: DutyContext, place: WalPosition) -> None:
+        term, mine = context.state.term, await self._read(context.me)
         await self._server.leads(term)
         waits_since = await self._server.waits_since(place)
-        told = Foreign(scene.me, scene.wall_s, term, True, waits_since, term)
+        told = UserArchiveReport(context.me, context.wall_s, term, True, waits_since, term)
         if mine is None or mine.settled < term:
-            left = await self._left(scene)
-            if left is not None and not self._is_known(scene, left):
+            left = await self._left(context)
+            if left is not None and not self._is_known(context, left):
                 # Until then another failover must not forget it.
                 settled = 0 if mine is None else mine.settled
                 told = replace(told, since=min(waits_since, left.since), settled=settled)
@@ -77,35 +77,35 @@ class HandOn:
         await self._server.hold(told.since)
         await self._write(told)
 
-    async def _left(self, scene: Scene) -> Foreign | None:
+    async def _left(self, context: DutyContext) -> UserArchiveReport | None:
         """What the leader before this one has said last."""
-        previous = scene.state.previous
-        return None if previous in (None, scene.me) else await self._read(str(previous))
+        previous = context.state.previous
+        return None if previous in (None, context.me) else await self._read(str(previous))
 
-    def _is_known(self, scene: Scene, left: Foreign) -> bool:
+    def _is_known(self, context: DutyContext, left: UserArchiveReport) -> bool:
         """It has told since it leads no more; or it won't."""
-        told = not left.leads and left.term >= scene.state.term
-        return told or scene.wall_s - scene.state.since_wall_s > _RETURNS_S
+        told = not left.leads and left.term >= context.state.term
+        return told or context.wall_s - context.state.since_wall_s > _RETURNS_S
 
-    async def _follow(self, scene: Scene, place: WalPosition) -> None:
-        mine, leader = await self._read(scene.me), await self._read(scene.state.leader)
+    async def _follow(self, context: DutyContext, place: WalPosition) -> None:
+        mine, leader = await self._read(context.me), await self._read(context.state.leader)
         if mine is not None and mine.leads:
             since = mine.since
             if await self._server.has_led(mine.term):
                 since = await self._server.waits_since(place)
-            mine = replace(mine, term=scene.state.term, leads=False, since=since)
+            mine = replace(mine, term=context.state.term, leads=False, since=since)
             await self._write(mine)
         held = [each.since for each in (leader, mine) if each is not None]
         if leader is not None:
             await self._server.hold(
-                min(held) if leader.settled < scene.state.term else leader.since
+                min(held) if leader.settled < context.state.term else leader.since
             )
 
-    async def _read(self, node: str) -> Foreign | None:
+    async def _read(self, node: str) -> UserArchiveReport | None:
         key = keys.archived(self._cluster, node)
         entry = (await self._store.read(key)).entries.get(key)
-        return None if entry is None else codec.load_known(Foreign, entry.value)
+        return None if entry is None else codec.load_known(UserArchiveReport, entry.value)
 
-    async def _write(self, told: Foreign) -> None:
+    async def _write(self, told: UserArchiveReport) -> None:
         put = Put(keys.archived(self._cluster, told.node), codec.dump(told))
         await self._store.commit((), (put,))

@@ -15,7 +15,7 @@ import aiohttp
 
 from flightmode.alert.wishes import SERVICES
 from flightmode.preflight.flight import Dependencies, Dependency
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 from flightmode.steward.monitors.domains import Domains
 
 NAME: Final = SERVICES
@@ -41,7 +41,7 @@ class Depending:
     def __init__(self, services: Mapping[str, Service], domains: Domains) -> None:
         self._services, self._domains = services, domains
 
-    async def work(self, scene: Scene) -> None:
+    async def work(self, context: DutyContext) -> None:
         """Raises StoreError, DutyLost."""
         timeout = aiohttp.ClientTimeout(total=_WITHIN_S)
         # Made anew: the machine's list of authorities may have changed since the last turn.
@@ -49,7 +49,7 @@ class Depending:
         async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:
             looks = (self._look(session, name, each) for name, each in self._services.items())
             found = await asyncio.gather(*looks)
-        await scene.desk.publish(Dependencies(scene.wall_s, tuple(found)))
+        await context.reports.publish(Dependencies(context.wall_s, tuple(found)))
 
     async def _look(self, session: aiohttp.ClientSession, name: str, one: Service) -> Dependency:
         found, domain = await asyncio.gather(

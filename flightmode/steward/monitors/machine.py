@@ -6,7 +6,7 @@ from typing import Final
 
 from flightmode.machine.port import Load, Machine, Upkeep
 from flightmode.preflight.readings import Hour, Readings, with_hour
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store
 
@@ -29,10 +29,10 @@ class Measuring:
         self._readings: Readings | None = None
         self._published_s = self._looked_s = -1e18
 
-    async def work(self, scene: Scene) -> None:
+    async def work(self, context: DutyContext) -> None:
         """Raises StoreError: the next turn tells the same again."""
         wall_s, load = self._wall_s(), self._machine.load()
-        clients = next((m.readiness for m in scene.members if m.name == self._me), None)
+        clients = next((m.readiness for m in context.members if m.name == self._me), None)
         if self._readings is None:
             self._readings = await self._before()
         is_new, known = self._readings is None, self._known(load, wall_s)

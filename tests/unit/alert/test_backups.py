@@ -6,18 +6,18 @@ import pytest
 
 from flightmode.alert.backups import backup_signals
 from flightmode.errors import BackupsLate, BackupsUnsound
-from flightmode.model.archive import Kept, Rehearsed, Stored
+from flightmode.model.archive import BackupReport, RehearsalReport, WalReport
 from flightmode.model.lsn import Lsn
 
 NOW = 1.0e9
 LATE_S = 780.0
-STORED = Stored("ams", NOW - 5, "7", Lsn(1 << 24), NOW - 60)
-KEPT = Kept("ams", NOW - 5)
-PROVEN = Rehearsed("fra", NOW - 86400, NOW - 86400, 1, 20.0)
+STORED = WalReport("ams", NOW - 5, "7", Lsn(1 << 24), NOW - 60)
+KEPT = BackupReport("ams", NOW - 5)
+PROVEN = RehearsalReport("fra", NOW - 86400, NOW - 86400, 1, 20.0)
 
 
 @pytest.mark.parametrize("rehearsed", [None, PROVEN])
-def test_fresh_backups_are_silent(rehearsed: Rehearsed | None) -> None:
+def test_fresh_backups_are_silent(rehearsed: RehearsalReport | None) -> None:
     assert backup_signals(STORED, KEPT, rehearsed, LATE_S, NOW) == ()
 
 
@@ -34,7 +34,7 @@ def test_a_steward_that_has_stopped_is_told_too() -> None:
 
 
 @pytest.mark.parametrize("stored", [None, replace(STORED, newest_wall_s=None)])
-def test_the_first_backup_has_an_hour(stored: Stored | None) -> None:
+def test_the_first_backup_has_an_hour(stored: WalReport | None) -> None:
     (signal,) = backup_signals(stored, None, None, LATE_S, NOW)
     assert (signal.code, signal.after_s) == (BackupsLate.code, 3600)
 

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from flightmode.alert.book import FLAP_S, Alert, Book, Sent, acknowledged, noted
-from flightmode.alert.offline import Spoken, continued, joined
+from flightmode.alert.offline import OfflineBook, continued, joined
 from flightmode.alert.signal import Level, Signal
 
 OUTAGE = Signal("FM640", "", Level.ALARM, "They can't save.", "Nobody serves.", "flightmode status")
@@ -14,7 +14,7 @@ def alert(name: str, signal: Signal, raised_s: float, *messages: Sent) -> Alert:
     return Alert(name, signal, raised_s, raised_s + 20, sent=messages)
 
 
-TOLD = Spoken("wit", 150.0, Book((alert("A7", OUTAGE, 100.0, Sent("jo", 110.0)),), next_id=8))
+TOLD = OfflineBook("wit", 150.0, Book((alert("A7", OUTAGE, 100.0, Sent("jo", 110.0)),), next_id=8))
 
 
 def test_an_alert_that_people_know_is_taken_over_once() -> None:

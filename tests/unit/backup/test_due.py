@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from flightmode.backup.due import Plan, due
-from flightmode.backup.reach import Sample, Span, along, fitting, newest, spans
-from flightmode.model.archive import Backup, BackupKind, Gap, Stored
+from flightmode.backup.reach import Sample, Span, fitting, newest, on_timeline, spans
+from flightmode.model.archive import Backup, BackupKind, Gap, WalReport
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History, Switch
 
@@ -48,7 +48,7 @@ def test_behind_a_gap_nothing_can_be_restored_before_the_next_backup() -> None:
     assert newest(samples, Lsn(500), (gap,), (FIRST,), 2000) == 2000
     later = backup(3000, 300)
     assert newest(samples, Lsn(500), (gap,), (FIRST, later), 2000) == 3010
-    stored = Stored("ams", 3500, "1", Lsn(500), 3400, (gap,))
+    stored = WalReport("ams", 3500, "1", Lsn(500), 3400, (gap,))
     assert spans((FIRST,), stored) == (Span(1010, 2000),)
     assert spans((FIRST, later), stored) == (Span(1010, 2000), Span(3010, 3400))
 
@@ -64,4 +64,4 @@ def test_backups_of_what_a_cluster_has_gone_back_from_lead_nowhere() -> None:
     """It went back to position 200; one backup was made before that, one after."""
     history = History(2, (Switch(1, Lsn(200)),))
     later, new = backup(3000, 300), replace(backup(4000, 250), timeline=2)
-    assert along(history, (FIRST, later, new)) == (FIRST, new)
+    assert on_timeline(history, (FIRST, later, new)) == (FIRST, new)

@@ -16,7 +16,7 @@ from flightmode.daemon.alert_duties import links_of
 from flightmode.errors import NotDelivered, ReachTested
 from flightmode.notify.port import Note
 from flightmode.pki.files import write_private
-from flightmode.steward.alerts.deliver import Telling
+from flightmode.steward.alerts.deliver import Delivery
 from flightmode.steward.alerts.evaluate import Alerting
 from tests.contract.test_alerting import OUTAGE, Cluster, no_waiting
 from tests.unit.test_people import TOML
@@ -74,7 +74,7 @@ class Night:
     def steward(self, me: str = "wit", people: tuple[str, ...] = ("jo", "anna")) -> Alerting:
         """One that has just started."""
         phones = {"jo": (self.jo,), "anna": (self.anna,)}
-        telling = Telling(
+        telling = Delivery(
             cluster="shop",
             plan=Plan(people, escalate_after_s=600, repeat_every_s=300),
             names={"jo": "Jo", "anna": "Anna"},
@@ -189,7 +189,7 @@ async def test_a_node_whose_disk_is_full_calls_people_all_the_same(night: Night)
     for _ in range(3):
         await one.alone()
     assert len(night.jo.notes) == 2, "and knows what it has said"
-    await one.hand_in(night.cluster.scene(), night.cluster.put)
+    await one.upload_offline_book(night.cluster.scene(), night.cluster.put)
     assert [each.node for each in night.cluster.spoken.values()] == ["ams"]
 
 
@@ -203,14 +203,14 @@ async def test_without_etcd_too_the_deputy_is_called_first_while_the_owner_flies
     """
     wall_s = night.cluster.wall
     night.cluster.wish = Flight(wall_s, wall_s + 86400, "operator")
-    await night.steward().hand_in(night.cluster.scene(), night.cluster.put)
+    await night.steward().upload_offline_book(night.cluster.scene(), night.cluster.put)
     night.cluster.answers = False
     await night.steward().alone()
     assert (len(night.jo.notes), len(night.anna.notes)) == (0, 1)
     over = replace(night.cluster.wish, landed_wall_s=night.cluster.wall)
     night.cluster.wish = over if landed else None
     night.cluster.answers = True
-    await night.steward("ams").hand_in(night.cluster.scene(), night.cluster.put)
+    await night.steward("ams").upload_offline_book(night.cluster.scene(), night.cluster.put)
     night.cluster.answers = False
     await night.steward("ams").alone()
     assert (len(night.jo.notes), len(night.anna.notes)) == (1, 1)
@@ -232,10 +232,10 @@ async def test_who_is_removed_during_their_test_stops_nobody_else_s_alarm(night:
 async def test_a_node_keeps_the_duty_until_the_next_person_has_been_called(night: Night) -> None:
     """Without it the message is cut off, and on the other nodes it would be the same."""
     one, had_duty = night.steward(), list[bool]()
-    night.jo.refuses, night.anna.on_send = True, lambda: had_duty.append(one.fit())
+    night.jo.refuses, night.anna.on_send = True, lambda: had_duty.append(one.can_deliver())
     await night.outage(one)
     assert had_duty == [True]
-    assert not one.fit(), "another node may reach Jo"
+    assert not one.can_deliver(), "another node may reach Jo"
 
 
 async def test_a_node_that_reaches_nobody_leaves_the_duty_before_it_has_tried_all_alerts(
@@ -244,7 +244,7 @@ async def test_a_node_that_reaches_nobody_leaves_the_duty_before_it_has_tried_al
     """Each try may take ten seconds, and another node may do better."""
     one, fits = night.steward(), list[bool]()
     night.jo.refuses = night.anna.refuses = True
-    night.jo.on_send = night.anna.on_send = lambda: fits.append(one.fit())
+    night.jo.on_send = night.anna.on_send = lambda: fits.append(one.can_deliver())
     night.cluster.findings = [{**OUTAGE, "node": name} for name in ("ams", "fra", "wit")]
     await night.looks(one)
     assert fits == [True, True, False, False, False, False]

@@ -7,12 +7,12 @@ from typing import TypeVar
 import pytest
 
 from flightmode.backup.due import Plan
-from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, Kept, Stored
+from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupReport, WalReport
 from flightmode.preflight.readings import Readings
 from flightmode.repository.memory import MemoryArchive, MemoryRepository
 from flightmode.steward.backups.archive_wal import KeepArchive
 from flightmode.steward.backups.base_backup import BackUp
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 from tests.unit.sights import STATE
 from tests.unit.test_steward import DAY, Server
 
@@ -56,15 +56,15 @@ class Leader:
         self._keep = KeepArchive(self.server, archive)
         self._back_up = BackUp(self.server, archive, Plan(7 * DAY, DAY))
 
-    async def turns(self, count: int) -> tuple[Stored, Kept]:
+    async def turns(self, count: int) -> tuple[WalReport, BackupReport]:
         """One a minute."""
         for _ in range(count):
             self.wall_s += 61
             for duty, work in ((ARCHIVE_DUTY, self._keep.work), (BACKUP_DUTY, self._back_up.work)):
-                await work(Scene("ams", self.wall_s, STATE, (), Desk(duty, self.said)))
+                await work(DutyContext("ams", self.wall_s, STATE, (), Desk(duty, self.said)))
         stored, kept = self.said[ARCHIVE_DUTY], self.said[BACKUP_DUTY]
-        assert isinstance(stored, Stored)
-        assert isinstance(kept, Kept)
+        assert isinstance(stored, WalReport)
+        assert isinstance(kept, BackupReport)
         return stored, kept
 
 

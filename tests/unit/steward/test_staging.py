@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import RequestOpen
-from flightmode.model.archive import REHEARSAL_DUTY, Rehearsed
+from flightmode.model.archive import REHEARSAL_DUTY, RehearsalReport
 from flightmode.model.staging import Staged
 from flightmode.steward.duty import Duty, Where
 from flightmode.steward.loop import Clocks, Steward
@@ -114,7 +114,7 @@ async def test_one_that_is_being_made_is_left_alone_until_its_maker_is_gone(scen
 
 async def test_it_counts_as_a_rehearsal_once_and_a_wish_for_one_stays(scene: Scene) -> None:
     store, key = MemoryStore(scene.cluster), keys.report("main", REHEARSAL_DUTY)
-    before = Rehearsed("fra", -DAY, -DAY, 1, wish="asked")
+    before = RehearsalReport("fra", -DAY, -DAY, 1, wish="asked")
     await store.commit((), (Put(key, codec.dump(before)),))
     await store.commit((), (Put(keys.state("main"), codec.dump(STATE)),))
     scene.book.write(OPEN)
@@ -124,6 +124,6 @@ async def test_it_counts_as_a_rehearsal_once_and_a_wish_for_one_stays(scene: Sce
     async with asyncio.timeout(30):
         while scene.book.read() == OPEN:  # noqa: ASYNC110 - it is told by a file
             await asyncio.sleep(0.01)
-    found = codec.load(Rehearsed, (await store.read(key)).entries[key].value)
+    found = codec.load(RehearsalReport, (await store.read(key)).entries[key].value)
     assert (found.node, found.wall_s, found.took_s, found.wish) == ("ams", 0.0, 9.0, "asked")
     assert scene.book.read() == replace(OPEN, counted=True)

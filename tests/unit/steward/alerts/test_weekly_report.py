@@ -9,7 +9,7 @@ from flightmode.preflight.flight import Token
 from flightmode.preflight.gathered import Expected
 from flightmode.preflight.week import Week
 from flightmode.steward.alerts.weekly_report import Judging
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 from tests.unit.preflight.test_gathered import ALERTS, HISTORY, NOW, STATUS
 from tests.unit.sights import STATE
 
@@ -45,7 +45,7 @@ async def no_tokens() -> Sequence[Token]:
 async def test_each_look_counts_for_its_day_with_its_reasons() -> None:
     cluster = Cluster()
     judge = Judging(cluster, Expected({}, ()), no_tokens, UTC, lambda: NOW)
-    scene = Scene("wit", NOW, STATE, (), cluster)  # type: ignore[arg-type]
+    scene = DutyContext("wit", NOW, STATE, (), cluster)  # type: ignore[arg-type]
     for _ in range(2):
         await judge.work(scene)
     assert cluster.week is not None
@@ -64,5 +64,5 @@ async def test_without_a_status_there_is_nothing_to_judge() -> None:
     """Of that the alarms tell."""
     cluster = Cluster(answers={})
     judge = Judging(cluster, Expected({}, ()), no_tokens, UTC, lambda: NOW)
-    await judge.work(Scene("wit", NOW, STATE, (), cluster))  # type: ignore[arg-type]
+    await judge.work(DutyContext("wit", NOW, STATE, (), cluster))  # type: ignore[arg-type]
     assert cluster.week is None

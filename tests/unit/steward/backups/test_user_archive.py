@@ -2,12 +2,12 @@
 
 from dataclasses import dataclass, field, replace
 
-from flightmode.model.archive import Foreign
+from flightmode.model.archive import UserArchiveReport
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History, Switch
 from flightmode.postgres.wal.user_archive import WalPosition
 from flightmode.steward.backups.user_archive import HandOn
-from flightmode.steward.duty import Scene
+from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from flightmode.store.memory import MemoryCluster, MemoryStore
 from tests.unit.sights import STATE
@@ -56,15 +56,15 @@ class Nodes:
         self.cluster = MemoryCluster()
         self.servers = {"ams": ams, "fra": fra}
 
-    async def turn(self, node: str, term: int, wall_s: float) -> Foreign | None:
+    async def turn(self, node: str, term: int, wall_s: float) -> UserArchiveReport | None:
         leader, previous = ("ams", None) if term == 1 else ("fra", "ams")
         state = replace(STATE, term=term, leader=leader, previous=previous, since_wall_s=100.0)
         store = MemoryStore(self.cluster)
-        scene = Scene(node, wall_s, state, (), None)  # type: ignore[arg-type]
+        scene = DutyContext(node, wall_s, state, (), None)  # type: ignore[arg-type]
         await HandOn("main", store, self.servers[node]).work(scene)
         key = keys.archived("main", node)
         entry = (await store.read(key)).entries.get(key)
-        return None if entry is None else codec.load(Foreign, entry.value)
+        return None if entry is None else codec.load(UserArchiveReport, entry.value)
 
 
 LATER = History(2, (Switch(1, Lsn(9 * SIZE + 5)),))

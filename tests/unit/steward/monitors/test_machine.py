@@ -10,7 +10,7 @@ from flightmode.machine.port import Load, Upkeep
 from flightmode.model.cluster import ClusterState, Mode
 from flightmode.model.survey import Readiness
 from flightmode.preflight.readings import Readings
-from flightmode.steward.duty import Desk, Scene
+from flightmode.steward.duty import DutyContext, Reports
 from flightmode.steward.monitors.machine import Measuring
 from flightmode.store import codec, keys
 from flightmode.store.memory import MemoryCluster, MemoryStore
@@ -40,8 +40,8 @@ class Machine:
 
 async def test_readings_go_on_where_the_last_steward_stopped() -> None:
     store, machine = MemoryStore(MemoryCluster()), Machine()
-    desk: Desk = None  # type: ignore[assignment]
-    scene = Scene("ams", machine.wall, STATE, (), desk)
+    desk: Reports = None  # type: ignore[assignment]
+    scene = DutyContext("ams", machine.wall, STATE, (), desk)
     for _ in range(3):
         one = Measuring("ams", "shop", store, machine, machine.wall_s)
         for _ in range(70):
@@ -55,13 +55,13 @@ async def test_readings_go_on_where_the_last_steward_stopped() -> None:
 
 async def test_a_new_cluster_is_not_held_up_by_apt() -> None:
     store, machine = MemoryStore(MemoryCluster()), Machine()
-    desk: Desk = None  # type: ignore[assignment]
+    desk: Reports = None  # type: ignore[assignment]
     one = Measuring("ams", "shop", store, machine, machine.wall_s)
-    await one.work(Scene("ams", machine.wall, STATE, (), desk))
+    await one.work(DutyContext("ams", machine.wall, STATE, (), desk))
     key = keys.reading("shop", "ams")
     assert (machine.upkeeps, (await store.read(key)).entries) == (0, {}), "nothing is claimed"
     machine.wall += 60
-    await one.work(Scene("ams", machine.wall, STATE, (), desk))
+    await one.work(DutyContext("ams", machine.wall, STATE, (), desk))
     assert machine.upkeeps == 1
     assert codec.load(Readings, (await store.read(key)).entries[key].value).updates == 2
 
@@ -69,12 +69,12 @@ async def test_a_new_cluster_is_not_held_up_by_apt() -> None:
 async def test_clients_are_counted_as_the_agent_has_seen_them() -> None:
     """And how many come in is told at once, also by a steward that started before the agent."""
     store, machine = MemoryStore(MemoryCluster()), Machine()
-    desk: Desk = None  # type: ignore[assignment]
+    desk: Reports = None  # type: ignore[assignment]
     one = Measuring("fra", "shop", store, machine, machine.wall_s)
     for clients in (None, 40, 12):
         seen = None if clients is None else Readiness(connections=clients, connections_max=97)
         there = (member("ams"), member("fra", readiness=seen))
-        await one.work(Scene("fra", machine.wall, STATE, there, desk))
+        await one.work(DutyContext("fra", machine.wall, STATE, there, desk))
         machine.wall += 60
     key = keys.reading("shop", "fra")
     found = codec.load(Readings, (await store.read(key)).entries[key].value)
