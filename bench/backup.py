@@ -27,12 +27,12 @@ from typing import Annotated, Any
 import ended
 import typer
 
+from chaos.cpu_throttle import Slow
 from flightmode.api.routes.backups import Backups, backups_of
 from flightmode.config import etcd_endpoints
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import NODES
 from flightmode.demo.lab.commands import run
-from flightmode.demo.lab.cpu_throttle import Slow
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.demo.load.direct import Workload
 from flightmode.demo.load.ledger import Attempt, Outcome, check

@@ -16,11 +16,11 @@ from pathlib import Path
 from typing import Self
 
 from chaos.clocks import Clocks
+from chaos.cpu_throttle import Slow
 from chaos.disks import Disks, thaw_all, unmount_all
 from flightmode.demo.lab import namespaces
 from flightmode.demo.lab.cgroup import Cgroups, mount_point
 from flightmode.demo.lab.commands import run, run_beside
-from flightmode.demo.lab.cpu_throttle import Slow
 from flightmode.demo.lab.kill import kill_until_none
 from flightmode.demo.lab.namespaces import NamespaceLab, namespaces_of, pids_in
 from flightmode.demo.lab.run_record import Record

@@ -1,15 +1,15 @@
-"""The fence of one host: the process (fence/memory.py, ticked on time) and an agent's way to it."""
+"""The fence of one host: the process (memory/fence.py, ticked on time) and its agent's client."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from random import Random
 from typing import TypeVar
 
 from flightmode.errors import FenceUnreachable
-from flightmode.fence.memory import MemoryFence
 from flightmode.fence.port import Fenced, FenceEvent, FenceReport, StartRequest
 from flightmode.model.server import FenceView, Role
 from simulator.answers import Fate
 from simulator.host import Host
+from simulator.memory.fence import MemoryFence
 from simulator.postgres import SimServer
 from simulator.processes import PRIMARY, STARTING
 

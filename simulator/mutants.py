@@ -164,14 +164,18 @@ def plant(mutant: Mutant, place: Path) -> None:
         # With what is compiled already: it is taken for each file that has not changed.
         shutil.copytree(ROOT / name, place / name)
     for name, text in edited(mutant).items():
-        (place / "flightmode" / name).write_text(text)
+        (place / name).write_text(text)
 
 
 def edited(mutant: Mutant) -> dict[str, str]:
-    """The files of `flightmode` that the bug is in.  Raises ValueError when it does not fit."""
+    """Return each edited file by its path in the repository.  Raises ValueError: no match.
+
+    An edit names a file below `flightmode/`, or a file of the simulator's own fence.
+    """
     texts: dict[str, str] = {}
-    for name, old, new in (_CHECK, *mutant.edits):
-        text = texts.get(name) or (ROOT / "flightmode" / name).read_text()
+    for path, old, new in (_CHECK, *mutant.edits):
+        name = path if path.startswith("simulator/") else f"flightmode/{path}"
+        text = texts.get(name) or (ROOT / name).read_text()
         if text.count(old) != 1:
             raise ValueError(f"{mutant.name}: {name} holds it {text.count(old)} times: {old!r}")
         texts[name] = text.replace(old, new)

@@ -278,7 +278,7 @@ MUTANTS = (
         "the fence acts late",
         (
             (
-                "fence/permission.py",
+                "simulator/memory/fence_deadline.py",
                 "        if now_s < self.until_s:\n",
                 "        if now_s < self.until_s + 0.8:\n",
             ),
@@ -286,7 +286,7 @@ MUTANTS = (
     ),
     Mutant(
         "the fence does not look at its clocks",
-        (("fence/permission.py", "        self.until_s -= stood_s\n", ""),),
+        (("simulator/memory/fence_deadline.py", "        self.until_s -= stood_s\n", ""),),
     ),
     Mutant(
         "the fence is lifted whatever the mode",

@@ -44,7 +44,7 @@ GUARDS = (
         "standstills that are too short to be a jump do not add up",
         (
             (
-                "fence/permission.py",
+                "simulator/memory/fence_deadline.py",
                 "        if moved_s <= JUMP_S:\n            return 0.0\n",
                 "        if moved_s <= JUMP_S:\n            self._settled_s = apart_s\n"
                 "            return 0.0\n",
@@ -55,7 +55,7 @@ GUARDS = (
         "a standstill between a renewal and its grant is forgotten",
         (
             (
-                "fence/permission.py",
+                "simulator/memory/fence_deadline.py",
                 "self._settled_s, self._granted_s = self._granted_s, self._apart_s\n",
                 "self._settled_s = self._granted_s = self._apart_s\n",
             ),
@@ -65,7 +65,7 @@ GUARDS = (
         "a deadline is taken that was on its way as the machine stood still",
         (
             (
-                "fence/permission.py",
+                "simulator/memory/fence_deadline.py",
                 "        if counted_s is not None and counted_s < self._jumped_s:\n",
                 "        if counted_s is None:\n",
             ),

@@ -52,7 +52,13 @@ UNHEARD = (
     ),
     Mutant(
         "a permission that ends does not end a primary",
-        (("fence/memory.py", "self._ended(why, stop=primary)", "self._ended(why, stop=False)"),),
+        (
+            (
+                "simulator/memory/fence.py",
+                "self._ended(why, stop=primary)",
+                "self._ended(why, stop=False)",
+            ),
+        ),
     ),
 )
 

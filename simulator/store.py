@@ -14,10 +14,10 @@ from typing import Any, TypeVar
 
 from flightmode.errors import StoreUnknown
 from flightmode.model.placement import Placement
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Change, Compare, Op, Snapshot, Txn
 from simulator.host import Host
 from simulator.loop import VirtualLoop
+from simulator.memory.store import MemoryCluster, MemoryStore
 from simulator.network import Network
 from simulator.patience import Patience
 

@@ -2,9 +2,9 @@
 
 from flightmode.model.cluster import ClusterState
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster
 from flightmode.store.port import Op, Put, Snapshot
 from simulator.fault import Fault, Undoing
+from simulator.memory.store import MemoryCluster
 from simulator.node import CLUSTER
 from simulator.store import UNTIL_OVERTAKEN_S, Moods, SimStore
 from simulator.world import NODES, SWITCHOVER, World

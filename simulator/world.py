@@ -11,7 +11,6 @@ from flightmode.model.member import Member, Node, NodeKind
 from flightmode.model.policy import Policy
 from flightmode.proxy.topology import Outlook, news_of
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster
 from flightmode.store.port import Compare, Op, Put, Txn
 from simulator.answers import Answers
 from simulator.beside import Beside
@@ -38,6 +37,7 @@ from simulator.history import (
 )
 from simulator.host import WALL_S, Host
 from simulator.loop import VirtualLoop
+from simulator.memory.store import MemoryCluster
 from simulator.network import Network
 from simulator.node import CLUSTER, SimNode
 from simulator.postgres import SimServer

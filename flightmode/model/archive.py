@@ -11,7 +11,7 @@ from flightmode.model.timeline import History
 ARCHIVE_DUTY: Final = "archive"
 BACKUP_DUTY: Final = "backups"
 REHEARSAL_DUTY: Final = "rehearsal"
-"""Duties of the steward, whose reports are a `WalReport`, a `BackupReport` and a `RehearsalReport`."""
+"""The duties that publish a `WalReport`, a `BackupReport` and a `RehearsalReport`."""
 
 AT_ONCE: Final = 4
 """Segments that are stored side by side: most of the time goes into waiting for the storage.

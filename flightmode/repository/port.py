@@ -1,9 +1,9 @@
 """The interface to a backup repository.
 
-Two implementations, one contract suite (tests/contract/test_archive.py): `repository/pgbackrest.py`
-(the real one) and `repository/memory.py`.  Every call ends within a deadline.  Every call raises
-ArchiveUnreachable when the storage does not answer in time, and ArchiveRefused when it answers and
-says no.
+Two implementations share one contract suite (tests/contract/test_archive.py): `pgbackrest.py` (the
+real one) and `simulator/memory/repository.py`.  Every call ends within a deadline.  Every call
+raises ArchiveUnreachable when the storage does not answer in time, and ArchiveRefused when it
+answers and says no.
 """
 
 from pathlib import Path

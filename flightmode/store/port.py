@@ -1,7 +1,7 @@
 """What a store promises: a small, linearizable key-value store with watches.
 
 Two implementations, one contract suite (tests/contract/test_store.py):
-`store/etcd.py` (the real one) and `store/memory.py`.
+`store/etcd.py` (the real one) and `simulator/memory/store.py`.
 
 Errors are sorted into two kinds, and only two (S1):
 - *lost*: a transaction's comparison failed.  That is a result, not an

@@ -285,7 +285,7 @@ async def test_what_one_address_does_not_take_arrives_by_the_next_and_is_answere
     second_phone = NtfyServer()
     async with second_phone.serve() as url:
         one, second = bed.alerting(), Ntfy(url, "shop")
-        one._telling.channels = {"jo": (bed.owner, second)}
+        one._delivery.channels = {"jo": (bed.owner, second)}
         await one.work(bed.cluster.scene())
         assert (len(bed.titles()), len(second_phone.messages)) == (0, 1)
         assert one.can_deliver(), "another node could do no better"
@@ -302,7 +302,7 @@ async def test_an_alarm_that_cannot_reach_the_owner_reaches_the_deputy_at_once(b
     deputys_phone = NtfyServer()
     async with deputys_phone.serve() as url:
         one, anna = bed.alerting(), Ntfy(url, "shop")
-        telling = one._telling
+        telling = one._delivery
         telling.plan = Plan(("jo", "anna"), escalate_after_s=600, repeat_every_s=300)
         telling.names, telling.channels = (
             {"jo": "Jo", "anna": "Anna"},
@@ -439,7 +439,7 @@ async def test_a_test_is_answered_by_its_own_person_only(bed: Bed) -> None:
 
 async def with_deputy(bed: Bed, deputy: Ntfy, me: str = "wit") -> Alerting:
     one = bed.alerting(me)
-    telling = one._telling
+    telling = one._delivery
     telling.plan = Plan(("jo", "anna"), escalate_after_s=600, repeat_every_s=300)
     telling.names = {"jo": "Jo", "anna": "Anna"}
     telling.channels = {"jo": (bed.owner,), "anna": (deputy,)}
@@ -490,7 +490,7 @@ async def test_of_an_address_that_fails_its_person_hears_by_another_one(bed: Bed
     second_phone = NtfyServer()
     async with second_phone.serve() as url:
         one, second = bed.alerting(), Ntfy(url, "shop")
-        one._telling.channels = {"jo": (bed.owner, second)}
+        one._delivery.channels = {"jo": (bed.owner, second)}
         for _ in range(3):
             await one.work(bed.cluster.scene())
             bed.cluster.wall += 605

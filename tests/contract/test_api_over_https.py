@@ -18,7 +18,7 @@ from flightmode.errors import PortTaken
 from flightmode.pki import Authority, client_context, server_context
 from flightmode.proxy.client_reports import Complaint, told
 from flightmode.steward.alerts.status_client import ApiStatusClient
-from flightmode.store.memory import MemoryCluster, MemoryStore
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.test_api import NAMES, TOKEN, Face
 
 

@@ -26,10 +26,10 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.server import Role
 from flightmode.model.timeline import History, Switch
 from flightmode.postgres.wal.retention import Archiving
-from flightmode.repository.memory import MemoryArchive, MemoryRepository
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.port import Archive
 from flightmode.repository.settings import KEY, PASSPHRASE, ArchiveConfig
+from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.integration.live_cluster import until
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, Node, need

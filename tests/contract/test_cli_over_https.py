@@ -34,8 +34,8 @@ from flightmode.model.survey import Survey, Votes
 from flightmode.operations.failover import has_most
 from flightmode.pki import Authority, server_context
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Delete, Put
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.commands import Ran
 from tests.unit.commands import flightmode as run_command
 from tests.unit.sights import NOW_S, READY, STATE, WALL_S, member, seen, store, view

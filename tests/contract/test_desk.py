@@ -21,8 +21,8 @@ from flightmode.pki import Authority, server_context
 from flightmode.pki.deputies import Handover, hand_over, name_of_deputy
 from flightmode.pki.standing import APPS
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Put
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.browser import browser
 from tests.unit.sights import WALL_S, store, view
 from tests.unit.test_api import NAMES, TOKEN, Face

@@ -12,9 +12,9 @@ from typing import Protocol
 import pytest
 
 from flightmode.errors import FenceRefused, FenceUnreachable
-from flightmode.fence.memory import MemoryFence
 from flightmode.fence.port import Exited, Fence, Fenced, FenceEvent, StartRequest, TreeEmpty
 from flightmode.model.server import FenceView, Role
+from simulator.memory.fence import MemoryFence
 from tests.integration.fence_process import FenceProcess, Program, boottime_s, eventually, proc
 
 PLAIN = "exec sleep 600"

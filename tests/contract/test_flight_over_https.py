@@ -17,8 +17,8 @@ from flightmode.operations.rollout.provision import bring
 from flightmode.pki import Authority
 from flightmode.provision.step import Plan, Step
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryStore
 from flightmode.store.port import Put
+from simulator.memory.store import MemoryStore
 from tests.contract.test_cli_over_https import Nodes, Shell
 from tests.unit.commands import flightmode as run_command
 from tests.unit.sights import STATE, WALL_S

@@ -10,8 +10,8 @@ from flightmode.steward.alerts.outside_heartbeat import duty_of
 from flightmode.steward.duty import Duty
 from flightmode.steward.loop import Clocks, Steward
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Put
+from simulator.memory.store import MemoryCluster, MemoryStore
 
 LED = ClusterState("7", 3, "ams", Mode.SYNC, ("fra",), 1, "bootstrap", 0.0)
 

@@ -11,8 +11,8 @@ import pytest_asyncio
 
 from flightmode.errors import StoreUnknown
 from flightmode.store.etcd import EtcdStore
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import MAX_OPS, Change, Compare, Delete, Put, Store
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
 
 PATIENCE_S = 15.0

@@ -14,13 +14,13 @@ from typing import Any, Final, get_args
 import typer
 
 import flightmode
-from flightmode.api import reference as api
 from flightmode.api.routes import metrics
 from flightmode.cli import options
 from flightmode.cli.main import app
 from flightmode.config import reference as configuration
 from flightmode.errors import FlightmodeError, every_error
 from flightmode.proxy import metrics as of_proxy
+from tests.house import api_reference as api
 
 _MADE: Final = "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->"
 

@@ -130,31 +130,19 @@ def test_nothing_is_put_off_in_a_comment() -> None:
     assert put_off == []
 
 
-def imported_by_tests() -> set[str]:
-    """The modules of ours that a test names."""
-    found: set[str] = set()
-    for path in tracked("tests/*.py", "bench/*.py"):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.Import):
-                found.update(alias.name for alias in node.names)
-            elif isinstance(node, ast.ImportFrom) and node.module:
-                found.add(node.module)
-                found.update(f"{node.module}.{alias.name}" for alias in node.names)
-    return found
-
-
 def with_packages(modules: set[str]) -> set[str]:
     """The modules, and the packages that importing them runs."""
     parts = [module.split(".") for module in modules]
     return {".".join(names[:end]) for names in parts for end in range(1, len(names) + 1)}
 
 
-def test_every_module_is_reached_from_a_door_or_from_a_test() -> None:
+def test_every_module_of_the_wheel_is_reached_from_an_entry_point() -> None:
+    """Code that only tests use belongs in simulator/, chaos/ or tests/, which users don't get."""
     graph = grimp.build_graph("flightmode", cache_dir=None)
     doors = {module for module in graph.modules if module.endswith(".__main__")} | set(DOORS)
     doors |= {verb.module for verb in VERBS.values()}
     assert doors <= graph.modules, "a door is missing"
-    reached = with_packages((doors | imported_by_tests()) & graph.modules)
+    reached = with_packages(doors)
     fresh = reached
     while fresh:
         found = {one for module in fresh for one in graph.find_modules_directly_imported_by(module)}

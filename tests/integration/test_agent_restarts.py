@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 import pytest
 import pytest_asyncio
 
+from chaos.cpu_throttle import Slow
 from flightmode.config.derive import locations_of
-from flightmode.demo.lab.cpu_throttle import Slow
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.errors import FenceError
 from flightmode.fence.client import FenceClient

@@ -29,8 +29,8 @@ from flightmode.pki.files import write_public
 from flightmode.pki.standing import APPS
 from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Put
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.etcd_cluster import ETCD, eventually
 from tests.unit.test_api import Face
 

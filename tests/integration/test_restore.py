@@ -22,7 +22,7 @@ from flightmode.postgres.system.run import run
 from flightmode.postgres.wal.retention import Archiving
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
-from flightmode.store.memory import MemoryCluster, MemoryStore
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.live_cluster import until
 from tests.integration.postgres_server import Machine, Node, need
 

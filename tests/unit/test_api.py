@@ -23,8 +23,8 @@ from flightmode.model.memory import Memory
 from flightmode.model.server import Run, Server
 from flightmode.model.view import View
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Delete, Put
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.asgi import Reply, call
 from tests.unit.sights import NOW_S, STATE, WALL_S, member, seen, store, view
 

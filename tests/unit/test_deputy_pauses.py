@@ -4,8 +4,8 @@ from dataclasses import dataclass
 
 from flightmode.api.app import Access, make_app
 from flightmode.store import keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Delete
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.asgi import Reply, call
 from tests.unit.sights import WALL_S
 from tests.unit.test_api import NAMES, TOKEN, Face

@@ -9,8 +9,8 @@ from flightmode.errors import RequestRefused, RequestWrong, StoreUnknown
 from flightmode.model.cluster import ClusterState, Mode, Pause
 from flightmode.operations.backups.restore_in_place import Terms, to_its_end, whole_at
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Compare, Op, Put, Txn
+from simulator.memory.store import MemoryCluster, MemoryStore
 
 PAUSED = ClusterState("1", 7, "ams", Mode.SYNC, ("fra",), 1, "test", 0.0, pause=Pause(1e12, "ada"))
 

@@ -8,7 +8,7 @@ from flightmode.decide import decide
 from flightmode.model.action import SwapState
 from flightmode.operations.flight import Landing, silence_s
 from flightmode.preflight.shortfalls import Alone, NobodyServes
-from flightmode.store.memory import MemoryCluster, MemoryStore
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.test_suspicion import DETACHED, lost
 
 

@@ -18,9 +18,9 @@ from flightmode.model.lease import Leased
 from flightmode.model.server import FenceView
 from flightmode.model.view import Renewed
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Compare, Op, Put, Txn
 from flightmode.store.tracker import Tracker
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.worlds import POLICY, SYNC, follower
 
 CLUSTER = "test"

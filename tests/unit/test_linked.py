@@ -13,8 +13,8 @@ from flightmode.api.app import Access, make_app
 from flightmode.api.state.steward_files import Beside
 from flightmode.errors import StoreUnknown
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Put, Snapshot
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.asgi import Reply, call
 from tests.unit.sights import WALL_S
 from tests.unit.test_api import TOKEN, Face

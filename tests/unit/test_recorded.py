@@ -15,9 +15,9 @@ from flightmode.model.cluster import ClusterState, Mode, Outcome, RequestKind
 from flightmode.model.server import Run
 from flightmode.postgres.settings import Changing, Peer, changing_of
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Put
 from flightmode.store.tracker import Tracker
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.postgres.ams import CONFIG
 
 VERSIONS = sorted((Path(__file__).parent / "recorded").iterdir())

@@ -14,7 +14,7 @@ from flightmode.api.server.socket import bind
 from flightmode.daemon.agent_lock import Turn
 from flightmode.daemon.stand_in import agents_turn, stand_ins_turn
 from flightmode.errors import PortTaken
-from flightmode.store.memory import MemoryCluster, MemoryStore
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.worlds import POLICY
 from tests.unit.test_turn import another
 

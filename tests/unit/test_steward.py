@@ -25,7 +25,6 @@ from flightmode.model.archive import (
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.timeline import History, Switch
 from flightmode.postgres.wal.retention import Replayed, Written
-from flightmode.repository.memory import MemoryArchive, MemoryRepository
 from flightmode.steward.backups.archive_from_standby import LendWal
 from flightmode.steward.backups.archive_wal import KeepArchive
 from flightmode.steward.backups.base_backup import BackUp
@@ -34,8 +33,9 @@ from flightmode.steward.backups.retain_wal import HoldWal
 from flightmode.steward.duty import Duty, DutyContext, Where
 from flightmode.steward.loop import Clocks, Steward
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Put, Snapshot
+from simulator.memory.repository import MemoryArchive, MemoryRepository
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.sights import STATE
 
 T = TypeVar("T")

@@ -56,7 +56,7 @@ with colourless():
     from flightmode.daemon.log import log_as_json
     from flightmode.daemon.steward import duties_of
 log_as_json()
-from flightmode.store.memory import MemoryCluster, MemoryStore
+from simulator.memory.store import MemoryCluster, MemoryStore
 duties = [duty.name for duty in duties_of(config, node, MemoryStore(MemoryCluster()))]
 with open("/proc/self/statm") as file:
     mb = int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 1e6

@@ -4,11 +4,11 @@ import pytest
 
 from flightmode.agent.stopping import stop_postgres
 from flightmode.errors import ServerSilent
-from flightmode.fence.memory import MemoryFence
 from flightmode.fence.port import StartRequest
 from flightmode.model.action import StopPostgres
 from flightmode.model.lsn import NOWHERE
 from flightmode.model.server import Role
+from simulator.memory.fence import MemoryFence
 
 
 class Machine:

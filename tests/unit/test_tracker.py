@@ -6,9 +6,9 @@ from dataclasses import replace
 from flightmode.model.cluster import Mode, RequestKind
 from flightmode.model.view import Renewed
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Put, Snapshot
 from flightmode.store.tracker import Tracker
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.decide.worlds import FRA, STANDBY, SYNC, member, request
 
 CLUSTER = "main"

@@ -12,8 +12,8 @@ from flightmode.model.member import Node, NodeKind
 from flightmode.proxy.topology import News
 from flightmode.proxy.watching import Watcher
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Change, Put, Snapshot
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.sights import NODES, NOW_S, POLICY, STATE, member
 
 CLUSTER = "main"

@@ -14,13 +14,13 @@ from flightmode.model.archive import BACKUP_DUTY, REHEARSAL_DUTY, BackupKind, Co
 from flightmode.operations.backups.backup import Pace, back_up, rehearse
 from flightmode.operations.clients.api import Answer, Cluster
 from flightmode.operations.local.progress import News
-from flightmode.repository.memory import MemoryArchive
 from flightmode.steward.backups.rehearsal import Rehearse
 from flightmode.steward.duty import Duty, Where
 from flightmode.steward.loop import Steward
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryStore
 from flightmode.store.port import Delete, Put
+from simulator.memory.repository import MemoryArchive
+from simulator.memory.store import MemoryStore
 from tests.unit.test_steward import Copy, Stage, looks, stage
 
 __all__ = ["stage"]

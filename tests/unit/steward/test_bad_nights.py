@@ -221,7 +221,7 @@ async def test_who_is_removed_during_their_test_stops_nobody_else_s_alarm(night:
     write_private(night.room / "api-token", "secret")
     config = parse(TOML + '[people.jo]\nname = "Jo"\n', base=night.room, name="x")
     one = night.steward(people=("jo",))
-    one._telling.links = links_of(config, "ams", night.room)
+    one._delivery.links = links_of(config, "ams", night.room)
     await night.looks(one)
     signal = Signal(ReachTested.code, "ana 1", Level.ALARM, "A test.", "x", "x", person="ana")
     night.cluster.book = with_alert(night.book, signal, night.cluster.wall)

@@ -9,10 +9,10 @@ import pytest
 from flightmode.backup.due import Plan
 from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupReport, WalReport
 from flightmode.preflight.readings import Readings
-from flightmode.repository.memory import MemoryArchive, MemoryRepository
 from flightmode.steward.backups.archive_wal import KeepArchive
 from flightmode.steward.backups.base_backup import BackUp
 from flightmode.steward.duty import DutyContext
+from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.unit.sights import STATE
 from tests.unit.test_steward import DAY, Server
 

@@ -7,7 +7,7 @@ import pytest
 from flightmode.errors import MomentUnreachable
 from flightmode.model.archive import Segment
 from flightmode.operations.backups.end_marker import have_marked
-from flightmode.store.memory import MemoryStore
+from simulator.memory.store import MemoryStore
 from tests.unit.test_steward import SIZE, Stage, stage
 
 __all__ = ["stage"]

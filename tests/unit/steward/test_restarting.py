@@ -5,10 +5,10 @@ from pathlib import Path
 
 from flightmode.backup.due import Plan
 from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY
-from flightmode.repository.memory import MemoryArchive, MemoryRepository
 from flightmode.steward.backups.archive_wal import KeepArchive
 from flightmode.steward.backups.base_backup import BackUp
 from flightmode.steward.duty import Duty, Where
+from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.unit.test_steward import DAY, Server, Stage, World, looks
 
 

@@ -11,11 +11,11 @@ from flightmode.backup.due import Plan, spread
 from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupKind, Gap
 from flightmode.model.lsn import Lsn
 from flightmode.postgres.wal.retention import Written
-from flightmode.repository.memory import MemoryArchive, MemoryRepository
 from flightmode.steward.backups.archive_wal import KeepArchive
 from flightmode.steward.backups.base_backup import HURRY, BackUp
 from flightmode.steward.duty import Duty, Where
-from flightmode.store.memory import MemoryStore
+from simulator.memory.repository import MemoryArchive, MemoryRepository
+from simulator.memory.store import MemoryStore
 from tests.unit.backup.test_due import FIRST, PLAN
 from tests.unit.test_steward import DAY, Server, Stage, World, looks
 

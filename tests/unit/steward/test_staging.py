@@ -14,8 +14,8 @@ from flightmode.steward.duty import Duty, Where
 from flightmode.steward.loop import Clocks, Steward
 from flightmode.steward.staging import Book, KeepStaging
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
 from flightmode.store.port import Put
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.sights import STATE
 
 DAY = 86400.0

@@ -16,7 +16,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import password_files
 from flightmode.postgres.wal.fetch_from_backup import FromBackups
-from flightmode.repository.memory import MemoryArchive, MemoryRepository
+from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.unit.postgres.ams import CONFIG
 
 SIZE, PAGE = 1 << 20, 8192

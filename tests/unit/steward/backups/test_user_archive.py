@@ -9,7 +9,7 @@ from flightmode.postgres.wal.user_archive import WalPosition
 from flightmode.steward.backups.user_archive import HandOn
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.sights import STATE
 
 SIZE = 16 << 20

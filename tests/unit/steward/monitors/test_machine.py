@@ -13,7 +13,7 @@ from flightmode.preflight.readings import Readings
 from flightmode.steward.duty import DutyContext, Reports
 from flightmode.steward.monitors.machine import Measuring
 from flightmode.store import codec, keys
-from flightmode.store.memory import MemoryCluster, MemoryStore
+from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.apt import Apt
 from tests.unit.sights import member
 

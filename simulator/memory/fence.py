@@ -10,7 +10,6 @@ from collections.abc import AsyncIterator, Callable
 from typing import Final, Protocol
 
 from flightmode.errors import FenceRefused, FenceUnreachable
-from flightmode.fence.permission import Grant, Permission
 from flightmode.fence.port import (
     Exited,
     Fenced,
@@ -20,6 +19,7 @@ from flightmode.fence.port import (
     TreeEmpty,
 )
 from flightmode.model.server import FenceView, Role
+from simulator.memory.fence_deadline import Grant, Permission
 
 QUIT_PATIENCE_S: Final = 2.0
 _KILL_AGAIN_S: Final = 0.1
