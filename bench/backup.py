@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any
 
-import ended
+import clean_exit
 import typer
 
 from chaos.cpu_throttle import Slow
@@ -352,4 +352,4 @@ def _acknowledged(history: Sequence[Attempt]) -> list[Attempt]:
 PARTS = {"lag": lag, "load": load, "speed": speed, "loss": loss}
 
 if __name__ == "__main__":
-    ended.run(main)
+    clean_exit.run(main)

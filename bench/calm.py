@@ -14,7 +14,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Annotated
 
-import ended
+import clean_exit
 import typer
 
 from flightmode.agent.clock import SystemClock
@@ -101,4 +101,4 @@ async def _states(cluster: DemoCluster, until_s: float) -> list[ClusterState]:
 
 
 if __name__ == "__main__":
-    ended.run(main)
+    clean_exit.run(main)

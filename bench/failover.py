@@ -18,7 +18,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Annotated
 
-import ended
+import clean_exit
 import typer
 from rich.console import Console
 from rich.table import Table
@@ -173,4 +173,4 @@ def _table(gaps: dict[str, list[Result]]) -> Table:
 
 
 if __name__ == "__main__":
-    ended.run(main)
+    clean_exit.run(main)

@@ -22,13 +22,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
-import ended
+import clean_exit
 import hold_resume
 import psycopg
 import typer
-from hold_stage import Checks, Maker, dropping, move, stage
+from hold_setup import Checks, Maker, dropping, move, stage
 from hold_states import LATER_S, POOL, STATES, TABLES, Outcome, Scene, observe
-from proxy_bed import Server
+from postgres_servers import Server
 from proxy_peers import PGBOUNCER, TUNED, Flightmode, HAProxy, Peer, PgBouncer
 from rich.console import Console
 from rich.table import Table
@@ -188,4 +188,4 @@ def _table(fault: str, rows: dict[str, Row]) -> Table:
 
 
 if __name__ == "__main__":
-    ended.run(main)
+    clean_exit.run(main)

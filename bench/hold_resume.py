@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import psycopg
-from hold_stage import Maker, move, stage
+from hold_setup import Maker, move, stage
 from hold_states import Scene
-from proxy_bed import Server
+from postgres_servers import Server
 from proxy_load import quantile
 from proxy_peers import Peer
 from rich.table import Table

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import psycopg
-from proxy_bed import HOST
+from postgres_servers import HOST
 
 LATER_S = 1.0
 """When, after the fault, the clients act that were doing nothing."""

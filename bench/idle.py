@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
-import ended
+import clean_exit
 import psutil
 import typer
 from rich.console import Console
@@ -87,4 +87,4 @@ def _spent(process: psutil.Process) -> Spent:
 
 
 if __name__ == "__main__":
-    ended.run(main)
+    clean_exit.run(main)

@@ -12,10 +12,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-import ended
+import clean_exit
 import proxy_load as load
+from postgres_servers import BIN, HOST, give
 from proxy import BLOCK, stage
-from proxy_bed import BIN, HOST, give
 from proxy_peers import Flightmode, Front, flightmode_binary
 
 MODES = ("simple", "extended", "prepared")
@@ -72,4 +72,4 @@ def _count(front: Front, counting: Path, *how: str) -> int:
 
 
 if __name__ == "__main__":
-    ended.run(main)
+    clean_exit.run(main)

@@ -20,13 +20,13 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Annotated
 
-import ended
+import clean_exit
 import proxy_load as load
 import typer
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from proxy_bed import BIN, Server, give, room
+from postgres_servers import BIN, Server, give, room
 from proxy_peers import PGBOUNCER, Flightmode, Front, Peer, PgBouncer
 from rich.console import Console
 from rich.table import Table
@@ -348,4 +348,4 @@ def _met(goal: Goal | None, numbers: dict[str, list[float]], ratios: list[list[f
 
 
 if __name__ == "__main__":
-    ended.run(main)
+    clean_exit.run(main)

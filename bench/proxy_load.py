@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from proxy_bed import BIN, HOST
+from postgres_servers import BIN, HOST
 from proxy_peers import built
 
 SALT = b"flightmode-bench"

@@ -17,7 +17,7 @@ from typing import Protocol
 
 import psycopg
 from ports import free_port
-from proxy_bed import HOST, eventually, give, server_user
+from postgres_servers import HOST, eventually, give, server_user
 
 ROOT = Path(__file__).resolve().parent.parent
 PGBOUNCER = Path("/usr/sbin/pgbouncer")

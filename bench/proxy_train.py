@@ -15,11 +15,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import proxy_load as load
+from postgres_servers import BIN, HOST
 from proxy import BLOCK, stage
-from proxy_bed import BIN, HOST
 from proxy_peers import Flightmode, Front
 
-SHIPPED = Path(__file__).with_name("shipped.py")
+SHIPPED = Path(__file__).with_name("installed_proxy.py")
 CLIENTS = (1, 8, 64)
 
 

@@ -25,11 +25,11 @@ from chaos.history import History, Recorder, load
 from chaos.lab import KIND, ChaosLab, tear_down
 from chaos.last_backup import restored
 from chaos.nemeses import BY_NAME, Nemesis
-from chaos.nemeses.scene import STORAGE
+from chaos.nemeses.nemesis import STORAGE
+from chaos.no_apt import none_to_look_for
 from chaos.report import story, table, told
 from chaos.run import TIMING, Run, Stage
 from chaos.schedule import rounds
-from chaos.updates import none_to_look_for
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import APP, NODES

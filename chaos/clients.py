@@ -18,7 +18,7 @@ from typing import Any, Self, cast
 import psycopg
 
 from chaos.history import Final, Recorder, Txn, Way
-from chaos.work import (
+from chaos.transactions import (
     ACCOUNTS,
     BALANCE,
     ROLLED_BACK,

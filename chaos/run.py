@@ -13,8 +13,8 @@ import aiohttp
 from chaos.clients import Clients
 from chaos.history import Done, Recorder, Round, StateSeen, Way
 from chaos.lab import ChaosLab
-from chaos.nemeses.scene import Scene
-from chaos.reviving import start_what_died
+from chaos.nemeses.nemesis import Scene
+from chaos.restart_dead import start_what_died
 from chaos.schedule import Plan, Strike, commits_go_on, takes_hosts
 from chaos.storage import Storage
 from flightmode.agent.clock import Clock

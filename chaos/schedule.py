@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import count
 
-from chaos.nemeses.scene import STORAGE, Nemesis
+from chaos.nemeses.nemesis import STORAGE, Nemesis
 
 TWO = 0.35
 """How many rounds have two faults."""

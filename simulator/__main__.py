@@ -9,10 +9,10 @@ from pathlib import Path
 
 import flightmode
 import simulator
-from simulator import cases, mutants, reseeding
+from simulator import mutants, regression_plans, reseed
+from simulator.fast_dataclasses import thaw
 from simulator.run import Plan, Result, plan_of, run
 from simulator.shrink import shrunk
-from simulator.thaw import thaw
 
 _WHAT = "run the planted bugs; or find those again whose plan has lost them"
 
@@ -24,9 +24,9 @@ def main() -> int:
     if options.what == "mutants":
         return mutants.main(options.only, known=options.known)
     if options.what == "reseed":
-        return reseeding.main()
+        return reseed.main()
     if options.plan is not None:
-        return _one(cases.load(options.plan), options)
+        return _one(regression_plans.load(options.plan), options)
     if options.seed is not None:
         return _one(plan_of(options.seed, slow=options.slow), options)
     return _many(options)
@@ -93,7 +93,7 @@ def _describe(plan: Plan) -> None:
 def _kept(result: Result) -> Path:
     broken = result.violations[0]
     name = f"{broken.invariant.lower()}-{result.plan.seed}"
-    return cases.save(result.plan, name, f"{broken.invariant}: {broken.what}")
+    return regression_plans.save(result.plan, name, f"{broken.invariant}: {broken.what}")
 
 
 def _report(result: Result) -> None:
@@ -131,8 +131,8 @@ class _Tally:
 
 def _plans(options: argparse.Namespace) -> Iterator[tuple[str, str, Plan]]:
     """What has failed once comes first, for ever."""
-    for path in cases.kept():
-        yield path.stem, f"--plan {path}", cases.load(path)
+    for path in regression_plans.kept():
+        yield path.stem, f"--plan {path}", regression_plans.load(path)
     slow = " --slow" if options.slow else ""
     for seed in range(options.begin, options.begin + options.seeds):
         yield f"seed {seed}", f"--seed {seed}{slow}", plan_of(seed, slow=options.slow)

@@ -25,13 +25,13 @@ from flightmode.api.routes.status import ClusterStatus, status_of
 from flightmode.model.cluster import RequestKind
 from flightmode.model.contact import STALE_S
 from flightmode.preflight.shortfalls import Unseen
+from simulator.conditions import Weather
 from simulator.fault import Fault
-from simulator.faults import Faults
+from simulator.fault_plan import Faults
 from simulator.history import Acknowledged, History
 from simulator.loop import VirtualLoop
 from simulator.run import _quiet
-from simulator.single import LASTS_S, single
-from simulator.weather import Weather
+from simulator.single_fault import LASTS_S, single
 from simulator.world import APP, DATABASES, NODES, POLICY, World
 
 _LOOK_S = 2.0

@@ -10,8 +10,8 @@ from random import Random
 
 from simulator.history import Acknowledged, History, Seen
 from simulator.network import Network
-from simulator.patience import Patience
 from simulator.postgres import SimServer
+from simulator.timeouts import Patience
 
 _PATIENCE_S = 2.0
 _REFUSED_S = 2.0

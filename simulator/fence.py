@@ -7,8 +7,8 @@ from typing import TypeVar
 from flightmode.errors import FenceUnreachable
 from flightmode.fence.port import Fenced, FenceEvent, FenceReport, StartRequest
 from flightmode.model.server import FenceView, Role
-from simulator.answers import Fate
 from simulator.host import Host
+from simulator.late_answers import Fate
 from simulator.memory.fence import MemoryFence
 from simulator.postgres import SimServer
 from simulator.processes import PRIMARY, STARTING

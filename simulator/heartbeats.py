@@ -10,11 +10,11 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from flightmode.heartbeat.ears import Channel
+from flightmode.heartbeat.last_heard import Channel
 from flightmode.model.lease import Leased
+from simulator.heartbeat_port import BEAT_S, SimPulse
 from simulator.network import Network, Stream
 from simulator.node import SimNode
-from simulator.pulse import BEAT_S, SimPulse
 
 Arrive = Callable[[str, str, Any], None]
 

@@ -15,15 +15,15 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from simulator.planted import MUTANTS, Mutant
-from simulator.planted_calm import BY_PLAN_OF_CALM, CALM
-from simulator.planted_fast import BY_PLAN, FAST
-from simulator.planted_given import BY_PLAN as GIVEN_BY_PLAN
-from simulator.planted_given import GIVEN
+from simulator.planted_fast_path import BY_PLAN, FAST
 from simulator.planted_guards import BY_PLAN_OF_GUARDS, GUARDS
+from simulator.planted_handover import BY_PLAN as GIVEN_BY_PLAN
+from simulator.planted_handover import GIVEN
+from simulator.planted_healthy_cluster import BY_PLAN_OF_CALM, CALM
+from simulator.planted_lost_answers import BY_PLAN_OF_UNHEARD, UNHEARD
 from simulator.planted_majority import BY_PLAN_OF_MAJORITY, MAJORITY
-from simulator.planted_people import BY_PEOPLE, PEOPLE
-from simulator.planted_return import RETURN
-from simulator.planted_unheard import BY_PLAN_OF_UNHEARD, UNHEARD
+from simulator.planted_operators import BY_PEOPLE, PEOPLE
+from simulator.planted_rejoin import RETURN
 
 ROOT = Path(__file__).parents[1]
 SEEDS = 400
@@ -135,7 +135,7 @@ def _seeds(mutant: Mutant, *, known: bool) -> list[str]:
     if not known:
         return ["--seeds", str(SEEDS)]
     if mutant.name in BY_KEPT:
-        return ["--plan", f"simulator/kept/{BY_KEPT[mutant.name]}.json"]
+        return ["--plan", f"simulator/regressions/{BY_KEPT[mutant.name]}.json"]
     seed = BY_SEED.get(mutant.name)
     return ["--seeds", "0"] if seed is None else ["--seed", str(seed), "--slow"]
 

@@ -6,22 +6,22 @@ from dataclasses import replace
 from random import Random
 
 from flightmode.agent.act import Done
-from flightmode.agent.hands import Hands
 from flightmode.agent.journal import Silence
 from flightmode.agent.loop import Agent
 from flightmode.agent.observe import Identity
-from flightmode.decide.words import in_words
+from flightmode.agent.ports import Hands
+from flightmode.decide.describe import in_words
 from flightmode.model.decision import Decision
 from flightmode.model.member import Node, NodeKind
 from flightmode.model.policy import Policy
 from flightmode.model.view import View
 from simulator.fence import FenceProcess, SimFence
-from simulator.hand import SimPostgres
+from simulator.heartbeat_port import SimPulse
 from simulator.history import Began, Broke, Extended, History, Stood
 from simulator.host import Host
 from simulator.loop import VirtualLoop
 from simulator.postgres import SimServer
-from simulator.pulse import SimPulse
+from simulator.postgres_port import SimPostgres
 from simulator.store import Etcd, SimPlacing, SimStore
 
 CLUSTER = "sim"

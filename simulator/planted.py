@@ -177,7 +177,7 @@ MUTANTS = (
         "a doubt is forgotten by the leader",
         (
             (
-                "decide/leading.py",
+                "decide/leader.py",
                 "    if view.store.in_doubt is not None:\n",
                 "    if view.now_s < 0:\n",
             ),
@@ -237,7 +237,7 @@ MUTANTS = (
         "clients see what crash recovery brought back",
         (
             (
-                "decide/leading.py",
+                "decide/leader.py",
                 '    if solo_confirmed(view):\n        return answer(view, "leading: admit"',
                 '    if view.now_s > 0:\n        return answer(view, "leading: admit"',
             ),
@@ -247,7 +247,7 @@ MUTANTS = (
         "Postgres starts although its handover is offered",
         (
             (
-                "decide/leading.py",
+                "decide/leader.py",
                 "    if state.handover is not None:\n        # Also of a",
                 "    if state.handover is not None and view.now_s < 0:\n        # Also of a",
             ),
@@ -339,7 +339,7 @@ MUTANTS = (
     ),
     Mutant(
         "a primary goes on beside another leader",
-        (("decide/following.py", "    if _plays_primary(view):\n", "    if view.now_s < 0:\n"),),
+        (("decide/follower.py", "    if _plays_primary(view):\n", "    if view.now_s < 0:\n"),),
     ),
     Mutant(
         "a promotion that was cut in two goes on as a primary",
@@ -380,7 +380,7 @@ MUTANTS = (
         "an offered handover is waited for without end",
         (
             (
-                "decide/leading.py",
+                "decide/leader.py",
                 "    if waited_s < view.policy.handover_patience_s:\n",
                 "    if waited_s >= 0:\n",
             ),
@@ -425,7 +425,7 @@ MUTANTS = (
                 "    return True\n",
             ),
             (
-                "decide/leading.py",
+                "decide/leader.py",
                 "        return replace(decision, actions=(*told, renew(view), *others))\n",
                 "        return replace(decision, actions=(*decision.actions, renew(view)))\n",
             ),
@@ -435,7 +435,7 @@ MUTANTS = (
         "a crashed primary is started as a standby's copy would be",
         (
             (
-                "decide/leading.py",
+                "decide/leader.py",
                 "    role = Role.PRIMARY if data.was_primary else Role.STANDBY\n",
                 "    role = Role.STANDBY\n",
             ),
@@ -455,7 +455,7 @@ MUTANTS = (
         "clients come in before commits are proven to wait",
         (
             (
-                "decide/leading.py",
+                "decide/leader.py",
                 "sync_names == state.sync and view.server.sync_since is not None\n",
                 "sync_names == state.sync\n",
             ),

@@ -119,7 +119,7 @@ GUARDS = (
         "a hung primary is ended whoever could serve",
         (
             (
-                "decide/hanging.py",
+                "decide/hung_primary.py",
                 "(_times_alone(view) if successor is None else 1)",
                 "1",
             ),
@@ -129,7 +129,7 @@ GUARDS = (
         "who is alone is ended for a disk that stalls",
         (
             (
-                "decide/hanging.py",
+                "decide/hung_primary.py",
                 "    hangs_s = _deaf_s(view) if successor is None else _useless_s(view)\n",
                 "    hangs_s = _useless_s(view)\n",
             ),

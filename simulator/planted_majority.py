@@ -26,7 +26,7 @@ MAJORITY = (
         "a leader without its fence never hands over",
         (
             (
-                "decide/leading.py",
+                "decide/leader.py",
                 "        return _offer(view, successor)\n    back = unused(view)",
                 "        pass\n    back = unused(view)",
             ),
@@ -40,7 +40,7 @@ MAJORITY = (
         "a standby that somebody has pointed elsewhere stays there",
         (
             (
-                "decide/following.py",
+                "decide/follower.py",
                 "    if view.server.following != state.leader:\n        follow = ",
                 "    if view.server.following is None:\n        follow = ",
             ),
@@ -50,7 +50,7 @@ MAJORITY = (
         "only the agent that stopped Postgres for a restart starts it again",
         (
             (
-                "decide/remember.py",
+                "decide/update_memory.py",
                 "        return _taken_over(view, memory)\n",
                 "        return memory\n",
             ),
@@ -58,13 +58,19 @@ MAJORITY = (
     ),
     Mutant(
         "only the agent that saw it knows that the fence ended Postgres",
-        (("decide/remember.py", "    elif gone and fenced and ", "    elif view.now_s < 0 and "),),
+        (
+            (
+                "decide/update_memory.py",
+                "    elif gone and fenced and ",
+                "    elif view.now_s < 0 and ",
+            ),
+        ),
     ),
     Mutant(
         "a term stays with who can't start Postgres",
         (
             (
-                "decide/leading.py",
+                "decide/leader.py",
                 "    back = unused(view) if _stuck(view) else None\n",
                 "    back = None\n",
             ),
@@ -74,7 +80,7 @@ MAJORITY = (
         "a start that hangs is waited for after two crashes",
         (
             (
-                "decide/leading.py",
+                "decide/leader.py",
                 "    replaced = state_of(view).pause is None\n",
                 "    replaced = state_of(view).pause is None and not crashes_go_round(view)\n",
             ),

@@ -10,6 +10,7 @@ from random import Random
 from flightmode.errors import FenceRefused
 from flightmode.fence.port import StartRequest
 from flightmode.model.lsn import NOWHERE, Lsn
+from simulator.conditions import Weather
 from simulator.history import Discarded
 from simulator.host import Host
 from simulator.network import Network
@@ -17,7 +18,6 @@ from simulator.processes import DOWN, ORPHANED, PRIMARY, STANDBY, STARTING, STOP
 from simulator.replication import Streaming
 from simulator.sessions import Sessions
 from simulator.wal import Data
-from simulator.weather import Weather
 
 _CHECKPOINT_EVERY_S = 20.0
 

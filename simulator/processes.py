@@ -4,11 +4,11 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from simulator.answers import Answers
+from simulator.conditions import Weather
 from simulator.host import Host
+from simulator.late_answers import Answers
 from simulator.network import Network
 from simulator.wal import Data
-from simulator.weather import Weather
 
 DOWN, STARTING, STANDBY, PRIMARY, STOPPING = "down", "starting", "standby", "primary", "stopping"
 ORPHANED = "orphaned"

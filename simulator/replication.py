@@ -11,12 +11,12 @@ from random import Random
 
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.timeline import History
+from simulator.conditions import Weather
 from simulator.history import SentNoMore
 from simulator.host import Host
 from simulator.network import Network, Stream
 from simulator.processes import PRIMARY, STANDBY, Processes, counts
 from simulator.wal import BEGIN, Record, Wal
-from simulator.weather import Weather
 
 TIMEOUT_S = 4.0
 _BATCH_S = 0.05

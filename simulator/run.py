@@ -11,16 +11,17 @@ import structlog
 
 from flightmode.model.cluster import Mode, RequestKind
 from flightmode.model.policy import Policy
-from simulator import checkers, rarities, schedule, weather
+from simulator import checkers, rare_faults, schedule
+from simulator import conditions as weather
 from simulator.checkers import Violation
+from simulator.conditions import Weather
 from simulator.fault import Fault
-from simulator.faults import Faults
+from simulator.fault_plan import Faults
 from simulator.history import UNTOLD, Calm, Healed, History, Standing, Struck
 from simulator.host import WALL_S
 from simulator.loop import VirtualLoop
-from simulator.single import ELECTION_S, LASTS_S, single
-from simulator.unheard import unheard
-from simulator.weather import Weather
+from simulator.lost_answer_faults import unheard
+from simulator.single_fault import ELECTION_S, LASTS_S, single
 from simulator.world import POLICY, THREE, World
 
 _UP_S = 15.0
@@ -102,8 +103,8 @@ def plan_of(seed: int, *, slow: bool = False) -> Plan:
     three = Random(f"{seed} third").random() < _THREE
     swapped = schedule.exchanged(Random(f"{seed} exchanged"), _UP_S, until_s) if three else ()
     struck = schedule.struck(Random(f"{seed} blow"), _UP_S, until_s)
-    rare = rarities.rarely(Random(f"{seed} rare"), _UP_S, until_s)
-    set_by_others = rarities.meddled(Random(f"{seed} meddled"), _UP_S, until_s)
+    rare = rare_faults.rarely(Random(f"{seed} rare"), _UP_S, until_s)
+    set_by_others = rare_faults.meddled(Random(f"{seed} meddled"), _UP_S, until_s)
     lost = unheard(Random(f"{seed} unheard"), _UP_S, until_s)
     kind, faults = weather.drawn(dice), schedule.drawn(dice, begin_s, until_s)
     bad = Random(f"{seed} bad")
@@ -113,7 +114,7 @@ def plan_of(seed: int, *, slow: bool = False) -> Plan:
     backups = Random(f"{seed} backups")
     keeps = backups.random() < _BACKUPS
     kind = replace(kind, backups_away=backups.choice((0.0, 0.0, 0.5)))
-    lacking = rarities.lacking(backups, _UP_S, until_s) if keeps else ()
+    lacking = rare_faults.lacking(backups, _UP_S, until_s) if keeps else ()
     faults = (
         *faults,
         *muffled,

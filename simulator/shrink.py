@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import fields, replace
 from typing import TypeVar
 
+from simulator.conditions import fair
 from simulator.fault import Fault
 from simulator.run import Plan, run
-from simulator.weather import fair
 
 T = TypeVar("T")
 _RUNS = 300

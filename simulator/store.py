@@ -13,13 +13,13 @@ from random import Random
 from typing import Any, TypeVar
 
 from flightmode.errors import StoreUnknown
-from flightmode.model.placement import Placement
+from flightmode.model.etcd_placement import Placement
 from flightmode.store.port import Change, Compare, Op, Snapshot, Txn
 from simulator.host import Host
 from simulator.loop import VirtualLoop
 from simulator.memory.store import MemoryCluster, MemoryStore
 from simulator.network import Network
-from simulator.patience import Patience
+from simulator.timeouts import Patience
 
 DEADLINE_S = 1.0
 _KEPT_REVISIONS = 30

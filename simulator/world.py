@@ -12,9 +12,8 @@ from flightmode.model.policy import Policy
 from flightmode.proxy.topology import Outlook, news_of
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Op, Put, Txn
-from simulator.answers import Answers
-from simulator.beside import Beside
 from simulator.clients import Client
+from simulator.conditions import Weather
 from simulator.fence import FenceProcess
 from simulator.heartbeats import Heartbeats
 from simulator.history import (
@@ -36,14 +35,15 @@ from simulator.history import (
     Unanswered,
 )
 from simulator.host import WALL_S, Host
+from simulator.late_answers import Answers
 from simulator.loop import VirtualLoop
 from simulator.memory.store import MemoryCluster
 from simulator.network import Network
 from simulator.node import CLUSTER, SimNode
 from simulator.postgres import SimServer
 from simulator.processes import PRIMARY
+from simulator.stale_primaries import Beside
 from simulator.store import Etcd, SimStore
-from simulator.weather import Weather
 
 DATABASES = ("ams", "fra")
 NODES = (*DATABASES, "wit")

@@ -1,6 +1,6 @@
 """What must be true of a history.  Each checker is pure: a history in, violations out."""
 
-from chaos.checkers import backups, healing, lists, money, rows, servers, switching, terms
+from chaos.checkers import backups, lists, money, recovery, rows, servers, switchover, terms
 from chaos.checkers.violation import Violation
 from chaos.history import History
 
@@ -12,8 +12,8 @@ CHECKERS = (
     lists.no_cycle,
     money.check,
     terms.check,
-    healing.check,
-    switching.check,
+    recovery.check,
+    switchover.check,
     backups.check,
 )
 

@@ -20,10 +20,10 @@ import typer
 
 from chaos import disks
 from chaos.defects.causes import ALL, Defect
-from chaos.defects.ward import Ward
+from chaos.defects.cluster import Ward
 from chaos.lab import KIND, ChaosLab, tear_down
-from chaos.reviving import start_what_died
-from chaos.updates import none_to_look_for
+from chaos.no_apt import none_to_look_for
+from chaos.restart_dead import start_what_died
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import APP, NODES
 from flightmode.demo.lab.namespaces import NamespaceLab

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from chaos.defects.ward import Ward
+from chaos.defects.cluster import Ward
 from flightmode.demo.cluster.names import APP
 
 Act = Callable[[Ward], Awaitable[Any]]

@@ -3,7 +3,7 @@
 from types import MappingProxyType
 
 from chaos.nemeses import backups, disk, machines, network, people, processes, store
-from chaos.nemeses.scene import Nemesis
+from chaos.nemeses.nemesis import Nemesis
 
 BY_NAME = MappingProxyType(
     {

@@ -3,7 +3,7 @@
 import asyncio
 import signal
 
-from chaos.nemeses.scene import STORAGE, Nemesis, Scene, nothing
+from chaos.nemeses.nemesis import STORAGE, Nemesis, Scene, nothing
 from chaos.storage import HOST
 from flightmode.demo.lab.kill import send
 

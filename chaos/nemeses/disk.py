@@ -2,7 +2,7 @@
 
 import asyncio
 
-from chaos.nemeses.scene import ANY, PRIMARY, STANDBY, WITNESS_ROLE, Nemesis, Scene
+from chaos.nemeses.nemesis import ANY, PRIMARY, STANDBY, WITNESS_ROLE, Nemesis, Scene
 
 _ELSEWHERE = (STANDBY, WITNESS_ROLE)
 

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from chaos.nemeses.scene import ALL, ANY, Nemesis, Scene
+from chaos.nemeses.nemesis import ALL, ANY, Nemesis, Scene
 from flightmode.demo.cluster.names import NODES
 
 _JUMPS_S = (-86400.0, -60.0, -3.0, -0.7, 0.7, 3.0, 60.0, 86400.0)

@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import suppress
 
-from chaos.nemeses.scene import ANY, DATABASE, PRIMARY, Nemesis, Scene
+from chaos.nemeses.nemesis import ANY, DATABASE, PRIMARY, Nemesis, Scene
 from flightmode.demo.cluster.names import APP, WITNESS
 
 

@@ -2,7 +2,7 @@
 
 import aiohttp
 
-from chaos.nemeses.scene import PRIMARY, Nemesis, Scene, nothing
+from chaos.nemeses.nemesis import PRIMARY, Nemesis, Scene, nothing
 from flightmode.demo.cluster.api_client import ask_for_switchover
 from flightmode.errors import RehearsalFailed
 

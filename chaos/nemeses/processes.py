@@ -6,7 +6,7 @@ import signal
 
 import psutil
 
-from chaos.nemeses.scene import ANY, DATABASE, PRIMARY, STANDBY, Nemesis, Scene, nothing
+from chaos.nemeses.nemesis import ANY, DATABASE, PRIMARY, STANDBY, Nemesis, Scene, nothing
 from flightmode.demo.cluster.names import APP
 from flightmode.demo.lab.kill import send, started_ticks
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import aiohttp
 
-from chaos.nemeses.scene import ALL, ANY, Nemesis, Scene, nothing
+from chaos.nemeses.nemesis import ALL, ANY, Nemesis, Scene, nothing
 from flightmode.config import etcd_endpoints
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import NODES

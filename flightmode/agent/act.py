@@ -11,10 +11,10 @@ from typing import assert_never
 
 import structlog
 
-from flightmode.agent.hands import Hands
 from flightmode.agent.job import JobRunner
 from flightmode.agent.lease import LeaseBook
-from flightmode.agent.stopping import stop_postgres
+from flightmode.agent.planned_stop import stop_postgres
+from flightmode.agent.ports import Hands
 from flightmode.errors import AgentError, FenceError, FlightmodeError
 from flightmode.fence.port import Fence, StartRequest
 from flightmode.model import action as verbs

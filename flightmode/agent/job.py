@@ -10,8 +10,8 @@ from typing import Any
 
 import structlog
 
-from flightmode.agent.bell import Bell
 from flightmode.agent.clock import Clock
+from flightmode.agent.wakeup import Bell
 from flightmode.errors import AgentError, FlightmodeError
 from flightmode.model.view import Job, JobResult
 

@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from flightmode.agent.abridged import Abridged
 from flightmode.agent.act import Done
-from flightmode.decide.words import is_routine
+from flightmode.agent.journal_history import Abridged
+from flightmode.decide.describe import is_routine
 from flightmode.model.decision import Decision
 from flightmode.model.view import View
 

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 import structlog
 
 from flightmode.agent.clock import Clock
-from flightmode.agent.steady import Steadiness
+from flightmode.agent.freeze_detector import Steadiness
 from flightmode.decide.lease import leased_until_s, promised_for_s, promises, whom_to_ask
 from flightmode.errors import FenceError, FenceRefused
 from flightmode.fence.port import Fence

@@ -8,21 +8,21 @@ from functools import partial
 import structlog
 
 from flightmode.agent.act import Done, Executor
-from flightmode.agent.aside import keep_up
-from flightmode.agent.bell import Bell
-from flightmode.agent.hands import Hands
+from flightmode.agent.background import keep_up
+from flightmode.agent.etcd_placement import keep_placed
 from flightmode.agent.job import JobRunner
 from flightmode.agent.journal import Journal
 from flightmode.agent.lease import LeaseBook
 from flightmode.agent.observe import Identity, Observer
-from flightmode.agent.placing import keep_placed
-from flightmode.agent.probing import Prober
+from flightmode.agent.ports import Hands
+from flightmode.agent.probe import Prober
+from flightmode.agent.wakeup import Bell
 from flightmode.decide import decide
-from flightmode.decide.answer import SOON_S
-from flightmode.decide.namesake import namesake
-from flightmode.decide.publishing import says_more
+from flightmode.decide.builders import SOON_S
+from flightmode.decide.duplicate_name import namesake
+from flightmode.decide.member_record import says_more
 from flightmode.decide.quorum import wants_probe
-from flightmode.decide.remember import refresh
+from flightmode.decide.update_memory import refresh
 from flightmode.errors import FenceError, StoreError
 from flightmode.fence.port import Exited, FenceEvent, TreeEmpty
 from flightmode.model.action import Promote, Publish

@@ -5,16 +5,16 @@ from dataclasses import dataclass
 
 import structlog
 
-from flightmode.agent.hands import Hands
 from flightmode.agent.job import JobRunner
 from flightmode.agent.lease import LeaseBook
-from flightmode.agent.probing import Prober
+from flightmode.agent.ports import Hands
+from flightmode.agent.probe import Prober
 from flightmode.errors import FenceError
+from flightmode.model.etcd_space import NOT_MEASURED
 from flightmode.model.heartbeat import Listening
 from flightmode.model.member import Node
 from flightmode.model.memory import Memory
 from flightmode.model.policy import Policy
-from flightmode.model.room import NOT_MEASURED
 from flightmode.model.server import FenceView, Run, Server
 from flightmode.model.survey import NOT_SURVEYED
 from flightmode.model.view import StoreView, View

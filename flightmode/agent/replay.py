@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from flightmode.agent.abridged import Abridged
 from flightmode.agent.journal import Record
+from flightmode.agent.journal_history import Abridged
 from flightmode.decide import decide
 from flightmode.model.action import Action, FencePostgres, FinishRequest, Publish
 from flightmode.model.decision import Decision

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from flightmode.alert.reach import Trouble
 from flightmode.alert.signal import LOUDNESS, Level, Signal
+from flightmode.alert.unreachable_people import Trouble
 
 CALM_S: Final = 60.0
 """How long a signal must stay away before its alert is cleared."""
@@ -105,7 +105,7 @@ class Book:
     term: int = 0
     """The newest term that has been looked at: a failover is news once."""
     joined: tuple[str, ...] = ()
-    """What nodes have said alone and is in here: see `alone.py`."""
+    """What nodes have said alone and is in here: see `offline.py`."""
     looked_wall_s: float = 0.0
     """When the cluster was last looked at while there were alerts."""
     troubles: tuple[Trouble, ...] = ()

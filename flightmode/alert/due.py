@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from flightmode.alert.book import Alert, Book
-from flightmode.alert.reach import CODE as UNREACHED
-from flightmode.alert.reach import deaf
 from flightmode.alert.signal import Level
+from flightmode.alert.unreachable_people import CODE as UNREACHED
+from flightmode.alert.unreachable_people import deaf
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from flightmode.alert.signal import Level, Signal
 from flightmode.alert.texts import duration
 from flightmode.errors import DiskFillsSoon, ServiceSilent, StewardSilent
 from flightmode.preflight.flight import DISK_SPARE_S, Dependencies
-from flightmode.preflight.readings import Readings
+from flightmode.preflight.machine_load import Readings
 
 _NOTHING: Final = "Your customers notice nothing."
 SILENT_S: Final = 1800.0

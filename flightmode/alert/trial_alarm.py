@@ -6,8 +6,8 @@ from types import MappingProxyType
 from typing import Final
 
 from flightmode.alert.book import Alert, Book, with_alert
+from flightmode.alert.requests import ReachTest
 from flightmode.alert.signal import Level, Signal
-from flightmode.alert.wishes import ReachTest
 from flightmode.errors import ReachTested
 
 CODE: Final = ReachTested.code

@@ -54,7 +54,7 @@ from flightmode.model.cluster import Request, RequestKind
 from flightmode.model.view import View
 from flightmode.store import codec
 from flightmode.store.port import Store
-from flightmode.store.relay import Records
+from flightmode.store.proxy_reads import Records
 
 __all__ = ["Access", "make_app"]
 

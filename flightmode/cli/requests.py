@@ -2,7 +2,7 @@
 
 import typer
 
-from flightmode.cli.reporting import reporter
+from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out
 from flightmode.errors import NotConfirmed
 from flightmode.operations.clients.api import Cluster

@@ -6,9 +6,9 @@ from typing import Final, Literal
 
 from pydantic import Field
 
+from flightmode.config.patterns import ENDS, LINE
 from flightmode.config.section import Location, Section, seconds
 from flightmode.config.storage import Kind
-from flightmode.config.texts import ENDS, LINE
 
 
 class Backup(Section):

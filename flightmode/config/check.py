@@ -9,10 +9,10 @@ from ipaddress import ip_network
 from typing import Final
 
 from flightmode.config.backup import wrong_in
+from flightmode.config.patterns import NAME
 from flightmode.config.problem import Problem
 from flightmode.config.reserved import RESERVED_PARAMETERS
 from flightmode.config.schema import Config
-from flightmode.config.texts import NAME
 from flightmode.model.member import OPERATOR, NodeKind
 
 Rule = Callable[[Config], Iterable[Problem]]

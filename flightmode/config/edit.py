@@ -7,7 +7,7 @@ import tomlkit
 from tomlkit.items import Table
 
 from flightmode.config.people import Person
-from flightmode.config.provisioning import App
+from flightmode.config.provision import App
 from flightmode.config.schema import NodeSettings
 
 

@@ -16,7 +16,7 @@ _OF_A_NODE = "localhost"
 member talks to nodes only.  (The same rule for clients would shut out etcd's own JSON gateway.)"""
 
 QUOTA_BYTES: Final = 512 << 20
-"""What is there takes a tenth of it; at the quota etcd refuses writes (decide/upkeep.py)."""
+"""What is there takes a tenth of it; at the quota etcd refuses writes (decide/etcd_upkeep.py)."""
 
 
 def etcd_argv(config: Config, node: str, data: Path, tls: Path) -> list[str]:

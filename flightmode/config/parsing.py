@@ -13,10 +13,10 @@ from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
 from flightmode.config.check import problems_of
-from flightmode.config.lines import Path, line_numbers, line_of
+from flightmode.config.describe import allowed, field_at, key_at, keys_at
+from flightmode.config.line_numbers import Path, line_numbers, line_of
 from flightmode.config.problem import Problem
 from flightmode.config.schema import Config
-from flightmode.config.words import allowed, field_at, key_at, keys_at
 from flightmode.errors import ConfigInvalid
 from flightmode.model.printable import printable
 

@@ -2,8 +2,8 @@
 
 from pydantic import Field
 
+from flightmode.config.patterns import CLOCK, DATE, ENDS, LINE, URL, ZONE
 from flightmode.config.section import Section, seconds
-from flightmode.config.texts import CLOCK, DATE, ENDS, LINE, URL, ZONE
 
 
 class Person(Section):

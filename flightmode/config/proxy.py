@@ -4,8 +4,8 @@ from typing import Any, Literal
 
 from pydantic import Field
 
+from flightmode.config.patterns import HBA_FROM, LINE, LISTEN, TEXT, Line, SettingName, Text
 from flightmode.config.section import Location, Section, seconds
-from flightmode.config.texts import HBA_FROM, LINE, LISTEN, TEXT, Line, SettingName, Text
 
 PoolMode = Literal["transaction", "session", "statement"]
 

@@ -11,8 +11,8 @@ from pydantic import BaseModel
 from pydantic.fields import FieldInfo
 from pydantic_core import PydanticUndefined
 
+from flightmode.config.describe import allowed, plain_type, section_of
 from flightmode.config.schema import Config
-from flightmode.config.words import allowed, plain_type, section_of
 
 _WIDTH = 98
 _EXAMPLES: Mapping[str, str] = {

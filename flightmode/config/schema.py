@@ -2,7 +2,7 @@
 
 The reference page, the commented sample and the error messages are all made from
 these classes; a setting is described here and nowhere else ([backup], [provision] and [proxy]: in
-backup.py, provisioning.py and proxy.py).
+backup.py, provision.py and proxy.py).
 """
 
 from pathlib import Path
@@ -11,11 +11,11 @@ from typing import Literal
 from pydantic import Field
 
 from flightmode.config.backup import Backup
+from flightmode.config.patterns import ADDRESS, HBA_FROM, HBA_NAMES, NAME, SYSTEM_USER
 from flightmode.config.people import Alerts, Dependency, Person
-from flightmode.config.provisioning import Provision
+from flightmode.config.provision import Provision
 from flightmode.config.proxy import Proxy
 from flightmode.config.section import Location, Section, seconds
-from flightmode.config.texts import ADDRESS, HBA_FROM, HBA_NAMES, NAME, SYSTEM_USER
 from flightmode.model.contact import API_PORT, TLS_DIRECTORY
 from flightmode.model.member import NodeKind
 from flightmode.model.policy import Policy

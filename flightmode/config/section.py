@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationInfo
 
-from flightmode.config.texts import LINE
+from flightmode.config.patterns import LINE
 
 
 def _under_base(path: Path, info: ValidationInfo) -> Path:

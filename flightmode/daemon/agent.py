@@ -13,12 +13,12 @@ import structlog
 
 from flightmode import __version__
 from flightmode.agent.clock import Clock, SystemClock
-from flightmode.agent.hands import Hands
+from flightmode.agent.etcd_upkeep import Keeper
 from flightmode.agent.journal import FileJournal
 from flightmode.agent.loop import Agent
 from flightmode.agent.observe import Identity
-from flightmode.agent.surveying import Surveyor
-from flightmode.agent.upkeep import Keeper
+from flightmode.agent.ports import Hands
+from flightmode.agent.survey import Surveyor
 from flightmode.api.server.socket import bind
 from flightmode.config import Config, etcd_endpoints, locations_of, policy_of
 from flightmode.config.derive import Locations, nodes_of

@@ -12,7 +12,7 @@ import structlog
 from flightmode.agent.clock import SystemClock
 from flightmode.alert.due import Plan
 from flightmode.alert.links import LASTS_S, PATH, Link, signed
-from flightmode.alert.wishes import COPY, DUTY
+from flightmode.alert.requests import COPY, DUTY
 from flightmode.config import locations_of
 from flightmode.config.derive import api_url
 from flightmode.errors import AddressWrong, FileMissing
@@ -20,10 +20,10 @@ from flightmode.notify.addresses import HEARTBEAT_SECRET, channel, people_secret
 from flightmode.notify.port import Channel
 from flightmode.notify.tokens import tokens_of
 from flightmode.pki import read_secret
-from flightmode.pki.contexts import hasty_context
 from flightmode.pki.files import private_text
+from flightmode.pki.tls_contexts import hasty_context
 from flightmode.preflight.flight import Token
-from flightmode.preflight.gathered import Expected
+from flightmode.preflight.flight_facts import Expected
 from flightmode.steward.alerts import outside_heartbeat, weekly_report
 from flightmode.steward.alerts.deliver import Delivery
 from flightmode.steward.alerts.evaluate import Alerting

@@ -28,12 +28,12 @@ from flightmode.errors import FlightmodeError, PortTaken, ProxySettingsWrong
 from flightmode.pki import client_context, ends_wall_s, read_secret
 from flightmode.pki.files import check_private, make_directory, write_private
 from flightmode.proxy.client_reports import Complaint, complain, told
+from flightmode.proxy.cluster_watch import Watcher
 from flightmode.proxy.log_limit import Telling
 from flightmode.proxy.metrics import registry
 from flightmode.proxy.settings import Places, Settings, settings_of
 from flightmode.proxy.takeover import Heir, is_service
 from flightmode.proxy.topology import News
-from flightmode.proxy.watching import Watcher
 
 _log = structlog.get_logger("daemon.proxy")
 

@@ -17,10 +17,10 @@ from flightmode.config import Config, policy_of
 from flightmode.config.derive import record_endpoints
 from flightmode.errors import TakeOverFailed
 from flightmode.pki import client_context
+from flightmode.proxy.cluster_watch import Watcher
 from flightmode.proxy.settings import Places
 from flightmode.proxy.takeover import Giver, Heir, is_trusted, listen, peer_of, tell_systemd
 from flightmode.proxy.topology import News
-from flightmode.proxy.watching import Watcher
 from flightmode.store.etcd import EtcdStore
 
 _log = structlog.get_logger("daemon.proxy_takeover")

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 from flightmode.agent.clock import SystemClock
-from flightmode.agent.stopping import stop_postgres
+from flightmode.agent.planned_stop import stop_postgres
 from flightmode.config import etcd_endpoints, policy_of
 from flightmode.daemon.factories import postgres_config
 from flightmode.errors import NodeUnreachable, RequestUnfinished

@@ -7,7 +7,7 @@ from typing import Final
 
 import structlog
 
-from flightmode.agent.hands import Hands
+from flightmode.agent.ports import Hands
 from flightmode.daemon.agent_lock import Turn
 from flightmode.errors import FlightmodeError, PortTaken
 from flightmode.model.policy import Policy

@@ -18,7 +18,7 @@ from flightmode.errors import FlightmodeError
 from flightmode.machine.debian import DebianMachine
 from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY
 from flightmode.model.member import NodeKind
-from flightmode.pki.contexts import hasty_context
+from flightmode.pki.tls_contexts import hasty_context
 from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.restore.staging import Staging
 from flightmode.postgres.wal.logical_slots import LogicalSlots

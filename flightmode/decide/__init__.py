@@ -11,15 +11,15 @@ docs/invariants.md defines the numbered rules (S1-S11, I1-I10).
 from typing import assert_never
 
 from flightmode.decide.bootstrap import bootstrap
-from flightmode.decide.following import following
+from flightmode.decide.duplicate_name import beside_a_namesake, stand_back
+from flightmode.decide.etcd_outage import isolation
+from flightmode.decide.etcd_restored import stand_still
+from flightmode.decide.follower import following
 from flightmode.decide.invariants import check
-from flightmode.decide.isolation import isolation
-from flightmode.decide.leading import leading
-from flightmode.decide.namesake import beside_a_namesake, stand_back
-from flightmode.decide.publishing import publish
-from flightmode.decide.remember import refresh
+from flightmode.decide.leader import leading
+from flightmode.decide.member_record import publish
 from flightmode.decide.situation import Situation, situation
-from flightmode.decide.superseded import stand_still
+from flightmode.decide.update_memory import refresh
 from flightmode.decide.witness import observing
 from flightmode.model.decision import Decision
 from flightmode.model.view import View

@@ -5,7 +5,7 @@ reports that it has no data. An emptied etcd must never lead to a second cluster
 data (I2, I10).
 """
 
-from flightmode.decide.answer import answer, recently_failed
+from flightmode.decide.builders import answer, recently_failed
 from flightmode.decide.members import fresh
 from flightmode.decide.unusable_data import wrong_data
 from flightmode.model.action import Initdb, SwapState

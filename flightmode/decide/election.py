@@ -8,12 +8,12 @@ term, or another node changed the state first and nothing was lost.
 
 from dataclasses import replace
 
-from flightmode.decide.answer import SOON_S, answer
-from flightmode.decide.namesake import namesake
+from flightmode.decide.builders import SOON_S, answer
+from flightmode.decide.duplicate_name import namesake
+from flightmode.decide.etcd_restored import newer_elsewhere
+from flightmode.decide.host_loss import second_observer, silence_s, suspects
 from flightmode.decide.permission import lease_s, silent_for_s, state_of, swap
 from flightmode.decide.requests import wanted
-from flightmode.decide.superseded import newer_elsewhere
-from flightmode.decide.suspicion import second_observer, silence_s, suspects
 from flightmode.model.action import Detach, FinishRequest, SwapState
 from flightmode.model.cluster import HistoryEntry, Mode, Request, RequestKind
 from flightmode.model.decision import Decision

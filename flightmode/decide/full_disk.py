@@ -7,7 +7,7 @@ On a full disk every INSERT fails, and PostgreSQL may keep running like that. So
 from dataclasses import replace
 from typing import Final
 
-from flightmode.decide.answer import SOON_S, answer
+from flightmode.decide.builders import SOON_S, answer
 from flightmode.decide.permission import state_of
 from flightmode.decide.requests import asked
 from flightmode.decide.successor import successor_of

@@ -7,7 +7,7 @@ actions.
 
 from dataclasses import replace
 
-from flightmode.decide.namesake import holds, namesake
+from flightmode.decide.duplicate_name import holds, namesake
 from flightmode.model.action import (
     ExtendFence,
     LiftFence,

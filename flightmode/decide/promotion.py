@@ -7,7 +7,8 @@ S7).
 
 from dataclasses import replace
 
-from flightmode.decide.answer import SOON_S, answer, while_waiting
+from flightmode.decide.builders import SOON_S, answer, while_waiting
+from flightmode.decide.etcd_restored import outdated
 from flightmode.decide.members import fresh
 from flightmode.decide.permission import (
     confirmed,
@@ -17,7 +18,6 @@ from flightmode.decide.permission import (
     state_of,
     swap,
 )
-from flightmode.decide.superseded import outdated
 from flightmode.model.action import Promote, SetSyncNames, StopPostgres, SwapState
 from flightmode.model.cluster import Mode
 from flightmode.model.decision import Decision

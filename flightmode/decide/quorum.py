@@ -11,7 +11,8 @@ The *holder* in this module is the standby in `state.sync`.
 
 from dataclasses import replace
 
-from flightmode.decide.answer import IDLE_S, SOON_S
+from flightmode.decide.builders import IDLE_S, SOON_S
+from flightmode.decide.host_loss import host_silence_s
 from flightmode.decide.members import fresh
 from flightmode.decide.permission import (
     deadline_s,
@@ -21,7 +22,6 @@ from flightmode.decide.permission import (
     swap,
 )
 from flightmode.decide.successor import successor_of
-from flightmode.decide.suspicion import host_silence_s
 from flightmode.model.action import Action, LiftFence, SetSyncNames
 from flightmode.model.cluster import Mode
 from flightmode.model.member import NO_FENCE

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from flightmode.decide.answer import SOON_S, answer
+from flightmode.decide.builders import SOON_S, answer
 from flightmode.decide.permission import (
     deadline_s,
     fence_actions,

@@ -2,8 +2,8 @@
 
 from enum import Enum, auto
 
-from flightmode.decide.namesake import stands_back
-from flightmode.decide.superseded import superseded
+from flightmode.decide.duplicate_name import stands_back
+from flightmode.decide.etcd_restored import superseded
 from flightmode.model.member import NodeKind
 from flightmode.model.view import View
 

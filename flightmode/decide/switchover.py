@@ -10,8 +10,7 @@ follows. If a step fails, PostgreSQL starts again on the old leader.
 
 from dataclasses import replace
 
-from flightmode.decide.answer import SOON_S, answer
-from flightmode.decide.catching_up import behind, paced
+from flightmode.decide.builders import SOON_S, answer
 from flightmode.decide.members import fresh
 from flightmode.decide.permission import (
     confirmed,
@@ -24,6 +23,7 @@ from flightmode.decide.permission import (
 )
 from flightmode.decide.quorum import alive, step
 from flightmode.decide.requests import asked, planned_stop
+from flightmode.decide.switchover_lag import behind, paced
 from flightmode.model.action import Checkpoint, FinishRequest, Sending, StartPostgres
 from flightmode.model.cluster import HistoryEntry, Mode, Request, RequestKind
 from flightmode.model.decision import Decision

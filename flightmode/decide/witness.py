@@ -1,7 +1,7 @@
 """A witness has no database: it only publishes that it is alive, and observes."""
 
-from flightmode.decide.answer import answer
-from flightmode.decide.suspicion import suspects, until_suspicion_s
+from flightmode.decide.builders import answer
+from flightmode.decide.host_loss import suspects, until_suspicion_s
 from flightmode.model.decision import Decision
 from flightmode.model.view import View
 

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from flightmode.heartbeat.ears import Channel
+from flightmode.heartbeat.last_heard import Channel
 
 MAX_BYTES: Final = 1024
 KEY_MIN: Final = 16

@@ -14,11 +14,11 @@ from typing import Final
 import structlog
 
 from flightmode.heartbeat.datagram import Beat, Gate, decode, encode
-from flightmode.heartbeat.ears import Channel, Ears
-from flightmode.heartbeat.links import STUCK_S, Speaking
+from flightmode.heartbeat.last_heard import Channel, Ears
 from flightmode.heartbeat.mailbox import Mailbox
 from flightmode.heartbeat.port import Leases
 from flightmode.heartbeat.promise import Promises
+from flightmode.heartbeat.tcp_connection import STUCK_S, Speaking
 from flightmode.model.heartbeat import Listening
 from flightmode.model.member import Node, NodeKind
 

@@ -2,7 +2,7 @@
 
 A heartbeat that arrives says that its sender lived a moment ago.  One that does not arrive
 says nothing by itself: it may be the network, a firewall, or our own sleep.  Whoever decides
-by silence asks for more than this (decide/suspicion.py), and no safety rests on it (S3).
+by silence asks for more than this (decide/host_loss.py), and no safety rests on it (S3).
 
 A peer lease is carried beside them and is more than news: its answer is taken only for a
 question of this life of ours that it names by a number nobody can guess, and counts from when

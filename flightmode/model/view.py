@@ -3,12 +3,12 @@
 from dataclasses import dataclass
 
 from flightmode.model.cluster import ClusterState, Request
+from flightmode.model.etcd_space import NOT_MEASURED, StoreRoom
 from flightmode.model.heartbeat import NOT_LISTENING, Listening
 from flightmode.model.lease import Leased
 from flightmode.model.member import Member, MemberSeen, Node
 from flightmode.model.memory import Memory
 from flightmode.model.policy import Policy
-from flightmode.model.room import NOT_MEASURED, StoreRoom
 from flightmode.model.server import NOT_PROBED, FenceView, Probe, Server
 from flightmode.model.survey import NOT_SURVEYED, Survey
 

@@ -3,8 +3,8 @@
 from urllib.parse import parse_qs, unquote, urlsplit
 
 from flightmode.errors import AddressWrong
+from flightmode.notify.apprise_channel import Others
 from flightmode.notify.ntfy import Ntfy
-from flightmode.notify.others import Others
 from flightmode.notify.port import Channel
 from flightmode.notify.pushover import Pushover
 from flightmode.notify.telegram import Telegram

@@ -12,7 +12,7 @@ _LINK: Final = re.compile(r"\[([^\]]+)\]\((\.\./)?([^)#]+)\.md(?:#[^)]*)?\)")
 _MORE_ERRORS: Final = (
     "flightmode.agent.act",
     "flightmode.agent.job",
-    "flightmode.agent.stopping",
+    "flightmode.agent.planned_stop",
     "flightmode.preflight.shortfalls",
 )
 """They are not in `flightmode.errors`, and known once these are loaded."""

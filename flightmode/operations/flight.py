@@ -14,9 +14,9 @@ from flightmode.operations.clients.api import Cluster
 from flightmode.operations.clients.requests import by_operator, freshness
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.people import addresses_of
-from flightmode.pki.standing import ends_wall_s
+from flightmode.pki.validity import ends_wall_s
 from flightmode.preflight.flight import Check, checks
-from flightmode.preflight.gathered import ASKED, Answers, Expected, facts_from
+from flightmode.preflight.flight_facts import ASKED, Answers, Expected, facts_from
 
 _SILENT: Final = re.compile(r"for ([0-9.]+) s")
 _SWITCH_S: Final = 0.3

@@ -10,8 +10,8 @@ from typing import Any, Final
 from flightmode.config import parse
 from flightmode.config.derive import api_url
 from flightmode.config.edit import with_person, without_person
+from flightmode.config.patterns import NAME
 from flightmode.config.people import Person
-from flightmode.config.texts import NAME
 from flightmode.errors import AddressWrong, NodeUnreachable, RequestWrong
 from flightmode.notify.addresses import channel, people_secret
 from flightmode.notify.port import Note

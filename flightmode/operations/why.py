@@ -10,7 +10,7 @@ from typing import Any
 from flightmode.agent.replay import Replayed, records, replay
 from flightmode.api.state.agent import told
 from flightmode.api.state.snapshot import TALES
-from flightmode.decide.words import PUBLISHED, in_words
+from flightmode.decide.describe import PUBLISHED, in_words
 from flightmode.errors import FileMissing, FlightmodeError
 from flightmode.operations.clients.requests import by_operator
 from flightmode.operations.local.cluster_dir import ClusterDir

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from flightmode.pki.authority import BEFORE, Authority, Leaf
-    from flightmode.pki.contexts import client_context, server_context
     from flightmode.pki.files import private_text, write_private, write_public
     from flightmode.pki.passwords import SECRETS, make_secrets, read_secret
-    from flightmode.pki.renewal import RENEWAL
-    from flightmode.pki.standing import Standing, check_certificate, ends_wall_s, keys_of
+    from flightmode.pki.renewal_hint import RENEWAL
+    from flightmode.pki.tls_contexts import client_context, server_context
+    from flightmode.pki.validity import Standing, check_certificate, ends_wall_s, keys_of
 
 __all__ = [
     "BEFORE",
@@ -38,17 +38,17 @@ _FROM: Final = {
     "Authority": "authority",
     "BEFORE": "authority",
     "Leaf": "authority",
-    "RENEWAL": "renewal",
+    "RENEWAL": "renewal_hint",
     "SECRETS": "passwords",
-    "Standing": "standing",
-    "check_certificate": "standing",
-    "client_context": "contexts",
-    "ends_wall_s": "standing",
-    "keys_of": "standing",
+    "Standing": "validity",
+    "check_certificate": "validity",
+    "client_context": "tls_contexts",
+    "ends_wall_s": "validity",
+    "keys_of": "validity",
     "make_secrets": "passwords",
     "private_text": "files",
     "read_secret": "passwords",
-    "server_context": "contexts",
+    "server_context": "tls_contexts",
     "write_private": "files",
     "write_public": "files",
 }

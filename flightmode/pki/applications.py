@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from flightmode.pki.authority import CA_DAYS, Authority
 from flightmode.pki.files import write_public
-from flightmode.pki.standing import APPS, is_the_cluster_s, read_certificate
+from flightmode.pki.validity import APPS, is_the_cluster_s, read_certificate
 
 _STEM: Final = "client"
 _RETIRED: Final = "retired.crl"

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import FileMissing, FileUnsafe, typed
-from flightmode.model.written import decoded
+from flightmode.model.text_file import decoded
 
 APPS: Final = "apps.crt"
 """Beside `ca.crt`: who signs certificates that etcd does not trust, see `applications`."""

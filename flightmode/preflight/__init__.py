@@ -6,7 +6,7 @@ Pure.  `facts_of` in `api/state/findings.py` makes the `Facts` from what a node 
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from flightmode.preflight import nodes, standby, whole
+from flightmode.preflight import cluster, nodes, standby
 from flightmode.preflight.facts import Facts
 from flightmode.preflight.finding import Finding, Level
 
@@ -16,10 +16,10 @@ Need = Callable[[Facts], Iterator[Finding]]
 """One thing that has to be so; what it yields is missing."""
 
 NEEDS: Final[tuple[Need, ...]] = (
-    whole.somebody_serves,
-    whole.etcd_has_votes_to_spare,
-    whole.a_standby_holds_every_commit,
-    whole.failover_is_allowed,
+    cluster.somebody_serves,
+    cluster.etcd_has_votes_to_spare,
+    cluster.a_standby_holds_every_commit,
+    cluster.failover_is_allowed,
     standby.every_standby_follows,
     standby.little_is_left_to_replay,
     standby.libraries_are_there,
@@ -49,10 +49,10 @@ def headline(facts: Facts, findings: tuple[Finding, ...]) -> str:
         return f"{facts.node} can't tell whether your customers are served: etcd does not answer"
     if facts.state is None:
         return "there is no database yet"
-    if whole.perhaps_serving(facts):
+    if cluster.perhaps_serving(facts):
         lost = facts.writes
         return f"{facts.node} can't tell whether your customers are served: {lost} is silent"
-    if facts.writes is None or whole.lost_leader(facts) is not None:
+    if facts.writes is None or cluster.lost_leader(facts) is not None:
         return "your customers can't save anything"
     serves = f"{facts.writes} is primary"
     if not findings:

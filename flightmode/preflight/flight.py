@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.preflight.readings import Readings
+from flightmode.preflight.machine_load import Readings
 
 DAY_S: Final = 86400.0
 CALM_S: Final = DAY_S

@@ -7,7 +7,7 @@ from pathlib import Path
 from flightmode.config import Config
 from flightmode.errors import BundleMissing, CertificateInvalid, typed
 from flightmode.model.member import NodeKind
-from flightmode.model.written import decoded
+from flightmode.model.text_file import decoded
 from flightmode.notify.addresses import HEARTBEAT_SECRET, people_secret
 from flightmode.pki import (
     Standing,
@@ -17,7 +17,7 @@ from flightmode.pki import (
     private_text,
 )
 from flightmode.pki.files import APPS, CLIENTS
-from flightmode.pki.renewal import renewable
+from flightmode.pki.renewal_hint import renewable
 from flightmode.provision.desired import Bundle
 from flightmode.repository.settings import PASSPHRASE, all_secrets
 

@@ -1,7 +1,7 @@
 """The interface to a backup repository.
 
-Two implementations share one contract suite (tests/contract/test_archive.py): `pgbackrest.py` (the
-real one) and `simulator/memory/repository.py`.  Every call ends within a deadline.  Every call
+Two implementations share one contract suite (tests/contract/test_repository.py): `pgbackrest.py`
+and `simulator/memory/repository.py`.  Every call ends within a deadline.  Every call
 raises ArchiveUnreachable when the storage does not answer in time, and ArchiveRefused when it
 answers and says no.
 """

@@ -7,7 +7,7 @@ from typing import Protocol, TypeVar
 
 from flightmode.model.cluster import ClusterState
 from flightmode.model.member import Member
-from flightmode.preflight.readings import Readings
+from flightmode.preflight.machine_load import Readings
 
 T = TypeVar("T")
 

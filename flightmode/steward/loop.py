@@ -11,7 +11,7 @@ import structlog
 from flightmode.errors import DutyLost, FlightmodeError, StoreError
 from flightmode.model.cluster import ClusterState
 from flightmode.model.member import Member
-from flightmode.preflight.readings import Readings
+from flightmode.preflight.machine_load import Readings
 from flightmode.steward.claims import Claims, Holding
 from flightmode.steward.duty import Duty, DutyContext, Where
 from flightmode.store import codec, keys

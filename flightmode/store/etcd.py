@@ -29,7 +29,7 @@ from flightmode.store.etcd_members import EtcdMembers
 from flightmode.store.etcd_watch import Watch
 from flightmode.store.gateway import Gateway
 from flightmode.store.port import Change, Compare, Op, Snapshot, Txn, check_txn
-from flightmode.store.relay import Relay
+from flightmode.store.proxy_reads import Relay
 
 PROBE_S: Final = 10.0
 """How often a read is also sent to the preferred member while another one is the best."""

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from flightmode.errors import StoreUnknown
-from flightmode.model.placement import Placement
+from flightmode.model.etcd_placement import Placement
 from flightmode.store.etcd_members import EtcdHealth, EtcdMembers
 
 

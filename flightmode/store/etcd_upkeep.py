@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Final
 
-from flightmode.model.room import MemberRoom, StoreRoom
+from flightmode.model.etcd_space import MemberRoom, StoreRoom
 from flightmode.store.etcd_members import EtcdHealth, EtcdMembers
 
 DEFRAGMENT_WITHIN_S: Final = 120.0

@@ -15,8 +15,8 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Protocol
 
-from flightmode.model.placement import Placement
-from flightmode.model.room import StoreRoom
+from flightmode.model.etcd_placement import Placement
+from flightmode.model.etcd_space import StoreRoom
 
 
 @dataclass(frozen=True, slots=True)

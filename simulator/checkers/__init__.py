@@ -5,31 +5,34 @@ what Postgres had on disk, what clients were told.
 """
 
 from flightmode.model.policy import Policy
-from simulator.checkers.alone import who_is_alone_is_not_fenced
-from simulator.checkers.answered import a_copy_that_is_called_done_was_made, who_asks_is_answered
-from simulator.checkers.calm import nothing_happens_by_itself, who_is_well_is_not_fenced
+from simulator.checkers.checker import Checker, Violation
 from simulator.checkers.guards import crashes_do_not_go_round, no_primary_is_killed_in_vain
-from simulator.checkers.judging import Checker, Violation
-from simulator.checkers.kept import no_copy_is_thrown_away
-from simulator.checkers.lost import the_ttl_is_waited_for, two_have_missed_who_is_lost
+from simulator.checkers.no_exceptions import nothing_of_ours_breaks
+from simulator.checkers.no_false_failover import the_ttl_is_waited_for, two_have_missed_who_is_lost
 from simulator.checkers.nothing_lost import nothing_acknowledged_is_lost
+from simulator.checkers.old_primary_stops import who_is_replaced_stops
 from simulator.checkers.one_fault import an_outage_is_bounded
 from simulator.checkers.one_holder import one_holder_per_term
 from simulator.checkers.one_key import one_key_one_swap
-from simulator.checkers.parting import a_stop_is_said_before
+from simulator.checkers.only_copy_kept import no_copy_is_thrown_away
 from simulator.checkers.paused import a_pause_is_kept
 from simulator.checkers.permission import permission_ends_in_time
 from simulator.checkers.promises import a_promise_is_kept
 from simulator.checkers.promotable import only_the_promotable_lead
 from simulator.checkers.recovers import it_recovers
-from simulator.checkers.stopped import who_is_replaced_stops
-from simulator.checkers.switched import (
+from simulator.checkers.requests_answered import (
+    a_copy_that_is_called_done_was_made,
+    who_asks_is_answered,
+)
+from simulator.checkers.solo_not_fenced import who_is_alone_is_not_fenced
+from simulator.checkers.stable_primary import nothing_happens_by_itself, who_is_well_is_not_fenced
+from simulator.checkers.stop_announced import a_stop_is_said_before
+from simulator.checkers.switchover import (
     a_switchover_happens,
     a_switchover_loses_nothing,
     the_last_of_the_wal_is_sent,
     writes_stop_for_who_is_near,
 )
-from simulator.checkers.unbroken import nothing_of_ours_breaks
 from simulator.history import History
 
 ALL: tuple[Checker, ...] = (

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from flightmode.model.cluster import ClusterState
 from flightmode.model.policy import Policy
-from simulator.checkers.judging import Violation
-from simulator.checkers.solitude import Solitude
+from simulator.checkers.checker import Violation
+from simulator.checkers.solo_since import Solitude
 from simulator.history import History, Killed, StateChanged
 
 # How long after its leader has learned that it is alone, it knows better.

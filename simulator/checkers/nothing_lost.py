@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from flightmode.model.cluster import ClusterState
 from flightmode.model.policy import Policy
-from simulator.checkers.judging import FORCED, Violation
-from simulator.checkers.overruled import Overruled
+from simulator.checkers.checker import FORCED, Violation
+from simulator.checkers.forced_failover import Overruled
 from simulator.history import (
     Acknowledged,
     BecamePrimary,

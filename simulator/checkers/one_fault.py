@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 from flightmode.model.policy import Policy
-from simulator.checkers.judging import Violation
+from simulator.checkers.checker import Violation
 from simulator.history import Acknowledged, History, Struck
 
 

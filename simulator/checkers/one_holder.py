@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from flightmode.model.policy import Policy
-from simulator.checkers.judging import Violation, changes_of_leader
-from simulator.checkers.overruled import Overruled
+from simulator.checkers.checker import Violation, changes_of_leader
+from simulator.checkers.forced_failover import Overruled
 from simulator.history import BecamePrimary, History
 
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from flightmode.model.cluster import Pause
 from flightmode.model.policy import Policy
-from simulator.checkers.judging import FORCED, Violation
+from simulator.checkers.checker import FORCED, Violation
 from simulator.history import History, PermissionEnded, StateChanged, StateKnown
 
 # How long after its leader learned of a pause, the fence has been told of it.

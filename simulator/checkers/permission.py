@@ -4,12 +4,12 @@ from collections.abc import Iterator
 
 from flightmode.model.cluster import ClusterState, Mode
 from flightmode.model.policy import Policy
-from simulator.checkers.judging import FORCED, Violation
+from simulator.checkers.checker import FORCED, Violation
 from simulator.history import Extended, History, Promised, StateChanged, Stood
 
 _SILENT = "has been silent"
 _RATE = 1.03
-# Two clocks of one machine differ in rate by up to so much (weather.py), and that hides a part of
+# Two clocks of one machine differ in rate by up to so much (conditions.py), and that hides part of
 # a stop: as much as they drifted since the fence looked last, which it does at its deadline at the
 # latest.  A fence that is told nothing may not have looked for as long (seed 811199).
 _DRIFT = 0.02

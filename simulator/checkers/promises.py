@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from flightmode.model.policy import Policy
-from simulator.checkers.judging import Violation
+from simulator.checkers.checker import Violation
 from simulator.history import History, Promised, StateChanged
 
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from flightmode.model.cluster import ClusterState
 from flightmode.model.policy import Policy
-from simulator.checkers.judging import FORCED, Violation
+from simulator.checkers.checker import FORCED, Violation
 from simulator.history import BecamePrimary, CopyBegan, History, StateChanged
 
 # How long after a change of the sync set a node that runs knows of it.

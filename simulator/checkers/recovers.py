@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from itertools import zip_longest
 
 from flightmode.model.policy import Policy
-from simulator.checkers.judging import Violation
+from simulator.checkers.checker import Violation
 from simulator.history import UNTOLD, Healed, History, Looked
 
 _WRITABLE_WITHIN_S = 30.0

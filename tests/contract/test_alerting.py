@@ -13,15 +13,15 @@ from aiohttp import web
 from flightmode.alert.book import Book, with_alert
 from flightmode.alert.due import Plan
 from flightmode.alert.offline import OfflineBook
+from flightmode.alert.requests import LOOKS, Acknowledgement, Flight
 from flightmode.alert.signal import Level, Signal
-from flightmode.alert.wishes import LOOKS, Acknowledgement, Flight
 from flightmode.api.state.steward_files import Beside
 from flightmode.daemon.alert_duties import _LASTS_S
 from flightmode.errors import ReachTested
 from flightmode.model.cluster import ClusterState, Mode
 from flightmode.notify.ntfy import Ntfy
 from flightmode.preflight.flight import Check
-from flightmode.preflight.readings import Readings
+from flightmode.preflight.machine_load import Readings
 from flightmode.preflight.shortfalls import NobodyServes
 from flightmode.preflight.week import Week, with_look
 from flightmode.steward.alerts.deliver import Delivery
@@ -29,7 +29,7 @@ from flightmode.steward.alerts.evaluate import Alerting
 from flightmode.steward.duty import DutyContext
 from flightmode.steward.loop import TICK_S
 from flightmode.store import codec
-from tests.contract.providers import NtfyServer
+from tests.contract.notify_servers import NtfyServer
 
 OUTAGE = {
     "level": "alarm",

@@ -19,7 +19,7 @@ from flightmode.pki import Authority, client_context, server_context
 from flightmode.proxy.client_reports import Complaint, told
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.test_api import NAMES, TOKEN, Face
+from tests.unit.api.test_app import NAMES, TOKEN, Face
 
 
 @pytest.fixture(scope="module")

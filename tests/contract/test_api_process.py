@@ -25,7 +25,7 @@ from flightmode.model.decision import Decision
 from flightmode.model.memory import Memory
 from flightmode.model.view import View
 from flightmode.pki import Authority, client_context
-from tests.unit.sights import view
+from tests.unit.views import view
 
 PATIENCE_S = 30.0
 

@@ -36,10 +36,10 @@ from flightmode.pki import Authority, server_context
 from flightmode.store import codec, keys
 from flightmode.store.port import Delete, Put
 from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.commands import Ran
 from tests.unit.commands import flightmode as run_command
-from tests.unit.sights import NOW_S, READY, STATE, WALL_S, member, seen, store, view
-from tests.unit.test_api import NAMES, TOKEN, Face
+from tests.unit.views import NOW_S, READY, STATE, WALL_S, member, seen, store, view
 
 NODES = ("ams", "fra", "wit")
 

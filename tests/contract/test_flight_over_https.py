@@ -9,8 +9,8 @@ import pytest
 
 from flightmode.alert.book import Alert, Book, noted
 from flightmode.alert.from_status import STOPPED
+from flightmode.alert.requests import DUTY, FLIGHT, LOOKS, Flight
 from flightmode.alert.signal import Level, Signal
-from flightmode.alert.wishes import DUTY, FLIGHT, LOOKS, Flight
 from flightmode.errors import RequestWrong, StoreUnknown
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.rollout.provision import bring
@@ -21,7 +21,7 @@ from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore
 from tests.contract.test_cli_over_https import Nodes, Shell
 from tests.unit.commands import flightmode as run_command
-from tests.unit.sights import STATE, WALL_S
+from tests.unit.views import STATE, WALL_S
 
 
 @pytest.fixture

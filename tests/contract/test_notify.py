@@ -9,12 +9,12 @@ from aiohttp import web
 
 from flightmode.errors import AddressWrong, NotDelivered
 from flightmode.notify.addresses import channel
+from flightmode.notify.apprise_channel import Others
 from flightmode.notify.ntfy import Ntfy
-from flightmode.notify.others import Others
 from flightmode.notify.port import Channel, Note
 from flightmode.notify.pushover import Pushover
 from flightmode.notify.telegram import Telegram
-from tests.contract.providers import NtfyServer, Provider, PushoverServer, TelegramServer
+from tests.contract.notify_servers import NtfyServer, Provider, PushoverServer, TelegramServer
 
 ALARM = Note("Nothing can be saved", "since 14:03", loud=True, question="A1-5-alarm")
 SECRET = "s3cret-token"

@@ -3,8 +3,8 @@
 from flightmode.config import parse
 from flightmode.notify.tokens import tokens_of
 from flightmode.preflight.flight import Token
-from tests.contract.providers import NtfyServer
-from tests.unit.test_config import GOOD
+from tests.contract.notify_servers import NtfyServer
+from tests.unit.config.test_parsing import GOOD
 
 S3 = '[backup]\nkind = "s3"\nbucket = "shop"\nendpoint = "s3.example"\n'
 KEY = "the key of the backup storage"

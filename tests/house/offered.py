@@ -15,8 +15,8 @@ from pydantic import BaseModel
 from flightmode.api.endpoints import ENDPOINTS
 from flightmode.api.routes import metrics
 from flightmode.cli.main import app
+from flightmode.config.describe import plain_type
 from flightmode.config.schema import Config
-from flightmode.config.words import plain_type
 from flightmode.proxy import metrics as of_proxy
 from tests.house.reference import known_errors
 

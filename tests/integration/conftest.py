@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Generator, Iterator
 import pytest
 import pytest_asyncio
 
-from chaos.updates import none_to_look_for
+from chaos.no_apt import none_to_look_for
 from tests.integration.live_cluster import FAILED, Live, Shared
 from tests.integration.postgres_server import FLAVOURS, Machine, forget_what_was_made, need
 

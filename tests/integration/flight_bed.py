@@ -17,18 +17,18 @@ import trustme
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from flightmode.alert.wishes import COPY
+from flightmode.alert.requests import COPY
 from flightmode.config import etcd_endpoints
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import DEPUTY, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.pki import client_context
-from flightmode.preflight.readings import HOUR_S, Hour, Readings
+from flightmode.preflight.machine_load import HOUR_S, Hour, Readings
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Delete, Put, Store
 from tests.apt import Apt
-from tests.contract.providers import NtfyServer
+from tests.contract.notify_servers import NtfyServer
 from tests.integration.live_cluster import BIN, TIMING, Live, Ran, until
 
 GIB = 1 << 30

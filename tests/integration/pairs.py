@@ -11,12 +11,12 @@ import psycopg
 from flightmode.fence.port import StartRequest
 from flightmode.model.server import FenceView, Role, Server
 from flightmode.postgres.port import Postgres
-from simulator.hand import SimPostgres
+from simulator.conditions import Weather
 from simulator.history import History
 from simulator.loop import VirtualLoop
 from simulator.postgres import SimServer
+from simulator.postgres_port import SimPostgres
 from simulator.processes import STANDBY
-from simulator.weather import Weather
 from simulator.world import World
 from tests.integration.postgres_server import Machine, Node
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from proxy_bed import room
+from postgres_servers import room
 
 from flightmode.errors import DataUnreadable, NotAdoptable
 from flightmode.operations.local.cluster_dir import place

@@ -10,7 +10,7 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import DEPUTY, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.preflight.shortfalls import NobodyServes, PrimaryLost
-from tests.contract.providers import NtfyServer
+from tests.contract.notify_servers import NtfyServer
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers, until
 from tests.stopwatch import Stopwatch
 

@@ -1,7 +1,7 @@
 """Backups of a cluster that runs: real etcd, PostgreSQL, fences, agents and stewards.
 
 The repository is a directory that the hosts share; that a storage far away behaves the same is
-shown by tests/contract/test_archive.py.
+shown by tests/contract/test_repository.py.
 """
 
 import asyncio

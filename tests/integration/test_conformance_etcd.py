@@ -12,11 +12,11 @@ import pytest_asyncio
 from flightmode.errors import StoreUnknown
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Compare, Delete, Put, Store, Txn
+from simulator.conditions import fair
 from simulator.history import History
 from simulator.loop import VirtualLoop
 from simulator.node import SimNode
 from simulator.store import SimStore
-from simulator.weather import fair
 from simulator.world import NODES, World
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
 

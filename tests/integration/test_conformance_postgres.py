@@ -6,7 +6,7 @@ import pytest
 import pytest_asyncio
 
 from flightmode.model.server import Role, Run, Server
-from simulator.weather import Weather, fair
+from simulator.conditions import Weather, fair
 from tests.integration.pairs import Pair, RealPair, Script, Stage, Trace, simulated
 from tests.integration.postgres_server import Machine, installed
 

@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 
 from flightmode.errors import StoreRefused, StoreUnknown
-from flightmode.model.placement import Placement
+from flightmode.model.etcd_placement import Placement
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.etcd_members import EtcdHealth
 from flightmode.store.etcd_placement import EtcdPlacement

@@ -26,13 +26,13 @@ from flightmode.daemon.proxy_api_check import silent
 from flightmode.errors import StoreRefused, StoreUnknown
 from flightmode.pki import Authority, applications, client_context, server_context
 from flightmode.pki.files import write_public
-from flightmode.pki.standing import APPS
+from flightmode.pki.validity import APPS
 from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.etcd_cluster import ETCD, eventually
-from tests.unit.test_api import Face
+from tests.unit.api.test_app import Face
 
 pytestmark = [
     pytest.mark.integration,

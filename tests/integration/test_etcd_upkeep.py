@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from flightmode.agent.upkeep import Keeper
+from flightmode.agent.etcd_upkeep import Keeper
 from flightmode.errors import StoreUnknown
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.etcd_members import EtcdHealth
@@ -15,7 +15,7 @@ from flightmode.store.etcd_placement import EtcdPlacement
 from flightmode.store.etcd_upkeep import EtcdUpkeep
 from flightmode.store.port import Put
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
-from tests.unit.decide.worlds import leader, store
+from tests.unit.decide.views import leader, store
 
 pytestmark = [
     pytest.mark.integration,

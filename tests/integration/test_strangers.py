@@ -18,8 +18,8 @@ from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.errors import FenceError
 from flightmode.fence.client import FenceClient
 from flightmode.pki import client_context
+from flightmode.proxy.cluster_watch import Watcher
 from flightmode.proxy.topology import News
-from flightmode.proxy.watching import Watcher
 from flightmode.store.etcd import EtcdStore
 from tests.integration.live_cluster import Live, Shared, needs_servers, until
 

@@ -17,7 +17,7 @@ import psutil
 import psycopg
 import pytest
 from ports import free_port
-from proxy_bed import room
+from postgres_servers import room
 
 from flightmode.demo.load.connection import Link
 from flightmode.demo.load.direct import Workload

@@ -24,7 +24,7 @@ import typer
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "bench"))
 
-from proxy_bed import HOST, Server, room
+from postgres_servers import HOST, Server, room
 from proxy_peers import Flightmode, Front, Peer, PgBouncer
 
 SETTINGS = "max_prepared_transactions = 10\nlog_connections = on\njit = off\n"

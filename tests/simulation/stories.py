@@ -6,10 +6,10 @@ ams leads from the beginning, fra is its standby and in the sync set after a few
 from itertools import pairwise
 
 from flightmode.model.cluster import ClusterState
+from simulator.conditions import Weather, fair
 from simulator.fault import Fault
 from simulator.history import Acknowledged, PermissionEnded, StateChanged
 from simulator.run import Plan, Result, run
-from simulator.weather import Weather, fair
 
 AT_S = 20.0
 

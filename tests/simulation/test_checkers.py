@@ -7,18 +7,19 @@ import pytest
 
 from flightmode.model.cluster import ClusterState, Handover, Mode, Pause, RequestKind
 from simulator.checkers import Violation
-from simulator.checkers.alone import who_is_alone_is_not_fenced
-from simulator.checkers.answered import a_copy_that_is_called_done_was_made
-from simulator.checkers.calm import nothing_happens_by_itself, who_is_well_is_not_fenced
+from simulator.checkers.checker import Checker
 from simulator.checkers.guards import crashes_do_not_go_round, no_primary_is_killed_in_vain
-from simulator.checkers.judging import Checker
-from simulator.checkers.kept import no_copy_is_thrown_away
 from simulator.checkers.one_fault import an_outage_is_bounded
-from simulator.checkers.parting import a_stop_is_said_before
+from simulator.checkers.only_copy_kept import no_copy_is_thrown_away
 from simulator.checkers.paused import a_pause_is_kept
 from simulator.checkers.recovers import it_recovers
-from simulator.checkers.switched import a_switchover_happens, a_switchover_loses_nothing
-from simulator.copying import put_in_place
+from simulator.checkers.requests_answered import a_copy_that_is_called_done_was_made
+from simulator.checkers.solo_not_fenced import who_is_alone_is_not_fenced
+from simulator.checkers.stable_primary import nothing_happens_by_itself, who_is_well_is_not_fenced
+from simulator.checkers.stop_announced import a_stop_is_said_before
+from simulator.checkers.switchover import a_switchover_happens, a_switchover_loses_nothing
+from simulator.conditions import fair
+from simulator.data_copy import put_in_place
 from simulator.history import (
     Acknowledged,
     Answered,
@@ -43,7 +44,6 @@ from simulator.history import (
 from simulator.host import WALL_S
 from simulator.loop import VirtualLoop
 from simulator.wal import Data, Wal
-from simulator.weather import fair
 from simulator.world import POLICY, World
 
 LEADS = ClusterState("7", 1, "ams", Mode.SYNC, ("fra",), 5, "the first", WALL_S)

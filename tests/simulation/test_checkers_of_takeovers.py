@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 
 from flightmode.model.cluster import ClusterState, Mode, Pause
-from simulator.checkers.judging import FORCED
-from simulator.checkers.lost import the_ttl_is_waited_for
+from simulator.checkers.checker import FORCED
+from simulator.checkers.no_false_failover import the_ttl_is_waited_for
 from simulator.checkers.nothing_lost import nothing_acknowledged_is_lost
+from simulator.checkers.old_primary_stops import who_is_replaced_stops
 from simulator.checkers.one_holder import one_holder_per_term
 from simulator.checkers.permission import permission_ends_in_time
-from simulator.checkers.stopped import who_is_replaced_stops
 from simulator.history import Acknowledged, BecamePrimary, PermissionEnded, RanBeside, StateChanged
 from tests.simulation.test_checkers import LEADS, PAUSED, TAKEN_OVER, found
 

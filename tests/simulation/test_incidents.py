@@ -3,9 +3,9 @@
 import pytest
 
 from flightmode.model.cluster import Mode
+from simulator.conditions import Weather
 from simulator.fault import Fault
 from simulator.history import BecamePrimary, StateChanged
-from simulator.weather import Weather
 from tests.simulation.stories import AT_S, began_s, fenced, gap_s, leaders, play, rules, states
 
 

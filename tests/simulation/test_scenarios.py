@@ -6,6 +6,7 @@ from itertools import pairwise
 import pytest
 
 from flightmode.model.cluster import Mode
+from simulator.conditions import Weather, fair
 from simulator.fault import Fault
 from simulator.history import (
     Acknowledged,
@@ -17,7 +18,6 @@ from simulator.history import (
     StateChanged,
 )
 from simulator.run import Plan, Result, run
-from simulator.weather import Weather, fair
 from tests.simulation.stories import AT_S, began_s, gap_s, leaders, play, rules, states, story
 
 

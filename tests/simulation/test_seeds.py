@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from simulator import cases, mutants
+from simulator import mutants, regression_plans
 from simulator.__main__ import tell
-from simulator.planted_fast import BY_PLAN, FAST
+from simulator.planted_fast_path import BY_PLAN, FAST
 from simulator.run import plan_of, run
 
 FRESH = range(1, 41)
@@ -20,9 +20,9 @@ def test_no_promise_is_broken(seed: int) -> None:
     assert result.violations == [], f"python -m simulator --seed {seed} --trace"
 
 
-@pytest.mark.parametrize("path", cases.kept(), ids=lambda path: path.stem)
+@pytest.mark.parametrize("path", regression_plans.kept(), ids=lambda path: path.stem)
 def test_what_has_failed_once_does_not_fail_again(path: Path) -> None:
-    result = run(cases.load(path))
+    result = run(regression_plans.load(path))
     assert result.violations == [], f"python -m simulator --plan {path} --trace"
 
 
@@ -60,11 +60,11 @@ def test_every_planted_bug_that_was_found_once_is_found_again() -> None:
 
 def test_the_lists_of_planted_bugs_name_planted_bugs() -> None:
     assert {mutant.name for mutant in FAST} == set(BY_PLAN)
-    assert {path.stem for path in cases.kept()} >= set(BY_PLAN.values())
+    assert {path.stem for path in regression_plans.kept()} >= set(BY_PLAN.values())
     names = {mutant.name for mutant in mutants.ALL}
     assert set(mutants.BY_SEED) <= names
     assert set(mutants.BY_KEPT) <= names
-    assert {path.stem for path in cases.kept()} >= set(mutants.BY_KEPT.values())
+    assert {path.stem for path in regression_plans.kept()} >= set(mutants.BY_KEPT.values())
     assert not set(mutants.BY_KEPT) & set(mutants.BY_SEED)
     assert len(names) >= 60
 

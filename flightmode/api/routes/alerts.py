@@ -7,14 +7,22 @@ from typing import TypeVar
 from pydantic import BaseModel, ConfigDict, Field
 
 from flightmode.alert.book import Alert, Book
-from flightmode.alert.reach import unreached
+from flightmode.alert.requests import (
+    DUTY,
+    FLIGHT,
+    SERVICES,
+    TEST,
+    Acknowledgement,
+    Flight,
+    ReachTest,
+)
 from flightmode.alert.trial_alarm import proof
-from flightmode.alert.wishes import DUTY, FLIGHT, SERVICES, TEST, Acknowledgement, Flight, ReachTest
+from flightmode.alert.unreachable_people import unreached
 from flightmode.api.routes.status import Answer
 from flightmode.api.state.steward_files import Beside
 from flightmode.errors import RequestOpen, RequestUnknown, StoreError
 from flightmode.preflight.flight import Dependencies
-from flightmode.preflight.readings import Readings
+from flightmode.preflight.machine_load import Readings
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Snapshot, Store
 

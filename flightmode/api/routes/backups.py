@@ -5,7 +5,7 @@ import uuid
 from pydantic import BaseModel, ConfigDict, Field
 
 from flightmode.api.routes.status import Answer
-from flightmode.backup.reach import spans
+from flightmode.backup.restorable import spans
 from flightmode.model.archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,

@@ -10,7 +10,7 @@ from starlette.responses import Response, StreamingResponse
 from flightmode.api.server.auth import Access
 from flightmode.errors import NotAllowed, RequestWrong, StoreUnknown
 from flightmode.store import keys
-from flightmode.store.relay import Records
+from flightmode.store.proxy_reads import Records
 from flightmode.store.wire import Json, Malformed, number, range_body, watch_body
 
 _MOST_BYTES: Final = 4096

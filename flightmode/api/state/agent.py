@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from flightmode.decide.words import in_words, is_routine
+from flightmode.decide.describe import in_words, is_routine
 from flightmode.model.decision import Decision
 from flightmode.model.view import View
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from flightmode.alert.book import Book
 from flightmode.alert.offline import OfflineBook
-from flightmode.alert.wishes import ANSWER, COPY, LOOKS, Acknowledgement
+from flightmode.alert.requests import ANSWER, COPY, LOOKS, Acknowledgement
 from flightmode.errors import FlightmodeError
 from flightmode.pki.files import make_directory, write_private
 from flightmode.store import codec

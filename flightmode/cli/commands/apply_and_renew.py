@@ -8,7 +8,7 @@ import typer
 
 from flightmode.cli.commands.provision import show_plan
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
-from flightmode.cli.reporting import reporter
+from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out
 from flightmode.operations.checks.flight_guard import nobody_flies
 from flightmode.operations.credentials.certificates import renew_certificates

@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from flightmode.cli.reporting import reporter
+from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, out
 from flightmode.model.contact import SSH_PORT, SSH_USER
 from flightmode.operations.init import Made, make_cluster, renew_cluster

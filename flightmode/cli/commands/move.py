@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
-from flightmode.cli.reporting import reporter
+from flightmode.cli.progress import reporter
 from flightmode.operations.checks.flight_guard import nobody_flies
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place, text_of
 from flightmode.operations.nodes.move import move_to

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
-from flightmode.cli.reporting import reporter
+from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out
 from flightmode.errors import NotConfirmed, RequestWrong
 from flightmode.operations.checks.flight_guard import nobody_flies

@@ -6,10 +6,10 @@ from typing import Annotated
 
 import typer
 
-from flightmode.cli.moments import moment_of
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
-from flightmode.cli.reporting import reporter
+from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, out
+from flightmode.cli.times import moment_of
 from flightmode.errors import RequestWrong
 from flightmode.operations.backups.backup import check_configured
 from flightmode.operations.backups.parse_time import written

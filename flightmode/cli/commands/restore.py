@@ -7,11 +7,11 @@ from typing import Annotated
 
 import typer
 
-from flightmode.cli.moments import moment_of
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
-from flightmode.cli.reporting import reporter
+from flightmode.cli.progress import reporter
 from flightmode.cli.requests import confirm
 from flightmode.cli.show import as_json, err, out
+from flightmode.cli.times import moment_of
 from flightmode.daemon.restore import restoring_on, this_machine
 from flightmode.daemon.restore_in_place import go_back
 from flightmode.errors import typed

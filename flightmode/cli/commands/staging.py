@@ -5,10 +5,10 @@ from typing import Annotated, Any
 
 import typer
 
-from flightmode.cli.moments import moment_of
 from flightmode.cli.options import AsJson, ConfigPath
-from flightmode.cli.reporting import reporter
+from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out, size, when
+from flightmode.cli.times import moment_of
 from flightmode.daemon.restore import copies_on
 from flightmode.errors import FlightmodeError
 from flightmode.operations.backups import staging as copies

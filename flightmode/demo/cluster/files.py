@@ -13,7 +13,7 @@ from flightmode.model.member import OPERATOR
 from flightmode.notify.addresses import people_secret
 from flightmode.pki import SECRETS, Authority, applications, make_secrets
 from flightmode.pki.files import write_private, write_public
-from flightmode.pki.standing import APPS
+from flightmode.pki.validity import APPS
 from flightmode.postgres.system.bin_dir import major_in
 from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE
 

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Final
 
-from flightmode.backup.reach import fitting, on_timeline
+from flightmode.backup.restorable import fitting, on_timeline
 from flightmode.errors import ArchiveUnreachable, MomentUnreachable, PostgresError, RequestWrong
 from flightmode.model.archive import AT_ONCE, Backup, Moment, expected
 from flightmode.operations.local.progress import Report

@@ -20,8 +20,8 @@ from flightmode.model.contact import STALE_S
 from flightmode.operations.clients.api import Answer, Cluster
 from flightmode.operations.local.node_addresses import Reach
 from flightmode.operations.local.progress import Decided, Report, ignore
-from flightmode.pki.contexts import client_context, hasty_context
-from flightmode.pki.renewal import renewable
+from flightmode.pki.renewal_hint import renewable
+from flightmode.pki.tls_contexts import client_context, hasty_context
 
 _POLL_S = 0.1
 

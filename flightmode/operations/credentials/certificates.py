@@ -26,7 +26,7 @@ from flightmode.operations.rollout.apply_config import files_only, reload_all
 from flightmode.operations.rollout.port import NETWORK, Access
 from flightmode.operations.rollout.trust_new_ca import learn_to_trust, tell_what_is_left
 from flightmode.pki import BEFORE, RENEWAL, Authority, applications
-from flightmode.pki.standing import is_over
+from flightmode.pki.validity import is_over
 from flightmode.provision.apply import plan_all
 
 _SHOWS_WITHIN_S: Final = 3.0

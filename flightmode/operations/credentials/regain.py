@@ -22,7 +22,7 @@ from flightmode.pki import (
     write_private,
 )
 from flightmode.pki.files import CLIENTS, make_directory, write_public
-from flightmode.pki.standing import APPS, besides
+from flightmode.pki.validity import APPS, besides
 
 _TOML = "flightmode.toml"
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import ConfigMissing, FileMissing, NodeUnnamed, typed
-from flightmode.model.written import decoded
+from flightmode.model.text_file import decoded
 
 DEFAULT_CONFIG: Final = Path("/etc/flightmode/flightmode.toml")
 

@@ -23,7 +23,7 @@ from flightmode.operations.local.pending_changes import (
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.rollout.port import Access
 from flightmode.pki import RENEWAL
-from flightmode.pki.standing import APPS
+from flightmode.pki.validity import APPS
 from flightmode.provision.apply import plan_all
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import ETC, Wanted, wanted

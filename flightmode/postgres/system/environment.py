@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from flightmode.model.written import decoded
+from flightmode.model.text_file import decoded
 from flightmode.postgres.settings import PostgresConfig
 
 ENVIRONMENT: Final = "environment"

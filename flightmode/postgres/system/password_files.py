@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from flightmode.model.written import decoded
+from flightmode.model.text_file import decoded
 from flightmode.postgres.settings import MONITOR, REPLICATION, REWIND, PostgresConfig
 from flightmode.postgres.system import files
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
-from flightmode.decide.publishing import KEPT
+from flightmode.decide.member_record import KEPT
 from flightmode.errors import RequestWrong
 
 FLOORS = (

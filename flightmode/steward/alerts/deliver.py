@@ -9,9 +9,9 @@ import structlog
 
 from flightmode.alert.book import Book, Sent, acknowledged, sent
 from flightmode.alert.due import Kind, Message, Plan, due
-from flightmode.alert.reach import Trouble
 from flightmode.alert.signal import Level
 from flightmode.alert.texts import digest, text_of
+from flightmode.alert.unreachable_people import Trouble
 from flightmode.errors import NotDelivered
 from flightmode.notify.port import Channel, Note
 from flightmode.preflight.week import Week, told

@@ -19,10 +19,7 @@ from flightmode.alert.clients import client_signals, newest, serves
 from flightmode.alert.from_status import blind, signals_of, sooner, took_over
 from flightmode.alert.machines import machine_signals, service_signals
 from flightmode.alert.offline import OfflineBook, continued, joined, name_of
-from flightmode.alert.reach import after, reach_signals
-from flightmode.alert.signal import Signal
-from flightmode.alert.trial_alarm import with_tests
-from flightmode.alert.wishes import (
+from flightmode.alert.requests import (
     ANSWER,
     DUTY,
     FLIGHT,
@@ -33,6 +30,9 @@ from flightmode.alert.wishes import (
     Flight,
     ReachTest,
 )
+from flightmode.alert.signal import Signal
+from flightmode.alert.trial_alarm import with_tests
+from flightmode.alert.unreachable_people import after, reach_signals
 from flightmode.errors import FlightmodeError
 from flightmode.model.archive import (
     ARCHIVE_DUTY,
@@ -44,7 +44,7 @@ from flightmode.model.archive import (
 )
 from flightmode.pki.files import make_directory
 from flightmode.preflight.flight import Dependencies
-from flightmode.preflight.readings import Readings
+from flightmode.preflight.machine_load import Readings
 from flightmode.preflight.week import Week
 from flightmode.steward.alerts import weekly_report
 from flightmode.steward.alerts.deliver import Delivery

@@ -7,7 +7,7 @@ from datetime import datetime, tzinfo
 from typing import Any, Final, Protocol
 
 from flightmode.preflight.flight import DAY_S, Token, checks
-from flightmode.preflight.gathered import ASKED, Answers, Expected, facts_from
+from flightmode.preflight.flight_facts import ASKED, Answers, Expected, facts_from
 from flightmode.preflight.week import Week, with_look
 from flightmode.steward.duty import DutyContext
 

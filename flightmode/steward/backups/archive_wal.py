@@ -16,7 +16,7 @@ from typing import Final, Protocol
 import structlog
 
 from flightmode.backup import gaps
-from flightmode.backup.reach import Sample, newest, on_timeline
+from flightmode.backup.restorable import Sample, newest, on_timeline
 from flightmode.errors import ArchiveError, ProgramMissing
 from flightmode.model.archive import (
     ARCHIVE_DUTY,

@@ -6,7 +6,7 @@ from typing import Final, Protocol
 import structlog
 
 from flightmode.backup.due import Plan, covered, due, spread
-from flightmode.backup.reach import on_timeline
+from flightmode.backup.restorable import on_timeline
 from flightmode.errors import ArchiveError, BackupCutShort, ProgramMissing
 from flightmode.model.archive import (
     ARCHIVE_DUTY,

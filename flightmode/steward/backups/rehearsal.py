@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 import structlog
 
-from flightmode.backup.reach import fitting, on_timeline
+from flightmode.backup.restorable import fitting, on_timeline
 from flightmode.errors import ArchiveError, MomentUnreachable, PostgresError, ProgramMissing
 from flightmode.model.archive import (
     ARCHIVE_DUTY,

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
-from flightmode.alert.wishes import SERVICES
+from flightmode.alert.requests import SERVICES
 from flightmode.preflight.flight import Dependencies, Dependency
 from flightmode.steward.duty import DutyContext
 from flightmode.steward.monitors.domains import Domains

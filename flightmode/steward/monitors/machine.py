@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from flightmode.machine.port import Load, Machine, Upkeep
-from flightmode.preflight.readings import Hour, Readings, with_hour
+from flightmode.preflight.machine_load import Hour, Readings, with_hour
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store

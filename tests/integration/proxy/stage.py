@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
-from proxy_bed import HOST, Server, give, room
+from postgres_servers import HOST, Server, give, room
 from proxy_peers import Flightmode, Front
 from psycopg.rows import dict_row
 

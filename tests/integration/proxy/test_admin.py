@@ -6,7 +6,7 @@ from typing import Any
 
 import psycopg
 import pytest
-from proxy_bed import eventually
+from postgres_servers import eventually
 from psycopg import errors
 
 from tests.integration.proxy.frames import client, query

@@ -58,7 +58,7 @@ def test_the_bench_of_costs_measures_both_sides_in_one_run():
 
 
 def test_the_proxy_as_it_is_installed_takes_the_place_of_the_data_path():
-    shipped = str(ROOT / "bench/shipped.py")
+    shipped = str(ROOT / "bench/installed_proxy.py")
     printed = bench("proxy", "--only", "latency", FLIGHTMODE_SERVE=shipped, PYTHONPATH=str(ROOT))
     assert "Flightmode" in printed
 

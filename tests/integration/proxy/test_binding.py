@@ -8,8 +8,8 @@ from pathlib import Path
 import proxy_load as load
 import psycopg
 import pytest
+from postgres_servers import HOST, Server, give, room
 from proxy import trusting
-from proxy_bed import HOST, Server, give, room
 from proxy_peers import Flightmode, Front
 
 from tests.integration.proxy.stage import staged

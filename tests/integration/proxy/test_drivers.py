@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from proxy_bed import eventually
+from postgres_servers import eventually
 
 from tests.integration.proxy.stage import Stage, staged
 

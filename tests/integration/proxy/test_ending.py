@@ -8,7 +8,7 @@ from typing import Any
 
 import psycopg
 import pytest
-from proxy_bed import HOST, eventually
+from postgres_servers import HOST, eventually
 
 from flightmode import _native
 from tests.integration.live_cluster import needs_servers

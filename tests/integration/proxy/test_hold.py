@@ -15,8 +15,8 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from hold_stage import dropping
-from proxy_bed import HOST, Server, eventually, room
+from hold_setup import dropping
+from postgres_servers import HOST, Server, eventually, room
 from proxy_peers import ROOT, Flightmode, Front
 from psycopg.pq import ExecStatus
 from psycopg.rows import dict_row

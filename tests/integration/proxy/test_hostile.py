@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
-from proxy_bed import HOST, Server, eventually, room
+from postgres_servers import HOST, Server, eventually, room
 from proxy_peers import ROOT, Flightmode, Front, flightmode_binary
 
 from tests.integration.proxy.frames import (

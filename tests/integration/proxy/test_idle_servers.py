@@ -4,7 +4,7 @@ from contextlib import ExitStack
 
 import psycopg
 import pytest
-from proxy_bed import Server, eventually
+from postgres_servers import Server, eventually
 
 from tests.integration.proxy.stage import Stage, staged
 

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Iterator
 
 import pytest
-from proxy_bed import eventually
+from postgres_servers import eventually
 
 from tests.integration.proxy.frames import (
     SYNC,

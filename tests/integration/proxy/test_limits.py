@@ -12,7 +12,7 @@ from typing import Any
 
 import psycopg
 import pytest
-from proxy_bed import HOST, eventually, give
+from postgres_servers import HOST, eventually, give
 from psycopg import errors
 
 from tests.integration.proxy.frames import client, extended, fields, query

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 
 import asyncpg
 import pytest
-from proxy_bed import HOST, eventually
+from postgres_servers import HOST, eventually
 
 from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.frames import (

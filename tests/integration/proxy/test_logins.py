@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from proxy_bed import HOST, eventually, give, room
+from postgres_servers import HOST, eventually, give, room
 from proxy_peers import Flightmode, Front
 
 from flightmode.config import parse

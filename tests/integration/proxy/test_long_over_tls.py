@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
-from proxy_bed import HOST, Server, room
+from postgres_servers import HOST, Server, room
 from proxy_peers import Flightmode, Front
 
 from tests.integration.proxy.frames import SSL_REQUEST, Wire, client, query, startup

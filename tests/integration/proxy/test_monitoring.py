@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import psycopg
 import pytest
-from proxy_bed import HOST
+from postgres_servers import HOST
 from proxy_peers import PGBOUNCER, Front, PgBouncer
 
 from tests.integration.proxy.stage import Console, Stage, staged

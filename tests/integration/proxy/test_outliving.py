@@ -9,14 +9,14 @@ from functools import partial
 
 import pytest
 
+from flightmode.proxy.cluster_watch import Watcher
 from flightmode.proxy.new_cluster import AFTER_S
-from flightmode.proxy.watching import Watcher
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put, Store
 from tests.integration.etcd_cluster import ETCD, EtcdCluster, eventually
-from tests.unit.proxy.test_watching import CLUSTER, Listener
-from tests.unit.sights import POLICY, STATE, member
+from tests.unit.proxy.test_cluster_watch import CLUSTER, Listener
+from tests.unit.views import POLICY, STATE, member
 
 pytestmark = [
     pytest.mark.integration,

@@ -10,7 +10,7 @@ from typing import Any
 
 import psycopg
 import pytest
-from proxy_bed import eventually, give
+from postgres_servers import eventually, give
 from psycopg import errors
 
 from tests.integration.proxy.stage import Stage, staged

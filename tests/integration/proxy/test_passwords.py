@@ -10,7 +10,7 @@ from typing import Any, cast
 
 import psycopg
 import pytest
-from proxy_bed import HOST, eventually
+from postgres_servers import HOST, eventually
 
 from tests.integration.proxy.stage import Console, Stage, staged
 from tests.integration.proxy.test_limits import asked, asking_stage, startup

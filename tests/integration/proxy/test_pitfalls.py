@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import psycopg
 import pytest
-from proxy_bed import HOST, Server, eventually, room
+from postgres_servers import HOST, Server, eventually, room
 from proxy_peers import ROOT, Flightmode, Front
 
 from tests.integration.proxy.frames import (

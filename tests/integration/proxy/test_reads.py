@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from proxy_bed import Server, room
+from postgres_servers import Server, room
 
 pytestmark = pytest.mark.integration
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import psycopg
 import pytest
-from proxy_bed import eventually
+from postgres_servers import eventually
 
 from tests.integration.proxy.stage import Console, Stage, staged
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import psycopg
 import pytest
-from proxy_bed import HOST, Server, eventually
+from postgres_servers import HOST, Server, eventually
 from psycopg.pq import ConnStatus, PGconn
 
 from tests.integration.proxy.frames import SYNC, bind, client, describe, execute, parse, query

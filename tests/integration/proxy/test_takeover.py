@@ -16,7 +16,7 @@ from typing import Any
 
 import psycopg
 import pytest
-from proxy_bed import HOST, Server, eventually, room
+from postgres_servers import HOST, Server, eventually, room
 from proxy_peers import Flightmode, Front
 
 from flightmode import _native

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from proxy_bed import HOST, Server, eventually, room
+from postgres_servers import HOST, Server, eventually, room
 from proxy_peers import ROOT, Flightmode, Front
 
 from tests.integration.postgres_server import FLAVOURS, installed

@@ -6,7 +6,7 @@ from flightmode.alert.machines import SILENT_S, machine_signals, service_signals
 from flightmode.alert.signal import Level
 from flightmode.errors import DiskFillsSoon, ServiceSilent, StewardSilent
 from flightmode.preflight.flight import DAY_S, Dependencies, Dependency
-from flightmode.preflight.readings import HOUR_S, Hour, Readings, with_hour
+from flightmode.preflight.machine_load import HOUR_S, Hour, Readings, with_hour
 
 NOW = 100 * DAY_S
 

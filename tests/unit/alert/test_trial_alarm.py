@@ -2,9 +2,9 @@
 
 from flightmode.alert.book import KEPT, Book, Sent, acknowledged, noted, sent
 from flightmode.alert.due import Plan, due
+from flightmode.alert.requests import ReachTest
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.trial_alarm import LASTS_S, proof, with_tests
-from flightmode.alert.wishes import ReachTest
 
 PEOPLE = ("jo", "anna")
 TEST = ReachTest("t1", 1000.0)

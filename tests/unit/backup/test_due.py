@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from flightmode.backup.due import Plan, due
-from flightmode.backup.reach import Sample, Span, fitting, newest, on_timeline, spans
+from flightmode.backup.restorable import Sample, Span, fitting, newest, on_timeline, spans
 from flightmode.model.archive import Backup, BackupKind, Gap, WalReport
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History, Switch

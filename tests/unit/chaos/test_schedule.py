@@ -4,7 +4,7 @@ from itertools import islice
 from random import Random
 
 from chaos.nemeses import BY_NAME
-from chaos.nemeses.scene import ALL, STORAGE
+from chaos.nemeses.nemesis import ALL, STORAGE
 from chaos.schedule import Plan, Strike, commits_go_on, family, rounds, takes_hosts
 
 MANY = 2000

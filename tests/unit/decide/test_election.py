@@ -10,7 +10,7 @@ from flightmode.model.cluster import Handover, Mode, Pause, RequestKind
 from flightmode.model.member import Node, NodeKind
 from flightmode.model.server import Run
 from flightmode.model.view import Job, JobKind
-from tests.unit.decide.worlds import (
+from tests.unit.decide.views import (
     ALL_WELL,
     AMS,
     DETACHED,

@@ -5,7 +5,7 @@ from dataclasses import replace
 from flightmode.decide import decide
 from flightmode.model.action import SwapState
 from flightmode.model.cluster import Handover
-from tests.unit.decide.worlds import CRASHED, IDLE, NOW_S, memory, view
+from tests.unit.decide.views import CRASHED, IDLE, NOW_S, memory, view
 
 EXPIRED = replace(IDLE, expired=True, ended_by="deadline")
 

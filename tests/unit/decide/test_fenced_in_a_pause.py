@@ -3,12 +3,12 @@
 from dataclasses import replace
 
 from flightmode.decide import decide
-from flightmode.decide.remember import refresh
+from flightmode.decide.update_memory import refresh
 from flightmode.model.action import StartPostgres
 from flightmode.model.cluster import Handover, Pause
 from flightmode.model.server import FenceView, Role, Run, Server
 from flightmode.model.view import Job, JobKind, View
-from tests.unit.decide.worlds import (
+from tests.unit.decide.views import (
     CRASHED,
     IDLE,
     NOW_S,

@@ -10,7 +10,7 @@ from flightmode.model.action import ExtendFence
 from flightmode.model.cluster import ClusterState, Handover, Mode, RequestKind
 from flightmode.model.lease import Leased
 from flightmode.model.view import Renewed, StoreView
-from tests.unit.decide.worlds import (
+from tests.unit.decide.views import (
     DETACHED,
     NOW_S,
     POLICY,

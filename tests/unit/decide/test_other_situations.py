@@ -18,7 +18,7 @@ from flightmode.model.cluster import Mode, Pause, RequestKind
 from flightmode.model.decision import Decision
 from flightmode.model.server import Run, Server
 from flightmode.model.survey import Readiness, Survey
-from tests.unit.decide.worlds import (
+from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,
     AMS,

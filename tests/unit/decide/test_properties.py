@@ -25,7 +25,7 @@ from flightmode.model.cluster import Handover, Mode, Pause, RequestKind
 from flightmode.model.lsn import Lsn
 from flightmode.model.server import Role, Run, Slot
 from flightmode.model.view import Job, JobKind, Renewed, View
-from tests.unit.decide.worlds import (
+from tests.unit.decide.views import (
     ABSENT,
     ALL_WELL,
     AMS,

@@ -15,7 +15,7 @@ from flightmode.model.member import Node, NodeKind
 from flightmode.model.memory import Memory
 from flightmode.model.server import FenceView, Replica, Run, Server
 from flightmode.model.view import Job, JobKind, MemberSeen, Renewed, View
-from tests.unit.decide.worlds import (
+from tests.unit.decide.views import (
     ALL_WELL,
     AMS,
     ARMED,

@@ -11,7 +11,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.memory import Pace
 from flightmode.model.server import Run
 from flightmode.model.view import Job, JobKind
-from tests.unit.decide.worlds import (
+from tests.unit.decide.views import (
     ALL_WELL,
     CRASHED,
     HERE,

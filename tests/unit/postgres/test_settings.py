@@ -12,7 +12,7 @@ from flightmode.postgres import settings
 from flightmode.postgres.conf import standby_minimums
 from flightmode.postgres.settings import Changing
 from flightmode.postgres.system.password_files import lines
-from tests.unit.postgres.ams import CONFIG
+from tests.unit.postgres.sample_node import CONFIG
 
 NAMES = st.from_regex(r"[a-z][a-z0-9_]{0,30}", fullmatch=True)
 

@@ -13,7 +13,7 @@ from flightmode.preflight.flight import (
     Token,
     checks,
 )
-from flightmode.preflight.readings import HOUR_S, Hour, Readings, with_hour
+from flightmode.preflight.machine_load import HOUR_S, Hour, Readings, with_hour
 
 NOW = 100 * DAY_S
 GIB = 1 << 30

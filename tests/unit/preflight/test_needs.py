@@ -17,7 +17,7 @@ from flightmode.model.view import JobKind, StoreView, View
 from flightmode.preflight import Finding, Level, headline
 from flightmode.store import codec
 from tests.house.typable import is_a_command
-from tests.unit.sights import (
+from tests.unit.views import (
     NOW_S,
     POLICY,
     POSITION,

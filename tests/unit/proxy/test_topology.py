@@ -7,7 +7,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.server import Run
 from flightmode.model.view import StoreView
 from flightmode.proxy.topology import Following, News, Outlook, catch_up, news_of
-from tests.unit.sights import NOW_S, POLICY, POSITION, STATE, member, seen, store
+from tests.unit.views import NOW_S, POLICY, POSITION, STATE, member, seen, store
 
 
 def outlook(of: StoreView | None = None, now_s: float = NOW_S) -> Outlook:

@@ -16,7 +16,7 @@ from flightmode.steward.staging import Book, KeepStaging
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.sights import STATE
+from tests.unit.views import STATE
 
 DAY = 86400.0
 OPEN = Staged(until_wall_s=3 * DAY, made_wall_s=0.0, port=5433, took_s=9.0, open=True)

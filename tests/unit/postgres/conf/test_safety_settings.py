@@ -3,7 +3,7 @@
 import pytest
 
 from flightmode.postgres.conf.safety_settings import NAMES, strays
-from tests.unit.postgres.ams import CONFIG
+from tests.unit.postgres.sample_node import CONFIG
 
 RIGHT = {
     "fsync": "on",

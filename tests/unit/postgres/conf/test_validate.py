@@ -5,7 +5,7 @@ from dataclasses import replace
 from flightmode.postgres.conf.dry_run import told
 from flightmode.postgres.conf.validate import in_files
 from flightmode.postgres.settings import Changing, conf, parameters_of
-from tests.unit.postgres.ams import CONFIG
+from tests.unit.postgres.sample_node import CONFIG
 
 SAID = """postgres ended with 1: 2026-11-27 06:38:35.123 GMT [10914] LOG:  skipping missing \
 configuration file "/run/judged.x/postgresql.auto.conf"

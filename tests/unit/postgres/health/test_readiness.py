@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from flightmode.postgres.health.readiness import LibraryPath, digests, missing
-from tests.unit.postgres.ams import CONFIG
+from tests.unit.postgres.sample_node import CONFIG
 
 
 def test_a_library_is_looked_for_where_postgresql_does(tmp_path: Path) -> None:

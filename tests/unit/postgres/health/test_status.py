@@ -10,7 +10,7 @@ from flightmode.model.server import Run, Slot
 from flightmode.model.timeline import History
 from flightmode.postgres.health import status
 from flightmode.postgres.settings import conninfo
-from tests.unit.postgres.ams import CONFIG
+from tests.unit.postgres.sample_node import CONFIG
 
 RECEIVER = {
     "status": "streaming",

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from flightmode.model.server import FenceView, Run
 from flightmode.postgres.server import PostgresServer
-from tests.unit.postgres.ams import CONFIG
+from tests.unit.postgres.sample_node import CONFIG
 
 
 async def test_a_new_node_has_no_data_also_before_its_fence_is_up(tmp_path: Path) -> None:

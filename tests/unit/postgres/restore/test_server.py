@@ -9,7 +9,7 @@ import pytest
 
 from flightmode.errors import NoRoomForCopy, RequestOpen
 from flightmode.postgres.restore.server import Scratch
-from tests.unit.postgres.ams import CONFIG
+from tests.unit.postgres.sample_node import CONFIG
 
 
 async def test_a_restore_gives_way_before_the_cluster_has_no_room(tmp_path: Path) -> None:

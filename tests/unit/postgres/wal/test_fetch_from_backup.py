@@ -17,7 +17,7 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import password_files
 from flightmode.postgres.wal.fetch_from_backup import FromBackups
 from simulator.memory.repository import MemoryArchive, MemoryRepository
-from tests.unit.postgres.ams import CONFIG
+from tests.unit.postgres.sample_node import CONFIG
 
 SIZE, PAGE = 1 << 20, 8192
 TIMELINE = 3

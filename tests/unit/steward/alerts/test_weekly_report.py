@@ -6,12 +6,12 @@ from datetime import UTC
 from typing import Any
 
 from flightmode.preflight.flight import Token
-from flightmode.preflight.gathered import Expected
+from flightmode.preflight.flight_facts import Expected
 from flightmode.preflight.week import Week
 from flightmode.steward.alerts.weekly_report import Judging
 from flightmode.steward.duty import DutyContext
-from tests.unit.preflight.test_gathered import ALERTS, HISTORY, NOW, STATUS
-from tests.unit.sights import STATE
+from tests.unit.preflight.test_flight_facts import ALERTS, HISTORY, NOW, STATUS
+from tests.unit.views import STATE
 
 
 @dataclass

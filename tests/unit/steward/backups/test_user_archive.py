@@ -10,7 +10,7 @@ from flightmode.steward.backups.user_archive import HandOn
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.unit.sights import STATE
+from tests.unit.views import STATE
 
 SIZE = 16 << 20
 

@@ -9,13 +9,13 @@ from flightmode.machine.debian import DebianMachine, security_updates
 from flightmode.machine.port import Load, Upkeep
 from flightmode.model.cluster import ClusterState, Mode
 from flightmode.model.survey import Readiness
-from flightmode.preflight.readings import Readings
+from flightmode.preflight.machine_load import Readings
 from flightmode.steward.duty import DutyContext, Reports
 from flightmode.steward.monitors.machine import Measuring
 from flightmode.store import codec, keys
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.apt import Apt
-from tests.unit.sights import member
+from tests.unit.views import member
 
 STATE = ClusterState("7", 3, "ams", Mode.SYNC, ("fra",), 1, "bootstrap", 0.0)
 

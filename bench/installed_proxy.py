@@ -1,0 +1,24 @@
+#!/usr/bin/env python3
+"""The proxy as it is installed, without its launcher: the settings from a file, then lines of news.
+
+    bench/installed_proxy.py CONFIG.json < NEWS
+
+It ends with its input.  `FLIGHTMODE_SERVE=bench/installed_proxy.py ./dev bench proxy`
+measures it in the place of the data path alone.
+"""
+
+import sys
+from pathlib import Path
+
+from flightmode import _native
+
+
+def main(settings: Path) -> None:
+    proxy = _native.Proxy(settings.read_text())
+    for news in sys.stdin:
+        proxy.topology(news)
+    proxy.stop()
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))

@@ -1,0 +1,90 @@
+"""The deep probe: does the primary accept a new connection, and its disk a small write (S10)?
+
+A query over an existing connection detects neither a hung postmaster nor a stalled disk, because
+established sessions keep working. The probe runs beside the loop, and every wait has a timeout.
+"""
+
+import asyncio
+from collections.abc import Callable
+
+import structlog
+
+from flightmode.agent.clock import Clock
+from flightmode.agent.wakeup import Bell
+from flightmode.errors import FlightmodeError, ServerDeaf, ServerSilent
+from flightmode.model.server import NOT_PROBED, Probe, Run
+from flightmode.model.view import View
+from flightmode.postgres.port import PROBE_S, Postgres
+
+_log = structlog.get_logger("agent.probe")
+
+EVERY_S = 1.0
+_AGAIN_S = 0.1
+_ASKED = (Run.PRIMARY, Run.SILENT, Run.STARTING)
+
+
+class Prober:
+    """Asks this node's primary, and remembers since when it has failed."""
+
+    def __init__(self, clock: Clock, bell: Bell) -> None:
+        self._clock = clock
+        self._bell = bell
+        self._wanted = Bell()
+        self.seen = NOT_PROBED
+
+    def soon(self) -> None:
+        """Do not wait for its turn: a decision depends on the next one."""
+        self._wanted.ring()
+
+    async def run(self, postgres: Postgres, last_view: Callable[[], View | None]) -> None:
+        """Until cancelled."""
+        while True:
+            view = last_view()
+            if view is None or view.server.run not in _ASKED:
+                self.seen = NOT_PROBED
+                await asyncio.sleep(EVERY_S)
+                continue
+            await self._once(postgres)
+            if self.seen.failing_since_s is None:
+                await self._wanted.wait(EVERY_S)
+            else:
+                await asyncio.sleep(_AGAIN_S)
+
+    async def _once(self, postgres: Postgres) -> None:
+        began_s = self._clock.now_s()
+        try:
+            await postgres.probe()
+        except ServerSilent as failure:
+            if self.seen.failing_since_s is None:
+                _log.warning("PostgreSQL fails its probe", why=str(failure))
+            self.seen = failed(self.seen, failure, began_s, self._clock.now_s())
+            self._bell.ring()
+        except FlightmodeError as failure:
+            _log.debug("PostgreSQL refuses its probe", why=str(failure))
+            self.seen = NOT_PROBED
+        else:
+            self.seen = Probe(passed_s=began_s)
+
+
+def failed(before: Probe, failure: ServerSilent, began_s: float, now_s: float) -> Probe:
+    """What is known after one more probe, begun at `began_s`, has waited in vain until `now_s`.
+
+    An agent or a machine that stood still meanwhile has not waited for all that time: each failure
+    counts for as long as a probe may take, and the pause before it.  After a longer gap nobody
+    knows whether it is the same hang.
+    """
+    since_s, stood_s = max(began_s, now_s - PROBE_S), 0.0
+    if before.failed_s is not None:
+        stood_s = max(0.0, now_s - before.failed_s - PROBE_S - _AGAIN_S)
+    if stood_s > PROBE_S:
+        before = NOT_PROBED
+
+    def counted_s(before_s: float | None) -> float:
+        return since_s if before_s is None else before_s + stood_s
+
+    return Probe(
+        failing_since_s=counted_s(before.failing_since_s),
+        why=str(failure),
+        deaf_since_s=counted_s(before.deaf_since_s) if isinstance(failure, ServerDeaf) else None,
+        failed_s=now_s,
+    )

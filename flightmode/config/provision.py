@@ -1,0 +1,62 @@
+"""[provision] of flightmode.toml: the machines, and how they are reached."""
+
+from pydantic import Field
+
+from flightmode.config.patterns import HOST, LOGIN, Machine, Network
+from flightmode.config.section import Location, Section, seconds
+from flightmode.model.contact import SSH_PORT, SSH_USER
+
+
+class App(Section):
+    """An application machine. It gets its own proxy on localhost."""
+
+    host: str = Field(
+        min_length=1,
+        max_length=253,
+        pattern=HOST,
+        description="The machine's address, as the nodes see it.",
+    )
+
+
+class Provision(Section):
+    """How `flightmode provision` connects to the machines, and which clients they accept."""
+
+    ssh_user: str = Field(
+        default=SSH_USER,
+        pattern=LOGIN,
+        description="The SSH user: root, or a user who may run sudo.",
+    )
+    ssh_port: int = Field(default=SSH_PORT, ge=1, le=65535, description="The SSH port.")
+    ssh_key: Location | None = Field(
+        default=None, description="The private SSH key. Default: the keys in your ssh agent."
+    )
+    fsync_max_ms: float = seconds(
+        25.0,
+        0.1,
+        1000,
+        "How long a disk may take to fsync 8 kB, in milliseconds. Slower disks are refused: every "
+        "commit waits for an fsync, and slow ones make etcd unstable.",
+    )
+    tune_kernel: bool = Field(
+        default=True,
+        description="Make the kernel refuse to overcommit memory (vm.overcommit_memory = 2, on "
+        "database nodes), and flush writes early (vm.dirty_bytes) so that no fsync takes long.",
+    )
+    watchdog: bool = Field(
+        default=True,
+        description="On database nodes that have /dev/watchdog, reset the machine if nothing else "
+        "could stop PostgreSQL. Takes effect at the fence's next start.",
+    )
+    apps: dict[Machine, App] = Field(
+        default={}, description="Your application machines, by name. Each gets a proxy."
+    )
+    clients: tuple[Network, ...] = Field(
+        default=(),
+        description="Networks that may reach PostgreSQL without a proxy, like 10.0.0.0/8.",
+    )
+    api_clients: tuple[Network, ...] = Field(
+        default=(),
+        description="Networks that may reach the nodes' API, besides the machines in this file. "
+        "Include the network from which you run `flightmode`. If the list is empty, every address "
+        "may connect.",
+    )

@@ -1,0 +1,63 @@
+"""etcd is unreachable or refuses writes: the nodes can't agree, so nothing changes (S1).
+
+A leader continues until its permission ends, and the fence enforces that without the agent. A
+standby continues as it is. A leader in mode solo continues without a deadline (I6). If a lost reply
+kept the fence or PostgreSQL from learning of mode solo, they are told now.
+"""
+
+from flightmode.decide.builders import IDLE_S, answer
+from flightmode.decide.permission import fence_actions, solo_confirmed
+from flightmode.decide.quorum import wait_for_nobody
+from flightmode.model.action import Action
+from flightmode.model.decision import Decision
+from flightmode.model.server import Run
+from flightmode.model.view import View
+
+_WAITING_S = 0.1
+# An etcd that elects a new leader is silent for a second or two.  When it answers again it seems to
+# have refused writes for as long, until the next look.
+_NEWLY_S = 10.0
+
+
+def isolation(view: View) -> Decision:
+    """Wait for the store."""
+    if view.store.refuses_since_s is not None:
+        return _refused(view, view.now_s - view.store.refuses_since_s)
+    silent_s = view.now_s - view.store.read_s
+    why = f"etcd has not answered for {silent_s:.1f} s: leaving everything as it is"
+    if view.store.read_s < 0:
+        why = "etcd has not answered since this agent started: waiting for it"
+    if view.server.run is Run.PRIMARY:
+        why += _until(view)
+    problem = "FM101: no majority of etcd answers" if silent_s > view.policy.ttl_s else None
+    return answer(view, "isolation: wait", why, *_agreed(view), wake_s=_WAITING_S, problem=problem)
+
+
+def _agreed(view: View) -> tuple[Action, ...]:
+    """What a leader that is alone, or paused, was allowed by the state as last known."""
+    state, runs = view.store.state, view.server.run in (Run.PRIMARY, Run.SILENT)
+    if state is None or state.leader != view.me.name or state.given or not runs:
+        return ()
+    alone = solo_confirmed(view)
+    if view.fence.term != state.term or not (alone or state.pause is not None):
+        return ()
+    step = wait_for_nobody(view) if alone else None
+    return (*fence_actions(view), *(() if step is None else step[1]))
+
+
+def _refused(view: View, for_s: float) -> Decision:
+    why = f"etcd answers but has accepted no writes for {for_s:.0f} s"
+    then = _until(view) if view.server.run is Run.PRIMARY else ""
+    problem = "FM103: etcd answers but accepts no writes: no standby can take over until it does"
+    told = f"{why}: leaving everything as it is{then}"
+    wake_s = _WAITING_S if for_s < _NEWLY_S else IDLE_S
+    return answer(view, "isolation: refused", told, *_agreed(view), wake_s=wake_s, problem=problem)
+
+
+def _until(view: View) -> str:
+    if view.fence.lifted:
+        return "; PostgreSQL keeps serving, because no other node can be promoted"
+    if view.fence.deadline_s is None:
+        return ""
+    left_s = max(0.0, view.fence.deadline_s - view.now_s)
+    return f"; PostgreSQL may serve for another {left_s:.1f} s"

@@ -1,0 +1,87 @@
+"""Keeps etcd below its quota: above it etcd refuses writes, and no standby can take over.
+
+etcd compacts old revisions by itself (`config/etcd.py`), which leaves gaps in the members' files. A
+member does not answer while it defragments. So members defragment one at a time, and only while all
+of them answer. etcd's leader never does: it hands its leadership to another member first. A full
+etcd can't wait for an absent member or for a primary.
+"""
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from flightmode.decide.etcd_placement import anything_on
+from flightmode.model.etcd_space import MemberRoom, StoreRoom
+from flightmode.model.server import Run
+from flightmode.model.view import View
+
+# Less than this part of the quota in gaps is not worth a pause of a member.
+_GAPS = 1 / 8
+_ALERT = 1 / 2
+# A member above it would raise the alarm again with the next write.
+_ROOMY = 3 / 4
+
+
+class Chore(StrEnum):
+    """What can be done about it."""
+
+    FORGET = "forget old revisions"
+    DEFRAGMENT = "close the gaps"
+    MOVE = "lead etcd"
+    REOPEN = "accept writes again"
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """One of them, and whose member it is for."""
+
+    chore: Chore
+    node: str = ""
+
+
+def next_task(view: View, room: StoreRoom) -> Task | None:
+    """What this node has done now; None: nothing."""
+    if room.leader is None or not _is_mine(view, room) or not (room.full or _quiet(view, room)):
+        return None
+    tight = [each for each in room.members if each.size >= room.quota * _ROOMY]
+    gappy = [each for each in room.members if each.gaps > room.quota * _GAPS]
+    if room.full and not gappy:
+        gappy = [each for each in tight if each.uncounted]
+    if gappy:
+        return _close_gaps(view, room, gappy)
+    if not room.full:
+        return None
+    return Task(Chore.FORGET if tight else Chore.REOPEN)
+
+
+def _is_mine(view: View, room: StoreRoom) -> bool:
+    """One node does it: the cluster's leader, or the first whose machine answers."""
+    there = sorted(each.node for each in room.members)
+    leader = "" if view.store.state is None else view.store.state.leader
+    return view.me.name == (leader if leader in there else there[0])
+
+
+def _close_gaps(view: View, room: StoreRoom, gappy: list[MemberRoom]) -> Task | None:
+    follower = next((each.node for each in gappy if each.node != room.leader), None)
+    if follower is not None:
+        return Task(Chore.DEFRAGMENT, follower)
+    # The primary's own host is the last that should lead etcd.
+    others = [each.node for each in room.members if each.node != room.leader]
+    others.sort(key=lambda node: node == view.me.name)
+    return Task(Chore.MOVE, others[0]) if others else None
+
+
+def _quiet(view: View, room: StoreRoom) -> bool:
+    """Every member answers, a primary serves, and nothing is suspect."""
+    there = {each.node for each in room.members} >= {node.name for node in view.policy.nodes}
+    serves = view.store.reachable and view.server.run is Run.PRIMARY
+    return there and serves and not anything_on(view)
+
+
+def fills_up(view: View) -> list[str]:
+    """A warning when this node's member has filled half of its quota."""
+    room = view.store_room
+    return [
+        f"etcd on {each.node} has filled {each.size / room.quota:.0%} of its quota"
+        for each in room.members
+        if each.node == view.me.name and each.size >= room.quota * _ALERT
+    ]

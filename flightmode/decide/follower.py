@@ -1,0 +1,481 @@
+"""Another node is the leader: this node is its standby, or becomes its standby."""
+
+from dataclasses import replace
+
+from flightmode.decide.builders import IDLE_S, SOON_S, answer, died_starting, recently_failed
+from flightmode.decide.election import election, forced_now, paused
+from flightmode.decide.host_loss import until_suspicion_s
+from flightmode.decide.members import fresh
+from flightmode.decide.permission import lease_s, silent_for_s, state_of
+from flightmode.decide.requests import own_task, planned_stop, wanted
+from flightmode.decide.switchover import take_back
+from flightmode.decide.unusable_data import wrong_data
+from flightmode.decide.wal_from_backup import lacks_only_wal, refill_failed
+from flightmode.errors import SourceNotReady
+from flightmode.model.action import (
+    Clone,
+    FencePostgres,
+    FinishRequest,
+    Follow,
+    KillRemnants,
+    Refill,
+    Rewind,
+    StartPostgres,
+    StopPostgres,
+)
+from flightmode.model.cluster import Mode, Request, RequestKind
+from flightmode.model.decision import Decision
+from flightmode.model.member import Member
+from flightmode.model.server import DataDirectory, Role, Run
+from flightmode.model.timeline import History
+from flightmode.model.view import JobKind, View
+
+# A standby that should stream but has not for this long is reported as a problem.
+_ASTRAY_S = 30.0
+# Poll interval for the last WAL of a switchover: no client can write until this node sees it.
+_LAST_WAL_S = 0.005
+
+
+def following(view: View) -> Decision:
+    """Decide for a database node that is not the leader."""
+    if _plays_primary(view):
+        return _step_down(view)
+    if view.store.in_doubt is not None and view.server.run is Run.STANDBY:
+        return election(view) or _doubt(view)
+    match view.server.run:
+        case Run.STANDBY:
+            return election(view) or _request(view) or _standby(view)
+        case Run.DYING if not view.fence.reachable:
+            # This is normal at boot: the fence comes up after the agent's first iteration.
+            why = "the fence does not answer yet, and without it PostgreSQL can't be started"
+            return answer(view, "following: no fence", why, wake_s=0.1)
+        case Run.DYING:
+            kill = KillRemnants(state_of(view).term)
+            why = "the postmaster is gone, but some of its child processes remain: killing them"
+            return answer(view, "following: remnants", why, kill, wake_s=SOON_S)
+        case Run.STARTING | Run.SILENT | Run.PRIMARY:
+            return _reinit(view) or _starves(view) or _unresponsive(view)
+        case Run.STOPPED | Run.ABSENT:
+            return _down(view)
+
+
+def _doubt(view: View) -> Decision:
+    why = "the outcome of this node's claim is unknown: doing nothing until it is known"
+    return answer(view, "following: settle", why, wake_s=0.05)
+
+
+def _starves(view: View) -> Decision | None:
+    """Stop PostgreSQL if its recovery waits for WAL that is gone: it would never come up."""
+    source = None if paused(view) else _ready_leader(view)
+    starts = view.server.run is Run.STARTING and view.job is None
+    if source is None or not starts or not _slot_lost(view, source):
+        return None
+    why = (
+        f"{source.name} no longer has the WAL that this node needs to recover: stopping PostgreSQL"
+    )
+    return _stop(view, "following: slot lost", why)
+
+
+def _unresponsive(view: View) -> Decision:
+    if view.server.run is Run.STARTING:
+        return answer(view, "following: starting", "waiting for PostgreSQL to come up", wake_s=0.1)
+    problem = "FM601: PostgreSQL is running but does not answer"
+    return answer(view, "following: silent", "PostgreSQL does not answer", problem=problem)
+
+
+# ------------------------------------------------------------------ it is a primary
+
+
+def _plays_primary(view: View) -> bool:
+    as_primary = view.fence.reachable and view.fence.running and view.fence.role is Role.PRIMARY
+    return view.server.run is Run.PRIMARY or as_primary
+
+
+def _step_down(view: View) -> Decision:
+    """Only the leader may run a primary (I1).
+
+    A pause keeps the primary running, except after a forced failover. This primary may have been in
+    mode solo, and then only this step stops it from acknowledging commits to its clients.
+    """
+    state = state_of(view)
+    holds = state.pause is not None and view.wall_s < state.pause.until_wall_s
+    if holds and view.me.name not in state.passed_over:
+        problem = f"FM609: {state.leader} leads, but a primary keeps running here during the pause"
+        return answer(view, "following: paused", "paused: nothing is fenced", problem=problem)
+    why = f"{state.leader} leads term {state.term}: this node must not run a primary"
+    return answer(view, "following: step down", why, FencePostgres(state.term, why), wake_s=SOON_S)
+
+
+# ------------------------------------------------------------------ it is a standby
+
+
+def _standby(view: View) -> Decision:
+    state = state_of(view)
+    leader = _ready_leader(view)
+    if view.job is not None:
+        return answer(view, "following: job", f"waiting for the job: {view.job.kind}")
+    stranger = _led_by_a_stranger(view)
+    if stranger is not None:
+        return stranger
+    if leader is not None and _diverged(view, leader):
+        why = f"this standby has WAL that is not in {leader.name}'s history: it has to be rewound"
+        return _stop(view, "following: diverged", why)
+    # Don't stop during a pause: the standby would stay down, and now it at least serves reads.
+    source = None if paused(view) else leader
+    if source is not None and _slot_lost(view, source):
+        why = f"{source.name} no longer has the WAL that this standby needs: stopping PostgreSQL"
+        return _stop(view, "following: slot lost", why)
+    if source is not None and _wal_gone(view, source):
+        why = f"{source.name} no longer has the WAL at this standby's position"
+        memory = replace(view.memory, task=None, task_stage="clone", task_since_s=view.now_s)
+        stop = planned_stop(view)
+        return answer(view, "following: WAL gone", why, stop, memory=memory, wake_s=SOON_S)
+    if source is not None and view.server.outgrown:
+        why = f"{source.name} allows more connections than this standby: restarting PostgreSQL"
+        return _stop(view, "following: outgrown", why)
+    if view.server.following != state.leader and _of_unknown_descent(view):
+        return _passed_over(view, leader)
+    if _may_have_claimed(view):
+        why = f"an earlier agent may have claimed the lead: waiting for {state.leader} to renew"
+        return answer(view, "following: unsettled", why, wake_s=0.1)
+    if view.server.following != state.leader:
+        follow = Follow(state.term, state.leader)
+        why = f"{state.leader} leads term {state.term}: following it"
+        return answer(view, "following: follow", why, follow, wake_s=0.1)
+    return _settled(view)
+
+
+def _may_have_claimed(view: View) -> bool:
+    """Whether an earlier agent process detached, and its claim may still arrive (S1).
+
+    If this node followed again, it could confirm commits to the old leader while being the new
+    leader (I3). The next renewal changes the revision that such a claim compares with.
+    """
+    promotable = view.me.name in state_of(view).sync
+    return promotable and view.server.following is None and not view.store.saw_change
+
+
+def _led_by_a_stranger(view: View) -> Decision | None:
+    """Nodes are reconfigured one at a time, so this node may not know the newest node yet."""
+    leader = state_of(view).leader
+    if leader in view.policy.databases:
+        return None
+    why = f"{leader} leads, but is not a database node in this node's flightmode.toml"
+    return answer(view, "following: stranger", why, problem=f"FM613: {why}")
+
+
+def _settled(view: View) -> Decision:
+    """This node follows the right leader: only check that it streams."""
+    state, receiver = state_of(view), view.server.receiver
+    wake_s = _until_claim_s(view)
+    if receiver is not None and receiver.streaming:
+        memory = view.memory
+        if memory.astray_since_s is not None:
+            memory = replace(memory, astray_since_s=None)
+        role = "promotable" if view.me.name in state.sync else "not promotable yet"
+        why = f"standby of {state.leader}, streaming, {role}"
+        return answer(view, "following: stream", why, memory=memory, wake_s=wake_s)
+    since_s = view.now_s if view.memory.astray_since_s is None else view.memory.astray_since_s
+    memory = replace(view.memory, astray_since_s=since_s)
+    away_s = view.now_s - since_s
+    why = f"standby of {state.leader}, not streaming for {away_s:.0f} s"
+    problem = None
+    if away_s > _ASTRAY_S and _ready_leader(view) is not None:
+        problem = f"FM610: {why} although the leader is up"
+    return answer(view, "following: wait", why, memory=memory, wake_s=wake_s, problem=problem)
+
+
+def _until_claim_s(view: View) -> float:
+    """The delay until the next iteration, timed for when the leader's silence allows a claim."""
+    state = state_of(view)
+    leader = view.store.member(state.leader)
+    stops = leader is not None and leader.job == JobKind.STOP and leader.run is not Run.PRIMARY
+    starts = leader is not None and leader.run is Run.STARTING and not stops
+    asked = any(request.kind is RequestKind.SWITCHOVER for request in view.store.requests)
+    if asked and not starts:
+        # The leader waits for our position to pass its last one (S7).
+        return _LAST_WAL_S if stops else SOON_S
+    if state.mode is not Mode.SYNC or view.me.name not in state.sync or paused(view):
+        return IDLE_S
+    ttl_ends_s = lease_s(view) - silent_for_s(view)
+    return min(IDLE_S, max(SOON_S, min(ttl_ends_s, until_suspicion_s(view))))
+
+
+def _ready_leader(view: View) -> Member | None:
+    """The leader's record, if it is fresh and says that its Postgres is this term's primary."""
+    state = state_of(view)
+    member = view.store.member(state.leader)
+    if member is None or not fresh(view, state.leader):
+        return None
+    ready = member.run is Run.PRIMARY and member.term == state.term and member.history is not None
+    return member if ready else None
+
+
+def _diverged(view: View, leader: Member) -> bool:
+    mine, theirs = view.server.history, leader.history
+    if mine is None or theirs is None:
+        return False
+    return _namesake(mine, theirs) or not theirs.contains(mine.timeline, view.server.position)
+
+
+def _namesake(mine: History | None, theirs: History) -> bool:
+    """Same timeline number, different ancestors: two nodes were promoted independently."""
+    if mine is None or mine.timeline != theirs.timeline:
+        return False
+    return mine.ancestors != theirs.ancestors
+
+
+def _of_unknown_descent(view: View) -> bool:
+    """Whether a forced failover passed over this node, and it has not been cloned since (I2).
+
+    The forced leader may start a timeline with the same number and at the same position as the
+    previous leader did. Neither number nor history tells the two apart, and streaming would resume
+    in the middle of the wrong timeline. Only timeline 1 can't have such a duplicate.
+    """
+    if view.me.name not in state_of(view).passed_over:
+        return False
+    clone, mine = view.result(JobKind.CLONE), view.server.history
+    copied = clone is not None and clone.error is None and clone.term == state_of(view).term
+    first = view.server.run is Run.STANDBY and mine is not None and mine.timeline == 1
+    return not copied and not first
+
+
+def _passed_over(view: View, leader: Member | None) -> Decision:
+    why = f"{state_of(view).leader} leads after a forced failover, and this node may have diverged"
+    if leader is None:
+        return answer(view, "following: passed over", f"{why}: waiting for the leader", wake_s=0.1)
+    return _stop(view, "following: passed over", f"{why}: it needs a new copy of the data")
+
+
+def _slot_lost(view: View, leader: Member) -> bool:
+    """Whether the leader has reported our slot as lost since our last clone or refill."""
+    jobs = (view.result(JobKind.CLONE), view.result(JobKind.REFILL))
+    made_s = [job.ended_s for job in jobs if job is not None and job.error is None]
+    if made_s:
+        seen = next(seen for seen in view.store.members if seen.member.name == leader.name)
+        if seen.changed_s <= max(made_s):
+            return False
+    return any(slot.name == view.me.name and slot.wal_status == "lost" for slot in leader.slots)
+
+
+def _wal_gone(view: View, leader: Member) -> bool:
+    """The slot exists but was created too late: a clone was interrupted, or the leader changed.
+
+    A standby first replays its own WAL. Only then is its position the one that it will ask for.
+    """
+    return view.server.starved and view.server.position < leader.oldest_wal
+
+
+def _stop(view: View, rule: str, why: str) -> Decision:
+    return answer(view, rule, why, planned_stop(view), wake_s=SOON_S)
+
+
+def _request(view: View) -> Decision | None:
+    return _reinit(view) or own_task(view)
+
+
+def _reinit(view: View) -> Decision | None:
+    """Clone from the leader again. The request ends when a clone started after it has succeeded.
+
+    PostgreSQL is running. Without a primary to copy it keeps running: it may be needed (I9).
+    """
+    request = _reinit_request(view)
+    if request is None:
+        return None
+    if view.memory.task != request.id or not _cloned(view):
+        if _ready_leader(view) is None:
+            return None
+        return _reinit_begins(view, request, planned_stop(view))
+    memory = replace(view.memory, task=None, task_stage="")
+    finish = FinishRequest(request, True, "cloned again; the old data directory is kept")
+    return answer(view, "request: reinit done", "cloned as asked", finish, memory=memory)
+
+
+def _reinit_request(view: View) -> Request | None:
+    request = wanted(view, RequestKind.REINIT)
+    mine = request is not None and request.node == view.me.name and view.job is None
+    return request if mine else None
+
+
+def _reinit_begins(view: View, request: Request, *actions: StopPostgres) -> Decision:
+    memory = replace(view.memory, task=request.id, task_stage="clone", task_since_s=view.now_s)
+    why = f"{request.asked_by} asked to clone this node again"
+    return answer(view, "request: reinit", why, *actions, memory=memory, wake_s=SOON_S)
+
+
+def _asked_for(view: View) -> bool:
+    """Whether a new copy was requested and has not been made yet."""
+    return view.memory.task_stage == "clone" and not _cloned(view)
+
+
+def _cloned(view: View) -> bool:
+    result = view.result(JobKind.CLONE)
+    return (
+        result is not None and result.error is None and result.ended_s >= view.memory.task_since_s
+    )
+
+
+# ------------------------------------------------------------------ it is down
+
+
+def _down(view: View) -> Decision:
+    """Bring this node back as a standby: start, rewind or clone (S9)."""
+    state, data, leader = state_of(view), view.server.data, _ready_leader(view)
+    if view.job is not None:
+        return answer(view, "rejoin: job", f"waiting for the job: {view.job.kind}")
+    revived = _revived(view)
+    if revived is not None:
+        return revived
+    own_restart = view.memory.task is not None and view.memory.task_stage == "stop"
+    if state.pause is not None and paused(view) and not own_restart:
+        why = "paused: PostgreSQL stays down until `flightmode resume`"
+        return answer(view, "rejoin: paused", why)
+    stranger = _led_by_a_stranger(view)
+    if stranger is not None:
+        return stranger
+    request = _reinit_request(view)
+    if request is not None and view.memory.task != request.id:
+        return _reinit_begins(view, request)
+    failed = recently_failed(view, JobKind.CLONE, JobKind.REWIND, JobKind.START)
+    if failed is None and (leader is None or not refill_failed(view)):
+        failed = died_starting(view)
+    if failed is not None:
+        why = "the last attempt to rejoin failed; trying again shortly"
+        return answer(view, "rejoin: failed", why, problem=failed)
+    if view.server.run is Run.ABSENT or _must_clone(view, data, leader):
+        return _clone(view, leader)
+    wrong = wrong_data(view, data)
+    if wrong is not None:
+        return answer(view, "rejoin: unusable data", "not touching this data", problem=wrong)
+    assert data is not None
+    return take_back(view, data) or _rejoin(view, data, leader)
+
+
+def _revived(view: View) -> Decision | None:
+    """Start PostgreSQL for a forced failover: whatever its data is, it must run to be promoted.
+
+    It starts as a standby without an upstream, so that the promotion begins a new timeline.
+    """
+    reason, data = forced_now(view), view.server.data
+    if reason is None or view.server.run is Run.ABSENT or wrong_data(view, data) is not None:
+        return None
+    if recently_failed(view, JobKind.START) or died_starting(view):
+        return None
+    start = StartPostgres(Role.STANDBY, state_of(view).term, None, None)
+    why = f"{reason}: starting PostgreSQL, so that it can be promoted"
+    return answer(view, "rejoin: forced", why, start, wake_s=0.1)
+
+
+def _must_clone(view: View, data: DataDirectory | None, leader: Member | None) -> bool:
+    """Whether the data is unusable: incomplete, too old for the leader's WAL, or to be replaced."""
+    state = state_of(view)
+    if leader is not None and _asked_for(view):
+        return True
+    if data is None or data.system_identifier != state.system_identifier:
+        return False
+    lacks_wal = leader is not None and _lacks_wal(view, leader)
+    return data.unfinished is not None or _rewind_failed(view) or lacks_wal
+
+
+def _lacks_wal(view: View, leader: Member) -> bool:
+    return _slot_lost(view, leader) or refill_failed(view)
+
+
+def _rewind_failed(view: View) -> bool:
+    """Whether a rewind failed in this term, and the data has not been replaced since.
+
+    A rewind that never began does not count: a leader with no free connection may have one later.
+    """
+    rewind, clone = view.result(JobKind.REWIND), view.result(JobKind.CLONE)
+    if rewind is None or rewind.error is None or rewind.term != state_of(view).term:
+        return False
+    if rewind.code == SourceNotReady.code:
+        return False
+    return clone is None or clone.error is not None or clone.ended_s < rewind.ended_s
+
+
+def _clone(view: View, leader: Member | None) -> Decision:
+    state = state_of(view)
+    if leader is None:
+        why = f"this node needs a copy of the data, but {state.leader} is not running as primary"
+        return answer(view, "rejoin: wait", why)
+    if _counted_on(view):
+        return _until_not_counted_on(view)
+    if not any(slot.name == view.me.name for slot in leader.slots):
+        why = f"waiting until {leader.name} has created the roles and the slot that a copy needs"
+        return answer(view, "rejoin: wait", why, wake_s=0.2)
+    of_use = not _asked_for(view) and not _rewind_failed(view)
+    if of_use and _lacks_wal(view, leader) and lacks_only_wal(view, leader):
+        why = f"{leader.name} no longer has the WAL that this node needs: fetching it from backups"
+        return answer(view, "rejoin: refill", why, Refill(state.term, leader.name), wake_s=0.1)
+    why = f"copying {leader.name}'s data; any old data directory is kept"
+    if refill_failed(view):
+        why = f"the WAL from the backups did not help: {why}"
+    return answer(view, "rejoin: clone", why, Clone(state.term, leader.name), wake_s=0.1)
+
+
+def _counted_on(view: View) -> bool:
+    state = state_of(view)
+    return state.mode is Mode.SYNC and view.me.name in state.sync
+
+
+def _until_not_counted_on(view: View) -> Decision:
+    """A node must not be promotable during a clone or rewind (I5). Its silence gets it removed."""
+    why = f"waiting until {state_of(view).leader} has removed this node from the sync set"
+    return answer(view, "rejoin: counted on", why, wake_s=0.1)
+
+
+def _rejoin(view: View, data: DataDirectory, leader: Member | None) -> Decision:
+    state = state_of(view)
+    fits = leader is not None and _fits(view, data, leader)
+    if leader is not None and not fits and _beyond_rewinding(view, data, leader):
+        return _clone(view, leader)
+    if leader is not None and not fits and _counted_on(view):
+        return _until_not_counted_on(view)
+    if leader is not None and not fits:
+        why = f"this data directory diverged from {leader.name}'s history: rewinding it"
+        return answer(view, "rejoin: rewind", why, Rewind(state.term, leader.name), wake_s=0.1)
+    if leader is None and (data.was_primary or _of_unknown_descent(view)):
+        what = "was a primary" if data.was_primary else "was passed over in a forced failover"
+        why = f"this node {what}; waiting for {state.leader} to be primary, to compare histories"
+        return answer(view, "rejoin: wait", why, wake_s=0.1)
+    start = StartPostgres(Role.STANDBY, state.term, None, state.leader)
+    why = f"starting PostgreSQL as a standby of {state.leader}"
+    return answer(view, "rejoin: start", why, start, wake_s=0.1)
+
+
+def _beyond_rewinding(view: View, data: DataDirectory, leader: Member) -> bool:
+    """Whether pg_rewind must not run, or would do nothing.
+
+    It does nothing if both servers have the same timeline number (pg_rewind.c). Nor does a second
+    run help if the first succeeded and the directory still does not fit.
+    """
+    assert leader.history is not None
+    if view.me.name in state_of(view).passed_over:
+        # Commits that it acknowledged alone may exist nowhere else, so keep its data (I10).
+        return True
+    rewind, clone = view.result(JobKind.REWIND), view.result(JobKind.CLONE)
+    if data.timeline == leader.history.timeline:
+        return True
+    if rewind is None or rewind.error is not None or rewind.term != state_of(view).term:
+        return False
+    return clone is None or clone.ended_s < rewind.ended_s
+
+
+def _fits(view: View, data: DataDirectory, leader: Member) -> bool:
+    """Whether the directory is an ancestor of the leader's history as it is.
+
+    A primary that was not stopped cleanly may hold WAL beyond what its control file says,
+    and one on the leader's own timeline cannot be told apart by positions.
+    """
+    assert leader.history is not None
+    if _namesake(view.server.history, leader.history) or _of_unknown_descent(view):
+        return False
+    if not data.was_primary:
+        return leader.history.contains(data.timeline, data.position)
+    # The position is where the shutdown checkpoint begins, so the history must go on beyond it.
+    end = leader.history.end_of(data.timeline)
+    return data.shut_down_cleanly and end is not None and data.position < end
+
+
+__all__ = ["following"]

@@ -1,0 +1,90 @@
+"""Handles a leader whose PostgreSQL runs but is unusable, because it or its disk hangs (S10)."""
+
+from dataclasses import replace
+
+from flightmode.decide.builders import SOON_S, answer
+from flightmode.decide.permission import state_of
+from flightmode.decide.successor import crashes_go_round, successor_of
+from flightmode.model.action import KillRemnants
+from flightmode.model.decision import Decision
+from flightmode.model.server import Run
+from flightmode.model.view import JobKind, View
+
+# As many times `hang_after_s` has who can't be replaced: sessions that stand may be served.
+_TIMES_ALONE = 5
+# … one that starts (it first removes the temporary files of before), and as many times more has
+# who was started anew for it not long ago.
+_TIMES_STARTING = 15
+_TIMES_AGAIN = 15
+
+
+def hung_primary(view: View) -> Decision | None:
+    """S10: it takes no new connection, or its disk no write.
+
+    SIGKILL at once: a stopped postmaster would not hear anything less.  What follows is what
+    follows the death of a Postgres: another node takes over, or it is started in its place.
+    """
+    policy, memory = view.policy, view.memory
+    if view.probe.failing_since_s is None or policy.hang_after_s <= 0:
+        return None
+    if state_of(view).pause is not None or begins_or_ends(view):
+        return None
+    successor = successor_of(view)
+    limit_s = policy.hang_after_s * (_times_alone(view) if successor is None else 1)
+    if successor is None or crashes_go_round(view):
+        before_s = memory.started_anew_s
+        if before_s is None or view.now_s - before_s >= policy.crash_window_s:
+            memory = replace(memory, started_anew_s=view.now_s)
+        elif view.now_s - before_s >= policy.hang_after_s:
+            # What a new one has not cured, the next one hardly will.
+            limit_s *= _TIMES_AGAIN
+    hangs_s = _deaf_s(view) if successor is None else _useless_s(view)
+    if hangs_s < limit_s:
+        return None
+    then = f"{successor} can take over at once" if successor else "no standby can take over"
+    why = f"PostgreSQL hangs ({view.probe.why}) and {then}: killing PostgreSQL"
+    # From now on it counts as one that dies, whatever a look shows of it.
+    memory = replace(memory, crashed=True, starting_since_s=None, dying_since_s=view.now_s)
+    kill = KillRemnants(state_of(view).term)
+    return answer(view, "leading: hung", why, kill, memory=memory, wake_s=SOON_S)
+
+
+def _times_alone(view: View) -> int:
+    return _TIMES_STARTING if view.server.run is Run.STARTING else _TIMES_ALONE
+
+
+def _useless_s(view: View) -> float:
+    """How long it has taken no new connection, or no write, since it became the primary."""
+    if view.server.run not in (Run.PRIMARY, Run.SILENT):
+        return 0.0
+    return _hangs_s(view, view.probe.failing_since_s, view.memory.primary_since_s)
+
+
+def _deaf_s(view: View) -> float:
+    """How long it has taken no new connection.
+
+    Only that counts where nobody could take over: a slow disk serves slowly, and one that stalls
+    may answer at any moment.  A postmaster that hangs is deaf to whatever we want of it: that
+    commits need not wait for a lost standby, or that this one comes back.
+    """
+    if view.server.run not in (Run.PRIMARY, Run.SILENT, Run.STARTING):
+        return 0.0
+    begun_s, starting_s = view.memory.primary_since_s, view.memory.starting_since_s
+    return _hangs_s(view, view.probe.deaf_since_s, starting_s if begun_s is None else begun_s)
+
+
+def _hangs_s(view: View, since_s: float | None, begun_s: float | None) -> float:
+    """As far as a probe has seen: what was since, only the next one tells.
+
+    `begun_s`: a probe of the one before says nothing of a Postgres that was started since.
+    """
+    until_s = view.probe.failed_s
+    if since_s is None or until_s is None:
+        return 0.0
+    return until_s - (since_s if begun_s is None else max(since_s, begun_s))
+
+
+def begins_or_ends(view: View) -> bool:
+    """A start or a stop is under way.  Any other job of a leader needs its Postgres, and so hangs
+    with it: it must neither keep that alive nor be waited for."""
+    return view.job is not None and view.job.kind in (JobKind.START, JobKind.STOP)

@@ -1,0 +1,175 @@
+"""Builds this node's member record, and decides when to publish it in etcd."""
+
+from dataclasses import fields, replace
+from operator import attrgetter
+
+from flightmode.decide.duplicate_name import keeps_silent
+from flightmode.decide.etcd_upkeep import fills_up
+from flightmode.decide.host_loss import deaf_to, suspects, unheard
+from flightmode.model.action import Detach, Publish, SwapState
+from flightmode.model.cluster import RequestKind
+from flightmode.model.decision import Decision
+from flightmode.model.member import NO_FENCE, Member
+from flightmode.model.memory import Memory
+from flightmode.model.server import Run, Slot
+from flightmode.model.view import View
+
+_FEW = 5
+_OFTEN_CHANGES = {
+    "position",
+    "replayed",
+    "oldest_wal",
+    "disk_free",
+    "warnings",
+    "slots",
+    "readiness",
+    "wall_s",
+}
+_LASTING = attrgetter(*(each.name for each in fields(Member) if each.name not in _OFTEN_CHANGES))
+_HELD = attrgetter(*(each.name for each in fields(Slot) if each.name != "active"))
+
+
+KEPT = "PostgreSQL keeps the settings of before"
+"""Ends what a node says of settings that are configured and do not run there."""
+
+
+def publish(view: View, decision: Decision) -> Decision:
+    """Add the publication, when it is due, or something of weight has changed and there is time.
+
+    Also to a store that takes no writes: the first that it takes again tells everybody.
+    """
+    refuses = view.store.refuses_since_s is not None
+    if not (view.store.reachable or refuses) or keeps_silent(view):
+        return decision
+    memory = decision.memory
+    member = _member(view, decision)
+    due = view.now_s - memory.published_s >= view.policy.renew_every_s
+    waits = refuses or _hurries(view, decision) or not _weighty(view, _there(view), member)
+    if waits and not due:
+        return decision
+    memory = replace(memory, published=member, published_s=view.now_s)
+    return replace(decision, actions=(*decision.actions, Publish(member)), memory=memory)
+
+
+def _hurries(view: View, decision: Decision) -> bool:
+    """Nobody can write before the steps that this node takes now; what it says of itself is not
+    among them, until it is the primary."""
+    state = view.store.state
+    promotes = state is not None and state.leader == view.me.name
+    return (promotes and view.server.run is Run.STANDBY) or any(
+        isinstance(action, Detach)
+        or (isinstance(action, SwapState) and action.purpose in ("hand over", "claim"))
+        for action in decision.actions
+    )
+
+
+def _there(view: View) -> Member | None:
+    """What the store shows of this node.
+
+    That is not always what was said last: a word of long ago may arrive behind it.
+    """
+    shown = view.store.member(view.me.name)
+    return shown if shown and shown.machine == view.machine else view.memory.published
+
+
+def _parts(view: View, memory: Memory) -> bool:
+    """A stop that somebody asked for: the proxies hold their clients before it comes (S7)."""
+    planned = memory.task is not None and memory.task_stage == "stop"
+    return planned and view.server.run is Run.PRIMARY
+
+
+def _weighty(view: View, before: Member | None, now: Member) -> bool:
+    """A change that others wait for; positions only while a switchover does."""
+    if before is None:
+        return True
+    if any(request.kind is RequestKind.SWITCHOVER for request in view.store.requests):
+        return before != now
+    return says_more(before, now)
+
+
+def says_more(before: Member, now: Member) -> bool:
+    """Whether more has changed than what always does: positions, and how full the disk is."""
+    return _LASTING(before) != _LASTING(now) or _idle(before.slots) != _idle(now.slots)
+
+
+def _idle(slots: tuple[Slot, ...]) -> list[object]:
+    """All of them, but for whether somebody streams from them."""
+    return [_HELD(slot) for slot in slots]
+
+
+def _member(view: View, decision: Decision) -> Member:
+    server, data = view.server, view.server.data
+    return Member(
+        name=view.me.name,
+        kind=view.me.kind,
+        version=view.version,
+        machine=view.machine,
+        term=view.memory.term,
+        run=server.run,
+        system_identifier=None if data is None else data.system_identifier,
+        history=server.history,
+        position=server.position,
+        replayed=server.replayed,
+        following=server.following,
+        streaming=server.receiver is not None and server.receiver.streaming,
+        slots=server.slots,
+        admits_clients=server.admits_clients,
+        job=None if view.job is None else view.job.kind,
+        problem=decision.problem,
+        disk_free=round(server.disk_free, 2),
+        fence_level=view.fence.level if view.fence.reachable else NO_FENCE,
+        pending_restart=server.pending_restart,
+        warnings=_warnings(view),
+        suspects=suspects(view),
+        takes_up=True,
+        fence_term=view.fence.term if view.fence.reachable else 0,
+        parting=_parts(view, decision.memory),
+        oldest_wal=server.oldest_wal,
+        readiness=view.survey.readiness_at(view.now_s),
+        certificate_ends_wall_s=view.certificate_ends_s,
+        wall_s=float(int(view.wall_s)),
+        replaced=server.replaced,
+    )
+
+
+def _warnings(view: View) -> tuple[str, ...]:
+    """What only this node knows, each with its code (errors/node_reports.py).
+
+    What follows from the rest of the record is judged by whoever reads it (preflight/).
+    """
+    lowered = [f"synchronous_commit is lowered for {who}" for who in view.server.lowered_commit]
+    warnings = _few("FM641", lowered)
+    warnings += [f"FM642: {_undone(stray)}" for stray in view.server.stray_settings]
+    warnings += [f"FM643: {unfit}" for unfit in view.server.unfit_locales]
+    refused = view.server.refused_settings
+    warnings += [f"FM206: {each}: {KEPT}" for each in refused]
+    taken = ", ".join(view.server.taken_out)
+    if taken:
+        warnings.append(f"FM646: removed a manual setting of {taken}: Flightmode manages it")
+    if view.server.last_words and view.server.run in (Run.STARTING, Run.SILENT):
+        warnings.append(f"FM211: PostgreSQL refuses logins: {view.server.last_words}")
+    if view.probe.failing_since_s is not None:
+        warnings.append(f"FM644: PostgreSQL fails its probe: {view.probe.why}")
+    unread = [f"this version cannot read an entry in etcd: {key}" for key in view.store.unreadable]
+    warnings += _few("FM110", unread)
+    warnings += [f"FM647: {each}" for each in fills_up(view)]
+    deaf = deaf_to(view)
+    if deaf is not None:
+        warnings.append(f"FM645: detecting a lost primary takes the whole ttl; {deaf}")
+    silence = unheard(view)
+    if silence is not None:
+        warnings.append(f"FM645: an outage of etcd would stop writes; {silence}")
+    return tuple(warnings)
+
+
+def _undone(stray: str) -> str:
+    """Of `name = value`; the agent takes out only those settings that nobody may choose."""
+    name = stray.partition(" ")[0]
+    return f"{stray}: this value is unsafe; remove it with ALTER SYSTEM RESET {name}"
+
+
+def _few(code: str, warnings: list[str]) -> list[str]:
+    """Of a kind of which there may be thousands: this is written to etcd each second."""
+    more = len(warnings) - _FEW
+    told = [*warnings[:_FEW], f"and {more} more of this kind"] if more > 0 else warnings
+    return [f"{code}: {each}" for each in told]

@@ -1,0 +1,161 @@
+"""From what the nodes' APIs answer to the facts that a flight depends on.  Pure."""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, fields
+from typing import Any, Final
+
+from flightmode.errors import ReachTested
+from flightmode.model.cluster import is_planned
+from flightmode.preflight import shortfalls as lacks
+from flightmode.preflight.flight import CALM_S, Backups, Dependency, FlightFacts, Token
+from flightmode.preflight.machine_load import Hour, Readings
+
+_DEPENDENCIES_FRESH_S: Final = 600.0
+_READINGS_FRESH_S: Final = 1800.0
+
+_AWAY: Final = frozenset(
+    each.code
+    for each in (lacks.NodeSilent, lacks.MachineDown, lacks.StandbyAstray, lacks.EtcdVoteMissing)
+)
+"""Only a warning, but no calm day."""
+
+Body = Mapping[str, Any]
+
+
+ASKED: Final = ("/alerts", "/backups", "/readings", "/history?count=200")
+"""Where `Answers` come from, beside /status, in the order of its fields."""
+
+
+@dataclass(frozen=True, slots=True)
+class Answers:
+    """Bodies of the API; None: nobody could say, which the checks turn into a NO-GO."""
+
+    status: Body
+    alerts: Body | None
+    backups: Body | None
+    readings: Body | None
+    history: Sequence[Body] | None
+    """The last changes of leader, as `GET /history` has them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Expected:
+    """What flightmode.toml says that there is."""
+
+    people: Mapping[str, str]
+    """How each is called."""
+    services: Sequence[str]
+    tokens: Sequence[Token] = ()
+    app_certificates: Mapping[str, float] = field(default_factory=dict)
+    """When that of each application's machine ends, as far as is known here."""
+    deputies: Collection[str] = ()
+    """Keys of `people`."""
+
+
+def facts_from(
+    answers: Answers, expected: Expected, wall_s: float, until_wall_s: float
+) -> FlightFacts:
+    """All that the checks need."""
+    status, alerts, found = answers.status, answers.alerts, answers.readings
+    databases = [each["name"] for each in status["nodes"] if each["kind"] != "witness"]
+    ends = {each["name"]: each["certificate_ends_wall_s"] for each in status["nodes"]}
+    return FlightFacts(
+        wall_s=wall_s,
+        until_wall_s=until_wall_s,
+        headline=status["headline"],
+        lacks=[(each["what"], each["remedy"]) for each in status["findings"]],
+        primary=status["writes"],
+        standbys=[each for each in databases if each != status["writes"]],
+        last_failover_wall_s=_last_failover_s(answers.history or ()),
+        failovers_seen=answers.history is not None,
+        alarms=None if alerts is None or not alerts["heard"] else _alarms(alerts, wall_s),
+        backups=None if answers.backups is None else _backups(answers.backups),
+        readings={} if found is None else _readings(found["nodes"], wall_s),
+        databases=databases,
+        machines=[each["name"] for each in status["nodes"]],
+        certificates_end_wall_s=min((each for each in ends.values() if each), default=None),
+        certificates_unseen=[name for name, each in ends.items() if each is None],
+        answered=None if alerts is None else _answered(expected.people, alerts),
+        dependencies=_dependencies(expected.services, found, wall_s),
+        tokens=expected.tokens,
+        app_certificates=expected.app_certificates,
+        unreached={} if alerts is None else _unreached(expected.people, alerts),
+        deputies=[expected.people[key] for key in expected.deputies],
+    )
+
+
+def _last_failover_s(history: Sequence[Body]) -> float | None:
+    """Also one that a switchover has followed: the owner has put the primary back."""
+    times = (
+        each["wall_s"]
+        for each in history
+        if each["previous"] not in (None, each["leader"]) and not is_planned(each["reason"])
+    )
+    return max(times, default=None)
+
+
+def _alarms(alerts: Body, wall_s: float) -> Sequence[str]:
+    """Of now and of the last day, with the nodes that were away; a test alert is none."""
+    return [
+        f"{each['code']} {each['cause']}"
+        for each in alerts["alerts"]
+        if (each["level"] == "alarm" or (each["code"] in _AWAY and each["told"]))
+        and each["code"] != ReachTested.code
+        and (each["cleared_wall_s"] is None or wall_s - each["cleared_wall_s"] < CALM_S)
+    ]
+
+
+def _backups(found: Body) -> Backups:
+    return Backups(
+        found["newest_wall_s"],
+        found["rehearsed_wall_s"],
+        found["problem"],
+        found["rehearsal_problem"],
+    )
+
+
+def _readings(nodes: Sequence[dict[str, Any]], wall_s: float) -> dict[str, Readings]:
+    """Only what is fresh: a steward that has stopped measures nothing."""
+    return {
+        each["node"]: Readings(
+            **{
+                **_known(Readings, each),
+                "hours": tuple(Hour(**_known(Hour, hour)) for hour in each["hours"]),
+            }
+        )
+        for each in nodes
+        if wall_s - each["wall_s"] < _READINGS_FRESH_S
+    }
+
+
+def _answered(people: Mapping[str, str], alerts: Body) -> dict[str, float | None]:
+    return {
+        people.get(each["who"], each["who"]): each["answered_wall_s"] for each in alerts["people"]
+    }
+
+
+def _unreached(people: Mapping[str, str], alerts: Body) -> dict[str, str]:
+    """A node of an older version does not say it."""
+    return {
+        people.get(each["who"], each["who"]): each["unreached"]
+        for each in alerts["people"]
+        if each.get("unreached")
+    }
+
+
+def _dependencies(
+    services: Sequence[str], found: Body | None, wall_s: float
+) -> Sequence[Dependency]:
+    """Each of flightmode.toml: one that nobody has asked lately is no pass."""
+    asked_s = None if found is None else found["dependencies_wall_s"]
+    fresh = asked_s is not None and wall_s - asked_s < _DEPENDENCIES_FRESH_S
+    told = found["dependencies"] if found is not None and fresh else ()
+    known = {each["name"]: Dependency(**_known(Dependency, each)) for each in told}
+    nobody = "no steward has checked it recently"
+    return [known.get(name, Dependency(name, False, nobody)) for name in services]
+
+
+def _known(kind: type[Any], found: dict[str, Any]) -> dict[str, Any]:
+    """Without what only a newer node says."""
+    names = {each.name for each in fields(kind)}
+    return {key: value for key, value in found.items() if key in names}

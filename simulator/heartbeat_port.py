@@ -1,0 +1,45 @@
+"""What one simulated agent hears of the others, and which promises it asks for."""
+
+from collections.abc import Awaitable, Callable
+
+from flightmode.heartbeat.datagram import Gate
+from flightmode.heartbeat.last_heard import Channel, Ears
+from flightmode.heartbeat.port import Leases
+from flightmode.model.heartbeat import Listening
+from simulator.host import Host
+
+BEAT_S = 0.25
+"""Rarer than the real ones, for speed."""
+
+
+class SimPulse:
+    """Implements `flightmode.heartbeat.port.Pulse`, for one agent."""
+
+    def __init__(
+        self, host: Host, peers: tuple[str, ...], gate: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._host = host
+        self._gate = gate
+        self._ears = Ears(peers)
+        self.gate = Gate(peers)
+        self.open: set[int] = set()
+        """Questions for a promise that are not answered."""
+        self.targets = peers
+        self.leases: Leases | None = None
+
+    def listening(self) -> Listening:
+        return self._ears.listening(self._host.clock.now_s())
+
+    def hear(self, node: str, channel: Channel) -> None:
+        self._ears.hear(node, channel, self._host.clock.now_s())
+
+    @property
+    def now_s(self) -> float:
+        return self._host.clock.now_s()
+
+    async def run(self, leases: Leases) -> None:
+        self.leases = leases
+        while True:
+            await self._gate()
+            self._ears.tick(self._host.clock.now_s())
+            await self._host.loop.sleep(BEAT_S)

@@ -1,0 +1,147 @@
+"""The planted bugs of how a node comes back (S9, I10)."""
+
+from simulator.planted import Mutant
+
+RETURN = (
+    Mutant(
+        "a copy is made of a node that is counted on",
+        (
+            (
+                "decide/follower.py",
+                "    if _counted_on(view):\n        return _until_not_counted_on(view)\n",
+                "",
+            ),
+        ),
+    ),
+    Mutant(
+        "a node that is counted on is rewound",
+        (
+            (
+                "decide/follower.py",
+                "    if leader is not None and not fits and _counted_on(view):\n",
+                "    if view.now_s < 0:\n",
+            ),
+            (
+                "decide/election.py",
+                "        mode=Mode.SOLO,\n        sync=(),\n",
+                "        mode=Mode.SYNC,\n        sync=(state.leader,),\n",
+            ),
+        ),
+    ),
+    Mutant(
+        "who was passed over is rewound",
+        (
+            (
+                "decide/follower.py",
+                "    if view.me.name in state_of(view).passed_over:\n",
+                "    if view.now_s < 0:\n",
+            ),
+            (
+                "decide/follower.py",
+                "    return not copied and not first\n",
+                "    return False\n",
+            ),
+        ),
+    ),
+    Mutant(
+        "who was passed over follows where it is",
+        (
+            (
+                "decide/follower.py",
+                "    return not copied and not first\n",
+                "    return False\n",
+            ),
+        ),
+    ),
+    Mutant(
+        "only the leader counts as passed over",
+        (
+            (
+                "decide/election.py",
+                "{state.leader, *view.policy.databases, *_that_have_published(view)}\n",
+                "{state.leader}\n",
+            ),
+        ),
+    ),
+    Mutant(
+        "who makes room for another machine does not count as passed over",
+        (
+            (
+                "decide/election.py",
+                "{state.leader, *view.policy.databases, *_that_have_published(view)}\n",
+                "{state.leader, *view.policy.databases}\n",
+            ),
+        ),
+    ),
+    Mutant(
+        "the next leader forgets who was passed over",
+        (
+            (
+                "decide/election.py",
+                "    passed_over = {*state.passed_over}\n",
+                "    passed_over: set[str] = set()\n",
+            ),
+        ),
+    ),
+    Mutant(
+        "two timelines of one number are taken for one",
+        (
+            (
+                "decide/follower.py",
+                "    return mine.ancestors != theirs.ancestors\n",
+                "    return False\n",
+            ),
+            (
+                "decide/follower.py",
+                "    if data.timeline == leader.history.timeline:\n        return True\n",
+                "",
+            ),
+            (
+                "decide/follower.py",
+                "    if view.me.name in state_of(view).passed_over:\n",
+                "    if view.now_s < 0:\n",
+            ),
+        ),
+    ),
+    Mutant(
+        "WAL from the backups counts as a copy",
+        (
+            (
+                "decide/wal_from_backup.py",
+                "        and not state_of(view).passed_over\n",
+                "",
+            ),
+            (
+                "decide/follower.py",
+                "    clone, mine = view.result(JobKind.CLONE), view.server.history\n",
+                "    clone = view.result(JobKind.CLONE) or view.result(JobKind.REFILL)\n"
+                "    mine = view.server.history\n",
+            ),
+        ),
+    ),
+    Mutant(
+        "a directory that has parted is started as it is",
+        (
+            (
+                "decide/follower.py",
+                "    fits = leader is not None and _fits(view, data, leader)\n",
+                "    fits = leader is not None\n",
+            ),
+            (
+                "decide/follower.py",
+                "    if leader is not None and _diverged(view, leader):\n",
+                "    if view.now_s < 0:\n",
+            ),
+        ),
+    ),
+    Mutant(
+        "a standby whose WAL is gone at its leader waits for it",
+        (
+            (
+                "decide/follower.py",
+                "    if source is not None and _wal_gone(view, source):\n",
+                "    if view.now_s < 0:\n",
+            ),
+        ),
+    ),
+)

@@ -1,0 +1,220 @@
+"""Other people's services: a website with TLS, and a registry that speaks RDAP, on loopback."""
+
+import socket
+import ssl
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any, TypeVar
+
+import aiohttp
+import pytest
+import trustme
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from flightmode.model.cluster import ClusterState, Mode
+from flightmode.preflight.flight import Dependencies, Dependency
+from flightmode.preflight.machine_load import Readings
+from flightmode.steward.duty import DutyContext
+from flightmode.steward.monitors.dependencies import Depending, Service
+from flightmode.steward.monitors.domains import Domains, Ending, host_with_domain
+
+T = TypeVar("T")
+LED = ClusterState("7", 3, "ams", Mode.SYNC, ("fra",), 1, "bootstrap", 0.0)
+ENDS = "2031-02-03T04:05:06Z"
+ENDS_S = datetime(2031, 2, 3, 4, 5, 6, tzinfo=UTC).timestamp()
+
+
+@dataclass
+class Registry:
+    """IANA's list, and the server of every top-level domain that it names."""
+
+    domains: dict[str, Any] = field(default_factory=dict)
+    served: tuple[str, ...] = ("example", "uk")
+    status: int = 200
+    asked: list[str] = field(default_factory=list)
+    url: str = ""
+
+    @asynccontextmanager
+    async def serve(self) -> AsyncIterator[str]:
+        """The address of the list."""
+        app = web.Application()
+        app.router.add_get("/dns.json", self._list)
+        app.router.add_get("/rdap/domain/{name}", self._domain)
+        async with TestServer(app, host="127.0.0.1") as server:
+            self.url = str(server.make_url("/"))
+            yield f"{self.url}dns.json"
+
+    async def _list(self, _: web.Request) -> web.Response:
+        services = [[["com"], [f"{self.url}other/"]], [list(self.served), [f"{self.url}rdap/"]]]
+        return web.json_response({"version": "1.0", "services": services})
+
+    async def _domain(self, request: web.Request) -> web.Response:
+        name = request.match_info["name"]
+        self.asked.append(name)
+        if self.status != 200:
+            return web.Response(status=self.status)
+        if name not in self.domains:
+            return web.json_response({"errorCode": 404}, status=404)
+        return web.json_response(self.domains[name], content_type="application/rdap+json")
+
+
+def registered(ends: str | None = ENDS) -> dict[str, Any]:
+    events = [{"eventAction": "registration", "eventDate": "2001-01-01T00:00:00Z"}]
+    events += [] if ends is None else [{"eventAction": "expiration", "eventDate": ends}]
+    return {"objectClassName": "domain", "events": events}
+
+
+async def ending(registry: Registry, url: str, stated: str = "") -> Ending:
+    async with registry.serve() as where, aiohttp.ClientSession() as session:
+        return await Domains(where).ending(session, url, stated)
+
+
+async def test_the_registry_says_when_a_domain_ends() -> None:
+    registry = Registry({"shop.example": registered()})
+    found = await ending(registry, "https://www.pay.shop.example/health")
+    assert found == Ending("shop.example", ENDS_S)
+
+
+async def test_a_name_that_nobody_can_register_is_passed_over() -> None:
+    registry = Registry({"shop.co.uk": registered()})
+    assert (await ending(registry, "https://shop.co.uk")).domain == "shop.co.uk"
+    assert registry.asked == ["co.uk", "shop.co.uk"]
+
+
+@pytest.mark.parametrize(
+    ("registry", "url", "says"),
+    [
+        (Registry({"shop.example": registered(None)}), "https://shop.example", "does not publish"),
+        (Registry(), "https://shop.example", "has no record of the domain"),
+        (Registry(), "https://shop.de", "the registry of .de has no lookup (RDAP) server"),
+        (Registry(status=429), "https://shop.example", "HTTP 429"),
+        (Registry({"shop.example": registered("soon")}), "https://shop.example", "lookup failed"),
+        (Registry({"shop.example": [1]}), "https://shop.example", "does not answer with RDAP"),
+    ],
+)
+async def test_what_can_t_be_told_is_said_with_its_reason(
+    registry: Registry, url: str, says: str
+) -> None:
+    found = await ending(registry, url)
+    assert found.wall_s is None
+    assert says in found.problem
+
+
+async def test_a_date_that_the_owner_has_written_down_needs_no_registry() -> None:
+    registry = Registry()
+    found = await ending(registry, "https://shop.de", "2027-05-31")
+    assert found == Ending("shop.de", datetime(2027, 5, 31, tzinfo=UTC).timestamp())
+    assert registry.asked == []
+
+
+async def test_a_registry_is_asked_twice_a_day_and_again_soon_after_a_failure() -> None:
+    registry, now = Registry({"shop.example": registered()}), [0.0]
+    async with registry.serve() as where, aiohttp.ClientSession() as session:
+        domains = Domains(where, lambda: now[0])
+        for now[0] in (0.0, 20.0, 11 * 3600.0):
+            assert (await domains.ending(session, "https://shop.example", "")).wall_s == ENDS_S
+        assert len(registry.asked) == 1
+        registry.status, now[0] = 500, 13 * 3600.0
+        assert (await domains.ending(session, "https://shop.example", "")).problem
+        registry.status, now[0] = 200, now[0] + 601
+        assert not (await domains.ending(session, "https://shop.example", "")).problem
+
+
+@pytest.mark.parametrize(
+    ("url", "host"),
+    [
+        ("https://Shop.Example./x", "shop.example"),
+        ("https://bücher.example", "xn--bcher-kva.example"),
+        ("http://10.0.0.1:8080/health", ""),
+        ("http://[::1]/", ""),
+        ("http://localhost:3000", ""),
+        ("http://mail.internal", ""),
+    ],
+)
+def test_only_a_registered_name_can_end(url: str, host: str) -> None:
+    assert host_with_domain(url) == host
+
+
+@dataclass
+class Desk:
+    """What the duty leaves."""
+
+    said: list[Dependencies] = field(default_factory=list)
+
+    async def report(self, kind: type[T], duty: str) -> T | None:
+        return None
+
+    async def wish(self, kind: type[T], duty: str) -> T | None:
+        return None
+
+    async def readings(self) -> tuple[Readings, ...]:
+        return ()
+
+    async def publish(self, value: object) -> None:
+        assert isinstance(value, Dependencies)
+        self.said.append(value)
+
+
+@asynccontextmanager
+async def website(authority: trustme.CA, days: float, status: int) -> AsyncIterator[str]:
+    ends = datetime.now(UTC) + timedelta(days=days)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1", not_after=ends).configure_cert(tls)
+    app = web.Application()
+
+    async def answer(_: web.Request) -> web.Response:
+        return web.Response(status=status)
+
+    app.router.add_get("/", answer)
+    server = TestServer(app, host="127.0.0.1", scheme="https")
+    await server.start_server(ssl=tls)
+    try:
+        yield str(server.make_url("/"))
+    finally:
+        await server.close()
+
+
+@contextmanager
+def closed_port() -> Iterator[str]:
+    """It is ours, and nobody listens."""
+    with socket.socket() as held:
+        held.bind(("127.0.0.1", 0))
+        yield f"http://127.0.0.1:{held.getsockname()[1]}/"
+
+
+async def looked_at(*urls: str) -> tuple[Dependency, ...]:
+    desk = Desk()
+    services = {f"s{number}": Service(url, 500) for number, url in enumerate(urls)}
+    with closed_port() as no_registries:
+        work = Depending(services, Domains(no_registries)).work
+        await work(DutyContext("wit", 1.0e9, LED, (), desk))
+    (found,) = desk.said
+    return found.services
+
+
+async def test_a_website_is_asked_and_its_certificate_is_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also of an answer without a body, whose connection is gone at once."""
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+    async with website(authority, 20, 204) as good, website(authority, 20, 503) as bad:
+        fine, broken = await looked_at(good, bad)
+    assert (fine.answers, fine.evidence, fine.domain_problem) == (True, "HTTP 204", "")
+    days = (fine.certificate_ends_wall_s or 0) - datetime.now(UTC).timestamp()
+    assert days / 86400 == pytest.approx(20, abs=0.1)
+    assert (broken.answers, broken.evidence) == (False, "HTTP 503")
+
+
+async def test_a_certificate_that_nobody_trusts_and_a_closed_port_are_no_answers() -> None:
+    async with website(trustme.CA(), 20, 200) as stranger:
+        with closed_port() as nobody:
+            untrusted, closed = await looked_at(stranger, nobody)
+    assert not untrusted.answers
+    assert "its TLS certificate is not valid" in untrusted.evidence
+    assert not closed.answers

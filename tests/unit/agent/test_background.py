@@ -1,0 +1,44 @@
+"""A mistake beside the agent's loop is told, and ends nothing."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from flightmode.agent.background import keep_up
+
+
+async def test_work_that_breaks_is_reported_and_begins_again() -> None:
+    told: list[dict[str, Any]] = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: told.append(context))
+    lives = 0
+
+    async def work() -> None:
+        nonlocal lives
+        lives += 1
+        if lives == 1:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(broken())
+
+    async def broken() -> None:
+        b"caf\xe9".decode()
+
+    async with asyncio.timeout(10):
+        await keep_up(work)
+    assert lives == 2
+    (context,) = told
+    assert context["exception"].subgroup(UnicodeDecodeError) is not None
+
+
+async def test_it_ends_when_the_agent_ends() -> None:
+    running = asyncio.Event()
+
+    async def work() -> None:
+        running.set()
+        await asyncio.Event().wait()
+
+    task = asyncio.create_task(keep_up(work))
+    await running.wait()
+    task.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await task

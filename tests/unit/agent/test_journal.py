@@ -1,0 +1,116 @@
+"""The journal's writer: no disk stops decisions, and what is not written is counted."""
+
+import os
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+from flightmode.agent.journal import FileJournal, Record
+from flightmode.agent.replay import records
+from flightmode.decide import decide
+from flightmode.model.lsn import Lsn
+from flightmode.model.timeline import History, Switch
+from flightmode.store import codec
+from tests.unit.views import view
+
+
+def until(holds: Callable[[], bool], what: str) -> None:
+    deadline_s = time.monotonic() + 10
+    while not holds():
+        assert time.monotonic() < deadline_s, f"waited for {what}"
+        time.sleep(0.005)
+
+
+def write(journal: FileJournal, rule: str) -> None:
+    """A record that follows another rule than the one before is always kept."""
+    journal.write(view(), replace(decide(view()), rule=rule), ())
+
+
+def test_a_directory_that_cannot_be_made_is_tried_again_for_each_record(tmp_path: Path) -> None:
+    in_the_way = tmp_path / "state"
+    in_the_way.write_text("a file")
+    journal = FileJournal(in_the_way / "of-ams")
+    write(journal, "one")
+    until(lambda: journal.dropped == 1, "the first record to be given up")
+    in_the_way.unlink()
+    write(journal, "two")
+    until(lambda: journal.path.exists() and b"two" in journal.path.read_bytes(), "the second")
+    assert journal.dropped == 1
+    assert [each.decision.rule for each in journal.recent] == ["one", "two"]
+    journal.close()
+
+
+def test_a_disk_that_stands_still_holds_up_neither_decisions_nor_the_end(tmp_path: Path) -> None:
+    journal = FileJournal(tmp_path)
+    # Whoever opens a pipe that nobody reads waits, as for a dead disk.
+    os.mkfifo(journal.path)
+    began_s = time.monotonic()
+    for number in range(1200):
+        write(journal, str(number))
+    assert journal.dropped >= 190
+    journal.close()
+    assert time.monotonic() - began_s < 30
+    reading = os.open(journal.path, os.O_RDONLY | os.O_NONBLOCK)
+    journal.path.unlink()
+    until(lambda: journal.path.is_file() and journal.path.stat().st_size > 0, "it to go on")
+    os.close(reading)
+
+
+def test_only_its_owner_reads_it_also_what_an_older_version_has_left(tmp_path: Path) -> None:
+    journal = FileJournal(tmp_path)
+    for name in ("journal.jsonl", "journal.jsonl.1"):
+        (tmp_path / name).touch(mode=0o644)
+    write(journal, "one")
+    until(lambda: journal.path.stat().st_size > 0, "the record")
+    journal.path.rename(tmp_path / "journal.jsonl.2")
+    write(journal, "two")
+    until(journal.path.exists, "a new file")
+    journal.close()
+    assert {each.stat().st_mode & 0o777 for each in tmp_path.iterdir()} == {0o600}
+
+
+def write_all(journal: FileJournal, wrote: list[Record]) -> None:
+    """Wait until the last record is in the file: `close` alone gives up on a slow disk."""
+    for record in wrote:
+        journal.write(record.view, record.decision, ())
+    last = f'"rule":"{wrote[-1].decision.rule}"'.encode()
+    until(lambda: journal.path.exists() and last in journal.path.read_bytes(), "the last record")
+    journal.close()
+
+
+def test_a_restarted_agent_does_not_append_to_a_torn_line(tmp_path: Path) -> None:
+    old, new = (Record(view(), replace(decide(view()), rule=rule), ()) for rule in ("old", "new"))
+    journal = FileJournal(tmp_path)
+    journal.path.write_bytes(codec.dump(old) + b'\n{"torn')
+    write_all(journal, [new])
+    assert list(records(journal.path)) == [(1, old), (3, new)]
+
+
+def test_where_300_timelines_began_is_told_once_in_each_file(tmp_path: Path) -> None:
+    """It would be most of each line, several times over."""
+    history = History(301, tuple(Switch(each, Lsn(each << 24)) for each in range(1, 301)))
+    now = view()
+    seen = replace(now, server=replace(now.server, history=history))
+    wrote = [Record(seen, replace(decide(seen), rule=str(number)), ()) for number in range(20)]
+    first = FileJournal(tmp_path)
+    write_all(first, wrote[:10])
+    write_all(FileJournal(tmp_path), wrote[10:])
+    as_before = len(codec.dump(wrote[0]))
+    assert first.path.stat().st_size < 20 * as_before / 4
+    assert [record for _, record in records(first.path)] == wrote
+    with first.path.open("ab") as file:
+        file.write(codec.dump(wrote[0]) + b"\n")
+    assert [record for _, record in records(first.path)] == [*wrote, wrote[0]], "an older version"
+
+
+def test_a_line_whose_history_was_lost_with_the_power_is_left_out(tmp_path: Path) -> None:
+    history = History(9, tuple(Switch(each, Lsn(each << 24)) for each in range(1, 9)))
+    now = view()
+    seen = replace(now, server=replace(now.server, history=history))
+    journal = FileJournal(tmp_path)
+    other = Record(view(), replace(decide(view()), rule="of another history"), ())
+    write_all(journal, [Record(seen, decide(seen), ()), other])
+    told, *rest = journal.path.read_bytes().splitlines(keepends=True)
+    journal.path.write_bytes(b"\0" * len(told) + b"\n" + b"".join(rest))
+    assert [record.decision.rule for _, record in records(journal.path)] == ["of another history"]

@@ -1,0 +1,45 @@
+"""What the failures of the deep probe add up to (S10)."""
+
+import pytest
+
+from flightmode.agent.probe import failed
+from flightmode.errors import ServerDeaf, ServerSilent
+from flightmode.model.server import NOT_PROBED, Probe
+from flightmode.postgres.port import PROBE_S
+
+DEAF, STALLED = ServerDeaf("no new connection"), ServerSilent("a small write")
+
+
+def fail(*probes: tuple[ServerSilent, float, float]) -> Probe:
+    """After probes that failed, each with its begin and its end."""
+    seen = NOT_PROBED
+    for failure, began_s, ended_s in probes:
+        seen = failed(seen, failure, began_s, ended_s)
+    return seen
+
+
+def test_a_hang_counts_from_the_begin_of_the_first_probe() -> None:
+    seen = fail((DEAF, 10.0, 11.5), (DEAF, 11.6, 13.1))
+    assert seen == Probe(10.0, str(DEAF), 10.0, 13.1)
+
+
+def test_a_disk_that_stalls_is_told_from_a_deaf_postmaster() -> None:
+    seen = fail((DEAF, 10.0, 11.5), (STALLED, 11.6, 13.1))
+    assert (seen.failing_since_s, seen.deaf_since_s) == (10.0, None)
+    seen = fail((STALLED, 10.0, 11.5), (DEAF, 11.6, 13.1))
+    assert (seen.failing_since_s, seen.deaf_since_s) == (10.0, 11.6)
+
+
+def test_what_an_agent_stood_still_does_not_count() -> None:
+    """In a probe, in the first as in a later one, or between two."""
+    assert fail((DEAF, 10.0, 70.0)).failing_since_s == 70.0 - PROBE_S
+    in_the_second = fail((DEAF, 10.0, 11.5), (DEAF, 11.6, 70.0))
+    between = fail((DEAF, 10.0, 11.5), (DEAF, 68.5, 70.0))
+    for seen in (in_the_second, between):
+        assert seen.failing_since_s == seen.deaf_since_s == 70.0 - PROBE_S
+
+
+def test_an_agent_that_is_slow_twice_has_not_waited_for_four_seconds() -> None:
+    """It was blocked for 2 s in each probe, and Postgres is well."""
+    slow = fail((STALLED, 10.0, 12.0), (STALLED, 12.1, 14.1))
+    assert slow.failing_since_s == pytest.approx(14.1 - 3.1)

@@ -1,0 +1,147 @@
+"""Acknowledging without a button of a messenger: by a link, and while etcd is silent."""
+
+from pathlib import Path
+
+import pytest
+
+from flightmode.alert.book import Book, acknowledged, noted
+from flightmode.alert.links import Link, signed
+from flightmode.alert.offline import OfflineBook
+from flightmode.alert.requests import ANSWER, COPY, DUTY, LOOKS, Acknowledgement
+from flightmode.alert.signal import Level, Signal
+from flightmode.api.app import Access, make_app
+from flightmode.api.state.steward_files import Beside
+from flightmode.errors import StoreUnknown
+from flightmode.store import codec, keys
+from flightmode.store.port import Put, Snapshot
+from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.test_app import TOKEN, Face
+from tests.unit.asgi import Reply, call
+from tests.unit.views import WALL_S
+
+DOWN = Signal("FM652", "", Level.ALARM, "Nothing <b> works.", "ams & fra are down", "x")
+BOOK = noted(Book(), [DOWN], WALL_S - 60)
+(ALERT,) = BOOK.alerts
+ADDRESS = f"/acknowledge/{signed(TOKEN, Link(ALERT.question, 'Jo', WALL_S + 60))}"
+
+
+class Etcd(MemoryStore):
+    """One that may fall silent."""
+
+    silent = False
+
+    async def read(self, prefix: str) -> Snapshot:
+        if self.silent:
+            raise StoreUnknown("no answer")
+        return await super().read(prefix)
+
+
+class Node:
+    """One node's API, with the steward's directory beside it."""
+
+    def __init__(self, room: Path) -> None:
+        self.room = room
+        self.store = Etcd(MemoryCluster())
+        access = Access(TOKEN, frozenset(["operator"]), frozenset(["deputy.anna"]))
+        self.app = make_app(Face(), self.store, "main", access, None, Beside(room))
+
+    async def knows(self, book: Book) -> None:
+        put = Put(keys.report("main", DUTY), codec.dump(book))
+        await self.store.commit((), (put,))
+
+    async def asks(self, method: str, path: str, body: object = None) -> Reply:
+        certificate = "deputy.anna" if not path.startswith("/ack") else None
+        return await call(self.app, method, path, body, certificate=certificate)
+
+    async def answer(self) -> Acknowledgement | None:
+        """What the steward will find."""
+        key = keys.wish("main", DUTY)
+        entry = (await self.store.read(key)).entries.get(key)
+        return None if entry is None else codec.load(Acknowledgement, entry.value)
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Node:
+    return Node(tmp_path)
+
+
+async def test_a_link_shows_the_alarm_and_its_button_acknowledges_it(node: Node) -> None:
+    """Programs that look through mail open each link: that alone must change nothing."""
+    await node.knows(BOOK)
+    page = await node.asks("GET", ADDRESS)
+    assert (page.status, b"<button>" in page.body) == (200, True)
+    assert b"Nothing &lt;b&gt; works." in page.body
+    assert page.headers["referrer-policy"] == "no-referrer"
+    assert await node.answer() is None
+    assert (await node.asks("POST", ADDRESS)).status == 200
+    answer = await node.answer()
+    assert answer is not None
+    assert (answer.alert, answer.by) == (ALERT.id, "Jo")
+
+
+async def test_a_link_that_is_not_ours_shows_nothing(node: Node) -> None:
+    await node.knows(BOOK)
+    foreign = f"/acknowledge/{signed('guessed', Link(ALERT.question, 'Jo', WALL_S + 60))}"
+    for method in ("GET", "POST"):
+        for address in (foreign, ADDRESS[:-3], "/acknowledge/x"):
+            refused = await node.asks(method, address)
+            assert (refused.status, b"works" in refused.body) == (404, False)
+    assert await node.answer() is None
+
+
+async def test_what_somebody_has_in_hand_or_is_over_needs_no_button(node: Node) -> None:
+    await node.knows(acknowledged(BOOK, ALERT.id, "Anna", WALL_S))
+    page = await node.asks("GET", ADDRESS)
+    assert (b"Anna is taking care" in page.body, b"<button>" in page.body) == (True, False)
+    await node.knows(noted(BOOK, [], WALL_S))
+    assert b"This alarm is resolved." in (await node.asks("GET", ADDRESS)).body
+
+
+async def test_two_that_are_acknowledged_in_one_breath_both_count(node: Node) -> None:
+    disk = Signal("FM664", "ams", Level.WARNING, "Nothing.", "85 % are used", "df")
+    await node.knows(noted(BOOK, [DOWN, disk], WALL_S))
+    for alert in ("A1", "A2"):
+        done = await node.asks("POST", "/alerts/acknowledge", {"alert": alert})
+        assert done.status == 202
+    answer = await node.answer()
+    assert answer is not None
+    assert [each.alert for each in (*answer.earlier, answer)] == ["A1", "A2"]
+
+
+async def test_the_others_learn_whether_its_steward_could_speak(node: Node) -> None:
+    assert (await node.asks("GET", "/health")).json["speaks"] is False
+    (node.room / LOOKS).touch()
+    assert (await Node(node.room).asks("GET", "/health")).json["speaks"] is True
+
+
+async def test_without_etcd_the_steward_beside_it_is_asked_and_told(node: Node) -> None:
+    """Both database hosts are gone: the witness alone speaks, and somebody answers it."""
+    node.store.silent = True
+    assert (await node.asks("GET", "/alerts")).status == 503
+    (node.room / COPY).write_bytes(codec.dump(BOOK))
+    found = (await node.asks("GET", "/alerts")).json
+    (told,) = found["alerts"]
+    assert told["id"] == ALERT.id
+    assert (found["flight"], found["flight_known"]) == (None, False)
+    copy = codec.from_data(OfflineBook, (await node.asks("GET", "/alerts/copy")).json)
+    assert (copy.node, copy.book) == ("ams", BOOK)
+    done = await node.asks("POST", "/alerts/acknowledge", {"alert": "A1"})
+    assert done.status == 202, done.body
+    left = codec.load(Acknowledgement, (node.room / ANSWER).read_bytes())
+    assert (left.alert, left.by) == ("A1", "deputy.anna")
+
+
+async def test_an_answer_counts_though_the_clock_of_its_node_is_behind(node: Node) -> None:
+    """Else the alarm would go on, and the page has thanked for the answer."""
+    ahead = noted(Book(), [DOWN], WALL_S + 180)
+    await node.knows(ahead)
+    question = ahead.alerts[0].question
+    link = f"/acknowledge/{signed(TOKEN, Link(question, 'Jo', WALL_S + 600))}"
+    for method, path, body in (
+        ("POST", "/alerts/acknowledge", {"alert": "A1"}),
+        ("POST", link, None),
+    ):
+        assert (await node.asks(method, path, body)).status in (200, 202)
+        answer = await node.answer()
+        assert answer is not None
+        assert answer.wall_s >= ahead.alerts[0].began_wall_s

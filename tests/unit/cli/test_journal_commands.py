@@ -1,0 +1,220 @@
+"""The verbs that read what a node has written: why, replay, logs."""
+
+import json
+import signal
+import subprocess
+import sys
+from dataclasses import replace
+from ipaddress import ip_address
+from pathlib import Path
+from socket import AF_INET, AF_INET6
+
+import psutil
+import pytest
+
+from flightmode.agent.journal import Record
+from flightmode.agent.replay import Replayed
+from flightmode.decide import decide
+from flightmode.decide.describe import PUBLISHED
+from flightmode.model.action import Admit, FencePostgres, Publish
+from flightmode.model.lsn import NOWHERE
+from flightmode.model.server import Run
+from flightmode.model.view import Job, JobKind
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.logs import log_file
+from flightmode.operations.why import that_matter
+from flightmode.store import codec
+from tests.unit.commands import flightmode, local
+from tests.unit.views import NOW_S, member, store, view
+from tests.unit.views import seen as seen_in_etcd
+
+Capsys = pytest.CaptureFixture[str]
+
+
+@pytest.fixture
+def journal(made: Path) -> Path:
+    """Two decisions of ams as today's rules make them."""
+    path = made / "nodes/ams/state/journal.jsonl"
+    path.parent.mkdir()
+    closed = replace(view().server, admits_clients=False, sync_since=NOWHERE)
+    seen = [view(), replace(view(), server=closed)]
+    lines = [codec.dump(Record(each, decide(each), ("FM200: no",))) for each in seen]
+    path.write_bytes(b"\n".join(lines) + b'\n{"torn')
+    return path
+
+
+def test_a_journal_that_today_decides_the_same_replays(journal: Path, capsys: Capsys) -> None:
+    ran = flightmode(capsys, "replay", journal, "--json")
+    assert (ran.status, ran.json) == (0, {"records": 2, "different": []})
+
+
+def test_what_a_power_loss_has_torn_is_left_out_of_a_journal(journal: Path, capsys: Capsys) -> None:
+    first, second, _ = journal.read_bytes().split(b"\n")
+    holes = (first[:2000] + first[300:], b"\0" * 4096, first[:500])
+    journal.write_bytes(b"\n".join((first, *holes, second)) + b"\n")
+    ran = flightmode(capsys, "replay", journal, "--json")
+    assert (ran.status, ran.json) == (0, {"records": 2, "different": []})
+
+
+def test_a_replay_shows_what_would_be_different(journal: Path, capsys: Capsys) -> None:
+    seen = view()
+    then = replace(decide(seen), rule="leading: other", actions=(Admit(4),))
+    with journal.open("wb") as file:
+        file.write(codec.dump(Record(seen, then, ())) + b"\n")
+    ran = flightmode(capsys, "replay", journal)
+    assert ran.status == 1
+    assert f"line 1: leading: other -> {decide(seen).rule}" in ran.out
+    assert "then: accept clients" in ran.out
+    assert "1 decisions, 1 would be different today" in ran.out
+
+
+@pytest.mark.parametrize(("old", "same"), [("FM601: it is mute", True), ("FM602: gone", False)])
+@pytest.mark.parametrize("published_ago_s", [0.1, 5.0], ids=["just published", "due"])
+def test_a_replay_ignores_the_wording_of_an_older_release(
+    old: str, same: bool, published_ago_s: float
+) -> None:
+    seen = view("fra")
+    memory = replace(seen.memory, published_s=seen.now_s - published_ago_s)
+    seen = replace(seen, server=replace(seen.server, run=Run.SILENT), memory=memory)
+    today = decide(seen)
+    (said,) = (each.member for each in today.actions if isinstance(each, Publish))
+    assert str(said.problem).startswith("FM601")
+    before = replace(said, problem=old)
+    seen = replace(seen, store=store(seen_in_etcd(member("ams")), seen_in_etcd(before)))
+    then = replace(today, problem=old, actions=(Publish(before),) if published_ago_s > 1 else ())
+    assert Replayed(1, Record(seen, then, ()), decide(seen)).same is same
+
+
+@pytest.mark.parametrize(("old", "same"), [("FM644: old words", True), ("FM645: other", False)])
+def test_a_replay_ignores_a_report_that_only_rewords_a_warning(old: str, same: bool) -> None:
+    """During a switchover, any difference from the report in etcd causes a new report."""
+    seen = view(store=store(seen_in_etcd(member("ams", warnings=(old,)))))
+    then = replace(decide(seen), actions=())
+    now = replace(then, actions=(Publish(member("ams", warnings=("FM644: new words",))),))
+    assert Replayed(1, Record(seen, then, ()), now).same is same
+
+
+def test_a_replay_ignores_why_postgres_was_fenced_but_not_in_which_term() -> None:
+    then = replace(decide(view()), actions=(FencePostgres(term=4, why="old words"),))
+    for term, same in ((4, True), (5, False)):
+        now = replace(then, actions=(FencePostgres(term=term, why="new words"),))
+        assert Replayed(1, Record(view(), then, ()), now).same is same
+
+
+def test_a_server_that_is_being_stopped_is_not_replayed_as_one_that_starts() -> None:
+    """A job's kind from a journal equals the constant, but is another object."""
+    seen = view(job=Job(JobKind.STOP, 4, NOW_S - 1))
+    seen = replace(seen, server=replace(seen.server, run=Run.STARTING))
+    recorded = codec.load(Record, codec.dump(Record(seen, decide(seen), ())))
+    assert recorded.decision.memory.starting_since_s is None
+    assert decide(recorded.view) == recorded.decision
+
+
+def test_a_journal_that_is_none_is_refused(made: Path, capsys: Capsys) -> None:
+    assert flightmode(capsys, "replay", made).status == 66
+    ran = flightmode(capsys, "replay", made / "flightmode.toml", "--json")
+    assert (ran.status, ran.error["code"]) == (65, "FM110")
+
+
+def own_address() -> str:
+    """One of this machine's that is not loopback, as another machine would write it."""
+    addresses = [each for some in psutil.net_if_addrs().values() for each in some]
+    found = [each.address for each in addresses if each.family in (AF_INET, AF_INET6)]
+    mine = [each for each in found if "%" not in each and not ip_address(each).is_loopback]
+    return mine[0] if mine else pytest.skip("this machine is on no network")
+
+
+def test_why_tells_a_journal_of_this_machine(journal: Path, made: Path, capsys: Capsys) -> None:
+    path = local(made)
+    host = own_address()
+    path.write_text(path.read_text().replace('host = "127.0.0.1"', f'host = "{host}"'))
+    ran = flightmode(capsys, "why", "--config", path, "--json")
+    assert [each["rule"] for each in ran.json] == [
+        decide(view()).rule,
+        "leading: closed",
+    ]
+    words = flightmode(capsys, "why", "--config", path, "--count", 1).out
+    assert "clients wait until a standby holds" in " ".join(words.split())
+
+
+def test_why_leaves_out_what_a_healthy_node_does_all_the_time(
+    journal: Path, made: Path, capsys: Capsys
+) -> None:
+    seen = view()
+    serves = decide(seen)
+    admits = replace(serves, rule="leading: admit", why="accepting clients", actions=(Admit(4),))
+    story = [serves, serves, admits, serves, serves, serves]
+    lines = [codec.dump(Record(seen, each, ())) + b"\n" for each in story]
+    journal.write_bytes(b"".join(lines))
+    path = local(made)
+    path.write_text(path.read_text().replace('host = "127.0.0.1"', f'host = "{own_address()}"'))
+
+    def rules(*options: str) -> list[str]:
+        shown = flightmode(capsys, "why", "--config", path, *options).out.splitlines()
+        return [line.partition("  ams  ")[2] for line in shown if "  ams  " in line]
+
+    assert rules() == ["leading: admit", serves.rule], "what was done, and how it stands since"
+    assert rules("--all") == [each.rule for each in story]
+    journal.write_bytes(b"".join(lines[:2]))
+    assert rules() == [serves.rule]
+
+
+def test_why_tells_of_writing_the_node_s_state_only_where_that_failed() -> None:
+    did = [PUBLISHED, "accept clients", f"{PUBLISHED}: FAILED: FM101"]
+    (shown,) = that_matter([{"node": "ams", "rule": "leading: admit", "did": did}], 1)
+    assert shown["did"] == did[1:]
+
+
+def test_logs_shows_the_last_lines_of_the_newest_file(made: Path, capsys: Capsys) -> None:
+    state = made / "nodes/ams/state"
+    state.mkdir(parents=True)
+    (state / "agent.log").write_text("".join(f"line {n}\n" for n in range(9)))
+    (state / "postgres.log").write_text("LOG: \xff ready\n", "latin-1")
+    path = local(made)
+    ran = flightmode(capsys, "logs", "--config", path, "--node", "ams", "--lines", 2)
+    assert ran.out == "line 7\nline 8\n"
+    ran = flightmode(capsys, "logs", "--config", path, "--node", "ams", "--postgres", "--json")
+    assert ran.json["lines"] == ["LOG: � ready"]
+    assert log_file(place(path), "ams", "fence") is None
+
+
+def test_postgres_writes_where_logs_looks_also_with_the_paths_of_a_host(
+    made: Path,
+) -> None:
+    here = place(made / "flightmode.toml")
+    assert here.locations("ams").socket_dir.parent == Path("/run/flightmode")
+    assert log_file(here, "ams", "postgres") == Path("/var/lib/flightmode/postgres.log")
+    assert here.locations("ams").postgres_log == Path("/var/lib/flightmode/postgres.log")
+
+
+def test_logs_of_postgres_never_shows_another_program_s(made: Path, capsys: Capsys) -> None:
+    path = local(made)
+    state = made / "nodes/ams/state"
+    state.mkdir(parents=True)
+    (state / "fence.log").write_text("of the fence\n")
+    for more in ([], ["--follow"], ["--json"]):
+        ran = flightmode(
+            capsys, "logs", "--config", path, "--node", "ams", "--postgres", "--json", *more
+        )
+        assert (ran.status, ran.error["code"]) == (66, "FM411")
+        assert ran.error["hint"] == f"ls -l {state / 'postgres.log'}"
+
+
+def test_logs_that_are_followed_can_be_read_by_a_program(made: Path) -> None:
+    state = made / "nodes/ams/state"
+    state.mkdir(parents=True)
+    (state / "postgres.log").write_text("one\n")
+    words = ["logs", "--config", local(made), "--node", "ams", "--postgres", "--json", "-f"]
+    with subprocess.Popen(
+        [sys.executable, "-m", "flightmode.cli.main", *map(str, words)], stdout=subprocess.PIPE
+    ) as following:
+        assert following.stdout is not None
+        try:
+            assert json.loads(following.stdout.readline())["line"] == "one"
+            with (state / "postgres.log").open("a") as log:
+                log.write("two\n")
+            assert json.loads(following.stdout.readline())["line"] == "two"
+            following.send_signal(signal.SIGINT)
+            assert following.wait(10) == 130
+        finally:
+            following.kill()

@@ -1,0 +1,62 @@
+"""When a process that has loaded everything becomes the agent: with real locks and ports."""
+
+import asyncio
+import socket
+from functools import partial
+from pathlib import Path
+
+import pytest
+from ports import free_port
+
+from flightmode.agent.clock import SystemClock
+from flightmode.agent.ports import Hands
+from flightmode.api.server.socket import bind
+from flightmode.daemon.agent_lock import Turn
+from flightmode.daemon.stand_in import agents_turn, stand_ins_turn
+from flightmode.errors import PortTaken
+from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.daemon.test_agent_lock import another
+from tests.unit.decide.views import POLICY
+
+HOST = "127.0.0.1"
+
+
+async def load() -> None:
+    """Nothing has to be loaded."""
+
+
+def hands() -> Hands:
+    """A witness', who has no permission to lose."""
+    return Hands(SystemClock(), MemoryStore(MemoryCluster()), "test", None, None)
+
+
+async def test_a_stand_in_waits_for_an_agent_that_knows_no_turn(tmp_path: Path) -> None:
+    """Those of older versions hold their port, and nothing else."""
+    port = free_port()
+    old = bind(HOST, port)
+    with Turn(tmp_path) as turn:
+        taking = stand_ins_turn(turn, hands(), POLICY, partial(bind, HOST, port), load)
+        waiting = asyncio.create_task(taking)
+        await asyncio.sleep(0.1)
+        assert not waiting.done()
+        old.close()
+        async with asyncio.timeout(5):
+            listening = await waiting
+        assert isinstance(listening, socket.socket)
+        listening.close()
+
+
+async def test_a_new_agent_ends_the_stand_in_and_goes_on(tmp_path: Path) -> None:
+    with Turn(tmp_path) as turn, another(tmp_path, "stand_in", "take") as stand_in:
+        port = partial(bind, HOST, free_port())
+        listening = await agents_turn(turn, hands(), POLICY, port, load)
+        listening.close()
+        assert stand_in.wait(timeout=5) == -15
+
+
+async def test_without_anybody_there_an_agent_begins_at_once_or_says_who_has_its_port(
+    tmp_path: Path,
+) -> None:
+    port = free_port()
+    with Turn(tmp_path) as turn, bind(HOST, port), pytest.raises(PortTaken):
+        await agents_turn(turn, hands(), POLICY, partial(bind, HOST, port), load)

@@ -1,0 +1,56 @@
+"""Nodes with the history of before, once a person has taken the cluster back (S11)."""
+
+from dataclasses import replace
+
+from flightmode.decide import decide
+from flightmode.model.cluster import Mode, Pause
+from flightmode.model.lsn import Lsn
+from flightmode.model.server import Run
+from flightmode.model.timeline import History, Switch
+from flightmode.operations.backups.restore_in_place import begun_anew
+from tests.unit.decide.views import (
+    ALL_WELL,
+    DETACHED,
+    IDLE,
+    ON_3,
+    STANDBY,
+    STOPPED_STANDBY,
+    SYNC,
+    WALL_S,
+    follower,
+    memory,
+    seen,
+    silent_leader,
+    store,
+    verbs,
+)
+
+PAUSED = replace(SYNC, pause=Pause(WALL_S + 60, "ada"))
+ANEW = begun_anew(PAUSED, ("ams", "fra"), WALL_S - 3600, WALL_S)
+SERVES = replace(ANEW, pause=None)
+EARLIER = History(4, (*ON_3.ancestors, Switch(3, Lsn(0x4800000))))
+"""It parted from the history of before where that was then."""
+
+
+def test_the_new_term_has_the_same_leader_alone():
+    assert (ANEW.term, ANEW.leader, ANEW.mode) == (SYNC.term + 1, SYNC.leader, Mode.SOLO)
+    assert (ANEW.sync, ANEW.passed_over, ANEW.previous) == ((), ("fra",), None)
+    assert ANEW.pause == PAUSED.pause, "nothing starts before the data are in their place"
+
+
+def test_a_standby_with_the_history_of_before_never_takes_over():
+    """The leader is silent for ever: it was cut off in the middle, say."""
+    for server in (STANDBY, DETACHED):
+        view = silent_leader(server=server, store=store(SERVES, state_changed_s=0.0))
+        assert "SwapState" not in verbs(decide(replace(view, memory=memory(SERVES.term))))
+
+
+def test_it_is_stopped_and_copied_from_the_leader():
+    ams, *others = ALL_WELL
+    told = replace(ams.member, history=EARLIER, term=SERVES.term)
+    serves = store(SERVES, members=(seen(told), *others))
+    now = memory(SERVES.term)
+    assert verbs(decide(follower(store=serves, memory=now))) == ["StopPostgres"]
+    stopped = follower(server=STOPPED_STANDBY, fence=IDLE, store=serves, memory=now)
+    assert stopped.server.run is Run.STOPPED
+    assert verbs(decide(stopped)) == ["Clone"]

@@ -1,0 +1,39 @@
+"""What PostgreSQL itself says of a server that does not serve reaches who asks for the status."""
+
+from dataclasses import replace
+
+from flightmode.decide import decide
+from flightmode.model.action import Publish
+from flightmode.model.decision import Decision
+from flightmode.model.server import Run, Server
+from flightmode.model.view import JobKind, JobResult
+from flightmode.provision.rollout.postgres_order import not_taken
+from tests.unit.decide.views import CRASHED, FRA, IDLE, NOW_S, PRIMARY, memory, view
+
+WORDS = 'could not access file "pg_cron": No such file or directory'
+
+
+def published(decision: Decision) -> tuple[str, ...]:
+    (told,) = (each for each in decision.actions if isinstance(each, Publish))
+    return told.member.warnings
+
+
+def test_a_start_that_failed_is_told_in_its_words() -> None:
+    started = JobResult(JobKind.START, 3, NOW_S - 1, None)
+    down = replace(CRASHED, last_words=WORDS)
+    seen = view(FRA, server=down, fence=IDLE, results=(started,), memory=memory())
+    assert str(decide(seen).problem).endswith(f"exited before it came up: {WORDS}")
+
+
+def test_a_server_that_lets_nobody_in_is_told_in_its_words() -> None:
+    seen = view(server=Server(Run.STARTING, last_words=WORDS), memory=memory(published_s=0.0))
+    assert any(WORDS in each for each in published(decide(seen)))
+
+
+def test_a_node_that_keeps_its_old_settings_is_known_by_its_status() -> None:
+    refused = replace(PRIMARY, refused_settings=(f"it did not start: {WORDS}",))
+    warnings = published(decide(view(server=refused, memory=memory(published_s=0.0))))
+    status = {"nodes": [{"name": "ams", "warnings": [*warnings, "its disk is full"]}]}
+    (told,) = not_taken(status, "ams")
+    assert WORDS in told
+    assert not_taken(status, "fra") == ()

@@ -1,0 +1,178 @@
+"""`backup now` and `backup rehearse` say what they wait for, and wait for nothing in vain."""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from flightmode.api.routes.backups import BackupWish, ask_for_backup, ask_for_rehearsal, backups_of
+from flightmode.errors import ArchiveError, NodeUnreachable, ProgramMissing, RequestUnfinished
+from flightmode.model.archive import BACKUP_DUTY, REHEARSAL_DUTY, BackupKind, Contents
+from flightmode.operations.backups.backup import Pace, back_up, rehearse
+from flightmode.operations.clients.api import Answer, Cluster
+from flightmode.operations.local.progress import News
+from flightmode.steward.backups.rehearsal import Rehearse
+from flightmode.steward.duty import Duty, Where
+from flightmode.steward.loop import Steward
+from flightmode.store import codec, keys
+from flightmode.store.port import Delete, Put
+from simulator.memory.repository import MemoryArchive
+from simulator.memory.store import MemoryStore
+from tests.unit.steward.test_duties import Copy, Stage, looks, stage
+
+__all__ = ["stage"]
+
+
+@dataclass
+class Person:
+    """At a terminal, with the API of a cluster in memory.  Each pause lasts five seconds there."""
+
+    stage: Stage
+    stewards: list[Steward]
+    """Those that run."""
+    said: list[News] = field(default_factory=list)
+    waited_s: float = 0.0
+    meanwhile: Callable[[], object] = lambda: None
+    answers: bool = True
+    rival: bool = False
+    """Somebody else asks for a small backup right after this person."""
+    left_out: tuple[str, ...] = ()
+
+    async def post(self, path: str, body: dict[str, Any]) -> Answer:
+        store = MemoryStore(self.stage.world.cluster)
+        if path == "/backups/rehearsal":
+            return Answer("ams", 202, (await ask_for_rehearsal(store, "main", "ada")).model_dump())
+        accepted = await ask_for_backup(store, "main", BackupWish(**body), "ada")
+        if self.rival:
+            await ask_for_backup(store, "main", BackupWish(full=False), "bob")
+        return Answer("ams", 202, accepted.model_dump())
+
+    async def best(self, _: str) -> Answer:
+        if not self.answers:
+            raise NodeUnreachable("no node answers")
+        world = self.stage.world
+        found = await backups_of(MemoryStore(world.cluster), "main", world.now)
+        return Answer("ams", 200, found.model_dump(mode="json", exclude=set(self.left_out)))
+
+    async def pause(self, _: float) -> None:
+        self.stage.world.now += 5
+        self.waited_s += 5
+        self.meanwhile()
+        await looks(*self.stewards)
+        await asyncio.gather(*(t for t in asyncio.all_tasks() if t.get_name() == "archive"))
+
+    async def backs_up(self, *, full: bool = False) -> dict[str, Any]:
+        pace, api = Pace(lambda: self.waited_s, self.pause), cast("Cluster", self)
+        return await back_up(api, full=full, wait_s=3600, report=self.said.append, pace=pace)
+
+    async def rehearses(self) -> dict[str, Any]:
+        pace, api = Pace(lambda: self.waited_s, self.pause), cast("Cluster", self)
+        return await rehearse(api, wait_s=3600, report=self.said.append, pace=pace)
+
+
+def standby(stage: Stage, room: Path, kind: type[MemoryArchive] = MemoryArchive) -> Steward:
+    archive = kind(stage.repository, "1", room, lambda: stage.world.now)
+    work = Rehearse(archive, Copy(room / "copy", stage.server.position()), 0.0).work
+    return stage.world.steward("fra", Duty(REHEARSAL_DUTY, Where.STANDBY, 1.0, work))
+
+
+@pytest.mark.parametrize(
+    ("asks", "work"), [(Person.backs_up, "backups"), (Person.rehearses, "rehearsals")]
+)
+async def test_without_a_steward_it_says_so_and_ends(stage: Stage, asks: Any, work: str) -> None:
+    person = Person(stage, [])
+    with pytest.raises(RequestUnfinished, match=f"no steward runs {work}") as ended:
+        await asks(person)
+    assert ended.value.hint_text == "systemctl status flightmode-steward"
+    assert person.waited_s == 60
+    assert sum(f"no steward runs {work}" in str(each) for each in person.said) == 1
+
+
+@pytest.mark.parametrize("written", [0, 1], ids=["quiet", "busy"])
+async def test_a_storage_that_stays_away_ends_it_and_the_request_stays(
+    stage: Stage, written: int
+) -> None:
+    stage.repository.answers = False
+    stage.server.write(written)
+    person = Person(stage, [stage.steward])
+    with pytest.raises(RequestUnfinished, match=r"FM901: .* storage does not answer") as ended:
+        await person.backs_up()
+    assert ended.value.hint_text == "flightmode check"
+    assert person.waited_s < 90
+    stage.repository.answers = True
+    for _ in range(2):
+        await stage.stored()
+    kept = await stage.kept()
+    assert (len(kept.backups), kept.hindrance) == (2, None)
+
+
+async def test_a_backup_that_died_with_its_steward_is_not_waited_for(stage: Stage) -> None:
+    stage.repository.answers = False
+    stage.server.write(1)
+    await stage.stored()
+    left = codec.dump(replace(await stage.kept(), running=BackupKind.FULL))
+    await MemoryStore(stage.world.cluster).commit(
+        (), (Put(keys.report("main", BACKUP_DUTY), left),)
+    )
+    with pytest.raises(RequestUnfinished, match="does not answer"):
+        await Person(stage, [stage.steward]).backs_up()
+
+
+async def test_a_storage_that_comes_back_soon_is_told_and_waited_for(stage: Stage) -> None:
+    person = Person(stage, [stage.steward])
+
+    def comes_back() -> None:
+        stage.repository.answers = person.waited_s > 40
+
+    person.meanwhile = comes_back
+    assert len((await person.backs_up())["backups"]) == 2
+    assert sum("does not answer" in str(each) for each in person.said) == 1
+    assert not any("no steward" in str(each) for each in person.said)
+
+
+async def test_nodes_that_answer_no_more_end_it(stage: Stage) -> None:
+    person = Person(stage, [], answers=False)
+    with pytest.raises(RequestUnfinished, match="no node answers"):
+        await person.backs_up()
+    assert person.waited_s == 60
+
+
+async def test_a_request_that_another_one_replaces_ends_with_that_one(stage: Stage) -> None:
+    person = Person(stage, [stage.steward], rival=True)
+    assert len((await person.backs_up())["backups"]) == 2
+    with pytest.raises(RequestUnfinished, match="did not make a full backup"):
+        await person.backs_up(full=True)
+
+
+async def test_a_node_of_an_earlier_version_is_not_taken_for_a_silent_one(stage: Stage) -> None:
+    person = Person(stage, [], left_out=("hindrance", "backup_duty", "rehearsal_duty"))
+    with pytest.raises(RequestUnfinished, match="within 3600 s; the request stays open"):
+        await person.backs_up()
+
+
+async def test_a_rehearsal_does_not_wait_for_a_first_backup_that_cannot_be_made(
+    stage: Stage, tmp_path: Path
+) -> None:
+    stage.repository.copies.clear()
+    stage.repository.answers = False
+    forget = Delete(keys.report("main", BACKUP_DUTY))
+    await MemoryStore(stage.world.cluster).commit((), (forget,))
+    person = Person(stage, [stage.steward, standby(stage, tmp_path)])
+    with pytest.raises(RequestUnfinished, match="does not answer"):
+        await person.rehearses()
+    assert any("waits for the first backup" in str(each) for each in person.said)
+
+
+async def test_a_rehearsal_without_pgbackrest_fails(stage: Stage, tmp_path: Path) -> None:
+    class Missing(MemoryArchive):
+        async def contents(self) -> Contents:
+            raise ProgramMissing("pgbackrest is not installed")
+
+    stage.server.write(1)
+    await stage.stored()
+    person = Person(stage, [stage.steward, standby(stage, tmp_path, Missing)])
+    with pytest.raises(ArchiveError, match="pgbackrest is not installed"):
+        await person.rehearses()

@@ -1,0 +1,88 @@
+"""Certificates have ended while their owner was away, and `certs renew` is typed."""
+
+import socket
+import ssl
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import tomlkit
+
+from flightmode.errors import StepFailed
+from flightmode.operations.credentials.certificates import renew_certificates
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.progress import ignore
+from flightmode.pki import Authority, check_certificate
+from tests.unit.commands import flightmode
+from tests.unit.operations.fake_cluster import World
+
+
+@pytest.fixture
+def over(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Iterator[Path]:
+    """The flightmode.toml of a cluster whose node ams shows a certificate that is over.
+
+    The operator has a new one already: an earlier run had begun.
+    """
+    home = tmp_path / "cluster"
+    words = ["--database", "ams=127.0.0.1", "--database", "fra=127.0.0.2"]
+    assert flightmode(capsys, "init", home, *words, "--witness", "wit=127.0.0.3").status == 0
+    old = Authority.load(home / "ca").issue_node("ams", ["127.0.0.1"], days=-1)
+    old.save(tmp_path / "old", "node")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "old" / "node.crt", tmp_path / "old" / "node.key")
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        document = tomlkit.parse((home / "flightmode.toml").read_text())
+        for name in ("ams", "fra", "wit"):
+            document["nodes"][name]["api_port"] = listener.getsockname()[1]  # type: ignore[index]
+        (home / "flightmode.toml").write_text(tomlkit.dumps(document))
+        showing = threading.Thread(target=_show, args=(listener, tls))
+        showing.start()
+        yield home / "flightmode.toml"
+        listener.shutdown(socket.SHUT_RDWR)
+        showing.join()
+
+
+def _show(listener: socket.socket, tls: ssl.SSLContext) -> None:
+    """To whoever comes, until the listener is shut."""
+    while True:
+        try:
+            link, _ = listener.accept()
+        except OSError:
+            return
+        with link:
+            try:
+                tls.wrap_socket(link, server_side=True).close()
+            except OSError:
+                # Who checks it goes.
+                continue
+
+
+async def test_a_renewal_that_was_cut_off_goes_on_when_it_is_typed_again(over: Path) -> None:
+    world = World()
+    before = (over.parent / "nodes/fra/tls/node.crt").read_bytes()
+    done = await renew_certificates(place(over), wait_s=0.5, report=ignore, access=world)
+    assert (done, world.told) == (None, ["provision ams fra wit"])
+    assert (over.parent / "nodes/fra/tls/node.crt").read_bytes() != before
+    assert check_certificate(over.parent / "operator", "client").days_left > 800
+
+
+async def test_a_machine_that_is_dead_by_then_keeps_no_other_from_its_certificate(
+    over: Path,
+) -> None:
+    news: list[object] = []
+    world = World(alive={"ams", "fra"}, away={"wit"})
+    await renew_certificates(place(over), wait_s=0.5, report=news.append, access=world)
+    assert world.told == ["provision ams fra"]
+    assert any("skipped wit; update it later" in str(each) for each in news)
+
+
+async def test_after_a_step_that_fails_the_same_command_goes_on(over: Path) -> None:
+    """`provision` would ask whether the owner flies, and nobody can tell."""
+
+    def fails(event: str) -> None:
+        raise StepFailed(event)
+
+    with pytest.raises(StepFailed) as failed:
+        await renew_certificates(place(over), wait_s=0.5, report=ignore, access=World(when=fails))
+    assert failed.value.hint_text == f"flightmode certs renew --config {over}"

@@ -1,0 +1,118 @@
+"""The way back in for an owner who has lost the cluster's directory."""
+
+import shutil
+import ssl
+from pathlib import Path
+
+import pytest
+
+from flightmode.errors import AlreadyThere, FileMissing, RequestWrong
+from flightmode.operations.credentials.certificates import issue
+from flightmode.operations.credentials.regain import regain
+from flightmode.operations.local.cluster_dir import ClusterDir, place
+from flightmode.operations.local.pending_changes import authority_before, nothing_is_unfinished
+from flightmode.pki import SECRETS, Authority, check_certificate, keys_of
+from flightmode.provision.bundle import bundle_of
+from tests.unit.cli.test_local_commands import local
+from tests.unit.commands import flightmode
+
+Capsys = pytest.CaptureFixture[str]
+
+
+@pytest.fixture
+def node(tmp_path: Path, capsys: Capsys) -> Path:
+    """flightmode.toml as it is on the node `ams`, whose owner has nothing any more."""
+    home = tmp_path / "lost"
+    assert flightmode(capsys, "init", home).status == 0
+    path = local(home)
+    text = f'{path.read_text()}\n[provision.apps.web]\nhost = "10.0.0.9"\n'
+    path.write_text(text.replace('"nodes/{node}/', f'"{home}/nodes/{{node}}/'))
+    for each in ("ca", "operator", "secrets"):
+        shutil.rmtree(home / each)
+    return path
+
+
+def test_a_new_directory_is_made_of_what_a_node_has(
+    node: Path, tmp_path: Path, capsys: Capsys
+) -> None:
+    made = tmp_path / "found"
+    ran = flightmode(capsys, "regain", made, "--config", node, "--node", "ams", "--json")
+    assert ran.status == 0, ran.err
+    old = node.parent / "nodes" / "ams"
+    assert (made / "flightmode.toml").read_text() == node.read_text()
+    for name in SECRETS:
+        assert (made / "secrets" / name).read_text() == (old / "secrets" / name).read_text()
+        assert (made / "secrets" / name).stat().st_mode & 0o777 == 0o600
+    assert check_certificate(made / "operator", "client").name == "ams", "whom the nodes know"
+    for name in ("ams", "fra", "wit"):
+        assert check_certificate(made / "nodes" / name / "tls", "node").name == name
+        assert (made / "nodes" / name / "secrets" / "app").exists()
+    assert check_certificate(made / "apps" / "web" / "tls", "client").name == "web"
+
+
+def test_both_authorities_are_trusted_until_every_machine_has_a_new_certificate(
+    node: Path, tmp_path: Path
+) -> None:
+    here = regain(place(node), "ams", tmp_path / "found")
+    old = keys_of((node.parent / "nodes/ams/tls/ca.crt").read_bytes())
+    ours = here.path.parent / "nodes" / "ams" / "tls" / "ca.crt"
+    assert old < keys_of(ours.read_bytes())
+    with pytest.raises(RequestWrong, match="lost authority") as caught:
+        nothing_is_unfinished(here)
+    assert caught.value.hint_text == f"flightmode certs renew --config {here.path}"
+    authority_before(here.path).unlink()
+    issue(here)
+    nothing_is_unfinished(here)
+    assert not old & keys_of(ours.read_bytes())
+
+
+def test_clients_of_an_adopted_server_stay_trusted(node: Path, tmp_path: Path) -> None:
+    tls, theirs = node.parent / "nodes" / "ams" / "tls", tmp_path / "theirs"
+    Authority.create("of the old server").save(theirs)
+    theirs_pem = (theirs / "ca.crt").read_bytes()
+    (tls / "clients.crt").write_bytes((tls / "ca.crt").read_bytes() + theirs_pem)
+    here = regain(place(node), "ams", tmp_path / "found")
+    authority_before(here.path).unlink()
+    issue(here)
+    files = bundle_of(here.config, here.path, "fra").files
+    assert keys_of(files["tls/clients.crt"]) == keys_of(files["tls/ca.crt"]) | keys_of(theirs_pem)
+
+
+def test_old_and_new_certificates_trust_each_other_meanwhile(node: Path, tmp_path: Path) -> None:
+    here = regain(place(node), "ams", tmp_path / "found")
+    both = here.path.parent / "nodes" / "fra" / "tls" / "ca.crt"
+    for home in (node.parent, here.path.parent):
+        tls = home / "nodes" / "fra" / "tls"
+        assert _believes(both, tls), home
+
+
+def _believes(authorities: Path, tls: Path) -> bool:
+    """A whole handshake, in memory."""
+    server, client = (
+        ssl.SSLContext(kind) for kind in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT)
+    )
+    server.load_cert_chain(tls / "node.crt", tls / "node.key")
+    client.load_verify_locations(authorities)
+    there, here = ssl.MemoryBIO(), ssl.MemoryBIO()
+    asking = client.wrap_bio(here, there, server_hostname="fra")
+    answering = server.wrap_bio(there, here, server_side=True)
+    for _ in range(6):
+        for side in (asking, answering):
+            try:
+                side.do_handshake()
+            except ssl.SSLWantReadError:
+                continue
+    return asking.getpeercert() != {}
+
+
+def test_nothing_is_written_over_and_a_half_node_is_no_source(node: Path, tmp_path: Path) -> None:
+    here = place(node)
+    with pytest.raises(AlreadyThere):
+        regain(here, "ams", node.parent)
+    with pytest.raises(RequestWrong, match="witness"):
+        regain(here, "wit", tmp_path / "found")
+    (node.parent / "nodes" / "ams" / "secrets" / "rewind").unlink()
+    with pytest.raises(FileMissing, match="rewind"):
+        regain(here, "ams", tmp_path / "found")
+    assert not (tmp_path / "found").exists()
+    assert isinstance(here, ClusterDir)

@@ -1,0 +1,441 @@
+"""One machine makes room for another: what is known before, and what a cut-off run leaves."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from flightmode.config.schema import NodeSettings
+from flightmode.errors import (
+    CertificateInvalid,
+    HostUnfit,
+    HostUnreachable,
+    RequestRefused,
+    RequestWrong,
+)
+from flightmode.model.member import NodeKind
+from flightmode.operations.local.cluster_dir import place, text_of
+from flightmode.operations.local.pending_changes import (
+    nothing_is_unfinished,
+    reinstall_record,
+    replace_record,
+)
+from flightmode.operations.local.progress import ignore
+from flightmode.operations.nodes.reinstall import begin_reinstall
+from flightmode.operations.nodes.replace import (
+    Replacing,
+    exchange_of,
+    replace_text,
+    third_database,
+)
+from flightmode.pki import Authority, check_certificate
+from flightmode.provision.rollout.etcd_members import existing
+from flightmode.provision.rollout.move_order import Exchange
+from tests.unit.commands import flightmode
+from tests.unit.operations.fake_cluster import Cut, World
+
+FOLLOW = "etcd's members change"
+
+
+def by(host: str, out: str = "ams") -> Exchange:
+    return Exchange(out, "par", NodeSettings(host=host))
+
+
+def exchanging(toml: Path, world: World) -> Replacing:
+    return Replacing(toml, wait_s=0.5, report=ignore, access=world)
+
+
+async def cut_off(toml: Path, world: World, event: str) -> None:
+    world.cut_at(event)
+    with pytest.raises(Cut):
+        await exchanging(toml, world).exchange(by("10.0.0.4"))
+    assert replace_record(toml, "ams").exists()
+    world.told.clear()
+
+
+# ------------------------------------------------------------------- what is known before
+
+
+async def test_an_exchange_goes_its_way(toml: Path) -> None:
+    world = World()
+    await exchanging(toml, world).exchange(by("10.0.0.4"))
+    assert world.told == [
+        "fra leads",
+        FOLLOW,
+        "fra hears of it",
+        "wit hears of it",
+        "ams is taken off",
+        "provision par fra wit",
+    ]
+    assert [*place(toml).config.nodes] == ["par", "fra", "wit"]
+    nothing_is_unfinished(place(toml))
+
+
+async def test_an_etcd_that_can_t_join_is_found_out_before_a_member_is_struck_off(
+    toml: Path,
+) -> None:
+    world = World()
+    world.members.version = "3.5.16"
+    before = text_of(toml), world.members.known
+    with pytest.raises(HostUnfit, match=r"par would get etcd 3\.4\.23.*the others have 3\.5"):
+        await exchanging(toml, world).exchange(by("10.0.0.4"))
+    assert (text_of(toml), world.members.known, world.told) == (*before, [])
+
+
+async def test_a_corrected_address_comes_with_a_certificate_for_it(toml: Path) -> None:
+    world, before = World(debian={"10.0.0.4": "11"}), text_of(toml)
+    with pytest.raises(HostUnfit):
+        await exchanging(toml, world).exchange(by("10.0.0.4"))
+    assert (world.told, text_of(toml)) == ([], before)
+    await exchanging(toml, world).exchange(by("10.0.0.5"))
+    hosts = check_certificate(toml.parent / "nodes/par/tls", "node").hosts
+    assert "10.0.0.5" in hosts
+    assert "10.0.0.4" not in hosts
+
+
+@pytest.mark.parametrize("host", ["db.example.com", "b c", "10.0.0", "localhost"])
+def test_what_is_no_address_is_refused_before_anything_is_made(
+    toml: Path, capsys: pytest.CaptureFixture[str], host: str
+) -> None:
+    ran = flightmode(capsys, "node", "replace", "fra", "--by", f"par={host}", "--config", toml)
+    assert ran.status == 64, ran
+    assert "is not an IP address" in ran.err
+    assert not (toml.parent / "nodes" / "par").exists()
+
+
+def test_the_new_machine_has_the_ports_that_clients_know(toml: Path) -> None:
+    """As `init --adopt` has taken them over from the server of before."""
+    text = text_of(toml)
+    for host in ("10.0.0.1", "10.0.0.2"):
+        text = text.replace(f'host = "{host}"', f'host = "{host}"\npostgres_port = 5433')
+    replace_text(toml, text)
+    here = place(toml)
+    for exchange in (
+        exchange_of(here, "fra", "par=10.0.0.4", NodeKind.DATABASE),
+        third_database(here, "par=10.0.0.4"),
+    ):
+        assert exchange.settings == here.config.nodes["fra"].model_copy(update={"host": "10.0.0.4"})
+
+
+@pytest.mark.parametrize(("host", "days"), [("10.0.0.2", -1), ("10.0.0.99", 9)])
+async def test_a_certificate_that_could_not_be_brought_in_the_end_stops_it_at_once(
+    toml: Path, host: str, days: int
+) -> None:
+    world, before = World(), text_of(toml)
+    authority = Authority.load(toml.parent / "ca")
+    authority.issue_node("fra", [host], days=days).save(toml.parent / "nodes/fra/tls", "node")
+    with pytest.raises(CertificateInvalid):
+        await exchanging(toml, world).exchange(by("10.0.0.4"))
+    assert (world.told, text_of(toml)) == ([], before)
+
+
+# ------------------------------------------------------------------- who leads meanwhile
+
+
+@pytest.mark.parametrize("event", ["etcd is asked", FOLLOW])
+async def test_who_goes_hands_over_again_when_it_has_taken_over_since(
+    toml: Path, event: str
+) -> None:
+    """The others would not know it, once they go by the new file: neither follow nor lead."""
+    world = World()
+    await cut_off(toml, world, event)
+    world.writes = "ams"
+    await exchanging(toml, world).finish()
+    assert world.told[0] == "fra leads"
+    assert world.told[-2:] == ["ams is taken off", "provision par fra wit"]
+
+
+async def test_who_goes_and_leads_alone_is_let_go_by_nobody(toml: Path) -> None:
+    world = World()
+    await cut_off(toml, world, "etcd is asked")
+    world.writes = "ams"
+    world.alive.remove("fra")
+    members, text = world.members.known, text_of(toml)
+    with pytest.raises(RequestRefused, match=r"ams can't be removed .* no node can take over: no"):
+        await exchanging(toml, world).finish()
+    assert (world.told, world.members.known, text_of(toml)) == ([], members, text)
+    world.alive.add("fra")
+    await exchanging(toml, world).finish()
+    assert world.told[:2] == ["fra leads", FOLLOW]
+
+
+async def test_who_takes_over_while_the_others_hear_of_it_hands_over_before_they_do(
+    toml: Path,
+) -> None:
+    world = World()
+
+    def fails_over(event: str) -> None:
+        if event == FOLLOW:
+            world.writes = "ams"
+
+    world.when = fails_over
+    await exchanging(toml, world).exchange(by("10.0.0.4"))
+    assert world.told[:4] == ["fra leads", FOLLOW, "fra leads", "fra hears of it"]
+
+
+# ------------------------------------------------------------------- the record
+
+
+@pytest.mark.parametrize("record", ["whole", "half"])
+async def test_what_had_not_begun_takes_nothing_off_a_machine_that_stays(
+    toml: Path, record: str
+) -> None:
+    """Cut off between the record and flightmode.toml."""
+    text, world = text_of(toml), World()
+    replace_record(toml, "ams").parent.mkdir()
+    replace_record(toml, "ams").write_text(
+        text if record == "whole" else text[: len(text) // 2] + "["
+    )
+    await exchanging(toml, world).finish()
+    assert (world.told, text_of(toml)) == ([], text)
+    nothing_is_unfinished(place(toml))
+
+
+async def test_an_exchange_that_has_begun_is_not_forgotten_for_an_old_file(toml: Path) -> None:
+    """Somebody has put back the flightmode.toml of before."""
+    world, before = World(), text_of(toml)
+    await cut_off(toml, world, "wit hears of it")
+    after = text_of(toml)
+    replace_text(toml, before)
+    with pytest.raises(RequestWrong, match="put back the file that the replacement wrote"):
+        await exchanging(toml, world).finish()
+    assert (world.told, replace_record(toml, "ams").exists()) == ([], True)
+    replace_text(toml, after)
+    await exchanging(toml, world).finish()
+    assert world.told[-1] == "provision par fra wit"
+
+
+def test_flightmode_toml_keeps_its_mode(toml: Path) -> None:
+    toml.chmod(0o600)
+    replace_text(toml, "# new")
+    assert (toml.stat().st_mode & 0o777, toml.read_text()) == (0o600, "# new")
+
+
+# ------------------------------------------------------------------- who comes is lost too
+
+
+@pytest.mark.parametrize(
+    "event", ["etcd is asked", FOLLOW, "fra hears of it", "provision par fra wit"]
+)
+async def test_another_one_comes_in_the_place_of_one_that_is_lost_before_it_was_there(
+    toml: Path, event: str
+) -> None:
+    world = World()
+    await cut_off(toml, world, event)
+    world.away.add("par")
+    world.alive.discard("par")
+    with pytest.raises(HostUnreachable, match="`node replace par --by NEW=HOST`"):
+        await exchanging(toml, world).finish()
+    world.told.clear()
+    osl = Exchange("par", "osl", NodeSettings(host="10.0.0.5"))
+    await exchanging(toml, world).exchange(osl)
+    assert world.told[-1] == "provision osl fra wit"
+    assert "ams is taken off" in world.told
+    assert [*place(toml).config.nodes] == ["osl", "fra", "wit"]
+    assert {each.peer_urls[0] for each in world.members.known} == {
+        f"https://10.0.0.{n}:2380" for n in (2, 3, 5)
+    }
+    nothing_is_unfinished(place(toml))
+    assert not (toml.parent / "nodes" / "par").exists()
+
+
+@pytest.mark.parametrize("event", ["fra leads", FOLLOW, "provision osl fra wit"])
+async def test_the_second_exchange_too_goes_on_where_it_stopped(toml: Path, event: str) -> None:
+    """And whoever of the two leads by then hands over."""
+    world = World()
+    await cut_off(toml, world, "provision par fra wit")
+    world.writes = "par"
+    world.alive.add("par")
+    world.cut_at(event)
+    osl = Exchange("par", "osl", NodeSettings(host="10.0.0.5"))
+    with pytest.raises(Cut):
+        await exchanging(toml, world).exchange(osl)
+    world.told.clear()
+    if event == "fra leads":
+        await exchanging(toml, world).exchange(osl)
+    else:
+        await exchanging(toml, world).finish()
+    assert world.writes == "fra"
+    assert world.told[-1] == "provision osl fra wit"
+    assert {"ams is taken off", "par is taken off"} <= {*world.told}
+    nothing_is_unfinished(place(toml))
+
+
+async def test_nobody_else_goes_meanwhile_and_nobody_comes_back(toml: Path) -> None:
+    world = World()
+    await cut_off(toml, world, "etcd is asked")
+    for out, name, host, told in (
+        ("fra", "osl", "10.0.0.5", "the replacement of ams was started"),
+        ("par", "ams", "10.0.0.5", "ams is being removed"),
+        ("par", "osl", "10.0.0.1", "10.0.0.1 is the address of ams"),
+        ("par", "osl", "10.0.0.4", "10.0.0.4 is the address of par"),
+    ):
+        away = Exchange(out, name, NodeSettings(host=host))
+        with pytest.raises(RequestWrong, match=told):
+            await exchanging(toml, world).exchange(away)
+    assert world.told == []
+
+
+async def test_a_newcomer_whose_disk_was_emptied_is_another_member(toml: Path) -> None:
+    world = World()
+    await cut_off(toml, world, "provision par fra wit")
+    world.started("par", 100)
+    await exchanging(toml, world).finish()
+    assert [each.id for each in world.members.known] == [2, 3, 101]
+
+
+def test_a_newcomer_that_was_installed_anew_is_taken_with_its_new_key(
+    toml: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    world = World()
+    asyncio.run(cut_off(toml, world, "provision par fra wit"))
+    known = toml.parent / "known_hosts"
+    known.write_text("10.0.0.4 ssh-ed25519 old\n10.0.0.2 ssh-ed25519 fra\n")
+    monkeypatch.setattr(Replacing.__init__, "__kwdefaults__", {"access": world})
+    ran = flightmode(capsys, "node", "replace", "par", "--config", toml)
+    assert ran.status == 0, ran
+    assert known.read_text() == "10.0.0.2 ssh-ed25519 fra\n"
+    nothing_is_unfinished(place(toml))
+
+
+@pytest.mark.parametrize("trouble", ["away", "unfit"])
+async def test_an_application_s_machine_that_is_off_keeps_no_database_from_coming(
+    toml: Path, trouble: str
+) -> None:
+    replace_text(toml, f'{text_of(toml)}\n[provision.apps.web]\nhost = "10.0.0.9"\n')
+    Authority.load(toml.parent / "ca").issue_client("web").save(
+        toml.parent / "apps/web/tls", "client"
+    )
+    world = World()
+    if trouble == "away":
+        world.away.add("web")
+    await exchanging(toml, world).exchange(by("10.0.0.4"))
+    last = "provision par fra wit" if trouble == "away" else "provision par fra wit web"
+    assert world.told[-1] == last
+    nothing_is_unfinished(place(toml))
+
+
+async def test_an_old_machine_that_is_half_dead_keeps_no_new_one_from_coming(toml: Path) -> None:
+    world = World(broken={"ams"})
+    await exchanging(toml, world).exchange(by("10.0.0.4"))
+    assert world.told[-1] == "provision par fra wit"
+    nothing_is_unfinished(place(toml))
+
+
+async def test_another_machine_comes_in_the_place_of_one_that_was_to_come_anew(toml: Path) -> None:
+    world = await anew_cut_off(toml, FOLLOW)
+    world.away.add("fra")
+    world.alive.discard("fra")
+    await exchanging(toml, world).exchange(by("10.0.0.4", out="fra"))
+    assert world.told[-1] == "provision ams par wit"
+    nothing_is_unfinished(place(toml))
+
+
+# ------------------------------------------------------------------- the same name, anew
+
+
+async def anew(toml: Path, world: World, name: str = "fra", *, force: bool = False) -> None:
+    await begin_reinstall(place(toml), name, world, force=force, wait_s=0.5, report=ignore)
+
+
+async def anew_cut_off(toml: Path, event: str) -> World:
+    world = World()
+    world.cut_at(event)
+    with pytest.raises(Cut):
+        await anew(toml, world, force=True)
+    return world
+
+
+def numbers(world: World) -> list[int]:
+    return [each.id for each in world.members.known]
+
+
+async def test_a_machine_that_comes_anew_is_another_member(toml: Path) -> None:
+    world = World(alive={"ams", "wit"})
+    await anew(toml, world)
+    assert world.told == [FOLLOW, "provision ams fra wit"]
+    assert numbers(world) == [1, 3, 100]
+    nothing_is_unfinished(place(toml))
+
+
+async def test_a_replacement_that_did_not_begin_forgets_no_host_key(toml: Path) -> None:
+    """A later `provision` would take the new machine for the old one, whose etcd never starts."""
+    known = toml.parent / "known_hosts"
+    known.write_text("10.0.0.1 ssh-ed25519 A\n10.0.0.2 ssh-ed25519 OLD\n")
+    before, pinned = known.read_text(), known.read_text() + "10.0.0.2 ssh-ed25519 NEW\n"
+    world = World(alive={"ams", "wit"}, debian={"10.0.0.2": "11"})
+    with pytest.raises(HostUnfit):
+        await anew(toml, world)
+    assert known.read_text() == before
+    world = World(alive={"ams", "wit"}, when=lambda _: known.write_text(pinned) and None)
+    world.cut_at("etcd is asked")
+    with pytest.raises(Cut):
+        await anew(toml, world)
+    assert known.read_text() == before
+    nothing_is_unfinished(place(toml))
+
+
+async def test_a_machine_that_does_not_fit_costs_etcd_no_member(toml: Path) -> None:
+    unfit, gone = World(debian={"10.0.0.2": "11"}), World(away={"fra"})
+    for world, error in ((unfit, HostUnfit), (gone, HostUnreachable)):
+        with pytest.raises(error):
+            await anew(toml, world, force=True)
+        assert (world.told, numbers(world)) == ([], [1, 2, 3])
+        nothing_is_unfinished(place(toml))
+
+
+@pytest.mark.parametrize("way", ["finish", "again"])
+async def test_one_that_was_cut_off_goes_on_and_nothing_else_begins(toml: Path, way: str) -> None:
+    """Also while the node is heard of: its agent runs, and its etcd was struck off."""
+    world = await anew_cut_off(toml, FOLLOW)
+    with pytest.raises(RequestWrong, match="the replacement of fra was started") as refused:
+        nothing_is_unfinished(place(toml))
+    assert "node finish" in refused.value.hint_text
+    nothing_is_unfinished(place(toml), [reinstall_record(toml, "fra")])
+    await (exchanging(toml, world).finish() if way == "finish" else anew(toml, world))
+    assert world.told == [FOLLOW, "provision ams fra wit"]
+    assert numbers(world) == [1, 3, 100]
+    nothing_is_unfinished(place(toml))
+
+
+async def test_a_member_that_has_started_is_struck_off_by_no_second_run(toml: Path) -> None:
+    world = await anew_cut_off(toml, "provision ams fra wit")
+    world.started("fra", 100)
+    world.held["fra"] = existing(100, world.members.known, place(toml).config).content.decode()
+    await exchanging(toml, world).finish()
+    assert numbers(world) == [1, 3, 100]
+
+
+async def test_one_whose_disk_is_gone_again_is_struck_off_by_a_second_run(toml: Path) -> None:
+    """It would vote again under a number whose votes it has forgotten."""
+    world = await anew_cut_off(toml, "provision ams fra wit")
+    world.started("fra", 100)
+    await anew(toml, world)
+    assert numbers(world) == [1, 3, 101]
+
+
+async def test_one_that_leads_by_now_is_not_struck_off(toml: Path) -> None:
+    world = await anew_cut_off(toml, "etcd is asked")
+    reinstall_record(toml, "fra").parent.mkdir(exist_ok=True)
+    reinstall_record(toml, "fra").write_text("2")
+    world.writes = "fra"
+    with pytest.raises(RequestWrong, match="fra is the primary"):
+        await exchanging(toml, world).finish()
+    assert numbers(world) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("host", ["10.0.0.3", "10.0.0.4"])
+def test_a_node_that_an_edit_has_put_in_the_place_of_another_does_not_come_anew(
+    toml: Path, capsys: pytest.CaptureFixture[str], host: str
+) -> None:
+    """Renamed, or another machine: its member would be a fourth, or the data of one that runs would
+    be put aside."""
+    edited = text_of(toml).replace("[nodes.wit]", "[nodes.par]").replace("10.0.0.3", host)
+    replace_text(toml, edited)
+    assert flightmode(capsys, "init", toml.parent, "--renew").status == 0
+    world = World()
+    with pytest.raises(RequestWrong, match="an edit can't rename or add a node") as refused:
+        asyncio.run(anew(toml, world, "par", force=True))
+    assert "undo the edit" in refused.value.message
+    assert (world.told, numbers(world)) == ([], [1, 2, 3])
+    nothing_is_unfinished(place(toml))

@@ -1,0 +1,131 @@
+"""Two machines are lost, and come back one after the other; and what one that is away costs."""
+
+from pathlib import Path
+
+import pytest
+
+from flightmode.config.schema import NodeSettings
+from flightmode.errors import HostUnfit, HostUnreachable, RequestWrong
+from flightmode.model.member import NodeKind
+from flightmode.operations import explain
+from flightmode.operations.local.cluster_dir import place, text_of
+from flightmode.operations.local.pending_changes import nothing_is_unfinished
+from flightmode.operations.local.progress import Caution
+from flightmode.operations.nodes.reinstall import begin_reinstall
+from flightmode.provision.rollout.move_order import Exchange
+from tests.unit.operations.fake_cluster import Cut, World
+from tests.unit.operations.nodes.test_replace import FOLLOW, anew, by, exchanging, numbers
+from tests.unit.provision.rollout.test_etcd_members import Members, three
+
+
+def one_left(away: set[str]) -> World:
+    """A person has made etcd go on with ams alone.  It decides at any moment from then on."""
+    world = World(alive={"ams"}, members=Members(three().known[:1]), away=away)
+
+    def look(event: str) -> None:
+        assert world.etcd_decides, f"{event}: {world.members.known}"
+
+    world.when = look
+    return world
+
+
+@pytest.mark.parametrize(("first", "second"), [("fra", "wit"), ("wit", "fra")])
+@pytest.mark.parametrize("answers", [False, True])
+async def test_two_lost_machines_come_back_one_after_the_other(
+    toml: Path, first: str, second: str, answers: bool
+) -> None:
+    """The second may be there, and bare: it is no member of etcd, and is left alone until then."""
+    world = one_left(set() if answers else {second})
+    await anew(toml, world, first)
+    both = " ".join(name for name in ("ams", "fra", "wit") if name != second)
+    assert world.told == [FOLLOW, f"provision {both}"]
+    nothing_is_unfinished(place(toml))
+    world.away.clear()
+    await anew(toml, world, second)
+    assert world.told[2:] == [FOLLOW, "provision ams fra wit"]
+    assert [(each.id, each.learner) for each in world.members.known] == [
+        (1, False),
+        (100, False),
+        (101, False),
+    ]
+    nothing_is_unfinished(place(toml))
+
+
+async def test_a_person_is_told_who_is_still_lost(toml: Path) -> None:
+    news: list[object] = []
+    world = one_left({"wit"})
+    await begin_reinstall(place(toml), "fra", world, force=False, wait_s=0.5, report=news.append)
+    assert isinstance(news[-1], Caution)
+    assert f"flightmode node replace wit --config {toml}" in news[-1].text
+
+
+@pytest.mark.parametrize("event", [FOLLOW, "provision ams fra"])
+async def test_one_that_was_cut_off_is_finished_while_another_is_lost(
+    toml: Path, event: str
+) -> None:
+    world = one_left({"wit"})
+    world.cut_at(event)
+    with pytest.raises(Cut):
+        await anew(toml, world)
+    assert world.etcd_decides
+    await exchanging(toml, world).finish()
+    assert world.told[-1] == "provision ams fra"
+    assert numbers(world) == [1, 100]
+    nothing_is_unfinished(place(toml))
+
+
+async def test_two_lost_machines_give_way_to_others_one_after_the_other(toml: Path) -> None:
+    world = one_left({"fra", "wit"})
+    await exchanging(toml, world).exchange(by("10.0.0.4", out="fra"))
+    assert world.told == [FOLLOW, "ams hears of it", "provision ams par"]
+    settings = NodeSettings(kind=NodeKind.WITNESS, host="10.0.0.5")
+    await exchanging(toml, world).exchange(Exchange("wit", "osl", settings))
+    assert world.told[-1] == "provision ams par osl"
+    assert {each.peer_urls[0] for each in world.members.known} == {
+        f"https://10.0.0.{n}:2380" for n in (1, 4, 5)
+    }
+    nothing_is_unfinished(place(toml))
+
+
+async def test_a_machine_that_does_not_answer_hears_of_the_new_one_later(toml: Path) -> None:
+    """Its node runs: whoever replaces another one only can't log in there."""
+    world = World(alive={"ams", "wit"}, away={"wit"})
+    await anew(toml, world)
+    assert world.told == [FOLLOW, "provision ams fra"]
+    nothing_is_unfinished(place(toml))
+
+
+@pytest.mark.parametrize(
+    ("world", "error", "told"),
+    [
+        (World(alive={"ams", "fra"}), RequestWrong, "no answer from wit, and etcd can't lose"),
+        (World(away={"ams"}), HostUnreachable, "ams"),
+        (World(debian={"10.0.0.1": "11"}), HostUnfit, "ams"),
+    ],
+)
+async def test_what_the_others_are_not_ready_for_is_refused_before_etcd_hears_of_it(
+    toml: Path, world: World, error: type[Exception], told: str
+) -> None:
+    with pytest.raises(error, match=told):
+        await anew(toml, world, force=True)
+    assert (world.told, numbers(world)) == ([], [1, 2, 3])
+    nothing_is_unfinished(place(toml))
+
+
+async def test_an_exchange_is_refused_while_a_machine_that_stays_does_not_answer(
+    toml: Path,
+) -> None:
+    world, before = World(away={"wit"}), text_of(toml)
+    with pytest.raises(HostUnreachable, match="wit"):
+        await exchanging(toml, world).exchange(by("10.0.0.4"))
+    assert (world.told, text_of(toml)) == ([], before)
+
+
+@pytest.mark.parametrize("writes", ["fra", None])
+async def test_while_nobody_decides_the_way_out_is_named(toml: Path, writes: str | None) -> None:
+    """The last that is known may be that one of the lost led."""
+    world = World(writes=writes, alive={"ams"})
+    with pytest.raises(RequestWrong, match="fra and wit are silent") as refused:
+        await anew(toml, world)
+    page = refused.value.hint_text.removeprefix("flightmode explain ")
+    assert "ETCD_FORCE_NEW_CLUSTER" in explain.page(page)

@@ -1,0 +1,67 @@
+"""What a flight has cost customers, from what the cluster has written down."""
+
+from typing import Any
+
+from flightmode.alert.from_status import STOPPED
+from flightmode.api.routes.alerts import FlyBody, land, take_off
+from flightmode.decide import decide
+from flightmode.model.action import SwapState
+from flightmode.operations.flight import Landing, silence_s
+from flightmode.preflight.shortfalls import Alone, NobodyServes
+from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.decide.test_host_loss import DETACHED, lost
+
+
+def alert(code: str, began_s: float, ended_s: float | None) -> dict[str, Any]:
+    return {"code": code, "raised_wall_s": began_s, "cleared_wall_s": ended_s}
+
+
+def test_the_time_of_outages_and_failovers_is_added_up_once() -> None:
+    landing = Landing(
+        0.0,
+        1000.0,
+        [
+            {"wall_s": 50.0, "reason": "ams has been silent for 5.2 s"},
+            {"wall_s": 150.0, "reason": "ams has been silent for 5.2 s"},
+        ],
+        [
+            alert(NobodyServes.code, 100.0, 200.0),
+            alert(NobodyServes.code, 180.0, 220.0),
+            alert(Alone.code, 0.0, None),
+        ],
+        {},
+    )
+    assert round(landing.stopped_s, 1) == 120 + 5.5
+
+
+def test_an_outage_is_over_before_its_alert_is() -> None:
+    """An alert is cleared only once its reason has stayed away for a minute."""
+    told = {**alert(NobodyServes.code, 100.0, 172.0), "seen_wall_s": 110.0}
+    assert Landing(0.0, 1000.0, [], [told], {}).stopped_s == 10
+
+
+def test_what_a_proxy_turned_away_counts_and_what_was_before_the_flight_does_not() -> None:
+    told = {**alert("FM975", 50.0, 172.0), "seen_wall_s": 110.0, "customers": STOPPED}
+    some = {**told, "customers": "Some of your customers wait."}
+    assert Landing(100.0, 1000.0, [], [told, some], {}).stopped_s == 10
+
+
+def test_nothing_happened_and_nothing_was_lost() -> None:
+    assert Landing(0.0, 1.0, [], [], {}).stopped_s == 0
+
+
+def test_the_reason_of_a_failover_says_how_long_the_primary_was_silent() -> None:
+    (claim,) = (each for each in decide(lost(server=DETACHED)).actions if type(each) is SwapState)
+    assert round(silence_s(claim.state.reason), 1) == 1.9
+    assert silence_s("PostgreSQL on ams has died") == 0.3
+
+
+async def test_a_flight_that_is_extended_began_when_it_began() -> None:
+    """Else the report would leave out all that happened before."""
+    store = MemoryStore(MemoryCluster())
+    first = await take_off(store, "shop", FlyBody(until_wall_s=900.0), "operator", 100.0)
+    longer = await take_off(store, "shop", FlyBody(until_wall_s=1900.0), "operator", 500.0)
+    assert (first.began_wall_s, longer.began_wall_s, longer.until_wall_s) == (100.0, 100.0, 1900.0)
+    await land(store, "shop", 1000.0)
+    again = await take_off(store, "shop", FlyBody(until_wall_s=2900.0), "operator", 2000.0)
+    assert again.began_wall_s == 2000.0

@@ -1,0 +1,121 @@
+"""From the API's answers to facts: what nobody could say is no pass."""
+
+from typing import Any
+
+from flightmode.model.cluster import DISK_FULL
+from flightmode.preflight.flight import checks
+from flightmode.preflight.flight_facts import Answers, Expected, facts_from
+from flightmode.preflight.shortfalls import MachineDown
+
+NOW = 1.0e9
+STATUS: dict[str, Any] = {
+    "headline": "all is well",
+    "findings": [],
+    "writes": "ams",
+    "nodes": [
+        {"name": name, "kind": kind, "certificate_ends_wall_s": NOW + 9e7}
+        for name, kind in (("ams", "database"), ("fra", "database"), ("wit", "witness"))
+    ],
+    "state": {"previous": None, "reason": "bootstrap", "since_wall_s": NOW - 9e5},
+}
+HISTORY: list[dict[str, Any]] = [
+    {"leader": "ams", "previous": None, "reason": "bootstrap", "wall_s": NOW - 9e5}
+]
+ALERTS: dict[str, Any] = {"heard": True, "alerts": [], "people": [], "flight": None}
+SHOP = {"name": "shop", "answers": True, "evidence": "HTTP 200", "certificate_ends_wall_s": None}
+
+
+def readings(asked_s: float, **more: object) -> dict[str, Any]:
+    found = {**SHOP, "domain": "", "domain_ends_wall_s": None, "domain_problem": "", **more}
+    return {"nodes": [], "dependencies": [found], "dependencies_wall_s": asked_s}
+
+
+def wrong_with_shop(body: dict[str, Any] | None) -> list[str]:
+    expected = Expected({"jo": "Jo"}, ("shop",))
+    facts = facts_from(Answers(STATUS, None, None, body, None), expected, NOW, NOW + 86400)
+    found = [each for each in checks(facts) if each.name == "dependencies"]
+    return [each.evidence for each in found if not each.go]
+
+
+def calm(
+    history: list[dict[str, Any]] | None, alerts: list[dict[str, Any]] | None = None
+) -> str | None:
+    """What stands against a calm day."""
+    answers = Answers(STATUS, {**ALERTS, "alerts": alerts or []}, None, None, history)
+    (found,) = (
+        each
+        for each in checks(facts_from(answers, Expected({}, ()), NOW, NOW + 86400))
+        if each.name == "calm"
+    )
+    return None if found.go else found.evidence
+
+
+def changed(hours_ago: float, reason: str) -> dict[str, Any]:
+    return {"leader": "fra", "previous": "ams", "reason": reason, "wall_s": NOW - hours_ago * 3600}
+
+
+def test_a_failover_is_no_calm_day_although_the_primary_was_put_back() -> None:
+    """And of what nobody can say nothing good is believed."""
+    back = changed(2, "switchover asked for by operator")
+    assert calm([*HISTORY, back]) is None
+    assert "5 h ago" in str(calm([*HISTORY, changed(5, "ams was silent for 2.0 s"), back]))
+    assert calm([*HISTORY, changed(30, "ams was silent for 2.0 s"), back]) is None
+    itself = changed(3, f"switchover asked for by ams, {DISK_FULL}")
+    assert "3 h ago" in str(calm([*HISTORY, itself]))
+    assert "last failover is unknown" in str(calm(None))
+
+
+def test_a_node_that_was_away_today_is_no_calm_day() -> None:
+    """Though somebody had it in hand, so that it never became an alarm."""
+    away = {
+        "level": "warning",
+        "code": MachineDown.code,
+        "cause": "fra is down.",
+        "told": True,
+        "cleared_wall_s": NOW - 3600,
+    }
+    assert "fra is down" in str(calm(HISTORY, [away]))
+    assert calm(HISTORY, [{**away, "cleared_wall_s": NOW - 90000}]) is None
+    assert calm(HISTORY, [{**away, "told": False}]) is None, "a reboot"
+
+
+def test_a_node_that_does_not_say_when_its_certificate_ends_is_no_pass() -> None:
+    nodes = [*STATUS["nodes"][:2], {**STATUS["nodes"][2], "certificate_ends_wall_s": None}]
+    answers = Answers({**STATUS, "nodes": nodes}, None, None, None, None)
+    found = checks(facts_from(answers, Expected({}, ()), NOW, NOW + 86400))
+    (line,) = (each for each in found if each.name == "certificates")
+    assert (line.go, line.evidence[-8:]) == (False, " for wit")
+
+
+def test_what_nobody_answers_is_a_no_go() -> None:
+    facts = facts_from(Answers(STATUS, None, None, None, None), Expected({}, ()), NOW, NOW + 86400)
+    against = {each.name for each in checks(facts) if not each.go}
+    assert against == {"calm", "capacity", "backup", "disk", "people", "updates"}
+
+
+def test_a_person_whom_the_last_message_did_not_reach_is_a_no_go() -> None:
+    """Though they had answered a test the day before."""
+    who = {"who": "jo", "answered_wall_s": NOW - 86400}
+
+    def against(**more: object) -> list[str]:
+        alerts = {**ALERTS, "people": [{**who, **more}, {**who, "who": "anna"}]}
+        answers = Answers(STATUS, alerts, None, None, None)
+        expected = Expected({"jo": "Jo", "anna": "Anna"}, (), deputies=["anna"])
+        found = checks(facts_from(answers, expected, NOW, NOW + 86400))
+        return [each.evidence for each in found if each.name == "people" and not each.go]
+
+    assert against(unreached="HTTP 401") == ["Jo can't be reached: HTTP 401"]
+    assert against(unreached=None) == against() == []
+
+
+def test_a_service_counts_that_was_asked_lately() -> None:
+    assert wrong_with_shop(readings(NOW - 30)) == []
+    assert wrong_with_shop(readings(NOW - 3600)) == ["shop: no steward has checked it recently"]
+    assert wrong_with_shop(None) == ["shop: no steward has checked it recently"]
+
+
+def test_a_newer_node_may_say_more_than_this_version_knows() -> None:
+    assert wrong_with_shop(readings(NOW - 30, colour="green")) == []
+    older = readings(NOW - 30)
+    del older["dependencies"][0]["domain_problem"]
+    assert "not been looked up yet" in wrong_with_shop(older)[0]

@@ -1,0 +1,164 @@
+"""What the data path hears while the settings are read again."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+
+import pytest
+
+from flightmode.errors import StoreError, StoreUnknown
+from flightmode.model.member import Node, NodeKind
+from flightmode.proxy.cluster_watch import Watcher
+from flightmode.proxy.topology import News
+from flightmode.store import codec, keys
+from flightmode.store.port import Change, Put, Snapshot
+from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.views import NODES, NOW_S, POLICY, STATE, member
+
+CLUSTER = "main"
+
+
+def put(cluster: MemoryCluster, name: str, *, admits_clients: bool = True) -> None:
+    """A standby says something new of itself."""
+    record = codec.dump(replace(member("fra"), name=name, admits_clients=admits_clients))
+    cluster.commit((), (Put(keys.member(CLUSTER, name), record),))
+
+
+class Listener:
+    """A data path that remembers what it was told."""
+
+    def __init__(self) -> None:
+        self.news: list[News] = []
+        self._told = asyncio.Event()
+
+    def __call__(self, news: News) -> None:
+        self.news.append(news)
+        self._told.set()
+
+    async def hears_of(self, *standbys: str) -> None:
+        async with asyncio.timeout(10):
+            while not self.news or [each.node for each in self.news[-1].standbys] != [*standbys]:
+                self._told.clear()
+                await self._told.wait()
+
+    async def hears(self, count: int) -> None:
+        """How many pieces of news more."""
+        count += len(self.news)
+        while len(self.news) < count:
+            self._told.clear()
+            await self._told.wait()
+
+
+class Hanging(MemoryStore):
+    """Its reads are answered, and its watch stays at a host that is gone."""
+
+    async def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[Change, ...]]:
+        await asyncio.Event().wait()
+        yield ()
+
+
+@asynccontextmanager
+async def watching(
+    store: MemoryStore, listener: Listener, now_s: Callable[[], float] = lambda: NOW_S
+) -> AsyncIterator[Watcher]:
+    watcher = Watcher(lambda: store, CLUSTER, POLICY, now_s, listener)
+    running = asyncio.create_task(watcher.run())
+    try:
+        yield watcher
+    finally:
+        running.cancel()
+        with suppress(asyncio.CancelledError):
+            await running
+
+
+@pytest.mark.asyncio
+async def test_a_node_that_was_added_is_heard_of_by_another_way_and_no_other_is_forgotten() -> None:
+    cluster, listener = MemoryCluster(), Listener()
+    cluster.commit((), (Put(keys.state(CLUSTER), codec.dump(STATE)),))
+    cluster.commit((), (Put(keys.member(CLUSTER, "ams"), codec.dump(member("ams"))),))
+    before, after = MemoryStore(cluster), MemoryStore(cluster)
+    async with watching(before, listener) as watcher:
+        await listener.hears_of()
+        put(cluster, "fra")
+        put(cluster, "ber")
+        await listener.hears_of("fra")
+        count = len(listener.news)
+        added = Node("ber", NodeKind.DATABASE, "10.0.0.4")
+        watcher.renew(lambda: after, replace(POLICY, nodes=(*NODES, added)))
+        await listener.hears_of("ber", "fra")
+        assert all(news.standbys for news in listener.news[count:])
+        with pytest.raises(StoreError):
+            await before.read("")
+        put(cluster, "ber", admits_clients=False)
+        await listener.hears_of("fra")
+
+
+@pytest.mark.asyncio
+async def test_a_watch_that_misses_a_renewal_is_not_waited_for() -> None:
+    cluster, listener = MemoryCluster(), Listener()
+    cluster.commit((), (Put(keys.state(CLUSTER), codec.dump(STATE)),))
+    moment_s = NOW_S
+    async with watching(Hanging(cluster), listener, lambda: moment_s):
+        await listener.hears(1)
+        moment_s += POLICY.renew_every_s + 0.3
+        async with asyncio.timeout(10):
+            # At one look a second it would take 20 s.
+            await listener.hears(20)
+
+
+class Remembering(MemoryStore):
+    """Takes nothing that is older than what it was told before, as the client of etcd does."""
+
+    def __init__(self, clusters: list[MemoryCluster]) -> None:
+        super().__init__(clusters[-1])
+        self._clusters = clusters
+        self._newest = 0
+
+    async def read(self, prefix: str) -> Snapshot:
+        snapshot = self._clusters[-1].snapshot(prefix)
+        if snapshot.revision < self._newest:
+            raise StoreUnknown("the answer is from the past")
+        self._newest = snapshot.revision
+        return snapshot
+
+
+def lead(cluster: MemoryCluster, name: str, term: int, renewal: int) -> None:
+    """That node renews its lead, and says that it takes writes."""
+    state = replace(STATE, leader=name, term=term, renewal=renewal, sync=())
+    leads = replace(member("ams"), name=name, term=term)
+    cluster.commit((), (Put(keys.state(CLUSTER), codec.dump(state)),))
+    cluster.commit((), (Put(keys.member(CLUSTER, name), codec.dump(leads)),))
+
+
+async def told_after(second: Callable[[MemoryCluster, int], None]) -> list[News]:
+    """What a proxy hears that has known fra as the leader of term 7, when another store is in the
+    place of the one that it knew.  `second`: what is written there in each one."""
+    before, after, listener, moment_s = MemoryCluster(), MemoryCluster(), Listener(), NOW_S
+    for renewal in range(100):
+        lead(before, "fra", 7, renewal)
+    clusters = [before]
+    watcher = Watcher(lambda: Remembering(clusters), CLUSTER, POLICY, lambda: moment_s, listener)
+    await watcher.look()
+    clusters.append(after)
+    for number in range(20):
+        moment_s += 1
+        second(after, number)
+        await watcher.look()
+    await watcher.close()
+    return listener.news
+
+
+@pytest.mark.asyncio
+async def test_a_proxy_that_outlives_its_cluster_hears_of_the_next_one() -> None:
+    """All nodes are lost, and a new cluster begins with a backup: `provision --from-backup`."""
+    news = await told_after(lambda cluster, second: lead(cluster, "ams", 1, second))
+    heard = [(each.life, each.term, each.primary) for each in news]
+    assert (heard[0], heard[-1]) == ((0, 7, "fra"), (1, 1, "ams"))
+
+
+@pytest.mark.asyncio
+async def test_a_store_in_which_nobody_takes_writes_is_no_other_cluster() -> None:
+    """It came from an old backup: the primary of before may go on alone, with its clients."""
+    news = await told_after(lambda cluster, _: put(cluster, "fra"))
+    assert {(each.life, each.term, each.primary) for each in news} == {(0, 7, "fra")}

@@ -1,0 +1,250 @@
+"""Alerts on nights when more than one thing goes wrong."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import UTC
+from pathlib import Path
+
+import pytest
+
+from flightmode.alert.book import Book, with_alert
+from flightmode.alert.due import Plan
+from flightmode.alert.requests import Acknowledgement, Flight
+from flightmode.alert.signal import Level, Signal
+from flightmode.config import parse
+from flightmode.daemon.alert_duties import links_of
+from flightmode.errors import NotDelivered, ReachTested
+from flightmode.notify.port import Note
+from flightmode.pki.files import write_private
+from flightmode.steward.alerts.deliver import Delivery
+from flightmode.steward.alerts.evaluate import Alerting
+from tests.contract.test_alerting import OUTAGE, Cluster, no_waiting
+from tests.unit.operations.test_people import TOML
+
+__all__ = ["no_waiting"]
+
+
+@dataclass
+class Phone:
+    """One person's, with a provider that tells for hours which buttons were pressed."""
+
+    by_receipt: bool = False
+    """As Pushover does: else it tells the question, as ntfy does."""
+    refuses: bool = False
+    notes: list[Note] = field(default_factory=list)
+    pressed: set[str] = field(default_factory=set)
+    hushed: list[str] = field(default_factory=list)
+    deaf: bool = False
+    """The provider does not answer when it is asked to stop an alarm."""
+    on_send: Callable[[], None] = lambda: None
+    label: str = "phone"
+
+    async def send(self, note: Note) -> str:
+        self.on_send()
+        if self.refuses:
+            raise NotDelivered("HTTP 401", refused=True)
+        self.notes.append(note)
+        return f"r{len(self.notes)}" if self.by_receipt and note.question else ""
+
+    def press(self) -> None:
+        """The button of the newest message."""
+        self.pressed.add(f"r{len(self.notes)}" if self.by_receipt else self.notes[-1].question)
+
+    async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
+        return [each[0] for each in receipts if each[self.by_receipt] in self.pressed]
+
+    async def hush(self, receipt: str) -> None:
+        if self.deaf:
+            raise NotDelivered("it can't be reached")
+        self.hushed.append(receipt)
+
+    async def close(self) -> None:
+        """It keeps nothing open."""
+
+
+@dataclass
+class Night:
+    """A cluster, and two people whom its stewards call."""
+
+    room: Path
+    cluster: Cluster = field(default_factory=Cluster)
+    jo: Phone = field(default_factory=Phone)
+    anna: Phone = field(default_factory=Phone)
+
+    def steward(self, me: str = "wit", people: tuple[str, ...] = ("jo", "anna")) -> Alerting:
+        """One that has just started."""
+        phones = {"jo": (self.jo,), "anna": (self.anna,)}
+        telling = Delivery(
+            cluster="shop",
+            plan=Plan(people, escalate_after_s=600, repeat_every_s=300),
+            names={"jo": "Jo", "anna": "Anna"},
+            channels={key: phones[key] for key in people},
+            zone=UTC,
+            digest_at=(8, 0),
+            deputies=frozenset(["anna"]),
+        )
+        nodes, one = ("ams", "fra", "wit"), self.cluster
+        return Alerting(me, nodes, one, telling, self.room / f"{me}.json", one.wall_s)
+
+    async def outage(self, one: Alerting) -> None:
+        self.cluster.findings = [OUTAGE]
+        await self.looks(one)
+
+    async def passes(self, one: Alerting) -> None:
+        """The outage is over, and people hear of it."""
+        self.cluster.findings = []
+        for _ in range(2):
+            await self.looks(one, after_s=61)
+
+    async def looks(self, one: Alerting, after_s: float = 0.0) -> None:
+        self.cluster.wall += after_s
+        await one.work(self.cluster.scene())
+
+    @property
+    def book(self) -> Book:
+        assert self.cluster.book is not None
+        return self.cluster.book
+
+
+@pytest.fixture
+def night(tmp_path: Path) -> Night:
+    return Night(tmp_path)
+
+
+@pytest.mark.parametrize("by_receipt", [False, True])
+async def test_an_answer_from_a_phone_is_for_one_outage_and_not_for_the_next(
+    night: Night, by_receipt: bool
+) -> None:
+    night.jo.by_receipt = by_receipt
+    one = night.steward()
+    await night.outage(one)
+    night.jo.press()
+    await night.looks(one)
+    assert night.book.alerts[0].acknowledged_by == "Jo"
+    await night.passes(one)
+    before = len(night.jo.notes)
+    await night.outage(one)
+    await night.looks(one)
+    assert night.book.alerts[0].acknowledged_by is None
+    await night.looks(one, after_s=301)
+    assert len(night.jo.notes) == before + 2, "called, and called again"
+    night.jo.press()
+    await night.looks(one)
+    assert night.book.alerts[0].acknowledged_by == "Jo"
+
+
+async def test_a_phone_stops_ringing_when_somebody_else_has_answered(night: Night) -> None:
+    night.jo.by_receipt = True
+    one = night.steward()
+    await night.outage(one)
+    await night.looks(one)
+    assert night.jo.hushed == []
+    for _ in range(2):
+        await night.looks(one, after_s=301)
+    assert night.jo.hushed == ["r1", "r2"], "only the newest message rings"
+    night.anna.press()
+    for _ in range(2):
+        await night.looks(one)
+    assert night.book.alerts[0].acknowledged_by == "Anna"
+    assert night.jo.hushed == ["r1", "r2", "r3"]
+
+
+async def test_a_phone_stops_ringing_when_the_outage_is_over(night: Night) -> None:
+    """Also if another steward has called, and the provider does not answer at first."""
+    night.jo.by_receipt = night.jo.deaf = True
+    await night.outage(night.steward())
+    another = night.steward("ams")
+    await night.passes(another)
+    assert not night.book.alerts[0].open
+    night.jo.deaf = False
+    await night.looks(another, after_s=61)
+    assert night.jo.hushed == ["r1"]
+
+
+async def test_an_answer_by_a_command_is_for_one_outage_and_not_for_the_next(night: Night) -> None:
+    """It stands in etcd until the next one is given."""
+    one = night.steward()
+    await night.outage(one)
+    night.cluster.wish = Acknowledgement("A1", "anna", night.cluster.wall)
+    await night.looks(one)
+    assert night.book.alerts[0].acknowledged_by == "anna"
+    await night.passes(one)
+    before = len(night.jo.notes)
+    await night.outage(one)
+    await night.looks(one)
+    await night.looks(one, after_s=301)
+    assert len(night.jo.notes) == before + 2, "called, and called again"
+
+
+async def test_a_node_whose_disk_is_full_calls_people_all_the_same(night: Night) -> None:
+    """With etcd and without: nothing can be written where its steward keeps the book."""
+    (night.room / "full").write_text("")
+    night.room /= "full"
+    one = night.steward("ams")
+    await night.outage(one)
+    await night.looks(one)
+    assert len(night.jo.notes) == 1
+    night.cluster.book = None
+    one = night.steward("ams")
+    for _ in range(3):
+        await one.alone()
+    assert len(night.jo.notes) == 2, "and knows what it has said"
+    await one.upload_offline_book(night.cluster.scene(), night.cluster.put)
+    assert [each.node for each in night.cluster.spoken.values()] == ["ams"]
+
+
+@pytest.mark.parametrize("landed", [True, False])
+async def test_without_etcd_too_the_deputy_is_called_first_while_the_owner_flies(
+    night: Night, landed: bool
+) -> None:
+    """Also by a node that never had the duty, and whose steward has just been restarted.
+
+    A flight is over when the owner lands, or when a new etcd knows nothing of it.
+    """
+    wall_s = night.cluster.wall
+    night.cluster.wish = Flight(wall_s, wall_s + 86400, "operator")
+    await night.steward().upload_offline_book(night.cluster.scene(), night.cluster.put)
+    night.cluster.answers = False
+    await night.steward().alone()
+    assert (len(night.jo.notes), len(night.anna.notes)) == (0, 1)
+    over = replace(night.cluster.wish, landed_wall_s=night.cluster.wall)
+    night.cluster.wish = over if landed else None
+    night.cluster.answers = True
+    await night.steward("ams").upload_offline_book(night.cluster.scene(), night.cluster.put)
+    night.cluster.answers = False
+    await night.steward("ams").alone()
+    assert (len(night.jo.notes), len(night.anna.notes)) == (1, 1)
+
+
+async def test_who_is_removed_during_their_test_stops_nobody_else_s_alarm(night: Night) -> None:
+    """Their address was wrong, and the right one was added as another person."""
+    write_private(night.room / "api-token", "secret")
+    config = parse(TOML + '[people.jo]\nname = "Jo"\n', base=night.room, name="x")
+    one = night.steward(people=("jo",))
+    one._delivery.links = links_of(config, "ams", night.room)
+    await night.looks(one)
+    signal = Signal(ReachTested.code, "ana 1", Level.ALARM, "A test.", "x", "x", person="ana")
+    night.cluster.book = with_alert(night.book, signal, night.cluster.wall)
+    await night.outage(one)
+    assert [each.title for each in night.jo.notes] == ["shop: Your customers can't save anything."]
+
+
+async def test_a_node_keeps_the_duty_until_the_next_person_has_been_called(night: Night) -> None:
+    """Without it the message is cut off, and on the other nodes it would be the same."""
+    one, had_duty = night.steward(), list[bool]()
+    night.jo.refuses, night.anna.on_send = True, lambda: had_duty.append(one.can_deliver())
+    await night.outage(one)
+    assert had_duty == [True]
+    assert not one.can_deliver(), "another node may reach Jo"
+
+
+async def test_a_node_that_reaches_nobody_leaves_the_duty_before_it_has_tried_all_alerts(
+    night: Night,
+) -> None:
+    """Each try may take ten seconds, and another node may do better."""
+    one, fits = night.steward(), list[bool]()
+    night.jo.refuses = night.anna.refuses = True
+    night.jo.on_send = night.anna.on_send = lambda: fits.append(one.can_deliver())
+    night.cluster.findings = [{**OUTAGE, "node": name} for name in ("ams", "fra", "wit")]
+    await night.looks(one)
+    assert fits == [True, True, False, False, False, False]

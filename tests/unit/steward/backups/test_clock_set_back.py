@@ -1,0 +1,93 @@
+"""The duties of backups after a clock that was two hours ahead was set right."""
+
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TypeVar
+
+import pytest
+
+from flightmode.backup.due import Plan
+from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupReport, WalReport
+from flightmode.preflight.machine_load import Readings
+from flightmode.steward.backups.archive_wal import KeepArchive
+from flightmode.steward.backups.base_backup import BackUp
+from flightmode.steward.duty import DutyContext
+from simulator.memory.repository import MemoryArchive, MemoryRepository
+from tests.unit.steward.test_duties import DAY, Server
+from tests.unit.views import STATE
+
+T = TypeVar("T")
+
+
+@dataclass
+class Desk:
+    """Of one duty: what all of them have said."""
+
+    duty: str
+    said: dict[str, object]
+
+    async def report(self, kind: type[T], duty: str) -> T | None:
+        found = self.said.get(duty)
+        return found if isinstance(found, kind) else None
+
+    async def wish(self, kind: type[T], duty: str) -> T | None:
+        return None
+
+    async def readings(self) -> tuple[Readings, ...]:
+        return ()
+
+    async def publish(self, value: object) -> None:
+        self.said[self.duty] = value
+
+
+@dataclass
+class Leader:
+    """Its steward, and the clock of its machine."""
+
+    wal: Path
+    wall_s: float = 1e9 + 7200
+    said: dict[str, object] = field(default_factory=dict)
+    repository: MemoryRepository = field(default_factory=MemoryRepository)
+
+    def __post_init__(self) -> None:
+        self.server = Server(self.wal)
+        place = self.server.position
+        archive = MemoryArchive(self.repository, "1", self.wal, lambda: self.wall_s, place)
+        self._keep = KeepArchive(self.server, archive)
+        self._back_up = BackUp(self.server, archive, Plan(7 * DAY, DAY))
+
+    async def turns(self, count: int) -> tuple[WalReport, BackupReport]:
+        """One a minute."""
+        for _ in range(count):
+            self.wall_s += 61
+            for duty, work in ((ARCHIVE_DUTY, self._keep.work), (BACKUP_DUTY, self._back_up.work)):
+                await work(DutyContext("ams", self.wall_s, STATE, (), Desk(duty, self.said)))
+        stored, kept = self.said[ARCHIVE_DUTY], self.said[BACKUP_DUTY]
+        assert isinstance(stored, WalReport)
+        assert isinstance(kept, BackupReport)
+        return stored, kept
+
+
+@pytest.fixture
+def leader(tmp_path: Path) -> Leader:
+    return Leader(tmp_path)
+
+
+async def test_a_backup_that_failed_before_is_made_again_soon(leader: Leader) -> None:
+    leader.repository.cut_short = 1
+    assert (await leader.turns(1))[1].problem is not None
+    leader.wall_s -= 7200
+    _, kept = await leader.turns(3)
+    assert (len(kept.backups), kept.problem) == (1, None)
+
+
+async def test_wal_that_nobody_has_is_given_up_soon(leader: Leader) -> None:
+    """It holds back all WAL after it meanwhile."""
+    await leader.turns(2)
+    leader.server.write(2)
+    for segment in leader.wal.iterdir():
+        segment.unlink()
+    assert (await leader.turns(1))[0].sought
+    leader.wall_s -= 7200
+    stored, _ = await leader.turns(3)
+    assert (stored.sought, len(stored.gaps)) == ((), 1)

@@ -1,0 +1,102 @@
+"""A backup that nobody waits for begins with a spread checkpoint, all others with a fast one."""
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from flightmode.api.routes.backups import BackupWish, ask_for_backup
+from flightmode.backup.due import Plan, spread
+from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, BackupKind, Gap
+from flightmode.model.lsn import Lsn
+from flightmode.postgres.wal.retention import Written
+from flightmode.steward.backups.archive_wal import KeepArchive
+from flightmode.steward.backups.base_backup import HURRY, BackUp
+from flightmode.steward.duty import Duty, Where
+from simulator.memory.repository import MemoryArchive, MemoryRepository
+from simulator.memory.store import MemoryStore
+from tests.unit.backup.test_due import FIRST, PLAN
+from tests.unit.steward.test_duties import DAY, Server, Stage, World, looks
+
+
+class Slow(Server):
+    """Its spread checkpoint ends only when a fast one is asked for."""
+
+    fast = 0
+    waits: asyncio.Event | None = None
+
+    async def written(self) -> Written:
+        return replace(await super().written(), checkpoint_s=300.0)
+
+    async def backup_waits(self) -> bool:
+        return self.waits is not None
+
+    async def checkpoint(self) -> None:
+        self.fast += 1
+        if self.waits is not None:
+            self.waits.set()
+            self.waits = None
+
+
+@pytest.fixture
+def server(tmp_path: Path) -> Slow:
+    return Slow(tmp_path)
+
+
+@pytest.fixture
+async def stage(server: Slow) -> Stage:
+    """A leader with its first backup."""
+
+    class Waiting(MemoryArchive):
+        async def back_up(self, kind: BackupKind, spread_s: float | None = None) -> None:
+            if spread_s is not None and not repository.cut_short:
+                server.waits = asyncio.Event()
+                await server.waits.wait()
+            await super().back_up(kind, spread_s)
+
+    world, repository = World(now=1e9), MemoryRepository()
+    await world.leads("ams", 1)
+    archive = Waiting(repository, "1", server.wal, lambda: world.now, server.position)
+    back_up = BackUp(server, archive, Plan(7 * DAY, DAY))
+    duties = (
+        Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, KeepArchive(server, archive).work),
+        Duty(BACKUP_DUTY, Where.LEADER, 1.0, back_up.work),
+        Duty(HURRY, Where.EVERYWHERE, 1.0, back_up.hurry),
+    )
+    made = Stage(world, server, repository, world.steward("ams", *duties))
+    for _ in range(3):
+        await made.stored()
+    return made
+
+
+async def test_a_planned_backup_takes_its_time_until_a_person_asks(
+    stage: Stage, server: Slow
+) -> None:
+    stage.world.now += DAY
+    for _ in range(3):
+        stage.world.now += 5
+        await looks(stage.steward)
+    assert await server.backup_waits()
+    assert server.fast == 1, "that of the first backup"
+    await ask_for_backup(MemoryStore(stage.world.cluster), "main", BackupWish(full=False), "ada")
+    async with asyncio.timeout(30):
+        for _ in range(2):
+            await stage.stored()
+    assert stage.repository.spreads_s == [None, 600.0, None]
+
+
+async def test_after_a_backup_that_was_cut_off_the_next_one_does_not_wait(stage: Stage) -> None:
+    stage.world.now += DAY
+    stage.repository.cut_short = 1
+    async with asyncio.timeout(30):
+        for _ in range(3):
+            await stage.stored()
+    assert stage.repository.spreads_s == [None, 600.0, None]
+
+
+def test_no_checkpoint_is_spread_behind_a_gap_or_for_longer_than_the_plan_allows() -> None:
+    assert spread(PLAN, (FIRST,), (), 300) == 600
+    assert spread(PLAN, (FIRST,), (Gap(Lsn(200), Lsn(300), 2000),), 300) is None
+    assert spread(replace(PLAN, every_s=900), (FIRST,), (), 300) is None
+    assert spread(PLAN, (FIRST,), (), None) is None, "it was just promoted"

@@ -1,0 +1,577 @@
+"""Duties pass from node to node; the archive is looked through by whoever leads."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any, TypeVar
+
+import pytest
+
+from flightmode.api.routes.backups import ask_for_rehearsal
+from flightmode.backup.due import Plan
+from flightmode.errors import ArchiveUnreachable, PostgresError, StoreUnknown
+from flightmode.model.archive import (
+    ARCHIVE_DUTY,
+    BACKUP_DUTY,
+    REHEARSAL_DUTY,
+    BackupKind,
+    BackupReport,
+    BackupRequest,
+    RehearsalReport,
+    Segment,
+    WalReport,
+)
+from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.timeline import History, Switch
+from flightmode.postgres.wal.retention import Replayed, Written
+from flightmode.steward.backups.archive_from_standby import LendWal
+from flightmode.steward.backups.archive_wal import KeepArchive
+from flightmode.steward.backups.base_backup import BackUp
+from flightmode.steward.backups.rehearsal import Rehearse
+from flightmode.steward.backups.retain_wal import HoldWal
+from flightmode.steward.duty import Duty, DutyContext, Where
+from flightmode.steward.loop import Clocks, Steward
+from flightmode.store import codec, keys
+from flightmode.store.port import Put, Snapshot
+from simulator.memory.repository import MemoryArchive, MemoryRepository
+from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.views import STATE
+
+T = TypeVar("T")
+
+SIZE = 4 << 20
+DAY = 86400.0
+
+
+@dataclass
+class World:
+    """The store, and one clock for all."""
+
+    cluster: MemoryCluster = field(default_factory=MemoryCluster)
+    now: float = 1000.0
+
+    async def leads(self, node: str, term: int) -> None:
+        state = codec.dump(replace(STATE, leader=node, term=term))
+        await MemoryStore(self.cluster).commit((), (Put(keys.state("main"), state),))
+
+    def steward(self, me: str, *duties: Duty, store: MemoryStore | None = None) -> Steward:
+        clocks = Clocks(lambda: self.now, lambda: self.now)
+        return Steward(me, "main", store or MemoryStore(self.cluster), duties, clocks)
+
+    async def report(self, kind: type, duty: str) -> object:
+        key = keys.report("main", duty)
+        entry = (await MemoryStore(self.cluster).read(key)).entries.get(key)
+        return None if entry is None else codec.load(kind, entry.value)
+
+
+async def looks(*stewards: Steward) -> None:
+    """Each looks once, and what it begins comes to its end."""
+    for each in stewards:
+        await each.look()
+        for _ in range(50):
+            await asyncio.sleep(0)
+
+
+def notes(into: list[str], who: str) -> Callable[[DutyContext], Awaitable[None]]:
+    async def work(_: DutyContext) -> None:
+        into.append(who)
+
+    return work
+
+
+async def test_one_node_has_a_duty_until_it_is_silent() -> None:
+    world, done = World(), list[str]()
+    await world.leads("ams", 1)
+    ams, fra = (
+        world.steward(name, Duty("look", Where.ANYWHERE, 1.0, notes(done, name)))
+        for name in ("ams", "fra")
+    )
+    for _ in range(5):
+        world.now += 5
+        await looks(ams, fra)
+    assert done == ["ams"] * 5
+    for _ in range(7):
+        world.now += 5
+        await looks(fra)
+    assert done[5:] == ["fra"]
+    await looks(ams)
+    assert done[-1] == "fra", "the first one has lost it, and notices"
+
+
+async def test_a_new_leader_takes_the_duties_of_the_old_one_at_once() -> None:
+    world, done = World(), list[str]()
+    await world.leads("ams", 1)
+    ams, fra = (
+        world.steward(name, Duty("look", Where.LEADER, 1.0, notes(done, name)))
+        for name in ("ams", "fra")
+    )
+    await looks(ams, fra)
+    await world.leads("fra", 2)
+    world.now += 1
+    await looks(fra, ams)
+    assert done == ["ams", "fra"]
+
+
+async def test_what_is_under_way_ends_when_another_node_leads() -> None:
+    world, ended = World(), list[str]()
+
+    async def lasts(_: DutyContext) -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ended.append("cancelled")
+
+    await world.leads("ams", 1)
+    ams = world.steward("ams", Duty("long", Where.LEADER, 1.0, lasts))
+    await looks(ams)
+    await looks(ams)
+    assert ended == []
+    await world.leads("fra", 2)
+    await looks(ams)
+    assert ended == ["cancelled"]
+
+
+class Mute(MemoryStore):
+    """One that stops answering."""
+
+    answers = True
+
+    async def read(self, prefix: str) -> Snapshot:
+        if not self.answers:
+            raise StoreUnknown("no answer")
+        return await super().read(prefix)
+
+
+async def test_without_the_store_nothing_begins_and_a_mistake_ends_one_turn_only() -> None:
+    world, done = World(), list[str]()
+    await world.leads("ams", 1)
+
+    async def breaks(_: DutyContext) -> None:
+        done.append("broke")
+        raise ZeroDivisionError
+
+    store = Mute(world.cluster)
+    duties = (
+        Duty("bad", Where.EVERYWHERE, 1.0, breaks),
+        Duty("good", Where.LEADER, 1.0, notes(done, "good")),
+    )
+    steward = world.steward("ams", *duties, store=store)
+    await looks(steward)
+    world.now += 5
+    await looks(steward)
+    assert done == ["broke", "good"] * 2
+    store.answers = False
+    world.now += 100
+    await looks(steward)
+    assert len(done) == 4
+
+
+# ------------------------------------------------------------------ backups
+
+
+class Server:
+    """A primary with segments of WAL in a directory."""
+
+    def __init__(self, wal: Path) -> None:
+        self.wal = wal
+        self.history = History(1)
+        self.number = 1
+        self.transactions = self.ended = 0
+
+    def write(self, count: int, *, changes: bool = True) -> None:
+        self.transactions += changes
+        for _ in range(count):
+            name = Segment(self.history.timeline, self.number).name(SIZE)
+            (self.wal / name).write_text(name)
+            self.number += 1
+
+    def position(self) -> Lsn:
+        return Lsn(self.number * SIZE + 100)
+
+    async def written(self) -> Written:
+        return Written("1", self.position(), self.history, SIZE, str(self.transactions))
+
+    async def end_segment(self) -> None:
+        self.ended += 1
+
+    async def finish_segment(self) -> str:
+        self.write(1)
+        return Segment(self.history.timeline, self.number - 1).name(SIZE)
+
+    async def checkpoint(self) -> None: ...
+
+
+@dataclass
+class Stage:
+    world: World
+    server: Server
+    repository: MemoryRepository
+    steward: Steward
+
+    async def stored(self) -> WalReport:
+        self.world.now += 60
+        await looks(self.steward)
+        duties = (ARCHIVE_DUTY, BACKUP_DUTY)
+        await asyncio.gather(*(t for t in asyncio.all_tasks() if t.get_name() in duties))
+        found = await self.world.report(WalReport, ARCHIVE_DUTY)
+        assert isinstance(found, WalReport)
+        return found
+
+    async def kept(self) -> BackupReport:
+        found = await self.world.report(BackupReport, BACKUP_DUTY)
+        assert isinstance(found, BackupReport)
+        return found
+
+
+@pytest.fixture
+async def stage(tmp_path: Path) -> Stage:
+    """A leader with its first backup."""
+    world, repository = World(now=1e9), MemoryRepository()
+    await world.leads("ams", 1)
+    server = Server(tmp_path)
+    archive = MemoryArchive(repository, "1", tmp_path, lambda: world.now, server.position)
+    duties = (
+        Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, KeepArchive(server, archive).work),
+        Duty(BACKUP_DUTY, Where.LEADER, 1.0, BackUp(server, archive, Plan(7 * DAY, DAY)).work),
+    )
+    made = Stage(world, server, repository, world.steward("ams", *duties))
+    for _ in range(3):
+        await made.stored()
+    assert [each.kind for each in (await made.kept()).backups] == [BackupKind.FULL]
+    return made
+
+
+async def test_segments_that_nobody_stored_are_stored_after_a_promotion(stage: Stage) -> None:
+    stage.server.write(3)
+    await stage.stored()
+    stage.server.history = History(2, (Switch(1, Lsn(4 * SIZE + 50)),))
+    stage.server.write(2)
+    await stage.world.leads("ams", 2)
+    found = await stage.stored()
+    assert set(stage.repository.stored) >= {
+        *(Segment(1, number).name(SIZE) for number in (1, 2, 3)),
+        *(Segment(2, number).name(SIZE) for number in (4, 5)),
+    }
+    assert (found.until, found.gaps, found.problem) == (Lsn(6 * SIZE), (), None)
+    assert found.newest_wall_s == stage.world.now - 60
+
+
+async def test_on_a_calm_night_the_newest_moment_does_not_grow_old(stage: Stage) -> None:
+    """After the last change PostgreSQL ends its segment, and begins the next one with a note."""
+    stage.server.write(1)
+    await stage.stored()
+    stage.server.write(1, changes=False)
+    for _ in range(3):
+        found = await stage.stored()
+    assert found.until < stage.server.position()
+    assert found.newest_wall_s == stage.world.now
+    assert stage.server.ended == 1, "for the steward that has just begun, and no more"
+
+
+async def test_wal_is_held_while_what_is_stored_is_told_of_another_term(stage: Stage) -> None:
+    """A cluster that has gone back to an earlier moment writes the same positions once more."""
+    held = list[Lsn]()
+
+    class Holder:
+        async def hold(self, since: Lsn) -> None:
+            held.append(since)
+
+        async def release(self) -> None: ...
+
+    fra = stage.world.steward("fra", Duty("hold", Where.EVERYWHERE, 1.0, HoldWal(Holder()).work))
+    await looks(fra)
+    await stage.world.leads("ams", 2)
+    stage.world.now += 2
+    await looks(fra)
+    assert held == [(await stage.stored()).until, NOWHERE]
+    stage.world.now += 2
+    await looks(fra)
+    assert held[-1] > NOWHERE
+
+
+async def test_lost_wal_is_a_gap_and_the_next_backup_is_a_full_one(stage: Stage) -> None:
+    stage.server.write(2)
+    before_s = (await stage.stored()).newest_wall_s
+    stage.server.write(3)
+    (stage.server.wal / Segment(1, 4).name(SIZE)).unlink()
+    found = await stage.stored()
+    assert (found.gaps, found.sought) == ((), (Segment(1, 4),)), "another node may have it"
+    assert found.until == Lsn(4 * SIZE)
+    for _ in range(2):
+        found = await stage.stored()
+    (gap,) = found.gaps
+    assert (found.sought, found.until) == ((), Lsn(6 * SIZE))
+    assert (gap.begin, gap.end) == (Lsn(4 * SIZE), Lsn(5 * SIZE))
+    assert found.newest_wall_s == gap.from_wall_s
+    assert before_s is not None
+    assert gap.from_wall_s <= stage.world.now
+    await stage.stored()
+    kinds = [each.kind for each in (await stage.kept()).backups]
+    assert kinds == [BackupKind.FULL, BackupKind.FULL]
+
+
+async def test_what_a_new_leader_lacks_is_stored_by_the_old_one(
+    stage: Stage, tmp_path: Path
+) -> None:
+    """It was copied a moment ago, and has only what was written since."""
+    old = tmp_path / "old"
+    old.mkdir()
+    stage.server.write(6)
+    for number in (2, 3, 4, 6):
+        name = Segment(1, number).name(SIZE)
+        (stage.server.wal / name).rename(old / name)
+    (stage.server.wal / Segment(1, 6).name(SIZE)).write_text("the leader's")
+    (old / Segment(1, 6).name(SIZE)).write_text("older WAL, in a file that waits to be written")
+
+    class Standby:
+        wal = old
+
+        async def replayed(self) -> Replayed:
+            return Replayed(Lsn(6 * SIZE), SIZE)
+
+    archive = MemoryArchive(stage.repository, "1", old, lambda: stage.world.now)
+    work = LendWal(Standby(), archive).work
+    fra = stage.world.steward("fra", Duty("lend", Where.EVERYWHERE, 1.0, work))
+    await looks(fra)
+    assert len((await stage.stored()).sought) == 3
+    stage.world.now += 2
+    await looks(fra)
+    await asyncio.gather(*(t for t in asyncio.all_tasks() if t.get_name() == "lend"))
+    found = await stage.stored()
+    assert (found.until, found.gaps, found.sought) == (Lsn(7 * SIZE), (), ())
+    assert stage.repository.stored[Segment(1, 6).name(SIZE)][0] == b"the leader's"
+
+
+async def test_a_storage_that_is_away_is_told_and_what_it_missed_is_stored(stage: Stage) -> None:
+    stage.repository.answers = False
+    stage.server.write(2)
+    assert "does not answer" in str((await stage.stored()).problem)
+    stage.repository.answers = True
+    found = await stage.stored()
+    assert (found.problem, found.until) == (None, Lsn(3 * SIZE))
+
+
+async def test_a_backup_that_is_asked_for_is_made_once(stage: Stage) -> None:
+    wish = codec.dump(BackupRequest("7", BackupKind.INCREMENTAL, "operator"))
+    await MemoryStore(stage.world.cluster).commit((), (Put(keys.wish("main", BACKUP_DUTY), wish),))
+    for _ in range(3):
+        await stage.stored()
+    kept = await stage.kept()
+    assert [each.kind for each in kept.backups] == [BackupKind.FULL, BackupKind.INCREMENTAL]
+    assert (kept.wish, kept.running, kept.problem) == ("7", None, None)
+
+
+async def test_a_full_backup_that_is_asked_for_is_full_also_when_a_small_one_is_due(
+    stage: Stage,
+) -> None:
+    stage.world.now += DAY + 1
+    wish = codec.dump(BackupRequest("7", BackupKind.FULL, "operator"))
+    await MemoryStore(stage.world.cluster).commit((), (Put(keys.wish("main", BACKUP_DUTY), wish),))
+    await stage.stored()
+    kept = await stage.kept()
+    assert [each.kind for each in kept.backups] == [BackupKind.FULL, BackupKind.FULL]
+
+
+async def test_a_key_that_may_delete_nothing_makes_no_backup_fail(
+    stage: Stage, tmp_path: Path
+) -> None:
+    class BackupReport(MemoryArchive):
+        async def expire(self) -> None:
+            raise ArchiveUnreachable("access denied")
+
+    now_s = lambda: stage.world.now  # noqa: E731
+    archive = BackupReport(stage.repository, "1", tmp_path, now_s, stage.server.position)
+    work = BackUp(stage.server, archive, Plan(7 * DAY, DAY)).work
+    stage.steward = stage.world.steward(
+        "ams",
+        Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, KeepArchive(stage.server, archive).work),
+        Duty(BACKUP_DUTY, Where.LEADER, 1.0, work),
+    )
+    stage.world.now += DAY + 1
+    for _ in range(3):
+        await stage.stored()
+    kept = await stage.kept()
+    assert len(kept.backups) == 2
+    assert "is complete, but old ones can't be removed: access denied" in str(kept.problem)
+
+
+async def test_a_backup_is_made_once_also_if_nobody_can_tell_what_it_takes(
+    stage: Stage, tmp_path: Path
+) -> None:
+    """Else `flightmode backup now` would have one made after the other, and never end."""
+
+    class Uncounted(MemoryArchive):
+        async def size(self) -> int:
+            raise ArchiveUnreachable("the list takes too long")
+
+    server, now_s = stage.server, lambda: stage.world.now
+    archive = Uncounted(stage.repository, "1", tmp_path, now_s, server.position)
+    work = BackUp(server, archive, Plan(7 * DAY, DAY)).work
+    stage.steward = stage.world.steward(
+        "ams",
+        Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, KeepArchive(server, archive).work),
+        Duty(BACKUP_DUTY, Where.LEADER, 1.0, work),
+    )
+    wish = codec.dump(BackupRequest("7", BackupKind.INCREMENTAL, "operator"))
+    await MemoryStore(stage.world.cluster).commit((), (Put(keys.wish("main", BACKUP_DUTY), wish),))
+    for _ in range(4):
+        await stage.stored()
+    kept = await stage.kept()
+    assert len(kept.backups) == 2
+    assert (kept.wish, kept.running, kept.problem) == ("7", None, None)
+
+
+async def test_a_backup_that_was_cut_off_is_made_again_unless_it_happens_twice(
+    stage: Stage,
+) -> None:
+    async def ask(wish: str) -> BackupReport:
+        record = codec.dump(BackupRequest(wish, BackupKind.INCREMENTAL, "operator"))
+        await MemoryStore(stage.world.cluster).commit(
+            (), (Put(keys.wish("main", BACKUP_DUTY), record),)
+        )
+        for _ in range(3):
+            await stage.stored()
+        return await stage.kept()
+
+    stage.repository.cut_short = 1
+    kept = await ask("7")
+    assert [each.kind for each in kept.backups] == [BackupKind.FULL, BackupKind.FULL]
+    assert (kept.wish, kept.problem) == ("7", None)
+    stage.repository.cut_short = 2
+    kept = await ask("8")
+    assert len(kept.backups) == 2
+    assert kept.wish == "8"
+    assert "FM904" in str(kept.problem)
+
+
+async def test_a_cluster_with_a_new_etcd_goes_on_with_the_backups_that_are_there(
+    stage: Stage, tmp_path: Path
+) -> None:
+    stage.server.write(2)
+    await stage.stored()
+    stage.server.history = History(2, (Switch(1, Lsn(3 * SIZE)),))
+    stage.server.write(2)
+    world = World(now=stage.world.now)
+    await world.leads("ams", 1)
+    archive = MemoryArchive(stage.repository, "1", tmp_path, lambda: world.now)
+    duty = Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, KeepArchive(stage.server, archive).work)
+    again = Stage(world, stage.server, stage.repository, world.steward("ams", duty))
+    found = await again.stored()
+    assert (found.until, found.gaps) == (Lsn(5 * SIZE), ())
+    assert Segment(2, 3).name(SIZE) in stage.repository.stored
+
+
+# ------------------------------------------------------------------ rehearsals
+
+
+@dataclass
+class Copy:
+    """A restored copy that is sound, or not."""
+
+    data_dir: Path
+    reaches: Lsn
+    damaged: bool = False
+    did: list[str] = field(default_factory=list)
+
+    def check_room(self, needed: int) -> None:
+        self.did.append("room")
+
+    async def make_room(self) -> None:
+        self.data_dir.mkdir(exist_ok=True)
+
+    async def with_room(self, work: Coroutine[Any, Any, T]) -> T:
+        return await work
+
+    def check_apart(self, wall_s: float | None) -> None: ...
+
+    async def start(self) -> None:
+        self.did.append("recovered")
+
+    async def written(self) -> Written:
+        return Written("1", self.reaches, History(1, ()), SIZE)
+
+    async def look_through(self) -> None:
+        if self.damaged:
+            raise PostgresError("an index is damaged")
+        self.did.append("sound")
+
+    async def remove(self) -> None:
+        self.did.append("removed")
+
+
+async def test_a_standby_restores_the_backups_once_a_week_and_tells_how_it_went(
+    stage: Stage, tmp_path: Path
+) -> None:
+    stage.server.write(1)
+    await stage.stored()
+    copy = Copy(tmp_path / "copy", (await stage.stored()).until)
+    archive = MemoryArchive(stage.repository, "1", tmp_path, lambda: stage.world.now)
+    work = Rehearse(archive, copy, 7 * DAY).work
+    fra = stage.world.steward("fra", Duty(REHEARSAL_DUTY, Where.STANDBY, 1.0, work))
+
+    async def after(seconds: float) -> RehearsalReport | None:
+        stage.world.now += seconds
+        await looks(fra)
+        found = await stage.world.report(RehearsalReport, REHEARSAL_DUTY)
+        assert found is None or isinstance(found, RehearsalReport)
+        return found
+
+    assert await after(60) is None, "a new cluster has other things to do"
+    first = await after(3600)
+    assert first is not None
+    assert (first.node, first.problem) == ("fra", None)
+    assert copy.did == ["room", "recovered", "sound", "removed"]
+    assert await after(6 * DAY) == first
+    copy.damaged = True
+    second = await after(2 * DAY)
+    assert second is not None
+    assert "an index is damaged" in str(second.problem)
+    assert copy.did[-1] == "removed"
+    copy.damaged, copy.reaches = False, Lsn(copy.reaches - 2 * SIZE)
+    third = await after(2 * DAY)
+    assert third is not None
+    assert "the stored log of changes ends at" in str(third.problem)
+
+
+async def test_a_person_may_ask_for_a_rehearsal_at_any_time(stage: Stage, tmp_path: Path) -> None:
+    stage.server.write(1)
+    await stage.stored()
+    copy = Copy(tmp_path / "copy", (await stage.stored()).until)
+    archive = MemoryArchive(stage.repository, "1", tmp_path, lambda: stage.world.now)
+    never = Rehearse(archive, copy, 0.0).work
+    fra = stage.world.steward("fra", Duty(REHEARSAL_DUTY, Where.STANDBY, 1.0, never))
+    stage.world.now += 30 * DAY
+    await looks(fra)
+    assert await stage.world.report(RehearsalReport, REHEARSAL_DUTY) is None
+    asked = await ask_for_rehearsal(MemoryStore(stage.world.cluster), "main", "operator")
+    stage.world.now += 60
+    await looks(fra)
+    done = await stage.world.report(RehearsalReport, REHEARSAL_DUTY)
+    assert isinstance(done, RehearsalReport)
+    assert (done.wish, done.problem) == (asked.id, None)
+    stage.world.now += 60
+    await looks(fra)
+    assert copy.did == ["room", "recovered", "sound", "removed"], "once is enough"
+
+
+async def test_a_turn_asks_the_store_once_for_all_that_others_said() -> None:
+    """Each question costs a round trip to etcd's leader, every five seconds."""
+    world, asked = World(), list[str]()
+
+    class Counting(MemoryStore):
+        async def read(self, key: str) -> Snapshot:
+            asked.append(key)
+            return await super().read(key)
+
+    async def work(scene: DutyContext) -> None:
+        asked.clear()
+        for duty in (ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY):
+            await scene.reports.report(WalReport, duty)
+            await scene.reports.wish(BackupRequest, duty)
+        await scene.reports.readings()
+
+    await world.leads("ams", 1)
+    duty = Duty("look", Where.ANYWHERE, 1.0, work)
+    await looks(world.steward("ams", duty, store=Counting(world.cluster)))
+    assert asked == [keys.steward("main")]

@@ -1,0 +1,149 @@
+"""What a node knows of etcd's content when some of it can't be read."""
+
+import asyncio
+from dataclasses import replace
+
+from flightmode.model.cluster import Mode, RequestKind
+from flightmode.model.view import Renewed
+from flightmode.store import codec, keys
+from flightmode.store.port import Put, Snapshot
+from flightmode.store.tracker import Tracker
+from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.decide.views import FRA, STANDBY, SYNC, member, request
+
+CLUSTER = "main"
+WISH = request(RequestKind.SWITCHOVER)
+GOOD = {
+    keys.state(CLUSTER): codec.dump(SYNC),
+    keys.member(CLUSTER, "fra"): codec.dump(member(FRA, STANDBY)),
+    keys.request(CLUSTER, "switchover"): codec.dump(WISH),
+}
+OF_A_NEWER_VERSION = {
+    keys.member(CLUSTER, "ber"): codec.dump(member(FRA, STANDBY)).replace(b"standby", b"asleep"),
+    keys.request(CLUSTER, "dance"): codec.dump(WISH).replace(b"switchover", b"dance"),
+    keys.requests(CLUSTER) + "junk": b"\x00",
+}
+
+
+def read(tracker: Tracker, cluster: MemoryCluster, content: dict[str, bytes]) -> None:
+    cluster.commit((), tuple(Put(key, value) for key, value in content.items()))
+    asyncio.run(tracker.read())
+
+
+def made() -> tuple[MemoryCluster, Tracker]:
+    cluster = MemoryCluster()
+    return cluster, Tracker(MemoryStore(cluster), CLUSTER, lambda: 1000.0)
+
+
+def test_members_and_requests_that_cannot_be_read_are_passed_over_and_told() -> None:
+    cluster, tracker = made()
+    read(tracker, cluster, GOOD | OF_A_NEWER_VERSION)
+    view = tracker.view
+    assert view.reachable
+    assert view.state == SYNC
+    assert [seen.member.name for seen in view.members] == ["fra"]
+    assert view.requests == (WISH,)
+    assert view.unreadable == ("members/ber", "requests/dance", "requests/junk")
+
+
+def test_a_member_that_becomes_readable_counts_from_then_on() -> None:
+    cluster, tracker = made()
+    spoilt = {key: OF_A_NEWER_VERSION[keys.member(CLUSTER, "ber")] for key in list(GOOD)[1:2]}
+    read(tracker, cluster, GOOD | spoilt)
+    assert tracker.view.members == ()
+    read(tracker, cluster, GOOD)
+    (seen,) = tracker.view.members
+    assert (seen.member.name, seen.changed_s) == ("fra", 1000.0)
+    assert tracker.view.unreadable == ()
+
+
+def test_what_was_written_is_known_before_it_is_read() -> None:
+    """etcd may be gone at the next look.  A swap in doubt that compared with the same is over."""
+    cluster, tracker = made()
+    read(tracker, cluster, GOOD)
+    before = tracker.view.state_revision
+    tracker.doubted(before, SYNC)
+    alone = replace(SYNC, mode=Mode.SOLO, sync=())
+    tracker.wrote(alone, before + 1)
+    view = tracker.view
+    assert (view.state, view.state_revision, view.in_doubt) == (alone, before + 1, None)
+    assert view.saw_change
+
+
+def test_of_a_state_that_cannot_be_read_nothing_is_known() -> None:
+    cluster, tracker = made()
+    read(tracker, cluster, GOOD)
+    read(
+        tracker, cluster, {keys.state(CLUSTER): codec.dump(SYNC).replace(b'"sync"', b'"quorum"', 1)}
+    )
+    assert not tracker.view.reachable
+    assert tracker.view.state == SYNC, "what was last known"
+
+
+def test_a_swap_that_is_read_back_counts_from_the_read_before_it_was_first_sent() -> None:
+    """Others saw no sign of life before that; and of two that look the same either may have won."""
+    cluster, now_s = MemoryCluster(), [1000.0]
+    tracker = Tracker(MemoryStore(cluster), CLUSTER, lambda: now_s[0])
+    read(tracker, cluster, GOOD)
+    renewal = replace(SYNC, renewal=SYNC.renewal + 1)
+    revision = tracker.view.state_revision
+    tracker.doubted(revision, renewal)
+    for now_s[0] in (1001.0, 1002.0):
+        asyncio.run(tracker.read())
+        assert tracker.view.in_doubt == revision
+        tracker.doubted(revision, renewal)
+    read(tracker, cluster, {keys.state(CLUSTER): codec.dump(renewal)})
+    assert tracker.view.in_doubt is None
+    assert tracker.renewed == Renewed(SYNC.term, 1000.0, solo=False)
+
+
+def test_what_somebody_else_wrote_confirms_nothing() -> None:
+    cluster, tracker = made()
+    read(tracker, cluster, GOOD)
+    tracker.doubted(tracker.view.state_revision, replace(SYNC, renewal=SYNC.renewal + 1))
+    other = replace(SYNC, leader="fra", term=SYNC.term + 1)
+    read(tracker, cluster, {keys.state(CLUSTER): codec.dump(other)})
+    assert (tracker.view.in_doubt, tracker.renewed) == (None, None)
+
+
+class Slow(MemoryStore):
+    """What is asked gets to it a while later."""
+
+    def __init__(self, cluster: MemoryCluster, now_s: list[float]) -> None:
+        super().__init__(cluster)
+        self._now_s = now_s
+
+    async def read(self, prefix: str) -> Snapshot:
+        self._now_s[0] += 0.9
+        return await super().read(prefix)
+
+
+def test_a_silence_counts_from_the_answer_and_not_from_the_question() -> None:
+    """The renewal that it shows may have been sent since then, and allows as much (I8)."""
+    cluster, now_s = MemoryCluster(), [1000.0]
+    tracker = Tracker(Slow(cluster, now_s), CLUSTER, lambda: now_s[0])
+    read(tracker, cluster, GOOD)
+    assert (tracker.view.read_s, tracker.view.state_changed_s) == (1000.0, 1000.9)
+
+
+def test_a_store_that_has_gone_back_does_not_count_as_one_that_answers() -> None:
+    """It came from a backup, and whom it names may lack what was acknowledged since (I2, I10)."""
+    cluster, tracker = made()
+    read(tracker, cluster, GOOD)
+    read(tracker, cluster, {keys.state(CLUSTER): codec.dump(replace(SYNC, renewal=41))})
+    restored = MemoryCluster()
+    tracker.move_to(MemoryStore(restored))
+    read(tracker, restored, {keys.state(CLUSTER): codec.dump(replace(SYNC, leader="fra"))})
+    assert not tracker.view.reachable
+    assert tracker.state == replace(SYNC, renewal=41)
+
+
+def test_what_a_node_said_before_the_first_look_is_old() -> None:
+    """It may have been dead for long: a new agent hands nothing over to it (I9)."""
+    cluster, tracker = made()
+    read(tracker, cluster, GOOD)
+    (seen,) = tracker.view.members
+    assert seen.changed_s < 0
+    said = codec.dump(replace(seen.member, disk_free=0.4))
+    read(tracker, cluster, {keys.member(CLUSTER, "fra"): said})
+    assert tracker.view.members[0].changed_s == 1000.0

@@ -1,0 +1,67 @@
+"""What an agent of an earlier version left on its node and in etcd opens in this one.
+
+Recorded on a cluster that ran commit eba9a44, under `recorded/`.  New fields have defaults there.
+"""
+
+import json
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from flightmode.agent.replay import replay
+from flightmode.config import parse, policy_of
+from flightmode.model.cluster import ClusterState, Mode, Outcome, RequestKind
+from flightmode.model.server import Run
+from flightmode.postgres.settings import Changing, Peer, changing_of
+from flightmode.store import codec, keys
+from flightmode.store.port import Put
+from flightmode.store.tracker import Tracker
+from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.postgres.sample_node import CONFIG
+
+VERSIONS = sorted((Path(__file__).parent / "recorded").iterdir())
+
+pytestmark = pytest.mark.parametrize("room", VERSIONS, ids=lambda room: str(room.name))
+
+
+async def test_what_stands_in_etcd_is_read_whole(room: Path) -> None:
+    cluster = MemoryCluster()
+    store = MemoryStore(cluster)
+    entries = json.loads((room / "etcd.json").read_text())
+    await store.commit((), tuple(Put(key, value.encode()) for key, value in entries.items()))
+    view = await Tracker(store, "demo", lambda: 0.0).read()
+    assert view.unreadable == ()
+    assert view.state is not None
+    assert (view.state.leader, view.state.mode, view.state.sync) == ("ams", Mode.SYNC, ("fra",))
+    found = {seen.member.name: seen.member.run for seen in view.members}
+    assert found == {"ams": Run.PRIMARY, "fra": Run.STANDBY, "wit": Run.ABSENT}
+    assert {each.kind for each in view.requests} == {RequestKind.SWITCHOVER, RequestKind.PAUSE}
+    ended = entries[keys.event("demo", RequestKind.RESTART, "ams")]
+    assert codec.load(Outcome, ended.encode()).ok
+
+
+def test_a_pause_and_a_handover_that_were_begun_go_on(room: Path) -> None:
+    state = codec.load(ClusterState, (room / "paused.json").read_bytes())
+    assert state.pause is not None
+    assert state.handover is not None
+    assert state.handover.to == "fra"
+
+
+def test_its_journal_tells_and_each_moment_can_be_decided_on(room: Path) -> None:
+    again = list(replay(room / "journal.jsonl"))
+    assert len(again) == 6
+    for each in again:
+        assert each.now.rule == each.record.decision.rule
+        assert each.now.problem == each.record.decision.problem
+
+
+def test_its_settings_hold(room: Path) -> None:
+    config = parse((room / "flightmode.toml").read_text(), base=room)
+    assert policy_of(config).databases == ("ams", "fra")
+
+
+def test_postgres_goes_on_waiting_for_whom_it_waited(room: Path) -> None:
+    peers = (Peer("fra", "198.18.32.2", 5432),)
+    text = (room / "flightmode.conf").read_text()
+    assert changing_of(text, replace(CONFIG, peers=peers)) == Changing(None, ("fra",))
