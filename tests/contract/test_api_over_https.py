@@ -20,6 +20,7 @@ from flightmode.proxy.client_reports import Complaint, told
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.test_app import NAMES, TOKEN, Face
+from tests.wait import until
 
 
 @pytest.fixture(scope="module")
@@ -149,9 +150,7 @@ async def test_a_crowd_that_asks_nothing_keeps_nobody_out(url: str, tls: Path) -
         return_exceptions=True,
     )
     try:
-        async with asyncio.timeout(10):
-            while not await is_answered(url, tls):  # noqa: ASYNC110 - a port has no event
-                await asyncio.sleep(0.1)
+        await until(lambda: is_answered(url, tls), "a request is answered")
     finally:
         for each in crowd:
             if isinstance(each, tuple):

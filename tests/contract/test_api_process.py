@@ -26,6 +26,7 @@ from flightmode.model.memory import Memory
 from flightmode.model.view import View
 from flightmode.pki import Authority, client_context
 from tests.unit.views import view
+from tests.wait import until
 
 PATIENCE_S = 30.0
 
@@ -53,17 +54,13 @@ class Node:
             return reply.status, await reply.json()
 
     async def until(self, path: str, holds: Callable[[Any], bool]) -> Any:
-        """What it answers once that holds."""
-        deadline_s = time.monotonic() + PATIENCE_S
-        while time.monotonic() < deadline_s:
-            try:
-                _, answer = await self.get(path)
-                if holds(answer):
-                    return answer
-            except (OSError, aiohttp.ClientError, TimeoutError):
-                pass  # It has not begun, or ends.
-            await asyncio.sleep(0.05)
-        raise AssertionError(f"{path} did not get there")
+        """The answer at `path`, once `holds` accepts it. The API may be starting or ending."""
+
+        async def answer() -> Any:
+            return (await self.get(path))[1]
+
+        away = (OSError, aiohttp.ClientError)
+        return await until(answer, f"{path} is as expected", holds=holds, not_yet=away)
 
 
 def nodes_at(port: int) -> dict[str, dict[str, object]]:
@@ -148,7 +145,7 @@ async def test_one_that_hangs_is_killed_and_one_that_answers_is_not(tmp_path: Pa
         await node.until("/status", lambda answer: answer.get("age_s", 0) > 7)
         assert children() == [process]
         process.suspend()
-        await _until(lambda: not process.is_running())
+        await until(lambda: not process.is_running())
 
 
 async def test_one_that_was_loaded_before_answers_at_once(tmp_path: Path) -> None:
@@ -210,14 +207,7 @@ async def test_connections_that_never_begin_tls_are_few_and_short(tmp_path: Path
         try:
             await node.until("/openapi.json", lambda answer: "paths" in answer)
             assert process.num_fds() - before <= 33
-            await _until(lambda: process.num_fds() <= before)
+            await until(lambda: process.num_fds() <= before)
         finally:
             for each in silent:
                 each.close()
-
-
-async def _until(holds: Callable[[], bool]) -> None:
-    deadline_s = time.monotonic() + PATIENCE_S
-    while not holds():
-        assert time.monotonic() < deadline_s
-        await asyncio.sleep(0.1)

@@ -15,7 +15,8 @@ from flightmode.errors import FenceRefused, FenceUnreachable
 from flightmode.fence.port import Exited, Fence, Fenced, FenceEvent, StartRequest, TreeEmpty
 from flightmode.model.server import FenceView, Role
 from simulator.memory.fence import MemoryFence
-from tests.integration.fence_process import FenceProcess, Program, boottime_s, eventually, proc
+from tests.integration.fence_process import FenceProcess, Program, boottime_s, proc
+from tests.wait import until
 
 PLAIN = "exec sleep 600"
 STUBBORN = "trap '' INT QUIT TERM; while :; do sleep 600; done"
@@ -69,13 +70,13 @@ class RealWorld:
         async def ignored() -> bool:
             return "SigIgn:\t0000000000000000" not in proc(pid, "status")
 
-        await eventually("signals are ignored", ignored)
+        await until(ignored, "signals are ignored")
 
     async def has_child(self, pid: int) -> None:
         async def begun() -> bool:
             return proc(pid, f"task/{pid}/children") != ""
 
-        await eventually("its child runs", begun)
+        await until(begun, "its child runs")
 
     async def pass_time(self) -> None:
         await asyncio.sleep(0.005)
@@ -165,7 +166,7 @@ async def world(request: pytest.FixtureRequest) -> AsyncIterator[World]:
         yield RealWorld(process)
 
 
-async def until(
+async def pass_time_until(
     world: World, what: str, holds: Callable[[], Awaitable[bool]], within_s: float = 10.0
 ) -> float:
     """Let time pass until it is so; when that was."""
@@ -182,7 +183,7 @@ async def until_view(
     async def seen() -> bool:
         return holds(await world.fence.status())
 
-    return await until(world, what, seen, within_s)
+    return await pass_time_until(world, what, seen, within_s)
 
 
 async def until_empty(world: World) -> float:
@@ -305,7 +306,7 @@ async def test_a_lifted_deadline_ends_nothing(world: World) -> None:
     async def later() -> bool:
         return world.now_s() > deadline_s + 0.3
 
-    await until(world, "later", later)
+    await pass_time_until(world, "later", later)
     assert (await world.fence.report()).pid == pid
 
 
@@ -354,7 +355,7 @@ async def test_asking_again_to_void_gives_no_more_time(world: World) -> None:
         await world.fence.void()
         return (await world.fence.status()).tree_empty
 
-    ended_s = await until(world, "nothing is left", asked_again)
+    ended_s = await pass_time_until(world, "nothing is left", asked_again)
     assert began_s + 2.0 <= ended_s < began_s + 2.4 + SLOW_S
 
 
@@ -437,13 +438,13 @@ async def test_events_come_in_the_order_of_what_happened(world: World) -> None:
     async def subscribed() -> bool:
         return (await world.fence.report()).subscribers == 1
 
-    await until(world, "subscribed", subscribed)
+    await pass_time_until(world, "subscribed", subscribed)
     pid = await start(world, term=7, deadline_s=world.now_s() + 0.2)
 
     async def complete() -> bool:
         return len(heard) >= 3
 
-    await until(world, "three events", complete)
+    await pass_time_until(world, "three events", complete)
     fenced, exited, empty = heard
     assert fenced == Fenced(7, "deadline")
     assert isinstance(exited, Exited)

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import socket
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -18,6 +18,7 @@ from flightmode.model.heartbeat import Heard
 from flightmode.model.lease import Leased
 from flightmode.model.member import Node, NodeKind
 from tests.integration.fence_process import FenceProcess
+from tests.wait import until
 
 KEY = b"0123456789abcdef0123"
 SOON_S = 10.0
@@ -64,12 +65,6 @@ async def running(
     finally:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
-
-
-async def until(holds: Callable[[], object]) -> None:
-    async with asyncio.timeout(SOON_S):
-        while not holds():  # noqa: ASYNC110 - a port says nothing by itself
-            await asyncio.sleep(0.02)
 
 
 def heard(pulse: NetworkPulse, name: str) -> Heard:

@@ -30,10 +30,10 @@ from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.port import Archive
 from flightmode.repository.settings import KEY, PASSPHRASE, ArchiveConfig
 from simulator.memory.repository import MemoryArchive, MemoryRepository
-from tests.integration.live_cluster import until
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, Node, need
 from tests.integration.sftp_storage import SftpServer, knows_sftp, missing_for_sftp
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.integration,

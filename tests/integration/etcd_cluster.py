@@ -16,7 +16,6 @@ import signal
 import ssl
 import subprocess
 import tempfile
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
@@ -27,24 +26,10 @@ import trustme
 from ports import free_port
 
 from flightmode.demo.lab.cpu_priority import prefer
+from tests.wait import until
 
 ETCD = os.environ.get("FLIGHTMODE_TEST_ETCD") or shutil.which("etcd")
 """The program under test: set the variable to try another version of etcd."""
-
-START_S = 30.0
-
-
-async def eventually(
-    what: str, holds: Callable[[], Awaitable[Any]], within_s: float = START_S
-) -> Any:
-    """Poll `holds` until it is true, and return what it said."""
-    try:
-        async with asyncio.timeout(within_s):
-            while not (found := await holds()):  # noqa: ASYNC110 - etcd has no event to wait for
-                await asyncio.sleep(0.02)
-            return found
-    except TimeoutError:
-        raise AssertionError(f"not within {within_s} s: {what}") from None
 
 
 class EtcdCluster:
@@ -238,7 +223,7 @@ class EtcdCluster:
         async def done() -> bool:
             return await self.call(i, path, body) is not None
 
-        await eventually(path, done)
+        await until(done, path)
 
     async def link(self, i: int) -> "Link":
         """A forwarder in front of member `i`'s client port; see `close_links`."""
@@ -288,7 +273,7 @@ class EtcdCluster:
             assert process.poll() is None, f"member {i} has ended:\n{self.log(i)[-2000:]}"
             return await self.call(i, "kv/range", {"key": "AA=="}) is not None
 
-        await eventually(f"member {i} is healthy", answers)
+        await until(answers, f"member {i} is healthy")
 
     async def member_ids(self) -> dict[int, str]:
         """etcd's id of each member that has ever started."""
@@ -311,7 +296,7 @@ class EtcdCluster:
                     found = max(found, (int(status["raftTerm"]), status.get("leader", "0")))
             return next(((j,) for j, member_id in ids.items() if member_id == found[1]), None)
 
-        (leader,) = await eventually("there is a leader", known)
+        (leader,) = await until(known, "there is a leader")
         return int(leader)
 
     async def move_leader(self, i: int) -> None:
@@ -324,7 +309,7 @@ class EtcdCluster:
                 await self.call(leader, "maintenance/transfer-leadership", {"targetID": target})
             return leader == i
 
-        await eventually(f"member {i} leads", moved)
+        await until(moved, f"member {i} leads")
 
     async def compact(self, revision: int) -> None:
         """Forget what was before `revision`."""

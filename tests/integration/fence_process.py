@@ -6,7 +6,6 @@
 As root, what it starts runs as user `postgres`; else as ourselves.
 """
 
-import asyncio
 import os
 import pwd
 import shutil
@@ -15,16 +14,17 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
 import psutil
 
 from flightmode.errors import FenceUnreachable
 from flightmode.fence.client import FenceClient
+from tests.wait import until
 
 ROOT = Path(__file__).parents[2]
 ENDS_S = 15.0
@@ -51,17 +51,6 @@ def boottime_s() -> float:
 def proc(pid: int, name: str) -> str:
     """What the kernel says of a process."""
     return Path(f"/proc/{pid}/{name}").read_text()
-
-
-async def eventually(what: str, holds: Callable[[], Awaitable[Any]], within_s: float = 10.0) -> Any:
-    """Poll `holds` until it is true, and return what it said."""
-    try:
-        async with asyncio.timeout(within_s):
-            while not (found := await holds()):  # noqa: ASYNC110 - processes have no event for us
-                await asyncio.sleep(0.005)
-            return found
-    except TimeoutError:
-        raise AssertionError(f"not within {within_s} s: {what}") from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +104,7 @@ class FenceProcess:
         if os.geteuid() == 0:
             argv += ["--postgres-uid", str(self.user.pw_uid)]
         self._spawn([*argv, *self._options])
-        await eventually("the fence answers", self._answers)
+        await until(self._answers, "the fence answers")
 
     def _spawn(self, argv: list[str]) -> None:
         with (self.home / "fence.log").open("ab") as log:

@@ -29,7 +29,8 @@ from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Delete, Put, Store
 from tests.apt import Apt
 from tests.contract.notify_servers import NtfyServer
-from tests.integration.live_cluster import BIN, TIMING, Live, Ran, until
+from tests.integration.live_cluster import BIN, TIMING, Live, Ran
+from tests.wait import until
 
 GIB = 1 << 30
 HOURS = 48

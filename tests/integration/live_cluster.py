@@ -10,8 +10,7 @@ import pwd
 import shutil
 import ssl
 import sys
-import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -30,6 +29,7 @@ from flightmode.demo.load.direct import Workload
 from flightmode.demo.load.ledger import Outcome, Verdict, check
 from flightmode.pki import client_context
 from tests.integration.postgres_server import FLAVOURS, Flavour
+from tests.wait import until
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 CLIENTS = 8
@@ -252,19 +252,6 @@ def errors_since(workload: Workload, number: int) -> list[str]:
     """What clients were told other than "done", from the `number`th transaction on."""
     news = workload.history[number:]
     return [each.error for each in news if each.outcome is not Outcome.ACKNOWLEDGED]
-
-
-async def until(
-    holds: Callable[[], bool] | Callable[[], Awaitable[bool]], what: str, within_s: float = 30.0
-) -> None:
-    """Wait for a condition, which may be asked with `await`."""
-    deadline_s = time.monotonic() + within_s
-    while True:
-        found = holds()
-        if found if isinstance(found, bool) else await found:
-            return
-        assert time.monotonic() < deadline_s, f"waited {within_s:.0f} s for {what}"
-        await asyncio.sleep(0.05)
 
 
 async def command(*argv: str, within_s: float = 60.0) -> Ran:

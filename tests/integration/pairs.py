@@ -19,10 +19,10 @@ from simulator.postgres_port import SimPostgres
 from simulator.processes import STANDBY
 from simulator.world import World
 from tests.integration.postgres_server import Machine, Node
+from tests.wait import WAIT_S, until
 
 WAITS_S = 1.0
 """A commit that is not acknowledged in this time waits, unless its server only is slow."""
-_UNTIL_S = 30.0
 NODES = ("ams", "fra")
 
 Trace = list[str]
@@ -83,11 +83,7 @@ class Stage:
         await self.until(of, told)
 
     async def until(self, name: str, holds: Callable[[Server], bool]) -> Server:
-        """Raises TimeoutError."""
-        async with asyncio.timeout(_UNTIL_S):
-            while not holds(seen := await self.pair.observe(name)):  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
-            return seen
+        return await until(lambda: self.pair.observe(name), f"{name} is as expected", holds=holds)
 
     async def wait_for_fra(self) -> None:
         await self.pair.hand("ams").set_sync_names(("fra",))
@@ -101,19 +97,15 @@ class Stage:
     async def told(self, row: int) -> str:
         """acknowledged | broken | waits"""
         at, task = self._commits[row]
-        async with asyncio.timeout(_UNTIL_S):
+        async with asyncio.timeout(WAIT_S):
             while not (await asyncio.wait({task}, timeout=WAITS_S))[0]:
                 if await self.pair.is_alone(at):
                     return f"{row} waits"
         return f"{row} {task.result()}"
 
     async def shows(self, name: str, rows: Iterable[int]) -> str:
-        """What a snapshot there shows, as soon as it is these; a standby replays a moment later."""
-        wanted, until_s = list(rows), asyncio.get_running_loop().time() + 5.0
-        while (found := await self.pair.rows(name)) != wanted:
-            if asyncio.get_running_loop().time() > until_s:
-                break
-            await asyncio.sleep(0.05)
+        """Wait until a snapshot there shows these rows; a standby replays a moment later."""
+        found = await until(lambda: self.pair.rows(name), f"{name} has replayed", equals=list(rows))
         return f"{name} shows {found}"
 
 
@@ -204,9 +196,7 @@ class SimPair:
 
     async def end(self, name: str, *, orderly: bool) -> None:
         self._server(name).signal("fast" if orderly else "immediate")
-        async with asyncio.timeout(_UNTIL_S):
-            while not self._server(name).empty():  # noqa: ASYNC110 - the model has no event
-                await asyncio.sleep(0.01)
+        await until(self._server(name).empty, f"{name} has ended")
 
     async def observe(self, name: str) -> Server:
         server = self._server(name)

@@ -33,7 +33,8 @@ from flightmode.pki import Authority, make_secrets
 from flightmode.postgres.port import StartCommand
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.settings import Peer, PostgresConfig
-from tests.integration.fence_process import eventually, postgres_user
+from tests.integration.fence_process import postgres_user
+from tests.wait import WAIT_S, until
 
 MEMBERS = ("ams", "fra", "lhr")
 HOST = "127.0.0.1"
@@ -267,7 +268,7 @@ class Node:
             missed = seen.run in (Run.STARTING, Run.SILENT) and not seen.last_words
             return None if missed else seen
 
-        found = await eventually(f"{self.config.name} answers", answered, 20.0)
+        found = await until(answered, f"{self.config.name} answers")
         assert isinstance(found, Server)
         return found
 
@@ -275,32 +276,32 @@ class Node:
         """The same, but for the room on its disk: whatever else runs here takes some."""
         return replace(await self.observe(), disk_free=1.0)
 
-    async def until(self, what: str, holds: Any, within_s: float = 20.0) -> Server:
+    async def until(self, what: str, holds: Any, within_s: float = WAIT_S) -> Server:
         async def look() -> Server | None:
             seen = await self.look()
             return seen if holds(seen) else None
 
         try:
-            found = await eventually(f"{self.config.name}: {what}", look, within_s)
+            found = await until(look, f"{self.config.name}: {what}", within_s)
         except AssertionError as late:
             said = self.log.read_text()[-1500:] if self.log.exists() else "nothing"
             raise AssertionError(f"{late}\n{await self.look()}\nthe server said:\n{said}") from None
         assert isinstance(found, Server)
         return found
 
-    async def stop(self, how: signal.Signals = signal.SIGINT, within_s: float = 20.0) -> Server:
+    async def stop(self, how: signal.Signals = signal.SIGINT, within_s: float = WAIT_S) -> Server:
         """Signal the postmaster (fast by default), and wait until nothing is left."""
         assert self.process is not None
         os.kill(self.pid, how)
         await self.gone(within_s)
         return await self.observe()
 
-    async def gone(self, within_s: float = 20.0) -> None:
+    async def gone(self, within_s: float = WAIT_S) -> None:
         async def nothing_left() -> bool:
             view = self.view()
             return not view.running and view.tree_empty
 
-        await eventually(f"{self.config.name} is gone", nothing_left, within_s)
+        await until(nothing_left, f"{self.config.name} is gone", within_s)
 
     async def sql(self, query: LiteralString | sql.Composed, *values: Any) -> list[tuple[Any, ...]]:
         """As superuser, over the socket; a commit waits as a client's does."""

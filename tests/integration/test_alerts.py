@@ -1,6 +1,6 @@
 """Alerts of a real cluster, on phones that speak a provider's protocol."""
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
 import pytest
@@ -11,8 +11,9 @@ from flightmode.demo.cluster.names import DEPUTY, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.preflight.shortfalls import NobodyServes, PrimaryLost
 from tests.contract.notify_servers import NtfyServer
-from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers, until
+from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
 from tests.stopwatch import Stopwatch
+from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(300), needs_servers]
 
@@ -55,11 +56,11 @@ async def test_the_witness_calls_for_help_when_both_database_hosts_lose_their_po
     watch = Stopwatch()
     for name in ("ams", "fra"):
         await live.lab.power_loss(name)
-    await _until(lambda: bool(bed.alarms("owner")), "an alarm for the owner", 60)
+    await until(lambda: bool(bed.alarms("owner")), "an alarm for the owner", 60)
     assert watch.ours_s < REACHES_WITHIN_S
     first = bed.alarms("owner")[0]
     assert "customers probably can't save anything" in first["title"], "it can't know"
-    await _until(lambda: bool(bed.alarms(DEPUTY)), "an alarm for the deputy", 90)
+    await until(lambda: bool(bed.alarms(DEPUTY)), "an alarm for the deputy", 90)
     (button,) = bed.alarms(DEPUTY)[0]["actions"]
     bed.phones.press(button["body"])  # type: ignore[index]
     for name in ("ams", "fra"):
@@ -74,10 +75,3 @@ async def test_the_witness_calls_for_help_when_both_database_hosts_lose_their_po
     await until(over, "the alarm to be over", within_s=150)
     titles = [each["title"] for each in bed.phones.messages]
     assert any(title.endswith(": resolved") for title in titles)
-
-
-async def _until(holds: Callable[[], bool], what: str, within_s: float) -> None:
-    async def look() -> bool:
-        return holds()
-
-    await until(look, what, within_s=within_s)

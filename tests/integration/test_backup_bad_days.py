@@ -15,9 +15,10 @@ import pytest
 from chaos import disks
 from flightmode.demo.cluster.names import DATABASES, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
-from tests.integration.live_cluster import Live, live, needs_servers, unborn, until
+from tests.integration.live_cluster import Live, live, needs_servers, unborn
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.test_backups import backed_up, by_superuser, listed
+from tests.wait import until
 
 NO_DISKS = "needs root" if os.geteuid() != 0 else disks.missing()
 

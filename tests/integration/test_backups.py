@@ -26,7 +26,8 @@ from flightmode.postgres.settings import name_of
 from flightmode.postgres.system import files
 from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
-from tests.integration.live_cluster import Live, Ran, Shared, live, needs_servers, until
+from tests.integration.live_cluster import Live, Ran, Shared, live, needs_servers
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.integration,

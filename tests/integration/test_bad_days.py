@@ -40,9 +40,9 @@ from tests.integration.live_cluster import (
     needs_servers,
     owner,
     unborn,
-    until,
 )
 from tests.integration.postgres_server import FLAVOURS, need
+from tests.wait import until, until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -518,13 +518,5 @@ async def well(here: Live, node: str) -> bool:
 @contextmanager
 def taken(host: str, port: int) -> Iterator[None]:
     """Another program listens there."""
-    deadline_s = time.monotonic() + 10
-    while True:
-        try:
-            listening = socket.create_server((host, port))
-            break
-        except OSError:
-            assert time.monotonic() < deadline_s
-            time.sleep(0.05)
-    with listening:
+    with until_blocking(lambda: socket.create_server((host, port)), "it is free", not_yet=OSError):
         yield

@@ -4,7 +4,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from flightmode.demo.lab.namespaces import NamespaceLab
 from flightmode.demo.lab.sweep import dead_runs, sweep
 from flightmode.errors import RehearsalFailed
 from tests.integration.live_cluster import needs_servers
+from tests.wait import until_blocking
 
 ROOT = Path(__file__).parents[2]
 MISSING = NamespaceLab.missing() or disks.missing()
@@ -77,11 +77,14 @@ def test_a_killed_run_with_a_stalled_disk_is_swept(tmp_path: Path) -> None:
     with log.open("w") as output:
         run = subprocess.Popen(chaos(*options), cwd=ROOT, stdout=output, stderr=output)
         try:
-            until_s = time.monotonic() + 90
-            while "round 1: disk-stall" not in log.read_text():
+
+            def printed() -> str:
                 assert run.poll() is None, log.read_text()
-                assert time.monotonic() < until_s, log.read_text()
-                time.sleep(0.05)
+                return log.read_text()
+
+            until_blocking(
+                printed, "a disk stalls", 90, holds=lambda it: "round 1: disk-stall" in it
+            )
         finally:
             os.kill(run.pid, signal.SIGKILL)
             run.wait()

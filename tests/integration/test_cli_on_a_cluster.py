@@ -19,7 +19,8 @@ from flightmode.demo.cluster.names import NODES
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.operations.local.cluster_dir import place
 from flightmode.postgres.adopt.obstacles import inspect
-from tests.integration.live_cluster import Ran, command, until
+from tests.integration.live_cluster import Ran, command
+from tests.wait import until
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 

@@ -14,8 +14,8 @@ import pytest
 from flightmode.demo.lab.kill import bearing
 from flightmode.demo.lab.loopback import MARK, tear_down
 from flightmode.demo.lab.run_record import Record, records
-from tests.integration.fence_process import eventually
 from tests.integration.live_cluster import needs_servers
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.integration,
@@ -60,7 +60,7 @@ class Demo:
         async def written() -> Record | None:
             return self.record
 
-        found = await eventually("a record of the run", written, within_s=60.0)
+        found = await until(written, "a record of the run")
         assert isinstance(found, Record)
         return found
 

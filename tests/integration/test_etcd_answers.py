@@ -14,6 +14,7 @@ from flightmode.errors import StoreUnknown
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Change, Compare, Put
 from tests.stopwatch import Stopwatch
+from tests.wait import until
 
 HEADER = {"cluster_id": "7", "member_id": "8", "revision": "42", "raft_term": "3"}
 COMPARES, OPS = (Compare("k", 5),), (Put("k", b"v"),)
@@ -196,8 +197,7 @@ async def test_of_two_reads_at_once_the_older_answer_may_arrive_last(
     liars[0].will(older, now)
     liars[1].will(hangs)
     first = asyncio.create_task(store.read("k"))
-    while not liars[0].asked:  # noqa: ASYNC110 - the server has no event for it
-        await asyncio.sleep(0.001)
+    await until(lambda: liars[0].asked, "the first read has arrived")
     assert (await store.read("k")).revision == 50
     newer.set()
     assert (await first).revision == 42
@@ -210,8 +210,7 @@ async def test_closing_the_client_ends_the_calls_that_are_under_way(liars: list[
         tuple(liar.url for liar in liars), None, clock=time.monotonic, deadline_s=30.0
     )
     calls = [asyncio.create_task(call) for call in (store.read("k"), store.commit(COMPARES, OPS))]
-    while liars[0].asked < 2:  # noqa: ASYNC110 - the server has no event for it
-        await asyncio.sleep(0.001)
+    await until(lambda: liars[0].asked >= 2, "both calls have arrived")
     await store.close()
     async with asyncio.timeout(5):
         outcomes = await asyncio.gather(*calls, return_exceptions=True)

@@ -18,8 +18,9 @@ from flightmode.store.etcd import EtcdStore
 from flightmode.store.etcd_members import EtcdHealth
 from flightmode.store.etcd_placement import EtcdPlacement
 from flightmode.store.port import Change, Compare, Put, Store, Txn
-from tests.integration.etcd_cluster import ETCD, EtcdCluster, eventually
+from tests.integration.etcd_cluster import ETCD, EtcdCluster
 from tests.stopwatch import Stopwatch
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.integration,
@@ -89,14 +90,7 @@ async def value_of(store: Store, key: str) -> bytes | None:
 
 async def soon(what: str, ask: Callable[[], Awaitable[object]]) -> object:
     """Ask until the answer is true, taking "unknown" for "not yet"."""
-
-    async def known() -> object:
-        try:
-            return await ask()
-        except StoreUnknown:
-            return None
-
-    return await eventually(what, known, 15.0)
+    return await until(ask, what, not_yet=StoreUnknown)
 
 
 async def seconds(call: Awaitable[object]) -> tuple[float, BaseException | None]:
@@ -123,7 +117,7 @@ class Watched:
         async def there() -> bool:
             return revision in self.revisions()
 
-        await eventually(f"the watch tells revision {revision}", there, within_s)
+        await until(there, f"the watch tells revision {revision}", within_s)
 
 
 @asynccontextmanager
@@ -211,7 +205,7 @@ async def test_a_write_to_a_frozen_member_is_unknown_sent_once_and_may_happen_mu
         """All of it: most of the request is its value."""
         return link.requested_bytes > before + len(base64.b64encode(late))
 
-    await eventually("the request is on its way", sent)
+    await until(sent, "the request is on its way")
     # From now on as on a dead network: the member will not hear that we hung up.
     link.requests.clear()
     link.answers.clear()
@@ -225,7 +219,7 @@ async def test_a_write_to_a_frozen_member_is_unknown_sent_once_and_may_happen_mu
     async def happened() -> bool:
         return await value_of(other, prefix + "k") == late
 
-    await eventually("the write of old happens after all", happened, 10.0)
+    await until(happened, "the write of old happens after all", 10.0)
     assert (await other.read(prefix)).entries[prefix + "k"].mod_revision == revision + 1
 
 
@@ -319,7 +313,7 @@ async def test_the_preferred_member_is_used_again_when_it_has_proved_itself(
             await store.read(prefix)
             return await write_through_link()
 
-        await eventually("the preferred member is back", is_back, 5.0)
+        await until(is_back, "the preferred member is back", 5.0)
     finally:
         await store.close()
 
@@ -357,7 +351,7 @@ async def test_a_write_whose_connection_broke_after_it_was_done_is_never_told_as
     async def happened() -> bool:
         return await value_of(other, prefix + "k") == b"1"
 
-    await eventually("the write is done", happened)
+    await until(happened, "the write is done")
     link.cut()
     took_s, unknown = await ending
     assert unknown is not None, "sent a second time, it would have lost against itself"
@@ -408,7 +402,7 @@ async def test_moving_the_leader_hurts_no_one(
                 found = (await store.members.health())[url]
                 return isinstance(found, EtcdHealth) and found.id == found.leader_id
 
-            await eventually(f"{url} leads", leads)
+            await until(leads, f"{url} leads")
         await watched.until(written[-1])
     assert watched.revisions() == written
     assert {member.name for member in await store.members.list()} == {"m0", "m1", "m2"}
@@ -426,7 +420,7 @@ async def test_a_placement_speaks_of_nodes_and_moves_the_leader_between_them(
         async def leads(name: str = name) -> bool:
             return await placement.look() == Placement(name, ("ams", "fra", "wit"))
 
-        await eventually(f"{name} leads", leads)
+        await until(leads, f"{name} leads")
 
 
 @pytest.mark.parametrize("fault", ["kill", "stop"])
@@ -464,7 +458,7 @@ async def test_a_watch_leaves_a_member_that_has_lost_its_leader(
         async def asks_anew() -> bool:
             return link.connections > before
 
-        await eventually("the stream was ended, though progress is answered", asks_anew, 10.0)
+        await until(asks_anew, "the stream was ended, though progress is answered", 10.0)
 
 
 async def test_a_leader_that_slept_through_its_own_deposition_can_not_tell_us_old_things(

@@ -31,8 +31,9 @@ from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.integration.etcd_cluster import ETCD, eventually
+from tests.integration.etcd_cluster import ETCD
 from tests.unit.api.test_app import Face
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.integration,
@@ -127,7 +128,7 @@ async def place(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Place
     tls = server_context(base / "ams", client_required=False)
     serving = asyncio.create_task(ApiServer(app, listening, tls).run())
     try:
-        await eventually("etcd to begin", lambda: _answers(store))
+        await until(lambda: _answers(store), "etcd to begin")
         yield here
     finally:
         serving.cancel()

@@ -25,11 +25,11 @@ from tests.integration.fence_process import (
     Program,
     binary,
     boottime_s,
-    eventually,
     postgres_user,
     proc,
 )
 from tests.stopwatch import Stopwatch
+from tests.wait import NEVER_S, until
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 
@@ -87,7 +87,7 @@ class Node:
         if role is Role.PRIMARY and deadline_s is None:
             await self.client.lift(term)
         pid = await self.client.start(StartRequest(self.postgres(), role, term, deadline_s))
-        await eventually("Postgres answers", self.answers)
+        await until(self.answers, "Postgres answers")
         return psutil.Process(pid)
 
     async def ends_in(self, seconds: float, term: int = 1) -> float:
@@ -145,7 +145,7 @@ async def is_gone(process: psutil.Process, within_s: float = 10.0) -> float:
     async def seen() -> float:
         return boottime_s() if gone(process) else 0.0
 
-    return float(await eventually(f"{process} has ended", seen, within_s))
+    return float(await until(seen, f"{process} has ended", within_s))
 
 
 async def exited_s(node: Node) -> float:
@@ -154,7 +154,7 @@ async def exited_s(node: Node) -> float:
     async def seen() -> float:
         return (await node.client.status()).exited_s or 0.0
 
-    return float(await eventually("the postmaster has ended", seen))
+    return float(await until(seen, "the postmaster has ended"))
 
 
 class Listener:
@@ -172,7 +172,7 @@ class Listener:
         async def subscribed() -> bool:
             return (await marker.report()).subscribers > 0
 
-        await eventually("subscribed", subscribed)
+        await until(subscribed, "subscribed")
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -190,7 +190,7 @@ class Listener:
         async def heard() -> float:
             return next((at_s for at_s, event in self.heard if isinstance(event, kind)), 0.0)
 
-        return float(await eventually(f"heard {kind}", heard, within_s))
+        return float(await until(heard, f"heard {kind}", within_s))
 
 
 # ---------------------------------------------------------------- start, adopt, stop
@@ -208,7 +208,7 @@ async def test_postgres_starts_as_its_own_user_and_stops_fast(node: Node) -> Non
     assert report.view.lifted
 
     await node.client.stop("fast")
-    await eventually("nothing is left", node.empty)
+    await until(node.empty, "nothing is left")
     report = await node.client.report()
     assert report.last_exit is not None
     assert (report.last_exit.pid, report.last_exit.exit_code) == (postmaster.pid, 0)
@@ -219,7 +219,7 @@ async def test_postgres_starts_again_after_a_stop(node: Node) -> None:
     for term in (1, 2):
         await node.start(term=term)
         await node.client.stop("immediate")
-        await eventually("nothing is left", node.empty)
+        await until(node.empty, "nothing is left")
 
 
 async def test_a_log_that_is_cut_under_postgres_goes_on_at_its_beginning(node: Node) -> None:
@@ -252,7 +252,7 @@ async def test_what_cannot_be_executed_is_told(node: Node) -> None:
     program = node.fence.program("/nonexistent/postgres")
     with pytest.raises(FenceRefused, match="could not execute the program: No such file"):
         await node.client.start(StartRequest(program, Role.PRIMARY, 1, None))
-    await eventually("nothing is left", node.empty)
+    await until(node.empty, "nothing is left")
     await node.start()
 
 
@@ -289,7 +289,7 @@ async def test_the_death_of_a_client_disturbs_nobody_and_another_adopts(node: No
         return (await node.client.report()).subscribers > 0
 
     async with await node.connect() as connection:
-        await eventually("the agent listens", subscribed)
+        await until(subscribed, "the agent listens")
         agent.kill()
         await agent.wait()
         row = await (await connection.execute("SELECT pg_postmaster_start_time()")).fetchone()
@@ -298,7 +298,7 @@ async def test_the_death_of_a_client_disturbs_nobody_and_another_adopts(node: No
         async def nobody() -> bool:
             return (await node.client.report()).subscribers == 0
 
-        await eventually("the fence has seen the agent go", nobody)
+        await until(nobody, "the fence has seen the agent go")
         again = await (await connection.execute("SELECT pg_postmaster_start_time()")).fetchone()
         assert again == row
     adopted = await FenceClient(node.fence.socket).report()
@@ -310,7 +310,7 @@ async def test_the_death_of_a_client_disturbs_nobody_and_another_adopts(node: No
 
 
 async def test_at_the_deadline_and_not_before_postgres_is_gone(node: Node) -> None:
-    postmaster = await node.start(deadline_s=boottime_s() + 60)
+    postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
     async with Listener(node.client) as listener:
         watch = Stopwatch()
         deadline_s = await node.ends_in(0.5)
@@ -324,7 +324,7 @@ async def test_at_the_deadline_and_not_before_postgres_is_gone(node: Node) -> No
 
 
 async def test_an_extension_moves_the_deadline(node: Node) -> None:
-    await node.start(deadline_s=boottime_s() + 60)
+    await node.start(deadline_s=boottime_s() + NEVER_S)
     watch = Stopwatch()
     first_s = await node.ends_in(1.0)
     await node.client.extend(1, first_s + 0.5)
@@ -333,7 +333,7 @@ async def test_an_extension_moves_the_deadline(node: Node) -> None:
 
 
 async def test_a_lifted_permission_outlives_its_old_deadline(node: Node) -> None:
-    postmaster = await node.start(deadline_s=boottime_s() + 60)
+    postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
     deadline_s = await node.ends_in(1.0)
     await node.client.lift(1)
     async with await node.connect() as connection:
@@ -342,7 +342,7 @@ async def test_a_lifted_permission_outlives_its_old_deadline(node: Node) -> None
             await connection.execute("SELECT 1")
             return boottime_s() > deadline_s + 0.5
 
-        await eventually("half a second after the old deadline", later)
+        await until(later, "half a second after the old deadline")
     assert not gone(postmaster)
     assert (await node.client.status()).lifted
 
@@ -364,7 +364,7 @@ async def test_a_promoted_standby_is_stopped_at_its_deadline(node: Node) -> None
     with pytest.raises(FenceRefused) as refused:
         await node.client.set_role(Role.PRIMARY, 2)
     assert refused.value.reason == "no_permission"
-    await node.client.extend(2, boottime_s() + 60)
+    await node.client.extend(2, boottime_s() + NEVER_S)
     await node.client.set_role(Role.PRIMARY, 2)
     watch = Stopwatch()
     deadline_s = await node.ends_in(0.5, term=2)
@@ -373,9 +373,9 @@ async def test_a_promoted_standby_is_stopped_at_its_deadline(node: Node) -> None
 
 
 async def test_a_fenced_primary_comes_back_only_by_a_new_permission(node: Node) -> None:
-    await node.start(deadline_s=boottime_s() + 60)
+    await node.start(deadline_s=boottime_s() + NEVER_S)
     await node.ends_in(0.1)
-    await eventually("fenced", node.empty)
+    await until(node.empty, "fenced")
     with pytest.raises(FenceRefused) as refused:
         await node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 1, None))
     assert refused.value.reason == "no_permission"
@@ -383,7 +383,7 @@ async def test_a_fenced_primary_comes_back_only_by_a_new_permission(node: Node) 
 
 
 async def test_a_hung_postmaster_is_killed_two_seconds_after_the_deadline(node: Node) -> None:
-    postmaster = await node.start(deadline_s=boottime_s() + 60)
+    postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
     async with await node.connect():
         children = postmaster.children(recursive=True)
         assert children
@@ -394,11 +394,11 @@ async def test_a_hung_postmaster_is_killed_two_seconds_after_the_deadline(node: 
         async def past() -> bool:
             return boottime_s() > deadline_s + 0.1
 
-        await eventually("the deadline has passed", past)
+        await until(past, "the deadline has passed")
         with pytest.raises(FenceRefused) as refused:
-            await node.client.extend(2, boottime_s() + 60)
+            await node.client.extend(2, boottime_s() + NEVER_S)
         assert refused.value.reason == "not_stopped"
-        await eventually("nothing is left", node.empty)
+        await until(node.empty, "nothing is left")
         gone_s = boottime_s()
     assert deadline_s + 2.0 <= gone_s < deadline_s + 2.5 + watch.stalled_s
     assert all(gone(process) for process in (postmaster, *children))
@@ -413,7 +413,7 @@ async def test_void_stops_postgres_at_once_and_asking_again_gives_no_more_time(n
         await node.client.void()
         return await node.empty()
 
-    await eventually("nothing is left", asked_again)
+    await until(asked_again, "nothing is left")
     assert 2.0 <= watch.elapsed_s < 2.5 + watch.stalled_s
     with pytest.raises(FenceRefused):
         await node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 1, None))
@@ -423,9 +423,9 @@ async def test_an_older_term_is_refused(node: Node) -> None:
     await node.client.lift(5)
     for attempt in (
         node.client.lift(4),
-        node.client.extend(4, boottime_s() + 60),
+        node.client.extend(4, boottime_s() + NEVER_S),
         node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 4, None)),
-        node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 4, boottime_s() + 60)),
+        node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 4, boottime_s() + NEVER_S)),
         node.client.start(StartRequest(node.postgres(), Role.STANDBY, 4, None)),
     ):
         with pytest.raises(FenceRefused) as refused:
@@ -499,7 +499,7 @@ async def test_the_death_of_the_postmaster_is_told_at_once_and_its_orphans_block
 
 
 async def test_at_the_deadline_orphans_of_a_dead_postmaster_are_killed_too(node: Node) -> None:
-    postmaster = await node.start(deadline_s=boottime_s() + 60)
+    postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
     async with await node.connect() as connection:
         backend = psutil.Process(connection.info.backend_pid)
         backend.suspend()
@@ -524,7 +524,7 @@ async def test_a_postgres_of_nobody_in_the_same_directory_blocks_a_start(
         stderr=asyncio.subprocess.DEVNULL,
     )  # fmt: skip
     try:
-        await eventually("the stranger answers", node.answers)
+        await until(node.answers, "the stranger answers")
         await node.client.lift(1)
         with pytest.raises(FenceRefused) as refused:
             await node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 1, None))
@@ -535,7 +535,7 @@ async def test_a_postgres_of_nobody_in_the_same_directory_blocks_a_start(
         if stranger.returncode is None:
             stranger.kill()
             await stranger.wait()
-    await eventually("nothing is left", node.empty)
+    await until(node.empty, "nothing is left")
     await node.start()
 
 

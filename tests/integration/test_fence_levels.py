@@ -13,7 +13,6 @@ import shutil
 import signal
 import socket
 import subprocess
-import time
 import uuid
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -25,7 +24,8 @@ from flightmode.errors import FenceRefused, FenceUnreachable
 from flightmode.fence.client import FenceClient
 from flightmode.fence.port import StartRequest
 from flightmode.model.server import Role
-from tests.integration.fence_process import FenceProcess, boottime_s, eventually, proc
+from tests.integration.fence_process import FenceProcess, boottime_s, proc
+from tests.wait import until, until_blocking
 
 SLEEP = ("/bin/sleep", "600")
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
@@ -44,7 +44,7 @@ async def until_empty(fence: FenceProcess, within_s: float = 5.0) -> float:
     async def empty() -> bool:
         return (await fence.client.status()).tree_empty
 
-    await eventually("nothing is left", empty, within_s)
+    await until(empty, "nothing is left", within_s)
     return boottime_s()
 
 
@@ -73,10 +73,8 @@ def cgroup() -> Iterator[Path]:
     yield path
     if path.exists():
         (path / "cgroup.kill").write_text("1")
-        until_s = time.monotonic() + 10
-        while "populated 1" in (path / "cgroup.events").read_text():
-            assert time.monotonic() < until_s, "what was killed is still there"
-            time.sleep(0.01)
+        events = (path / "cgroup.events").read_text
+        until_blocking(events, "the cgroup is empty", holds=lambda text: "populated 1" not in text)
         path.rmdir()
 
 
@@ -87,7 +85,7 @@ async def test_postgres_lives_in_a_cgroup_of_its_own(cgroup: Path) -> None:
         async def both() -> bool:
             return len((cgroup / "cgroup.procs").read_text().split()) == 2
 
-        await eventually("the child is there too", both)
+        await until(both, "the child is there too")
         assert (await fence.client.report()).cgroup
         assert str(fence.pid) not in (cgroup / "cgroup.procs").read_text().split()
         await fence.client.kill()
@@ -109,14 +107,14 @@ async def test_a_new_fence_kills_what_an_old_one_left_in_the_cgroup(cgroup: Path
         async def both() -> bool:
             return len(await inside()) == 2
 
-        await eventually("both are there", both)
+        await until(both, "both are there")
         fence.signal(signal.SIGKILL)
         fence.wait()
 
         async def orphan() -> bool:
             return len(await inside()) == 1
 
-        await eventually("the child is left alone", orphan)
+        await until(orphan, "the child is left alone")
         await fence.start()
         await until_empty(fence)
         assert await inside() == []
@@ -196,7 +194,7 @@ async def test_the_port_of_what_outlives_sigkill_is_cut_until_it_is_gone(
             async def cut() -> bool:
                 return (await fence.client.report()).port_cut
 
-            await eventually("the port is cut", cut)
+            await until(cut, "the port is cut")
             assert deadline_s + 2.0 < boottime_s() < deadline_s + 3.2
             assert not await connects(port)
             assert not (await fence.client.status()).tree_empty
@@ -231,7 +229,7 @@ async def test_a_port_whose_rules_are_gone_is_not_called_cut(table: str, freezer
         async def told() -> bool:
             return "could not block the port" in fence.words()
 
-        await eventually("the fence tries to cut", told)
+        await until(told, "the fence tries to cut")
         assert not (await fence.client.report()).port_cut
         assert table not in nft("list", "tables")
         (freezer / "freezer.state").write_text("THAWED")
@@ -260,7 +258,7 @@ class PretendedDog:
         async def petted() -> bool:
             return b"\0" in self.said()
 
-        await eventually("the watchdog is petted", petted)
+        await until(petted, "the watchdog is petted")
 
     def was_opened(self) -> bool:
         """Whoever opens the device arms it, also one that has gone without a word."""
@@ -295,7 +293,7 @@ async def test_the_watchdog_is_petted_except_while_something_lives_that_should_n
         async def ended() -> bool:
             return (await fence.client.status()).expired
 
-        await eventually("the permission has ended", ended)
+        await until(ended, "the permission has ended")
         dog.said()
 
         async def almost_killed() -> bool:
@@ -305,7 +303,7 @@ async def test_the_watchdog_is_petted_except_while_something_lives_that_should_n
             assert (said, alive) == (b"", True) or seen_s > deadline_s + 2.0
             return seen_s > deadline_s + 1.9
 
-        await eventually("nobody pets until it is killed", almost_killed)
+        await until(almost_killed, "nobody pets until it is killed")
         await until_empty(fence)
         await dog.until_petted()
         fence.signal(signal.SIGTERM)
@@ -384,13 +382,13 @@ async def test_heartbeats_say_the_term_and_whether_postgres_lives(
             said = await heard(receiver)
             return said["term"] == 1 and said["postgres_alive"] is True
 
-        await eventually("Postgres is said to live", alive)
+        await until(alive, "Postgres is said to live")
         program.kill()
 
         async def dead() -> bool:
             return (await heard(receiver))["postgres_alive"] is False
 
-        await eventually("Postgres is said to be dead", dead)
+        await until(dead, "Postgres is said to be dead")
         assert (await fence.client.report()).heartbeats_to == to
         assert KEY.decode() not in fence.words()
 
@@ -441,7 +439,7 @@ async def test_when_the_clocks_move_apart_a_deadline_is_earlier_by_as_much(
             now_until_s = (await fence.client.status()).deadline_s
             return now_until_s == pytest.approx(deadline_s - 500, abs=0.1)
 
-        await eventually("the deadline is earlier", earlier)
+        await until(earlier, "the deadline is earlier")
         assert program.is_running()
         clock.write_text("700")
         await until_empty(fence, within_s=1.0)
@@ -463,7 +461,7 @@ async def test_when_the_clocks_move_apart_a_lifted_primary_goes_on(
             # Ten looks of the fence: each status is one.
             return [await fence.client.status() for _ in range(10)][-1] == before
 
-        await eventually("nothing changes", seen_ten_times)
+        await until(seen_ten_times, "nothing changes")
         assert program.is_running()
         # What was granted before does not count against what is granted now.
         await fence.client.extend(1, boottime_s() + 600)
@@ -497,7 +495,7 @@ async def test_a_listener_that_does_not_read_is_dropped_and_holds_up_nobody() ->
                     await fence.client.void()
                 return (await fence.client.report()).subscribers == 0
 
-            await eventually("the lazy one is dropped", dropped, within_s=20)
+            await until(dropped, "the lazy one is dropped")
 
 
 async def test_many_calls_leave_no_descriptor_behind() -> None:
@@ -516,7 +514,7 @@ async def test_many_calls_leave_no_descriptor_behind() -> None:
         async def same() -> bool:
             return process.num_fds() <= before
 
-        await eventually("no more descriptors than before", same)
+        await until(same, "no more descriptors than before")
 
 
 async def test_nonsense_is_answered(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from flightmode.demo.cluster.names import APP, NODES
 from flightmode.demo.lab.commands import run
 from flightmode.demo.lab.namespaces import NamespaceLab
 from flightmode.provision.desired import firewall
-from tests.integration.fence_process import eventually
+from tests.wait import until
 
 MISSING = NamespaceLab.missing()
 NODE, *PEERS = NODES
@@ -70,7 +70,7 @@ async def lab() -> AsyncIterator[NamespaceLab]:
         async def listens() -> bool:
             return "listening" in await asyncio.to_thread(log.read_text)
 
-        await eventually("it listens", listens)
+        await until(listens, "it listens")
         yield made
 
 

@@ -17,7 +17,8 @@ from flightmode.pki.deputies import hand_over, name_of_deputy
 from flightmode.pki.files import write_private
 from tests.browser import browser
 from tests.integration.flight_bed import RELOAD, Bed, flight_bed
-from tests.integration.live_cluster import needs_servers, owner, until
+from tests.integration.live_cluster import needs_servers, owner
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.integration,

@@ -7,7 +7,8 @@ import pytest
 import pytest_asyncio
 
 from flightmode.demo.lab.loopback import LoopbackLab
-from tests.integration.live_cluster import Live, Shared, needs_servers, until
+from tests.integration.live_cluster import Live, Shared, needs_servers
+from tests.wait import until
 
 pytestmark = [pytest.mark.integration, needs_servers, pytest.mark.asyncio(loop_scope="module")]
 _SEEN_S = 45.0

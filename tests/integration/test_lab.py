@@ -7,8 +7,7 @@ import signal
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from pathlib import Path
 
 import pytest
@@ -21,6 +20,7 @@ from flightmode.demo.lab.port import Lab
 from flightmode.demo.lab.run_record import Record, records
 from flightmode.demo.lab.sweep import TEAR_DOWN, dead_runs, remove_run, sweep
 from flightmode.errors import RehearsalFailed, RequestWrong
+from tests.wait import until
 
 pytestmark = pytest.mark.integration
 
@@ -50,13 +50,6 @@ me.settimeout(0.3)
 me.sendto(b"are you there?", (sys.argv[1], 7000))
 me.recv(100)
 """
-
-
-async def until(condition: Callable[[], bool], within_s: float = 10.0) -> None:
-    deadline_s = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < deadline_s, "the condition did not become true"
-        await asyncio.sleep(0.01)
 
 
 async def echo_on(lab: Lab, host: str) -> asyncio.subprocess.Process:

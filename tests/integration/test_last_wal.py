@@ -8,7 +8,8 @@ import subprocess
 import pytest
 
 from flightmode.model.server import Run
-from tests.integration.postgres_server import Machine, eventually
+from tests.integration.postgres_server import Machine
+from tests.wait import until
 
 pytestmark = pytest.mark.integration
 
@@ -26,7 +27,7 @@ async def test_the_connection_of_who_takes_over_lasts(machine: Machine) -> None:
         os.kill(ams.pid, signal.SIGINT)
         await ams.until("it refuses new ones", lambda seen: seen.run is not Run.PRIMARY)
         assert await ams.server.end_walsenders((row.pid,))
-        await eventually("all of its WAL is written", ams.server.has_ended_its_wal)
+        await until(ams.server.has_ended_its_wal, "all of its WAL is written")
         assert ams.backend("walsender") is not None, "it waits for its standby"
     finally:
         receiver.resume()

@@ -9,7 +9,8 @@ import pytest
 from flightmode.model.lsn import Lsn
 from flightmode.model.server import Role
 from flightmode.postgres.wal.logical_slots import LogicalSlots
-from tests.integration.postgres_server import SMALL, Machine, Node, eventually
+from tests.integration.postgres_server import SMALL, Machine, Node
+from tests.wait import until
 
 pytestmark = pytest.mark.integration
 
@@ -56,7 +57,7 @@ async def leading(node: Node) -> AsyncIterator[None]:
 
 
 async def until_kept(node: Node, leader: str = "ams") -> None:
-    await eventually("the slot is kept", lambda: kept(node, leader))
+    await until(lambda: kept(node, leader), "the slot is kept")
 
 
 async def test_a_consumer_goes_on_where_it_was_after_a_failover(machine: Machine) -> None:
@@ -111,4 +112,4 @@ async def test_a_slot_of_later_is_kept_as_soon_as_that_is_possible(machine: Mach
         return await kept(fra) == ["late", "shop"]
 
     async with leading(ams):
-        await eventually("both are kept", both)
+        await until(both, "both are kept")

@@ -11,8 +11,8 @@ from flightmode.model.server import Role, Run, Server
 from flightmode.postgres.datadir import create as copying
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.system import files
-from tests.integration.fence_process import eventually
 from tests.integration.postgres_server import SMALL, Machine, Node
+from tests.wait import until
 
 pytestmark = pytest.mark.integration
 
@@ -101,7 +101,7 @@ async def redo_file(node: Node) -> str:
         query = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'CheckpointWriteDelay'"
         return bool(await node.sql(query))
 
-    await eventually("the checkpoint has begun", begun)
+    await until(begun, "the checkpoint has begun")
     written = "SELECT count(pg_logical_emit_message(false, 'x', repeat('x', 1000))) "
     await node.sql(f"{written} FROM generate_series(1, 20000)")
     await checkpoint

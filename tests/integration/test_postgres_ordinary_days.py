@@ -13,8 +13,8 @@ from flightmode.model.server import Role, Run, Server
 from flightmode.postgres import roles
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.sql import connection as connections
-from tests.integration.fence_process import eventually
 from tests.integration.postgres_server import SMALL, Machine, Node
+from tests.wait import until
 
 pytestmark = pytest.mark.integration
 
@@ -71,7 +71,7 @@ async def test_who_waits_for_a_lost_standby_may_hold_every_connection(machine: M
         await ams.observe()
         return len(refused) > 5
 
-    await eventually("every connection is taken", full)
+    await until(full, "every connection is taken")
     await ams.server.set_sync_names(())
     booked = sum(await asyncio.gather(*bookings))
     assert await ams.sql("SELECT count(*)::int FROM bookings") == [(booked,)]
@@ -84,7 +84,7 @@ async def test_a_reader_holds_up_no_promotion(machine: Machine) -> None:
     fra = await machine.standby("fra", ams)
     await ams.sql("CREATE TABLE bookings (id int)")
     there = "SELECT to_regclass('bookings') IS NOT NULL"
-    await eventually("it is there too", lambda: _told(fra, there))
+    await until(lambda: _told(fra, there), "it is there too")
     where = {"host": str(fra.config.socket_dir), "port": fra.config.port, "user": "postgres"}
     reader = await psycopg.AsyncConnection.connect(**where)
     other = await psycopg.AsyncConnection.connect(**where)
@@ -93,7 +93,7 @@ async def test_a_reader_holds_up_no_promotion(machine: Machine) -> None:
         await other.execute("SELECT FROM pg_database")
         await ams.sql("ALTER TABLE bookings ADD COLUMN guest text")
         waits = "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted"
-        await eventually("recovery waits for the reader", lambda: _told(fra, waits))
+        await until(lambda: _told(fra, waits), "recovery waits for the reader")
         await ams.stop(signal.SIGKILL)
         await takes_over(fra)
         with pytest.raises(psycopg.OperationalError, match="terminating connection"):
@@ -116,7 +116,7 @@ async def test_a_standby_says_that_its_primary_has_outgrown_it(machine: Machine)
     grown = tuple((name, "60" if name == "max_connections" else value) for name, value in SMALL)
     larger = machine.node("ams", parameters=grown)
     await larger.start(Role.PRIMARY)
-    await eventually("it has stopped to replay", lambda: outgrown(fra))
+    await until(lambda: outgrown(fra), "it has stopped to replay")
     await fra.stop()
     await fra.start(Role.STANDBY, larger)
     assert not await outgrown(fra)
@@ -242,7 +242,7 @@ async def test_a_database_that_hands_each_session_to_a_role_is_looked_at(machine
     fra = await machine.standby("fra", ams)
     await ams.sql("ALTER DATABASE postgres SET role TO app")
     there = "SELECT count(*) > 0 FROM pg_db_role_setting WHERE setrole = 0"
-    await eventually("it is there too", lambda: _told(fra, there))
+    await until(lambda: _told(fra, there), "it is there too")
     for node, run in ((ams, Run.PRIMARY), (fra, Run.STANDBY)):
         anew = PostgresServer(node.config)
         try:

@@ -18,8 +18,8 @@ from flightmode.model.lsn import NOWHERE
 from flightmode.model.server import Role, Run, Server
 from flightmode.model.timeline import Switch
 from flightmode.postgres.server import PostgresServer
-from tests.integration.fence_process import eventually
 from tests.integration.postgres_server import SMALL, Machine, Node
+from tests.wait import until
 
 pytestmark = pytest.mark.integration
 
@@ -109,7 +109,7 @@ async def test_a_cut_off_copy_can_be_begun_again(machine: Machine) -> None:
         # What the server sends first.
         return (beside / "backup_label").exists() or copying.done()
 
-    await eventually("the copy has begun", begun)
+    await until(begun, "the copy has begun")
     copying.cancel()
     with pytest.raises(asyncio.CancelledError):
         await copying
@@ -237,7 +237,7 @@ async def eventually_waits(node: Node) -> None:
         query = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
         return bool(await node.sql(query))
 
-    await eventually("a commit waits", waits)
+    await until(waits, "a commit waits")
 
 
 async def test_our_own_acts_do_not_wait_for_a_standby_that_is_gone(machine: Machine) -> None:
@@ -262,7 +262,7 @@ async def test_detach_leaves_no_receiver(machine: Machine) -> None:
     await detached(fra)
     position = (await fra.observe()).position
     # It says that it is gone a moment before it is.
-    await eventually("its process has ended", lambda: _has_no(fra, "walreceiver"))
+    await until(lambda: _has_no(fra, "walreceiver"), "its process has ended")
     await add(ams, 1)
     assert (await ams.observe()).position > position
     await ams.until("it is gone there too", lambda seen: seen.replica("fra") is None)
@@ -415,7 +415,7 @@ async def test_a_rewind_that_was_cut_off_says_so(machine: Machine) -> None:
     async def has_removed() -> bool:
         return not only_here.exists()
 
-    await eventually("the rewind has removed it", has_removed)
+    await until(has_removed, "the rewind has removed it")
     rewinding.cancel()
     with pytest.raises(asyncio.CancelledError):
         await rewinding
@@ -591,6 +591,6 @@ async def test_only_a_standby_is_cut_off_after_seconds_of_silence(machine: Machi
                 seen = await ams.sql("SELECT application_name FROM pg_stat_replication")
                 return seen == [("slow",)]
 
-            await eventually("the standby is cut off", only_the_slow_one, 10)
+            await until(only_the_slow_one, "the standby is cut off")
         finally:
             receiver.resume()

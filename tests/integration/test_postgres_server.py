@@ -25,8 +25,8 @@ from flightmode.postgres.sql import connection as connections
 from flightmode.postgres.sql import drain as settling
 from flightmode.postgres.system import files
 from flightmode.provision.rollout.postgres_order import DIRECTIONS
-from tests.integration.fence_process import eventually
 from tests.integration.postgres_server import Machine, Node
+from tests.wait import until
 
 pytestmark = pytest.mark.integration
 LOOK_S = 1.0
@@ -130,7 +130,7 @@ async def test_a_commit_that_waits_for_the_standby_is_waited_for_longer(
             )
 
         writing = asyncio.create_task(writes())
-        await eventually("the commit waits", waits)
+        await until(waits, "the commit waits")
         stop = asyncio.create_task(ams.server.settle(0.1))
         done, _ = await asyncio.wait({stop}, timeout=1.0)
         await ams.server.set_sync_names(())
@@ -180,7 +180,7 @@ async def test_clients_wait_outside_until_they_are_admitted(machine: Machine) ->
             return False
 
     await ams.until("it says so", lambda seen: seen.admits_clients)
-    await eventually("a client enters", enters)
+    await until(enters, "a client enters")
 
 
 async def test_a_file_that_was_not_reloaded_admits_nobody(machine: Machine) -> None:
@@ -393,7 +393,7 @@ async def test_alter_system_against_what_safety_rests_on_is_told_then_undone(
         await again.close()
         return set(seen.stray_settings) == {f"{name} = {value}" for name, value in wrong.items()}
 
-    await eventually("all four are told", told)
+    await until(told, "all four are told")
     await ams.stop()
     assert (await ams.start(Role.PRIMARY)).stray_settings == ()
 

@@ -23,8 +23,8 @@ from flightmode.postgres.wal.retention import Archiving
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.integration.live_cluster import until
 from tests.integration.postgres_server import Machine, Node, need
+from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(300)]
 

@@ -12,8 +12,9 @@ import pytest_asyncio
 from flightmode.demo.cluster.cluster import Picture
 from flightmode.demo.cluster.names import DATABASES
 from flightmode.demo.lab.loopback import LoopbackLab
-from tests.integration.live_cluster import Live, Shared, needs_servers, until
+from tests.integration.live_cluster import Live, Shared, needs_servers
 from tests.integration.test_backups import backed_up, listed
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.integration,

@@ -13,7 +13,8 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flightmode.config import locations_of
 from flightmode.demo.lab.loopback import LoopbackLab
-from tests.integration.live_cluster import Live, Shared, needs_servers, until
+from tests.integration.live_cluster import Live, Shared, needs_servers
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.integration,

@@ -21,7 +21,8 @@ from flightmode.pki import client_context
 from flightmode.proxy.cluster_watch import Watcher
 from flightmode.proxy.topology import News
 from flightmode.store.etcd import EtcdStore
-from tests.integration.live_cluster import Live, Shared, needs_servers, until
+from tests.integration.live_cluster import Live, Shared, needs_servers
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.integration,

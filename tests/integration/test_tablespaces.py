@@ -10,10 +10,10 @@ from flightmode.model.archive import BackupKind
 from flightmode.operations.backups.restore import Wanted
 from flightmode.postgres.datadir.tablespaces import links
 from flightmode.repository.pgbackrest import PgBackRest
-from tests.integration.fence_process import eventually
 from tests.integration.postgres_server import Machine, Node
 from tests.integration.test_postgres_replication import follows_again
 from tests.integration.test_restore import Scene, scene
+from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(300)]
 __all__ = ["scene"]
@@ -42,7 +42,7 @@ async def test_a_copy_has_tablespaces_of_its_own(machine: Machine) -> None:
     async def there() -> bool:
         return await fra.sql("SELECT count(*) FROM orders") == [(150,)]
 
-    await eventually("the new rows", there)
+    await until(there, "the new rows")
     (kept,) = fra.config.data_dir.parent.glob("data.old-*")
     places = [links(each) for each in (ams.config.data_dir, fra.config.data_dir, kept)]
     assert len({place for each in places for place in each.values()}) == 3

@@ -8,7 +8,8 @@ import pytest
 from flightmode.model.lsn import Lsn
 from flightmode.model.server import Role
 from flightmode.postgres.wal.user_archive import UserArchive
-from tests.integration.postgres_server import SMALL, Machine, Node, eventually
+from tests.integration.postgres_server import SMALL, Machine, Node
+from tests.wait import until
 
 pytestmark = pytest.mark.integration
 
@@ -30,7 +31,7 @@ async def test_the_new_primary_stores_what_the_old_one_had_not(machine: Machine)
     fra = await machine.standby("fra", of=ams, parameters=settings)
     await fill(ams, 2)
     ((last,),) = await ams.sql("SELECT pg_walfile_name(pg_current_wal_lsn() - 1)")
-    await eventually("the archive works", lambda: there(store, last))
+    await until(lambda: there(store, last), "the archive works")
     away.touch()
     theirs, ours = UserArchive(ams.config), UserArchive(fra.config)
     place = await theirs.place()
@@ -52,7 +53,7 @@ async def test_the_new_primary_stores_what_the_old_one_had_not(machine: Machine)
     assert new is not None
     assert await ours.store_again(new, await theirs.waits_since(left)) == ()
     await fill(fra, 2)
-    await eventually("all is stored", lambda: whole(store, fra))
+    await until(lambda: whole(store, fra), "all is stored")
 
 
 async def there(store: Path, name: str) -> bool:

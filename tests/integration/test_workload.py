@@ -10,7 +10,7 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import psutil
@@ -23,6 +23,7 @@ from flightmode.demo.load.connection import Link
 from flightmode.demo.load.direct import Workload
 from flightmode.demo.load.ledger import Attempt, Outcome, check, write_gap
 from flightmode.errors import RehearsalFailed
+from tests.wait import until
 
 pytestmark = pytest.mark.integration
 
@@ -135,13 +136,6 @@ async def writing(server: Server, clients: int = 8) -> AsyncIterator[Workload]:
             await workload.prepare()
             workload.start()
             yield workload
-
-
-async def until(condition: Callable[[], bool], within_s: float = 15.0) -> None:
-    deadline_s = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < deadline_s, "the condition did not become true"
-        await asyncio.sleep(0.01)
 
 
 async def more_answers(workload: Workload, count: int = 100) -> None:

@@ -2,32 +2,25 @@
 
 import asyncio
 import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from flightmode import process
 from flightmode.demo.lab.kill import alive
+from tests.wait import until_blocking
 
 ENVIRONMENT = {"LC_ALL": "C", "PATH": "/usr/bin:/bin"}
 
 
 def leaving_a_child(note: Path) -> list[str]:
     """A shell whose own child goes on without it; the note says who that is."""
-    return ["/bin/sh", "-c", 'sleep 60 & echo "$!" >"$0.new" && mv "$0.new" "$0"; wait', str(note)]
+    return ["/bin/sh", "-c", 'sleep 600 & echo "$!" >"$0.new" && mv "$0.new" "$0"; wait', str(note)]
 
 
 def child_in(note: Path) -> int:
-    until(note.exists)
+    until_blocking(note.exists)
     return int(note.read_text())
-
-
-def until(holds: Callable[[], bool]) -> None:
-    until_s = time.monotonic() + 10
-    while not holds():
-        assert time.monotonic() < until_s
-        time.sleep(0.01)
 
 
 async def test_what_a_program_says_and_how_it_ends_is_told() -> None:
@@ -42,7 +35,7 @@ async def test_who_is_cancelled_leaves_no_program_behind(tmp_path: Path) -> None
     running.cancel()
     with pytest.raises(asyncio.CancelledError):
         await running
-    until(lambda: not alive(child))
+    until_blocking(lambda: not alive(child))
 
 
 async def test_a_cancel_during_the_start_leaves_no_program_behind(tmp_path: Path) -> None:
@@ -55,7 +48,7 @@ async def test_a_cancel_during_the_start_leaves_no_program_behind(tmp_path: Path
     running.cancel()
     await asyncio.wait({running}, timeout=20)
     assert running.cancelled(), "it waits for a child that has its pipes"
-    until(lambda: not alive(child_in(note)))
+    until_blocking(lambda: not alive(child_in(note)))
 
 
 async def test_a_deadline_ends_the_program_and_its_children(tmp_path: Path) -> None:
@@ -63,7 +56,7 @@ async def test_a_deadline_ends_the_program_and_its_children(tmp_path: Path) -> N
     with pytest.raises(TimeoutError):
         await process.run(leaving_a_child(note), ENVIRONMENT, within_s=1.0)
     child = child_in(note)
-    until(lambda: not alive(child))
+    until_blocking(lambda: not alive(child))
 
 
 async def test_a_program_that_is_not_there_is_an_error() -> None:

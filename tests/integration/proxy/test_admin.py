@@ -6,11 +6,11 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import eventually
 from psycopg import errors
 
 from tests.integration.proxy.frames import client, query
 from tests.integration.proxy.stage import Stage, staged
+from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -152,17 +152,17 @@ def test_paused_clients_wait_and_go_on_when_resumed(stage: Stage):
         paused = threading.Thread(target=console, args=("PAUSE postgres",))
         paused.start()
         with stage.console() as other:
-            eventually("it is paused", lambda: is_paused(other))
+            until_blocking(lambda: is_paused(other), "it is paused")
         assert paused.is_alive(), "it ends before the transaction does"
         busy.execute("COMMIT")
         paused.join(timeout=10)
         assert not paused.is_alive()
         count = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'postgres'"
-        eventually("only we are left", lambda: stage.sql(count) == 1)
+        until_blocking(lambda: stage.sql(count), "only we are left", equals=1)
         told: list[Any] = []
         asks = threading.Thread(target=lambda: told.extend(waits.execute("SELECT 7").fetchall()))
         asks.start()
-        eventually("it waits", lambda: waiting(console) == 1)
+        until_blocking(lambda: waiting(console), "it waits", equals=1)
         assert told == []
         console("RESUME postgres")
         asks.join(timeout=10)
@@ -226,7 +226,7 @@ def test_kill_ends_clients_and_new_ones_wait_for_resume(stage: Stage):
         come: list[object] = []
         again = threading.Thread(target=lambda: come.append(ask(stage, "killed")))
         again.start()
-        eventually("it waits", lambda: waiting(console) == 1)
+        until_blocking(lambda: waiting(console), "it waits", equals=1)
         console("RESUME killed")
         again.join(timeout=10)
         assert come == [(1,)]
@@ -256,12 +256,12 @@ def test_pitfall_48_reload_takes_other_settings_and_drops_nobody():
         with stage.connect(), refused:
             stage.connect()
         stage.tell({"config": stage.proxy.config() | {"limits": {"max_clients": 3}}})
-        eventually("it is told", lambda: shown(console, "limits.max_clients") == "3")
+        until_blocking(lambda: shown(console, "limits.max_clients"), "it is told", equals="3")
         with stage.connect(), stage.connect():
             assert client.execute("SELECT pg_backend_pid()").fetchone() == pid
         (stage.proxy.base / "users.txt").chmod(0o644)
         stage.tell({"config": stage.proxy.config() | {"limits": {"max_clients": 9}}})
-        eventually("it is refused", lambda: "not reloaded" in stage.proxy.log_tail())
+        until_blocking(lambda: "not reloaded" in stage.proxy.log_tail(), "it is refused")
         assert shown(console, "limits.max_clients") == "3"
 
 
@@ -272,7 +272,7 @@ def shown(console: Any, key: str) -> object:
 def test_reload_is_asked_of_the_launcher():
     with staged() as stage, stage.console() as console:
         console("RELOAD")
-        eventually("it hears", lambda: "reload_asked" in stage.proxy.log_tail())
+        until_blocking(lambda: "reload_asked" in stage.proxy.log_tail(), "it hears")
 
 
 def test_reload_gives_other_settings_to_new_servers():
@@ -280,7 +280,7 @@ def test_reload_gives_other_settings_to_new_servers():
         client.execute("SELECT 1")
         database = {"settings": {"work_mem": "7MB"}, "pool_size": 3}
         stage.tell({"config": stage.proxy.config() | {"databases": {"*": database}}})
-        eventually("it is told", lambda: shown(console, "databases.*.pool_size") == "3")
+        until_blocking(lambda: shown(console, "databases.*.pool_size"), "it is told", equals="3")
         assert client.execute("SHOW work_mem").fetchone() == ("7MB",)
 
 
@@ -297,7 +297,7 @@ def test_drain_sends_each_client_away_between_two_transactions():
         busy.execute("COMMIT")
         with pytest.raises(psycopg.OperationalError, match=ENDED):
             busy.execute("SELECT 1")
-        eventually("it is done", lambda: '"drained"' in stage.proxy.log_tail())
+        until_blocking(lambda: '"drained"' in stage.proxy.log_tail(), "it is done")
         assert console.one("SHOW STATE", key="draining")["value"] == "yes"
 
 
@@ -305,7 +305,7 @@ def test_drain_does_not_wait_for_ever():
     with staged() as stage, stage.console() as console, stage.connect() as busy:
         busy.execute("BEGIN")
         console("DRAIN 0.1")
-        eventually("it is done", lambda: '"drained"' in stage.proxy.log_tail())
+        until_blocking(lambda: '"drained"' in stage.proxy.log_tail(), "it is done")
         with pytest.raises(psycopg.OperationalError, match=ENDED):
             busy.execute("SELECT 1")
 
@@ -340,10 +340,10 @@ def test_what_a_client_runs_that_is_sent_away_has_no_time_to_end():
             def running() -> bool:
                 return direct.execute(active, [words]).fetchone() == (1,)
 
-            eventually("it runs", running)
+            until_blocking(running, "it runs")
             (row,) = [one for one in console("SHOW CLIENTS") if one["application_name"] == "sent"]
             console(f"KILL_CLIENT {row['id']}")
-            eventually("it is over", lambda: not running())
+            until_blocking(lambda: not running(), "it is over")
         assert direct.execute("SELECT count(*) FROM written").fetchone() == (0,)
 
 

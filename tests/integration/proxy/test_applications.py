@@ -20,7 +20,8 @@ from flightmode.demo.failures import KILL, SWITCHOVER, Stage, rehearse
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.demo.lab.namespaces import NamespaceLab
 from flightmode.demo.load.proxied import Application, Seen
-from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers, until
+from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
+from tests.wait import until
 
 HOW_TO = Path(__file__).parents[3] / "docs" / "how-to"
 PROGRAMS = ("psycopg", "asyncpg", "sqlalchemy", "django")

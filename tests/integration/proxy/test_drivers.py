@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from postgres_servers import eventually
 
 from tests.integration.proxy.stage import Stage, staged
+from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -94,7 +94,7 @@ def test_twenty_clients_of_a_driver_share_two_servers(stage: Stage, driver: str)
             def keeps() -> int:
                 return sum(row["state"] == "active" for row in console("SHOW SERVERS"))
 
-            eventually("nobody keeps a server", lambda: keeps() == 0, 5.0)
+            until_blocking(keeps, "nobody keeps a server", equals=0)
             running.stdin.write("\n")
             running.stdin.flush()
             assert running.wait(20) == 0

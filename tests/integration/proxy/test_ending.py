@@ -8,15 +8,15 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST, eventually
+from postgres_servers import HOST
 
 from flightmode import _native
 from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.test_takeover import Hall, count, hall
+from tests.wait import until_blocking
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.timeout(40),
     needs_servers,
 ]
 
@@ -56,10 +56,10 @@ def test_who_waits_for_a_primary_gets_one_that_comes_before_the_end():
         proxy, client = here.proxy(), here.connect()
         proxy.topology(json.dumps({"term": 1, "revision": 2, "primary": None}))
         asking, told = in_thread(client, "SELECT 1")
-        eventually("it waits", lambda: waiting(proxy) == 1)
+        until_blocking(lambda: waiting(proxy), "it waits", equals=1)
         stopping = threading.Thread(target=proxy.stop, args=(20.0,))
         stopping.start()
-        eventually("nobody is let in", lambda: is_shut(here))
+        until_blocking(lambda: is_shut(here), "nobody is let in")
         proxy.topology(json.dumps({"term": 2, "revision": 3, "primary": "ams"}))
         asking.join(10)
         assert told == [(1,)]
@@ -70,9 +70,9 @@ def test_who_waits_for_a_primary_gets_one_that_comes_before_the_end():
 def test_who_is_in_the_middle_at_the_end_hears_why_and_its_server_stops():
     with hall() as here:
         proxy, client = here.proxy(), here.connect()
-        asking, told = in_thread(client, "SELECT pg_sleep(60)")
-        eventually("it sleeps", lambda: count(here, ASLEEP) == 1)
+        asking, told = in_thread(client, "SELECT pg_sleep(600)")
+        until_blocking(lambda: count(here, ASLEEP), "it sleeps", equals=1)
         proxy.stop(0.3)
         asking.join(10)
         assert [type(each) for each in told] == [psycopg.errors.AdminShutdown]
-        eventually("nothing goes on at the server", lambda: count(here, ASLEEP) == 0, 5)
+        until_blocking(lambda: count(here, ASLEEP), "nothing goes on at the server", equals=0)

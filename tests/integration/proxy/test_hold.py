@@ -16,13 +16,14 @@ from pathlib import Path
 import psycopg
 import pytest
 from hold_setup import dropping
-from postgres_servers import HOST, Server, eventually, room
+from postgres_servers import HOST, Server, room
 from proxy_peers import ROOT, Flightmode, Front
 from psycopg.pq import ExecStatus
 from psycopg.rows import dict_row
 
 from tests.integration.proxy import frames
 from tests.integration.proxy.frames import query, words
+from tests.wait import until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -113,7 +114,7 @@ class Stage:
     def promote_whole(self) -> None:
         """For clients with less patience than a promotion may take on a busy machine."""
         self.servers["fra"].promote()
-        eventually("it takes writes", lambda: not self.servers["fra"].in_recovery)
+        until_blocking(lambda: not self.servers["fra"].in_recovery, "it takes writes")
         self.proxy.primary("fra")
 
     def thaw(self) -> None:
@@ -311,10 +312,12 @@ async def clients(scene: Scene) -> AsyncIterator[None]:
         for count, act in enumerate(CLIENTS, 1):
             group.create_task(client(scene, act), name=act.__name__)
             name = act.__name__
-            await asyncio.to_thread(eventually, name, lambda count=count: scene.ready >= count)
+            await asyncio.to_thread(until_blocking, lambda count=count: scene.ready >= count, name)
         stage = scene.stage
         for text in (LONG_READ, LONG_WRITE, "COMMIT"):
-            await asyncio.to_thread(eventually, text, lambda text=text: stage.running(text) == 1)
+            await asyncio.to_thread(
+                until_blocking, lambda text=text: stage.running(text) == 1, text
+            )
         yield
 
 
@@ -347,10 +350,14 @@ async def test_a_failover_is_as_the_table_says_for_every_client(fault: str):
             with cut:
                 await asyncio.to_thread(FAULTS[fault], made)
                 scene.struck.set()
-                await asyncio.to_thread(eventually, "all are held", lambda: is_held(made, fault))
+                await asyncio.to_thread(
+                    until_blocking, lambda: is_held(made, fault), "all are held"
+                )
                 await asyncio.to_thread(made.promote)
                 # Until the proxy has heard of it, a COMMIT goes to a server that is only silent.
-                await asyncio.to_thread(eventually, "served", lambda: made.counted("idle") == 1)
+                await asyncio.to_thread(
+                    until_blocking, lambda: made.counted("idle"), "served", equals=1
+                )
                 scene.promoted.set()
         counts = {who: made.counted(who) for who in ("idle", "new", "waiting")}
         assert counts == {"idle": 1, "new": 1, "waiting": 1}
@@ -368,7 +375,9 @@ async def test_a_read_in_flight_runs_again_when_its_server_says_goodbye(how: str
                 asyncio.create_task(value(simple, LONG_READ)),
                 asyncio.create_task(value(extended, LONG_READ + " AND a.n > %s", (0,))),
             ]
-            await asyncio.to_thread(eventually, "both", lambda: made.running(LONG_READ) == 2)
+            await asyncio.to_thread(
+                until_blocking, lambda: made.running(LONG_READ), "both", equals=2
+            )
             await asyncio.to_thread(made.servers["ams"].stop, immediate=how == "immediate")
             await asyncio.to_thread(made.promote)
             assert await asyncio.gather(*reads) == [8000 * 7999] * 2
@@ -385,7 +394,9 @@ async def test_what_only_looks_like_a_read_does_not_write_twice():
         async with await made.connect() as connection:
             await connection.execute("SET synchronous_commit = on")
             lost = asyncio.create_task(refusal(connection, "SELECT who FROM noting"))
-            await asyncio.to_thread(eventually, "copied", lambda: made.counted("view") == 1)
+            await asyncio.to_thread(
+                until_blocking, lambda: made.counted("view"), "copied", equals=1
+            )
             assert made.running("SELECT who") == 1, "it waits for a standby that never confirms"
             await asyncio.to_thread(made.kill)
             await asyncio.to_thread(made.promote)
@@ -404,9 +415,11 @@ async def test_what_is_sent_behind_a_read_that_runs_again_may_write():
             wire.enter_pipeline_mode()
             wire.send_query_params(LONG_READ.encode(), None)
             wire.pipeline_sync()
-            await asyncio.to_thread(eventually, "the read", lambda: made.running(LONG_READ) == 1)
+            await asyncio.to_thread(
+                until_blocking, lambda: made.running(LONG_READ), "the read", equals=1
+            )
             await asyncio.to_thread(made.kill)
-            await asyncio.to_thread(eventually, "it is held", lambda: made.waiting() == 1)
+            await asyncio.to_thread(until_blocking, made.waiting, "it is held", equals=1)
             wire.send_query_params(b"INSERT INTO told VALUES ('behind')", None)
             wire.pipeline_sync()
             await asyncio.to_thread(made.promote)
@@ -447,7 +460,9 @@ async def test_a_budget_that_is_over_keeps_the_connection():
             await open_one.execute("BEGIN")
             await open_one.execute("INSERT INTO told VALUES ('open')")
             read = asyncio.create_task(refusal(reader, LONG_READ))
-            await asyncio.to_thread(eventually, "the read", lambda: made.running(LONG_READ) == 1)
+            await asyncio.to_thread(
+                until_blocking, lambda: made.running(LONG_READ), "the read", equals=1
+            )
             await asyncio.to_thread(made.kill)
             began_s = time.monotonic()
             assert await refusal(idle, "INSERT INTO told VALUES ('idle')") == "57P03"
@@ -481,7 +496,7 @@ async def test_a_statement_that_is_held_can_be_cancelled():
             await connection.execute("SELECT 1")
             await asyncio.to_thread(made.kill)
             held = asyncio.create_task(refusal(connection, "INSERT INTO told VALUES ('held')"))
-            await asyncio.to_thread(eventually, "it is held", lambda: made.waiting() == 1)
+            await asyncio.to_thread(until_blocking, made.waiting, "it is held", equals=1)
             connection.cancel()
             assert await asyncio.wait_for(held, 5) == "57014"
             await asyncio.to_thread(made.promote)
@@ -513,7 +528,7 @@ async def test_a_write_at_a_promoted_session_is_never_run_twice():
             await asyncio.to_thread(made.promote)
             lost = asyncio.create_task(refusal(connection, LONG_WRITE))
             await asyncio.to_thread(
-                eventually, "the write", lambda: made.running(LONG_WRITE, "fra") == 1
+                until_blocking, lambda: made.running(LONG_WRITE, "fra"), "the write", equals=1
             )
             made.servers["fra"].kill()
             assert await asyncio.wait_for(lost, 20) == "08007"
@@ -528,7 +543,7 @@ async def test_a_commit_whose_wait_for_its_standby_is_cancelled_is_no_success():
                 await connection.execute("SET synchronous_commit = on")
                 task = asyncio.create_task(connection.execute(insert.encode(), params))
                 # One that only runs would be undone by the cancel.
-                await asyncio.to_thread(eventually, "it waits", lambda: made.unconfirmed() == 1)
+                await asyncio.to_thread(until_blocking, made.unconfirmed, "it waits", equals=1)
                 connection.cancel()
                 with pytest.raises(psycopg.Error) as caught:
                     await asyncio.wait_for(task, 20)

@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
-from postgres_servers import HOST, Server, eventually, room
+from postgres_servers import HOST, Server, room
 from proxy_peers import ROOT, Flightmode, Front, flightmode_binary
 
 from tests.integration.proxy.frames import (
@@ -35,6 +35,7 @@ from tests.integration.proxy.frames import (
     words,
 )
 from tests.integration.proxy.stage import certificate, most_resident_kb, resident_kb
+from tests.wait import until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -206,7 +207,7 @@ def test_pitfall_40_both_sides_full_is_no_deadlock(real: Flightmode):
         def is_full() -> bool:
             return not select.select([], [wire.socket], [], 0.2)[1]
 
-        eventually("no more can be sent", lambda: is_full() or not sending.is_alive())
+        until_blocking(lambda: is_full() or not sending.is_alive(), "no more can be sent")
         for _ in range(count):
             assert wire.until_ready()[-1] == ("Z", b"I")
         sending.join(10)
@@ -271,7 +272,7 @@ def test_thousands_of_logins_leave_nothing_behind(real: Flightmode):
     assert resident_kb(real) - before_kb < 8000
     assert real.process is not None
     files = Path(f"/proc/{real.process.pid}/fd")
-    eventually("their sockets are closed", lambda: len(list(files.iterdir())) < 40)
+    until_blocking(lambda: len(list(files.iterdir())) < 40, "their sockets are closed")
 
 
 def test_garbage_in_place_of_a_handshake_is_closed_in_time():
@@ -477,7 +478,7 @@ def test_pitfall_42_a_server_that_says_goodbye_while_idle_is_not_handed_out():
 
     with before(brief) as (made, server), client(made.port) as wire:
         assert wire.ask(query("INSERT INTO t VALUES (1)")) == ["INSERT 0 1", "I"]
-        eventually("another session is made", lambda: server.sessions > 1)
+        until_blocking(lambda: server.sessions > 1, "another session is made")
         assert wire.ask(query("INSERT INTO t VALUES (1)")) == ["INSERT 0 1", "I"]
 
 
@@ -507,7 +508,7 @@ def test_pitfall_52_a_write_refused_by_a_standby_is_held_and_runs_again():
         server.reported.pop(b"in_hot_standby")
         with client(made.port) as wire:
             wire.send(query("INSERT INTO t VALUES (1)"))
-            eventually("the store is asked", lambda: "found_in_recovery" in made.log_tail())
+            until_blocking(lambda: "found_in_recovery" in made.log_tail(), "the store is asked")
             made.primary("ams")
             assert words(wire.until_ready()) == ["INSERT 0 1", "I"]
 
@@ -519,7 +520,7 @@ def test_pitfall_52_a_transaction_refused_by_a_standby_is_to_be_retried():
             assert wire.ask(query("BEGIN")) == ["BEGIN", "T"]
             assert wire.ask(query("INSERT INTO t VALUES (1)")) == ["40001", "E"]
             assert wire.ask(query("ROLLBACK")) == ["ROLLBACK", "I"]
-        eventually("the store is asked", lambda: "found_in_recovery" in made.log_tail())
+        until_blocking(lambda: "found_in_recovery" in made.log_tail(), "the store is asked")
 
 
 def test_pitfall_52_a_primary_that_refuses_a_write_is_none_of_our_affair():
@@ -536,7 +537,7 @@ def test_pitfall_23_a_server_is_not_reused_until_the_cancel_for_it_has_come_thro
             tag, _body = wire.next()
             if tag == "Q":
                 asked.set()
-                eventually("its cancel arrived", lambda: server.cancels == 1)
+                until_blocking(lambda: server.cancels, "its cancel arrived", equals=1)
                 wire.send(frame(b"C", b"SELECT 0\0"), READY_IDLE)
 
     one = {"*": {"pool_mode": "transaction", "pool_size": 1}}

@@ -4,9 +4,10 @@ from contextlib import ExitStack
 
 import psycopg
 import pytest
-from postgres_servers import Server, eventually
+from postgres_servers import Server
 
 from tests.integration.proxy.stage import Stage, staged
+from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -38,8 +39,8 @@ def test_servers_that_are_idle_end_on_the_primary_and_on_the_standby():
                 met.update(each.port for each in both if sessions(each, "postgres"))
                 return len(met) == len(both)
 
-            eventually("one is there, on each", each_was_there)
-            eventually("none is left", lambda: not any(sessions(s, "postgres") for s in both))
+            until_blocking(each_was_there, "one is there, on each")
+            until_blocking(lambda: not any(sessions(s, "postgres") for s in both), "none is left")
             assert client.execute("SELECT 1").fetchone() == (1,)
 
 

@@ -8,7 +8,6 @@ import threading
 from collections.abc import Iterator
 
 import pytest
-from postgres_servers import eventually
 
 from tests.integration.proxy.frames import (
     SYNC,
@@ -22,6 +21,7 @@ from tests.integration.proxy.frames import (
     words,
 )
 from tests.integration.proxy.stage import Stage, resident_kb, staged
+from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -96,7 +96,7 @@ def test_a_statement_without_a_name_is_what_it_was_when_the_next_was_lost(stage:
         first.ask(parse("SELECT 1"), bind(), execute(), SYNC)
         first.send(lasts, execute(portal="x"), parse("SET ROLE limited"), SYNC)
         sleeps = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'DO%' AND state = 'active'"
-        eventually("it runs", lambda: stage.sql(sleeps) == 1)
+        until_blocking(lambda: stage.sql(sleeps), "it runs", equals=1)
         stage.proxy.primary("ams")
         assert words(first.until_ready())[-2:] == ["08007", "I"]
         assert first.ask(bind(), execute(), SYNC) == ["2", "1", "SELECT 1", "I"]
@@ -193,7 +193,7 @@ def test_a_pool_of_a_driver_leaves_what_a_failover_has_ended(stage: Stage):
             "WHERE state = 'idle in transaction'"
         )
         idle = "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction'"
-        eventually("it is gone", lambda: stage.sql(idle) == 0)
+        until_blocking(lambda: stage.sql(idle), "it is gone", equals=0)
         assert wire.ask(query("SELECT 1")) == ["40001", "E"]
         told = wire.ask(query(reset))
         assert told[0] == "ROLLBACK"

@@ -12,11 +12,12 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST, eventually, give
+from postgres_servers import HOST, give
 from psycopg import errors
 
 from tests.integration.proxy.frames import client, extended, fields, query
 from tests.integration.proxy.stage import Stage, certificate, staged
+from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -56,14 +57,14 @@ def test_an_idle_client_is_ended_with_a_code_of_its_own(hasty: Stage):
 def test_a_client_idle_in_its_transaction_is_ended_and_its_server_too(hasty: Stage):
     assert ended_with(hasty, "BEGIN", "SELECT 1") == "25P03"
     count = "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction'"
-    eventually("nothing is left open", lambda: hasty.sql(count) == 0)
+    until_blocking(lambda: hasty.sql(count), "nothing is left open", equals=0)
 
 
 def test_a_statement_that_takes_too_long_is_cancelled_and_the_client_stays(hasty: Stage):
     with hasty.connect() as client:
         began = time.monotonic()
         with pytest.raises(errors.QueryCanceled):
-            client.execute("SELECT pg_sleep(30)")
+            client.execute("SELECT pg_sleep(600)")
         assert time.monotonic() - began < 5
         assert client.execute("SELECT 1").fetchone() == (1,)
         client.execute("SELECT pg_sleep(0.2)")
@@ -74,12 +75,13 @@ def test_limits_of_time_come_with_a_reload():
         client.execute("SELECT 1")
         stage.tell({"config": stage.proxy.config() | {"times": {"query_s": 0.2}}})
         with stage.console() as console:
-            eventually(
+            until_blocking(
+                lambda: console.one("SHOW CONFIG", key="times.query_s")["value"],
                 "it is told",
-                lambda: console.one("SHOW CONFIG", key="times.query_s")["value"] == "0.2",
+                equals="0.2",
             )
         with pytest.raises(errors.QueryCanceled):
-            client.execute("SELECT pg_sleep(30)")
+            client.execute("SELECT pg_sleep(600)")
 
 
 def test_statement_mode_refuses_a_transaction_block_and_says_what_to_do():
@@ -91,7 +93,7 @@ def test_statement_mode_refuses_a_transaction_block_and_says_what_to_do():
                     client.execute(text.encode(), prepare=text == "BEGIN")
                 assert "pool_mode" in str(caught.value.diag.message_hint)
         begun = "SELECT count(*) FROM pg_stat_activity WHERE state ~ 'transaction'"
-        eventually("no transaction is left open", lambda: stage.sql(begun) == 0)
+        until_blocking(lambda: stage.sql(begun), "no transaction is left open", equals=0)
 
 
 @pytest.mark.parametrize("mode", ["statement", "transaction"])
@@ -145,7 +147,7 @@ def test_a_login_that_waited_takes_nothing_from_the_patience_of_what_follows():
         asks = threading.Thread(target=lambda: told.extend(first.execute("SELECT 7").fetchall()))
         asks.start()
         with stage.console() as console:
-            eventually("it waits", lambda: console("SHOW POOLS")[0]["cl_waiting"] == 1)
+            until_blocking(lambda: console("SHOW POOLS")[0]["cl_waiting"], "it waits", equals=1)
         other.execute("COMMIT")
         asks.join(timeout=10)
         assert told == [(7,)]
@@ -186,7 +188,7 @@ def test_a_pool_for_a_database_that_is_not_there_goes_with_its_last_client():
         def known() -> set[str]:
             return {row["database"] for row in console("SHOW POOLS")}
 
-        eventually("it is forgotten", lambda: "nowhere" not in known())
+        until_blocking(lambda: "nowhere" not in known(), "it is forgotten")
         refused = 'database "nowhere" does not exist'
         log = stage.server.log.read_text()
         assert log.count(refused) < 5
@@ -202,7 +204,7 @@ def test_a_message_that_memory_has_no_room_for_ends_its_client_alone():
             client.execute(f"SELECT length('{'x' * 4_000_000}')".encode())
         assert other.execute("SELECT length(%s)", ("x" * 100_000,)).fetchone() == (100_000,)
         with stage.console() as console:
-            eventually("nothing is kept", lambda: kept(console) < 100_000)
+            until_blocking(lambda: kept(console) < 100_000, "nothing is kept")
 
 
 def kept(console: Any) -> int:
@@ -220,13 +222,13 @@ def test_nobody_comes_in_while_there_is_no_memory_and_those_who_are_in_go_on():
         with stage.console() as console:
             for client in clients:
                 client.pgconn.send_query(slow)
-            eventually("it is full", lambda: kept(console) > 1 << 20)
+            until_blocking(lambda: kept(console) > 1 << 20, "it is full")
             with pytest.raises(psycopg.OperationalError, match="memory_mb is 1"):
                 stage.connect()
             assert other.execute("SELECT 1").fetchone() == (1,)
             for client in clients:
                 client.close()
-            eventually("there is room again", lambda: kept(console) < 1 << 19)
+            until_blocking(lambda: kept(console) < 1 << 19, "there is room again")
             with stage.connect() as again:
                 assert again.execute("SELECT 1").fetchone() == (1,)
 
@@ -236,7 +238,7 @@ def test_a_database_has_settings_and_servers_that_are_kept_open():
     with staged(databases={"*": database}) as stage, stage.connect() as client:
         assert client.execute("SHOW statement_timeout").fetchone() == ("12345ms",)
         ours = "SELECT count(*) FROM pg_stat_activity WHERE client_port <> -1"
-        eventually("three are open", lambda: stage.sql(ours) == 4)
+        until_blocking(lambda: stage.sql(ours), "three are open", equals=4)
 
 
 def test_a_database_has_no_more_servers_than_it_may_whoever_its_users_are():
@@ -250,12 +252,14 @@ def test_a_database_has_no_more_servers_than_it_may_whoever_its_users_are():
         third = threading.Thread(target=lambda: come.append(ask_as(stage, "app")))
         third.start()
         with stage.console() as console:
-            eventually("it waits", lambda: sum(r["cl_waiting"] for r in console("SHOW POOLS")) == 1)
+            until_blocking(
+                lambda: sum(r["cl_waiting"] for r in console("SHOW POOLS")), "it waits", equals=1
+            )
         second.execute("COMMIT")
         third.join(timeout=10)
         assert come == [("app",)]
         ours = "SELECT count(*) FROM pg_stat_activity WHERE client_port <> -1"
-        eventually("two are open", lambda: stage.sql(ours) == 3)
+        until_blocking(lambda: stage.sql(ours), "two are open", equals=3)
 
 
 def test_who_has_a_server_keeps_it_when_nobody_waits_for_another():
@@ -278,7 +282,7 @@ def test_who_has_a_server_keeps_it_when_nobody_waits_for_another():
             return len(seen) == 1 and len(seen.pop().split()) == 2
 
         # Who made room for another may not have ended yet, nor a login that was given up.
-        eventually("the same two stay", the_same_two_stay, within_s=20)
+        until_blocking(the_same_two_stay, "the same two stay", within_s=20)
 
 
 def ask_as(stage: Stage, user: str) -> object:
@@ -295,14 +299,14 @@ def test_a_pool_has_a_reserve_for_those_who_wait_for_long():
         assert second.execute("SELECT 1").fetchone() == (1,)
         assert 4 < time.monotonic() - began < 15
         ours = "SELECT count(*) FROM pg_stat_activity WHERE client_port <> -1"
-        eventually("the reserve is given back", lambda: stage.sql(ours) == 2)
+        until_blocking(lambda: stage.sql(ours), "the reserve is given back", equals=2)
 
 
 def test_servers_are_replaced_when_they_are_old():
     with staged(times={"server_lifetime_s": 0.5}) as stage, stage.connect() as client:
         first = client.execute("SELECT pg_backend_pid()").fetchone()
         ask = "SELECT pg_backend_pid()"
-        eventually("it is another one", lambda: client.execute(ask).fetchone() != first)
+        until_blocking(lambda: client.execute(ask).fetchone() != first, "it is another one")
 
 
 # ---------------------------------------------------------------------- who they are
@@ -371,9 +375,9 @@ def test_a_changed_password_is_known_soon(asking: Stage):
         host=str(asking.base), port=asking.server.port, user="postgres", autocommit=True
     ) as direct:
         direct.execute("CREATE ROLE carl LOGIN PASSWORD 'old'")
-        eventually("the new user comes in", lambda: comes_in("old"), within_s=5)
+        until_blocking(lambda: comes_in("old"), "the new user comes in", within_s=5)
         direct.execute("ALTER ROLE carl PASSWORD 'new'")
-        eventually("the new word is known", lambda: comes_in("new"), within_s=5)
+        until_blocking(lambda: comes_in("new"), "the new word is known", within_s=5)
         assert not comes_in("old")
 
 
@@ -384,7 +388,7 @@ def test_who_is_known_comes_in_while_the_database_can_not_be_asked():
         with pytest.raises(psycopg.OperationalError):
             stage.connect(user="bob", password="wrong")
         doubted_s = time.monotonic()
-        eventually("the answer is too old", lambda: time.monotonic() > doubted_s + 1.1)
+        until_blocking(lambda: time.monotonic() > doubted_s + 1.1, "the answer is too old")
         stage.server.kill()
         stage.proxy.no_primary()
         stage.connect(user="bob", password="first").close()
@@ -404,7 +408,7 @@ def test_a_secret_that_the_server_refuses_is_asked_for_again_at_once():
             direct.execute(
                 "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'bob'"
             )
-        eventually("a server refused", lambda: "server_refused" in stage.proxy.log_tail())
+        until_blocking(lambda: "server_refused" in stage.proxy.log_tail(), "a server refused")
         with stage.connect(user="bob", password="second") as client:
             assert client.execute("SELECT 1").fetchone() == (1,)
 
@@ -424,17 +428,17 @@ def test_who_replicates_is_counted_listed_cancelled_and_sent_away():
             stops = threading.Thread(target=lambda: stop(replica, stage, sleeps))
             stops.start()
             with pytest.raises(errors.QueryCanceled):
-                replica.execute("SELECT pg_sleep(60)")
+                replica.execute("SELECT pg_sleep(600)")
             stops.join()
             console(f"KILL_CLIENT {row['id']}")
             with pytest.raises(psycopg.OperationalError):
                 replica.execute("SELECT 1")
-            eventually("it is forgotten", lambda: len(console("SHOW CLIENTS")) == 1)
+            until_blocking(lambda: len(console("SHOW CLIENTS")), "it is forgotten", equals=1)
         stage.connect().close()
 
 
 def stop(client: psycopg.Connection[Any], stage: Stage, runs: str) -> None:
-    eventually("it runs", lambda: stage.sql(runs) == 1)
+    until_blocking(lambda: stage.sql(runs), "it runs", equals=1)
     client.cancel()
 
 
@@ -488,10 +492,10 @@ def test_a_header_is_not_believed_where_none_is_expected():
 def test_a_cancel_finds_its_client_in_another_shard():
     with staged(shards=3) as stage, stage.connect() as client:
         for _ in range(6):
-            client.pgconn.send_query(b"SELECT pg_sleep(60)")
+            client.pgconn.send_query(b"SELECT pg_sleep(600)")
             sleeps = "SELECT count(*) FROM pg_stat_activity WHERE query ~ '^SELECT pg_sleep'"
             active = f"{sleeps} AND state = 'active'"
-            eventually("it runs", lambda ask=active: stage.sql(ask) == 1)
+            until_blocking(lambda ask=active: stage.sql(ask) == 1, "it runs")
             client.cancel_safe(timeout=10)
             results = [client.pgconn.get_result(), client.pgconn.get_result()]
             code = psycopg.pq.DiagnosticField.SQLSTATE
@@ -525,7 +529,7 @@ def test_limits_are_those_of_the_whole_proxy_however_many_threads_it_has(shards:
         # Threads have their parts, and not each has a client.
         assert 2 <= most <= 4
         others[0].close()
-        eventually("there is room again", lambda: comes_in(stage, "app"))
+        until_blocking(lambda: comes_in(stage, "app"), "there is room again")
 
 
 def is_over(client: psycopg.Connection[Any]) -> bool:
@@ -549,7 +553,7 @@ def test_a_reload_takes_a_renewed_certificate_and_old_sessions_stay():
         assert presented(stage) == "first"
         certificate(stage.base, "second")
         stage.tell({"config": stage.proxy.config()})
-        eventually("the new one is shown", lambda: presented(stage) == "second")
+        until_blocking(lambda: presented(stage), "the new one is shown", equals="second")
         assert old.execute("SELECT 1").fetchone() == (1,)
         with stage.console() as console:
             rows = console("SHOW CLIENTS")
@@ -578,7 +582,7 @@ def test_a_login_that_the_server_refuses_for_good_hears_the_servers_own_words():
             stage.connect(user="app", connect_timeout=5)
         assert other.execute("SELECT 1").fetchone() == (1,)
         stage.server.sql("CREATE DATABASE nowhere")
-        eventually("it is there", lambda: is_there(stage, "nowhere"))
+        until_blocking(lambda: is_there(stage, "nowhere"), "it is there")
 
 
 def is_there(stage: Stage, database: str) -> bool:

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 
 import asyncpg
 import pytest
-from postgres_servers import HOST, eventually
+from postgres_servers import HOST
 
 from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.frames import (
@@ -28,6 +28,7 @@ from tests.integration.proxy.stage import Stage, staged
 from tests.integration.proxy.test_hold import Stage as Failover
 from tests.integration.proxy.test_hold import stage as failover
 from tests.integration.proxy.test_takeover import hall, hand_over
+from tests.wait import until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -86,7 +87,7 @@ def heard(wire: Wire) -> tuple[str, str]:
 
 def listener(stage: Stage) -> object:
     """The process that listens now, when that of the test before has ended."""
-    eventually("one listens", lambda: stage.sql(LISTENERS) == 1)
+    until_blocking(lambda: stage.sql(LISTENERS), "one listens", equals=1)
     return stage.sql(LISTENERS.replace("count(*)", "pid"))
 
 
@@ -112,7 +113,7 @@ def test_two_hundred_clients_of_two_servers_hear_everything_once_and_in_order(st
             assert says(wire, "SELECT 1")[1:] == ["1", "SELECT 1", "I"]
         assert stage.sql(LISTENERS) == 1
         assert stage.sql("SELECT count(*) FROM pg_stat_activity WHERE datname IS NOT NULL") <= 5
-    eventually("nobody listens any more", lambda: stage.sql(LISTENERS) == 0)
+    until_blocking(lambda: stage.sql(LISTENERS), "nobody listens any more", equals=0)
 
 
 def test_a_client_hears_its_own_channels_and_no_others(stage: Stage):
@@ -162,7 +163,7 @@ def test_what_is_sent_behind_a_listen_sees_nothing_that_was_notified_of_before_i
     writer = threading.Thread(target=write)
     writer.start()
     try:
-        eventually("it writes", lambda: last[0] > 3)
+        until_blocking(lambda: last[0] > 3, "it writes")
         for _ in range(50):
             with client(stage.proxy.port) as wire:
                 wire.send(extended("LISTEN written"), extended("SELECT 'n' || max(n) FROM seen"))
@@ -457,11 +458,11 @@ def test_the_console_lists_what_listens(stage: Stage):
         assert (row["state"], row["channels"], row["clients"]) == ("listening", 2, 2)
         assert row["remote_pid"] == listener(stage)
         notify(stage, "b", "x")
-        eventually(
-            "both are told",
+        until_blocking(
             lambda: (
                 console("SHOW LISTENERS")[0]["notifications_sent"] == row["notifications_sent"] + 2
             ),
+            "both are told",
         )
 
 
@@ -480,7 +481,7 @@ def test_a_pause_ends_what_listens(stage: Stage):
     with listening(stage, "paused", **WARNS) as wire, stage.console() as console:
         console("PAUSE")
         try:
-            eventually("nobody listens", lambda: stage.sql(LISTENERS) == 0)
+            until_blocking(lambda: stage.sql(LISTENERS), "nobody listens", equals=0)
         finally:
             console("RESUME")
         assert wire.next()[0] == "N"
@@ -537,7 +538,7 @@ def test_who_waits_for_a_primary_goes_on_listening_when_there_is_one():
     with failover() as two, listening(two, "news", **WARNS) as wire:
         two.kill()
         wire.send(query("SELECT 1"))
-        eventually("it waits", lambda: two.waiting() == 1)
+        until_blocking(two.waiting, "it waits", equals=1)
         two.promote()
         told = wire.until_ready()
         assert words(told) == ["T", "1", "SELECT 1", "I"]
@@ -558,7 +559,7 @@ def test_who_listens_stays_with_its_proxy_until_it_listens_no_more():
         assert note.payload == "during"
         assert not handing.done()
         listens.execute("UNLISTEN *")
-        eventually("it is done", handing.done, 10)
+        until_blocking(handing.done, "it is done")
         listens.execute("LISTEN news")
         here.server.sql("NOTIFY news, 'after'")
         (note,) = listens.notifies(timeout=10, stop_after=1)
@@ -576,4 +577,4 @@ def test_each_shard_has_a_listener_of_its_own():
             console("KILL")
         for wire in wires:
             assert fields(wire.next()[1])["C"] == "57P01"
-        eventually("nobody listens any more", lambda: two.sql(LISTENERS) == 0)
+        until_blocking(lambda: two.sql(LISTENERS), "nobody listens any more", equals=0)

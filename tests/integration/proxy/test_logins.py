@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from postgres_servers import HOST, eventually, give, room
+from postgres_servers import HOST, give, room
 from proxy_peers import Flightmode, Front
 
 from flightmode.config import parse
@@ -30,6 +30,7 @@ from tests.integration.proxy.frames import (
     startup,
 )
 from tests.unit.provision.test_plan import TEXT
+from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -113,7 +114,7 @@ class Asking:
         assert process.stdin is not None
         process.stdin.write(json.dumps({"config": self.proxy.config()}).encode() + b"\n")
         process.stdin.flush()
-        eventually("it has read them", lambda: "reloaded" in self.proxy.log_tail())
+        until_blocking(lambda: "reloaded" in self.proxy.log_tail(), "it has read them")
 
 
 @contextmanager
@@ -173,7 +174,7 @@ def test_names_that_nobody_has_keep_no_user_out_while_the_primary_hangs():
             client.send(frame(b"p", b"nonsense"))
             assert client.is_closed()
         doubted_s = time.monotonic()
-        eventually("the answer is too old", lambda: time.monotonic() > doubted_s + 1.1)
+        until_blocking(lambda: time.monotonic() > doubted_s + 1.1, "the answer is too old")
         here.ams.hangs.set()
         strangers = [stack.enter_context(here.comes(f"x{number}")) for number in range(3)]
         assert here.ams.is_asked.wait(10)

@@ -21,7 +21,8 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import APP, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.proxy.takeover import path_of, peer_of
-from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers, until
+from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.integration,

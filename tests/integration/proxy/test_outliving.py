@@ -14,13 +14,13 @@ from flightmode.proxy.new_cluster import AFTER_S
 from flightmode.store import codec, keys
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Put, Store
-from tests.integration.etcd_cluster import ETCD, EtcdCluster, eventually
+from tests.integration.etcd_cluster import ETCD, EtcdCluster
 from tests.unit.proxy.test_cluster_watch import CLUSTER, Listener
 from tests.unit.views import POLICY, STATE, member
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.timeout(60),
     pytest.mark.skipif(not ETCD, reason="no etcd"),
 ]
 
@@ -51,7 +51,7 @@ async def test_a_proxy_hears_of_the_cluster_that_took_the_place_of_its_own() -> 
         for name, term in (("fra", 7), ("ams", 1)):
             store = connect()
             leading = asyncio.create_task(leads(store, name, term))
-            await eventually(f"the proxy goes to {name}", partial(is_told_of, name))
+            await until(partial(is_told_of, name), f"the proxy goes to {name}")
             leading.cancel()
             with suppress(asyncio.CancelledError):
                 await leading

@@ -10,10 +10,11 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import eventually, give
+from postgres_servers import give
 from psycopg import errors
 
 from tests.integration.proxy.stage import Stage, staged
+from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -66,9 +67,9 @@ def test_all_clients_of_a_database_share_the_pool_of_its_own_user():
             assert console.one("SHOW USERS", name="ada")["current_client_connections"] == 1
             bob.close()
             left = {"name": "bob", "current_client_connections": 0}
-            eventually(
-                "bob has left",
+            until_blocking(
                 lambda: any(left.items() <= r.items() for r in console("SHOW USERS")),
+                "bob has left",
             )
         # Who may come in is still each client's own affair, and the list's password is another.
         with pytest.raises(psycopg.OperationalError, match=r"authentication failed for user .bob."):
@@ -106,10 +107,10 @@ def test_a_new_secret_of_a_database_is_used_after_a_reload():
                 return False
             return True
 
-        eventually("the new one is used", comes_in)
+        until_blocking(comes_in, "the new one is used")
         secret[0].chmod(0o644)
         stage.tell({"config": stage.proxy.config()})
-        eventually("it is refused", lambda: "can be read by others" in stage.proxy.log_tail())
+        until_blocking(lambda: "can be read by others" in stage.proxy.log_tail(), "it is refused")
         stage.connect().close()
 
 
@@ -125,7 +126,7 @@ def test_who_replicates_does_so_as_the_databases_own_user():
 def test_servers_of_a_databases_own_user_are_there_before_any_client():
     database = {"user": "postgres", "min_pool_size": 3}
     with staged(databases={"postgres": database, "*": {}}) as stage:
-        eventually("three are open", lambda: stage.sql(SERVERS.format("postgres")) == 4)
+        until_blocking(lambda: stage.sql(SERVERS.format("postgres")), "three are open", equals=4)
 
 
 def test_a_user_has_no_more_servers_than_it_may_in_all_databases():
@@ -143,13 +144,15 @@ def test_a_user_has_no_more_servers_than_it_may_in_all_databases():
         third = threading.Thread(target=ask)
         third.start()
         with stage.console() as console:
-            eventually("it waits", lambda: sum(r["cl_waiting"] for r in console("SHOW POOLS")) == 1)
+            until_blocking(
+                lambda: sum(r["cl_waiting"] for r in console("SHOW POOLS")), "it waits", equals=1
+            )
         assert stage.sql(SERVERS.format("app")) == 2
         second.execute("COMMIT")
         third.join(timeout=10)
         assert come == [("template1",)]
         # Who made room for another may not have ended yet.
-        eventually("two are left", lambda: stage.sql(SERVERS.format("app")) == 2)
+        until_blocking(lambda: stage.sql(SERVERS.format("app")), "two are left", equals=2)
 
 
 def test_a_user_has_a_pool_of_its_own_size():
@@ -160,7 +163,9 @@ def test_a_user_has_a_pool_of_its_own_size():
         asks = threading.Thread(target=lambda: clients[1].execute("SELECT 1"))
         asks.start()
         with stage.console() as console:
-            eventually("it waits", lambda: console.one("SHOW POOLS", user="app")["cl_waiting"] == 1)
+            until_blocking(
+                lambda: console.one("SHOW POOLS", user="app")["cl_waiting"], "it waits", equals=1
+            )
             assert console.one("SHOW USERS", name="app")["pool_size"] == "1"
         clients[0].execute("COMMIT")
         asks.join(timeout=10)
@@ -204,7 +209,7 @@ def test_the_console_lists_who_is_at_it():
         assert (row["user"], row["database"], row["state"]) == ("anybody", "flightmode", "active")
         with stage.console(application_name="you") as other:
             assert other.one("SHOW CLIENTS", application_name="you")["id"] != row["id"]
-        eventually("the other has left", lambda: len(console("SHOW CLIENTS")) == 1)
+        until_blocking(lambda: len(console("SHOW CLIENTS")), "the other has left", equals=1)
 
 
 def test_a_user_has_limits_of_time_of_its_own_and_the_log_tells_whom_they_end():
@@ -214,11 +219,11 @@ def test_a_user_has_limits_of_time_of_its_own_and_the_log_tells_whom_they_end():
         with stage.connect() as other, stage.connect(user="app") as client:
             other.execute("BEGIN")
             with pytest.raises(errors.QueryCanceled):
-                client.execute("SELECT pg_sleep(30)")
-            eventually("it is told", lambda: "longer than query_s" in stage.proxy.log_tail())
+                client.execute("SELECT pg_sleep(600)")
+            until_blocking(lambda: "longer than query_s" in stage.proxy.log_tail(), "it is told")
             client.execute("BEGIN")
             ended = "idle in a transaction for idle_in_transaction_s"
-            eventually("it is ended", lambda: ended in stage.proxy.log_tail())
+            until_blocking(lambda: ended in stage.proxy.log_tail(), "it is ended")
             with pytest.raises(errors.IdleInTransactionSessionTimeout):
                 client.execute("SELECT 1")
             assert other.execute("SELECT 1").fetchone() == (1,)

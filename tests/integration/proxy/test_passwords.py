@@ -10,11 +10,12 @@ from typing import Any, cast
 
 import psycopg
 import pytest
-from postgres_servers import HOST, eventually
+from postgres_servers import HOST
 
 from tests.integration.proxy.stage import Console, Stage, staged
 from tests.integration.proxy.test_limits import asked, asking_stage, startup
 from tests.integration.proxy.test_own_user import SCRAM, private, scram_secret
+from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -47,7 +48,7 @@ def change(stage: Stage, secret: str, *, in_list: bool = True) -> None:
     if in_list:
         write(stage.base, secret)
         stage.tell({"config": stage.proxy.config()})
-        eventually("it is read", lambda: "reloaded, for" in stage.proxy.log_tail())
+        until_blocking(lambda: "reloaded, for" in stage.proxy.log_tail(), "it is read")
 
 
 def refusals(stage: Stage) -> int:
@@ -91,7 +92,7 @@ def test_nobody_is_sent_away_for_an_old_password_while_a_server_is_left():
         asks = threading.Thread(target=lambda: told.extend(waits.execute("SELECT 7").fetchall()))
         asks.start()
         # There are ten in a second.
-        eventually("it was refused for long", lambda: refusals(stage) >= 25)
+        until_blocking(lambda: refusals(stage) >= 25, "it was refused for long")
         busy.execute("COMMIT")
         asks.join(timeout=10)
         assert told == [(7,)]

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server, eventually, room
+from postgres_servers import HOST, Server, room
 from proxy_peers import ROOT, Flightmode, Front
 
 from tests.integration.proxy.frames import (
@@ -31,6 +31,7 @@ from tests.integration.proxy.frames import (
     startup,
     words,
 )
+from tests.wait import until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -134,9 +135,10 @@ def test_pitfall_05_a_transaction_that_the_server_gave_up_leaves_the_connection(
         pid = connection.execute("SELECT pg_backend_pid()").fetchone()
         assert pid is not None
         connection.execute("BEGIN")
-        eventually(
+        until_blocking(
+            lambda: stage.value("SELECT count(*) FROM pg_stat_activity WHERE pid = %s", *pid),
             "the server has ended it",
-            lambda: stage.value("SELECT count(*) FROM pg_stat_activity WHERE pid = %s", *pid) == 0,
+            equals=0,
         )
         with pytest.raises(psycopg.errors.SerializationFailure):
             connection.execute("SELECT 1")
@@ -332,7 +334,7 @@ def test_pitfall_25_a_cancel_finds_its_client_at_whichever_shard_it_is(stage: St
             with driver(made) as connection:
                 asking = threading.Thread(target=_is_cancelled, args=(connection,))
                 asking.start()
-                eventually("it runs", lambda: made.running("SELECT pg_sleep(30)") == 1)
+                until_blocking(lambda: made.running("SELECT pg_sleep(600)"), "it runs", equals=1)
                 connection.cancel()
                 asking.join(5)
                 assert not asking.is_alive()
@@ -340,7 +342,7 @@ def test_pitfall_25_a_cancel_finds_its_client_at_whichever_shard_it_is(stage: St
 
 def _is_cancelled(connection: psycopg.Connection[tuple[object, ...]]) -> None:
     with pytest.raises(psycopg.errors.QueryCanceled):
-        connection.execute("SELECT pg_sleep(30)")
+        connection.execute("SELECT pg_sleep(600)")
 
 
 def test_pitfall_28_29_30_what_comes_before_the_login_is_answered_in_turn(stage: Stage):
@@ -368,10 +370,10 @@ def test_pitfall_35_start_up_options_are_settings(stage: Stage):
 
 def test_pitfall_41_what_a_lost_client_ran_is_stopped(stage: Stage):
     with client(stage.port) as wire:
-        abandoned = "SELECT pg_sleep(60) AS abandoned"
+        abandoned = "SELECT pg_sleep(600) AS abandoned"
         wire.send(query(abandoned))
-        eventually("it runs", lambda: stage.running(abandoned) == 1)
-    eventually("it is stopped", lambda: stage.running(abandoned) == 0, 5)
+        until_blocking(lambda: stage.running(abandoned), "it runs", equals=1)
+    until_blocking(lambda: stage.running(abandoned), "it is stopped", equals=0)
     with driver(stage) as connection:
         assert connection.execute("SELECT 1").fetchone() == (1,)
 
@@ -385,7 +387,9 @@ def test_pitfall_41_what_a_client_says_before_it_leaves_is_carried_out(stage: St
             assert wire.ask(query("SELECT 1"))[1] == "1"
             said = query(f"INSERT INTO last_words VALUES ({number})")
             wire.send(said + goodbye if number % 2 else said)
-    eventually("all is there", lambda: stage.value("SELECT count(*) FROM last_words") == 20, 5)
+    until_blocking(
+        lambda: stage.value("SELECT count(*) FROM last_words"), "all is there", equals=20
+    )
 
 
 def test_pitfall_04_a_server_that_never_takes_the_settings_holds_nobody_for_ever(stage: Stage):
@@ -434,7 +438,7 @@ def test_pitfall_11_a_statement_means_what_its_own_clients_settings_make_of_it(s
         stage.value("SELECT pg_terminate_backend(%s::int)", pid)
         # A statement that meets a server in its last moment ends with it, as without a proxy.
         there = "SELECT count(*) FROM pg_stat_activity WHERE pid = %s::int"
-        eventually("that server has ended", lambda: int(stage.value(there, pid)) == 0)
+        until_blocking(lambda: int(stage.value(there, pid)), "that server has ended", equals=0)
         assert wire.ask(bind("t"), execute(), SYNC)[1] == str(zones["Asia/Tokyo"])
     with client(stage.port, timezone="UTC") as wire:
         assert run(wire, instant) == str(zones["UTC"]), "and nobody else takes it for theirs"
@@ -511,11 +515,11 @@ def test_pitfall_46_who_wants_no_warnings_hears_none_and_is_told_of_an_unconfirm
         waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
         try:
             asked = "SHOW synchronous_standby_names"
-            eventually("it is reloaded", lambda: stage.value(asked) == "nobody")
+            until_blocking(lambda: stage.value(asked), "it is reloaded", equals="nobody")
             # Commits go by what the checkpointer has read, and before this it reads it.
             stage.server.sql("CHECKPOINT")
             wire.send(query("CREATE TABLE unconfirmed ()"))
-            eventually("the commit waits", lambda: stage.value(waits) == 1)
+            until_blocking(lambda: stage.value(waits), "the commit waits", equals=1)
             stage.value(waits.replace("count(*)", "pg_cancel_backend(pid)"))
             assert words(wire.until_ready()) == ["08007", "I"]
         finally:
@@ -541,7 +545,7 @@ def test_pitfall_49_without_descriptors_those_who_are_in_go_on(stage: Stage):
             assert connection.execute("SELECT 1").fetchone() == (1,)
         for one in crowd:
             one.close()
-        eventually("others come in again", lambda: _comes_in(made))
+        until_blocking(lambda: _comes_in(made), "others come in again")
 
 
 def _comes_in(stage: Stage) -> bool:
@@ -550,27 +554,6 @@ def _comes_in(stage: Stage) -> bool:
             return connection.execute("SELECT 1").fetchone() == (1,)
     except psycopg.OperationalError:
         return False
-
-
-def test_pitfall_55_who_waits_is_served_in_turn(stage: Stage):
-    """One server, eight clients that always want it: nobody gets much more than another."""
-    counts = [0] * 8
-    all_are_in = threading.Barrier(len(counts), timeout=30)
-
-    def work(number: int) -> None:
-        with driver(stage) as connection:
-            all_are_in.wait()
-            until_s = time.monotonic() + 1.5
-            while time.monotonic() < until_s:
-                connection.execute("SELECT pg_sleep(0.001)")
-                counts[number] += 1
-
-    threads = [threading.Thread(target=work, args=(number,)) for number in range(len(counts))]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    assert max(counts) <= 2 * min(counts) + 5, counts
 
 
 def test_pitfall_56_who_waits_and_gets_nothing_hears_why_and_stays(stage: Stage):

@@ -8,10 +8,10 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import eventually
 from psycopg import errors
 
 from tests.integration.proxy.stage import Stage, staged
+from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -57,9 +57,9 @@ def test_a_server_that_lets_nobody_in_yet_is_waited_for(stage: Stage):
     with stage.console() as console, ThreadPoolExecutor(1) as beside:
         console("RECONNECT")
         entering = beside.submit(stage.connect, user="early")
-        eventually(
-            "the server has refused it",
+        until_blocking(
             lambda: "no pg_hba.conf entry" in stage.server.log.read_text(),
+            "the server has refused it",
         )
         assert not entering.done()
         hba.write_text(opened)
@@ -99,14 +99,14 @@ def test_a_query_that_somebody_has_ended_is_ended_once(stage: Stage, begins: boo
 
         thread = threading.Thread(target=runs)
         thread.start()
-        eventually("it runs", lambda: running(stage, mark) == 1)
+        until_blocking(lambda: running(stage, mark), "it runs", equals=1)
         ends = f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE '%{mark}'"
         stage.server.sql(f"{ends} AND pid <> pg_backend_pid()")
         thread.join(AT_ONCE_S)
         assert [type(error) for error in raised] == [errors.AdminShutdown]
         assert client.closed
     # A backend says farewell before it cleans up.  A second run of the query would never end.
-    eventually("it runs no more", lambda: running(stage, mark) == 0)
+    until_blocking(lambda: running(stage, mark), "it runs no more", equals=0)
 
 
 def test_who_idles_in_a_transaction_for_too_long_is_not_told_of_a_failover(stage: Stage):
@@ -128,7 +128,7 @@ def test_a_server_that_is_restarted_is_a_lost_server_as_before(stage: Stage):
         rows: list[Any] = []
         thread = threading.Thread(target=lambda: rows.extend(reader.execute(slow.encode())))
         thread.start()
-        eventually("it runs", lambda: running(stage, "restarted") == 1)
+        until_blocking(lambda: running(stage, "restarted"), "it runs", equals=1)
         stage.server.stop()
         stage.server.start()
         thread.join(30)

@@ -7,9 +7,9 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import eventually
 
 from tests.integration.proxy.stage import Console, Stage, staged
+from tests.wait import until_blocking
 
 
 @contextmanager
@@ -17,8 +17,8 @@ def without_primary(*, hold_for_s: float = 30.0) -> Iterator[tuple[Stage, Consol
     with staged(settings="wal_level = logical\n", times={"hold_for_s": hold_for_s}) as stage:
         stage.proxy.no_primary()
         with stage.console() as console:
-            eventually(
-                "it knows", lambda: console.one("SHOW TOPOLOGY", node="ams")["role"] != "primary"
+            until_blocking(
+                lambda: console.one("SHOW TOPOLOGY", node="ams")["role"] != "primary", "it knows"
             )
             yield stage, console
 
@@ -27,7 +27,7 @@ def comes(
     beside: ThreadPoolExecutor, stage: Stage, console: Console
 ) -> Future[psycopg.Connection[Any]]:
     coming = beside.submit(stage.connect, replication="database")
-    eventually("it is listed", lambda: len(console("SHOW CLIENTS")) == 2)
+    until_blocking(lambda: len(console("SHOW CLIENTS")), "it is listed", equals=2)
     return coming
 
 

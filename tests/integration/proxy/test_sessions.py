@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server, eventually, room
+from postgres_servers import HOST, Server, room
 from proxy_peers import ROOT, Flightmode, Front
 
 from tests.integration.proxy.frames import (
@@ -26,6 +26,7 @@ from tests.integration.proxy.frames import (
     words,
 )
 from tests.integration.proxy.test_hostile import LONG_HOLD, before, raw
+from tests.wait import until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -151,7 +152,7 @@ def test_pitfall_23_who_cancels_hears_of_its_end_when_the_server_has_struck(mode
             tag, _body = wire.next()
             if tag == "Q":
                 asked.set()
-                eventually("its cancel arrived", lambda: server.cancels == 1)
+                until_blocking(lambda: server.cancels, "its cancel arrived", equals=1)
                 wire.send(frame(b"C", b"SELECT 0\0"), READY_IDLE)
 
     databases = {"*": {"pool_mode": mode, "pool_size": 1}}
@@ -246,6 +247,6 @@ def test_the_queue_of_a_full_pool_takes_nothing_from_the_patience_with_an_outage
         one.send(query(read))
         time.sleep(2.5)
         other.ask(query("COMMIT"))
-        eventually("it runs", lambda: direct.execute(runs.encode()).fetchone() == (1,))
+        until_blocking(lambda: direct.execute(runs.encode()).fetchone() == (1,), "it runs")
         made.primary("ams")
         assert words(one.until_ready()) == ["T", "3000000", "SELECT 1", "I"]

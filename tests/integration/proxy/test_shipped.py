@@ -21,7 +21,8 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import APP, DATABASES, NODES
 from flightmode.demo.lab.commands import run_beside
 from flightmode.demo.lab.namespaces import NamespaceLab
-from tests.integration.live_cluster import BIN, TIMING, Live, Ran, needs_servers, until
+from tests.integration.live_cluster import BIN, TIMING, Live, Ran, needs_servers
+from tests.wait import until
 
 MISSING = NamespaceLab.missing()
 

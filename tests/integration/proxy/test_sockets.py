@@ -16,12 +16,12 @@ from ports import free_port
 
 from flightmode.config import parse
 from flightmode.provision.bundle import bundle_of
+from tests.wait import WAIT_S, until_blocking
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(90)]
+pytestmark = [pytest.mark.integration]
 
 SSL_REQUEST = bytes.fromhex("0000000804d2162f")
 """Answered by one byte, also when nobody is primary."""
-WITHIN_S = 30.0
 
 
 @pytest.fixture
@@ -60,7 +60,7 @@ def proxy(toml: Path, passed: socket.socket) -> Iterator[subprocess.Popen[bytes]
 
 def knock(port: int) -> socket.socket:
     """A connection that has asked its first question.  Raises ConnectionRefusedError."""
-    link = socket.create_connection(("127.0.0.1", port), timeout=WITHIN_S)
+    link = socket.create_connection(("127.0.0.1", port), timeout=WAIT_S)
     link.sendall(SSL_REQUEST)
     return link
 
@@ -73,14 +73,14 @@ def test_who_comes_while_the_proxy_restarts_waits_and_is_served(toml: Path) -> N
             assert before.recv(1) in (b"N", b"S")
             before.close()
             first.send_signal(signal.SIGTERM)
-            assert first.wait(timeout=WITHIN_S) == 0
+            assert first.wait(timeout=WAIT_S) == 0
         began_s = time.monotonic()
         with knock(port) as between:
             between.settimeout(0.2)
             with pytest.raises(TimeoutError):
                 between.recv(1)
             with proxy(toml, held) as second:
-                between.settimeout(WITHIN_S)
+                between.settimeout(WAIT_S)
                 assert between.recv(1) in (b"N", b"S")
                 assert second.poll() is None
         print(f"it waited {time.monotonic() - began_s:.1f} s for the next proxy")
@@ -97,17 +97,12 @@ def test_sockets_that_were_meant_for_another_process_are_left_alone(toml: Path) 
         environment = {**os.environ, "LISTEN_PID": "1", "LISTEN_FDS": "1"}
         process = subprocess.Popen(words, env=environment, pass_fds=[other.fileno()])
         try:
-            until_s = time.monotonic() + WITHIN_S
-            while True:
+
+            def knocks() -> socket.socket:
                 assert process.poll() is None
-                assert time.monotonic() < until_s
-                try:
-                    link = knock(port)
-                except ConnectionRefusedError:
-                    time.sleep(0.05)
-                    continue
-                break
-            with link:
+                return knock(port)
+
+            with until_blocking(knocks, "it listens", not_yet=ConnectionRefusedError) as link:
                 assert link.recv(1) in (b"N", b"S")
         finally:
             process.kill()

@@ -11,9 +11,11 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server, eventually, room
+from postgres_servers import HOST, Server, room
 from proxy_peers import Flightmode, Front
 from psycopg import errors
+
+from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -76,7 +78,7 @@ def pair(made: Pair) -> Pair:
     made.proxy.term += 1
     made.news("ams", fra=0.0)
     with made.connect("target=standby") as client:
-        eventually("the standby serves", lambda: is_at_standby(client))
+        until_blocking(lambda: is_at_standby(client), "the standby serves")
     return made
 
 
@@ -97,7 +99,7 @@ def has_lock(server: Server, granted: bool) -> bool:
 
 def read_until_refused(client: psycopg.Connection[tuple[Any, ...]]) -> None:
     """Until the news are there it is still answered."""
-    eventually("it is at the primary, which nobody is", lambda: not is_at_standby(client))
+    until_blocking(lambda: not is_at_standby(client), "it is at the primary, which nobody is")
 
 
 def test_who_asks_for_a_standby_reads_there_and_everybody_else_at_the_primary(pair: Pair):
@@ -115,16 +117,16 @@ def test_data_older_than_asked_for_are_read_at_the_primary(pair: Pair):
         pair.connect("target=standby", "max_lag_s=60") as patient,
     ):
         pair.news("ams", fra=30.0)
-        eventually("ten seconds is the bound", lambda: not is_at_standby(usual))
+        until_blocking(lambda: not is_at_standby(usual), "ten seconds is the bound")
         assert is_at_standby(patient)
         pair.news("ams", fra=1.0)
-        eventually("it is back at the standby", lambda: is_at_standby(usual))
+        until_blocking(lambda: is_at_standby(usual), "it is back at the standby")
 
 
 def test_without_a_standby_the_primary_serves(pair: Pair):
     with pair.connect("target=standby") as reader:
         pair.news("ams")
-        eventually("there is none", lambda: not is_at_standby(reader))
+        until_blocking(lambda: not is_at_standby(reader), "there is none")
 
 
 def test_a_standby_that_only_this_machine_does_not_reach_is_done_without(pair: Pair):
@@ -138,7 +140,7 @@ def test_a_standby_that_only_this_machine_does_not_reach_is_done_without(pair: P
                 assert not is_at_standby(another)
         finally:
             pair.fra.start()
-        eventually("it is back at the standby", lambda: is_at_standby(reader))
+        until_blocking(lambda: is_at_standby(reader), "it is back at the standby")
 
 
 def test_what_a_standby_that_leaves_has_not_answered_is_answered_by_the_primary(pair: Pair):
@@ -152,11 +154,11 @@ def test_what_a_standby_that_leaves_has_not_answered_is_answered_by_the_primary(
             other.execute("LOCK TABLE told IN ACCESS EXCLUSIVE MODE")
             # Nothing else writes out the record of a lock, where nobody commits.
             pair.ams.sql("SELECT pg_switch_wal()")
-            eventually("the standby has the lock too", lambda: has_lock(pair.fra, granted=True))
+            until_blocking(lambda: has_lock(pair.fra, granted=True), "the standby has the lock too")
             answer = aside.submit(reader.execute, read)
-            eventually("it waits at the standby", lambda: has_lock(pair.fra, granted=False))
+            until_blocking(lambda: has_lock(pair.fra, granted=False), "it waits at the standby")
             pair.news("ams")
-            eventually("it waits at the primary", lambda: has_lock(pair.ams, granted=False))
+            until_blocking(lambda: has_lock(pair.ams, granted=False), "it waits at the primary")
         assert answer.result(timeout=10).fetchone() == (False, True)
 
 
@@ -173,4 +175,4 @@ def test_old_data_are_given_without_a_primary_to_who_takes_them_and_are_named(pa
         assert is_at_standby(takes)
         assert said == ["there is no primary: the data are 42.0 s old"]
         pair.news("ams", fra=0.0)
-        eventually("it is served as before", lambda: is_at_standby(other))
+        until_blocking(lambda: is_at_standby(other), "it is served as before")

@@ -7,11 +7,12 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server, eventually
+from postgres_servers import HOST, Server
 from psycopg.pq import ConnStatus, PGconn
 
 from tests.integration.proxy.frames import SYNC, bind, client, describe, execute, parse, query
 from tests.integration.proxy.stage import Stage, staged
+from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -103,9 +104,10 @@ def test_who_wants_a_primary_is_told_of_one_whatever_server_logged_in_last():
         reads = "-c flightmode.target=standby"
         # While no session at the standby is open yet, the primary serves readers too.
         port = stage.proxy.port
-        eventually(
+        until_blocking(
+            lambda: parameter(port, "in_hot_standby", options=reads),
             "a reader is told of the standby",
-            lambda: parameter(port, "in_hot_standby", options=reads) == "on",
+            equals="on",
         )
         stage.connect(target_session_attrs="read-write").close()
 
@@ -250,7 +252,7 @@ def test_who_prepares_after_a_migration_has_a_plan_from_after_it(stage: Stage, i
         pid = migration.info.backend_pid
         migration.close()
         there = f"SELECT count(*) FROM pg_stat_activity WHERE pid = {pid}"
-        eventually("its session has ended", lambda: stage.sql(there) == 0)
+        until_blocking(lambda: stage.sql(there), "its session has ended", equals=0)
         # The program of after the migration connects after it, as a deployment has it.
         new = stack.enter_context(client(stage.proxy.port))
         assert new.ask(query("BEGIN")) == ["BEGIN", "T"]
@@ -266,4 +268,4 @@ def test_a_function_that_keeps_something_keeps_its_server(stage: Stage):
         assert console.one("SHOW SERVERS", user="postgres")["state"] == "active"
         slots = "SELECT count(*) FROM pg_replication_slots"
         assert one.execute(slots).fetchone() == (1,)
-    eventually("it goes with its client", lambda: stage.sql(slots) == 0)
+    until_blocking(lambda: stage.sql(slots), "it goes with its client", equals=0)

@@ -16,7 +16,7 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server, eventually, room
+from postgres_servers import HOST, Server, room
 from proxy_peers import Flightmode, Front
 
 from flightmode import _native
@@ -24,10 +24,10 @@ from flightmode.errors import TakeOverFailed
 from flightmode.proxy.takeover import Giver, Heir, listen, path_of
 from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.stage import certificate
+from tests.wait import until_blocking
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.timeout(40),
     needs_servers,
 ]
 
@@ -123,13 +123,13 @@ def test_who_stays_at_the_oldest_goes_over_through_the_one_between():
         stays, goes = here.connect(), here.connect()
         stays.execute("BEGIN")
         first = hand_over(here, oldest)
-        eventually("one went over", lambda: clients_of(first.new) == 1, 10)
+        until_blocking(lambda: clients_of(first.new), "one went over", equals=1)
         second = hand_over(here, first.new, first)
-        eventually("it went on", lambda: clients_of(second.new) == 1, 10)
+        until_blocking(lambda: clients_of(second.new), "it went on", equals=1)
         assert len(second.heir.sockets) == len(first.heir.sockets)
         assert not second.done()
         stays.execute("COMMIT")
-        eventually("both are done", lambda: first.done() and second.done(), 10)
+        until_blocking(lambda: first.done() and second.done(), "both are done")
         assert (clients_of(oldest), clients_of(first.new), clients_of(second.new)) == (0, 0, 2)
         assert [each.execute("SELECT 1").fetchone() for each in (stays, goes)] == [(1,), (1,)]
 
@@ -154,7 +154,7 @@ def test_clients_go_over_with_all_that_they_have(shards: int):
             for _ in range(3):
                 client.execute("SELECT %s::int + 1", (number,), prepare=True)
         handing = hand_over(here, old)
-        eventually("it is done", handing.done, 10)
+        until_blocking(handing.done, "it is done")
         assert (clients_of(old), clients_of(handing.new)) == (0, 30)
         old.stop()
         for number, client in enumerate(idle):
@@ -173,12 +173,12 @@ def test_who_is_in_a_transaction_ends_it_where_it_began_and_follows():
         busy.execute("BEGIN")
         busy.execute("INSERT INTO kept VALUES (1)")
         handing = hand_over(here, old)
-        eventually("the other went", lambda: handing.giver.given == 1)
+        until_blocking(lambda: handing.giver.given, "the other went", equals=1)
         assert waits.execute("SELECT count(*) FROM kept").fetchone() == (0,)
         assert not handing.done()
         busy.execute("INSERT INTO kept VALUES (2)")
         busy.execute("COMMIT")
-        eventually("it is done", handing.done, 10)
+        until_blocking(handing.done, "it is done")
         assert busy.execute("SELECT count(*) FROM kept").fetchone() == (2,)
         assert clients_of(handing.new) == 2
 
@@ -189,12 +189,12 @@ def test_a_statement_can_be_cancelled_on_both_sides_of_it():
         stays, goes = here.connect(), here.connect()
         stays.execute("BEGIN")
         handing = hand_over(here, old)
-        eventually("one went", lambda: handing.giver.given == 1)
+        until_blocking(lambda: handing.giver.given, "one went", equals=1)
         for client in (goes, stays):
             asleep = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 
             def strike(client: psycopg.Connection[Any] = client, asleep: str = asleep) -> None:
-                eventually("it sleeps", lambda: count(here, asleep) == 1)
+                until_blocking(lambda: count(here, asleep), "it sleeps", equals=1)
                 client.cancel_safe(timeout=10)
                 for each in json.loads(handing.new.events(1)):
                     if each["event"] == "cancel_unknown":
@@ -203,10 +203,10 @@ def test_a_statement_can_be_cancelled_on_both_sides_of_it():
             striker = threading.Thread(target=strike)
             striker.start()
             with pytest.raises(psycopg.errors.QueryCanceled):
-                client.execute("SELECT pg_sleep(30)")
+                client.execute("SELECT pg_sleep(600)")
             striker.join()
         stays.execute("ROLLBACK")
-        eventually("it is done", handing.done, 10)
+        until_blocking(handing.done, "it is done")
 
 
 def count(here: Hall, sql: str) -> int:
@@ -222,16 +222,16 @@ def test_a_client_of_tls_keeps_its_connection_through_the_process_that_has_it():
         client = here.connect(sslmode="require")
         client.execute("SELECT 1")
         handing = hand_over(here, old)
-        eventually("it went", lambda: clients_of(handing.new) == 1)
+        until_blocking(lambda: clients_of(handing.new), "it went", equals=1)
         assert clients_of(old) == 0
         for _ in range(3):
             row = client.execute("SELECT repeat('x', 300000)").fetchone()
             assert row is not None
             assert len(row[0]) == 300_000
         assert not handing.done(), "its bytes go through the old one"
-        eventually("it needs no server any more", lambda: servers_of(old) == 0)
+        until_blocking(lambda: servers_of(old), "it needs no server any more", equals=0)
         client.close()
-        eventually("it is done", handing.done, 10)
+        until_blocking(handing.done, "it is done")
 
 
 def test_a_stop_of_both_lets_a_client_of_tls_end_its_transaction():
@@ -240,7 +240,7 @@ def test_a_stop_of_both_lets_a_client_of_tls_end_its_transaction():
         old = here.proxy()
         client = here.connect(sslmode="require")
         handing = hand_over(here, old)
-        eventually("it went", lambda: clients_of(handing.new) == 1)
+        until_blocking(lambda: clients_of(handing.new), "it went", equals=1)
         client.execute("BEGIN")
         handing.giver.link.shutdown(socket.SHUT_RDWR)
         handing.threads[0].join(10)
@@ -266,7 +266,7 @@ def test_who_has_something_at_its_server_stays_until_it_leaves():
         assert pinned.execute("SELECT n FROM mine").fetchone() == (1,)
         assert not handing.done()
         pinned.execute("DISCARD ALL")
-        eventually("it is done", handing.done, 10)
+        until_blocking(handing.done, "it is done")
         assert pinned.execute("SELECT 1").fetchone() == (1,)
 
 
@@ -298,7 +298,7 @@ def test_a_heir_that_dies_leaves_every_client_where_it_was():
         for client in idle:
             assert client.execute("SELECT 1").fetchone() == (1,)
         assert here.connect().execute("SELECT 1").fetchone() == (1,), "it listens again"
-        eventually("it has them", lambda: clients_of(old) == 11)
+        until_blocking(lambda: clients_of(old), "it has them", equals=11)
 
 
 def test_a_client_that_the_heir_cannot_read_stays():
@@ -321,7 +321,7 @@ def test_a_client_that_the_heir_cannot_read_stays():
         taking = threading.Thread(target=heir.adopt_all, args=(new, of_the_future))
         taking.start()
         assert client.execute("SELECT 1").fetchone() == (1,)
-        eventually("it is back", lambda: clients_of(old) == 1)
+        until_blocking(lambda: clients_of(old), "it is back", equals=1)
         assert (giver.given, clients_of(new)) == (0, 0)
         client.close()
         thread.join(10)
@@ -339,7 +339,7 @@ def test_nobody_takes_over_while_a_database_is_paused():
         assert not Giver(to_heir, old).offer()
         assert to_old.recv(16) == b"P"
         old.command('{"command": "resume", "database": "postgres"}')
-        eventually("it is done", hand_over(here, old).done, 10)
+        until_blocking(hand_over(here, old).done, "it is done")
         assert client.execute("SELECT 1").fetchone() == (1,)
 
 

@@ -9,10 +9,11 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server, eventually, room
+from postgres_servers import HOST, Server, room
 from proxy_peers import ROOT, Flightmode, Front
 
 from tests.integration.postgres_server import FLAVOURS, installed
+from tests.wait import until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -150,9 +151,9 @@ def test_logical_replication_runs_through_it(stage: Stage):
         stack.callback(stage.server.sql, "DROP PUBLICATION all_of_it")
         conninfo = f"host={HOST} port={stage.proxy.port} user=postgres dbname=postgres"
         target.sql(f"CREATE SUBSCRIPTION s CONNECTION '{conninfo}' PUBLICATION all_of_it")
-        eventually("the copy is complete", lambda: rows(target) == 5000)
+        until_blocking(lambda: rows(target), "the copy is complete", equals=5000)
         stage.server.sql("INSERT INTO told VALUES (0, 'later')")
-        eventually("the change arrives", lambda: rows(target) == 5001)
+        until_blocking(lambda: rows(target), "the change arrives", equals=5001)
         target.sql("DROP SUBSCRIPTION s")
 
 
@@ -168,8 +169,8 @@ def test_a_query_is_cancelled_and_nobody_elses(stage: Stage):
     with psycopg.connect(conninfo) as one, psycopg.connect(conninfo) as other:
         other.execute("SELECT 1")
         one.execute("BEGIN")
-        one.pgconn.send_query(b"SELECT pg_sleep(60)")
-        eventually("it runs", lambda: sleepers(stage.server) == 1)
+        one.pgconn.send_query(b"SELECT pg_sleep(600)")
+        until_blocking(lambda: sleepers(stage.server), "it runs", equals=1)
         one.cancel_safe(timeout=10)
         result = one.pgconn.get_result()
         assert result is not None

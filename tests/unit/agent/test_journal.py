@@ -2,7 +2,6 @@
 
 import os
 import time
-from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,13 +12,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History, Switch
 from flightmode.store import codec
 from tests.unit.views import view
-
-
-def until(holds: Callable[[], bool], what: str) -> None:
-    deadline_s = time.monotonic() + 10
-    while not holds():
-        assert time.monotonic() < deadline_s, f"waited for {what}"
-        time.sleep(0.005)
+from tests.wait import until_blocking
 
 
 def write(journal: FileJournal, rule: str) -> None:
@@ -32,10 +25,12 @@ def test_a_directory_that_cannot_be_made_is_tried_again_for_each_record(tmp_path
     in_the_way.write_text("a file")
     journal = FileJournal(in_the_way / "of-ams")
     write(journal, "one")
-    until(lambda: journal.dropped == 1, "the first record to be given up")
+    until_blocking(lambda: journal.dropped == 1, "the first record to be given up")
     in_the_way.unlink()
     write(journal, "two")
-    until(lambda: journal.path.exists() and b"two" in journal.path.read_bytes(), "the second")
+    until_blocking(
+        lambda: journal.path.exists() and b"two" in journal.path.read_bytes(), "the second"
+    )
     assert journal.dropped == 1
     assert [each.decision.rule for each in journal.recent] == ["one", "two"]
     journal.close()
@@ -53,7 +48,9 @@ def test_a_disk_that_stands_still_holds_up_neither_decisions_nor_the_end(tmp_pat
     assert time.monotonic() - began_s < 30
     reading = os.open(journal.path, os.O_RDONLY | os.O_NONBLOCK)
     journal.path.unlink()
-    until(lambda: journal.path.is_file() and journal.path.stat().st_size > 0, "it to go on")
+    until_blocking(
+        lambda: journal.path.is_file() and journal.path.stat().st_size > 0, "it to go on"
+    )
     os.close(reading)
 
 
@@ -62,10 +59,10 @@ def test_only_its_owner_reads_it_also_what_an_older_version_has_left(tmp_path: P
     for name in ("journal.jsonl", "journal.jsonl.1"):
         (tmp_path / name).touch(mode=0o644)
     write(journal, "one")
-    until(lambda: journal.path.stat().st_size > 0, "the record")
+    until_blocking(lambda: journal.path.stat().st_size > 0, "the record")
     journal.path.rename(tmp_path / "journal.jsonl.2")
     write(journal, "two")
-    until(journal.path.exists, "a new file")
+    until_blocking(journal.path.exists, "a new file")
     journal.close()
     assert {each.stat().st_mode & 0o777 for each in tmp_path.iterdir()} == {0o600}
 
@@ -75,7 +72,9 @@ def write_all(journal: FileJournal, wrote: list[Record]) -> None:
     for record in wrote:
         journal.write(record.view, record.decision, ())
     last = f'"rule":"{wrote[-1].decision.rule}"'.encode()
-    until(lambda: journal.path.exists() and last in journal.path.read_bytes(), "the last record")
+    until_blocking(
+        lambda: journal.path.exists() and last in journal.path.read_bytes(), "the last record"
+    )
     journal.close()
 
 

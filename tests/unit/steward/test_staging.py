@@ -1,6 +1,5 @@
 """A copy for staging lives as long as a person wanted, whatever becomes of its machine."""
 
-import asyncio
 import os
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -17,6 +16,7 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.views import STATE
+from tests.wait import until
 
 DAY = 86400.0
 OPEN = Staged(until_wall_s=3 * DAY, made_wall_s=0.0, port=5433, took_s=9.0, open=True)
@@ -121,9 +121,7 @@ async def test_it_counts_as_a_rehearsal_once_and_a_wish_for_one_stays(scene: Sce
     duty = Duty("staging", Where.EVERYWHERE, 1.0, scene.keeper.work)
     steward = Steward("ams", "main", store, [duty], Clocks(lambda: 0.0, lambda: 1.0))
     await steward.look()
-    async with asyncio.timeout(30):
-        while scene.book.read() == OPEN:  # noqa: ASYNC110 - it is told by a file
-            await asyncio.sleep(0.01)
+    await until(lambda: scene.book.read() != OPEN, "the steward has noted it")
     found = codec.load(RehearsalReport, (await store.read(key)).entries[key].value)
     assert (found.node, found.wall_s, found.took_s, found.wish) == ("ams", 0.0, 9.0, "asked")
     assert scene.book.read() == replace(OPEN, counted=True)
