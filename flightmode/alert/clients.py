@@ -7,6 +7,7 @@ from flightmode.alert.from_status import STOPPED, STOPS_CUSTOMERS
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.texts import duration
 from flightmode.errors import ClientsTurnedAway
+from flightmode.model.plural import counted
 
 LONG_S: Final = 10.0
 """How long a client waits for a server before that is worth a word."""
@@ -46,7 +47,8 @@ def _cause(each: Mapping[str, Any]) -> str:
     if each["waits_s"] >= LONG_S:
         found.append(f"a client has waited for {duration(each['waits_s'])}")
     if each["turned_away"]:
-        found.append(f"{each['turned_away']} clients were turned away within a minute")
+        clients = counted(each["turned_away"], "client was", "clients were")
+        found.append(f"{clients} turned away within a minute")
     why = f": {each['why']}" if each["why"] else ""
     what = " and ".join(found)
     return f"The cluster is healthy, but at the proxy on {each['proxy']} {what}{why}."

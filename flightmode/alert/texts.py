@@ -6,6 +6,7 @@ from datetime import datetime, tzinfo
 from flightmode.alert.book import Alert
 from flightmode.alert.due import Kind, Message
 from flightmode.alert.signal import Level
+from flightmode.model.plural import counted
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +29,7 @@ def text_of(message: Message, cluster: str, zone: tzinfo) -> Text:
     since = clock(alert.raised_wall_s, zone)
     lines = [f"{alert.signal.cause} (since {since})"]
     if alert.count > 1:
-        lines.append(f"This has happened {alert.count} times.")
+        lines.append(f"This has happened {counted(alert.count, 'time')}.")
     lines.append(f"Run: {alert.signal.command}")
     lines.append(f"More: flightmode explain {alert.signal.code}")
     if alarm:

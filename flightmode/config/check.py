@@ -14,6 +14,7 @@ from flightmode.config.problem import Problem
 from flightmode.config.reserved import RESERVED_PARAMETERS
 from flightmode.config.schema import Config
 from flightmode.model.member import OPERATOR, NodeKind
+from flightmode.model.plural import counted
 
 Rule = Callable[[Config], Iterable[Problem]]
 
@@ -30,10 +31,12 @@ def three_voters(config: Config) -> Iterator[Problem]:
     kinds = Counter(node.kind for node in config.nodes.values())
     fits = (kinds[NodeKind.DATABASE], kinds[NodeKind.WITNESS]) in ((2, 1), (3, 0))
     if not fits:
+        databases = counted(kinds[NodeKind.DATABASE], "database node")
+        witnesses = counted(kinds[NodeKind.WITNESS], "witness", "witnesses")
         yield Problem(
             "nodes",
-            f"found {kinds[NodeKind.DATABASE]} database nodes and {kinds[NodeKind.WITNESS]} "
-            "witnesses, must be two database nodes and a witness, or three database nodes",
+            f"found {databases} and {witnesses}, "
+            "must be two database nodes and a witness, or three database nodes",
         )
 
 

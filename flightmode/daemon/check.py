@@ -14,6 +14,7 @@ from flightmode.daemon.fence import find_fence
 from flightmode.errors import ConfigInvalid, FlightmodeError, typed
 from flightmode.model.archive import Trial
 from flightmode.model.member import NodeKind
+from flightmode.model.plural import counted
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki import SECRETS, check_certificate, read_secret
 from flightmode.postgres.conf import dry_run as trial
@@ -48,7 +49,7 @@ def certificates(place: ClusterDir, node: str) -> Iterator[Finding]:
     except FlightmodeError as wrong:
         yield _wrong(wrong)
         return
-    days = f"{standing.days_left:.0f} days"
+    days = counted(standing.days_left, "day")
     if standing.name != node:
         text = f"the certificate in {directory} belongs to {standing.name}, but this node is {node}"
         yield Finding("error", text, "flightmode init --help")
@@ -70,7 +71,7 @@ def passwords(place: ClusterDir, node: str) -> Iterator[Finding]:
             wrong.append(_wrong(failure))
     yield from wrong
     if not wrong:
-        yield Finding("ok", f"all {len(SECRETS)} secrets exist and are private")
+        yield Finding("ok", f"all {counted(len(SECRETS), 'secret')} exist and are private")
 
 
 def programs(place: ClusterDir, node: str) -> Iterator[Finding]:

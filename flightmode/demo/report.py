@@ -7,6 +7,7 @@ from flightmode.demo.dropped_table import ROWS, Brought
 from flightmode.demo.failures import Result
 from flightmode.demo.load.ledger import Row, Verdict
 from flightmode.demo.load.proxied import Seen
+from flightmode.model.plural import counted
 
 _SHOWN = 10
 
@@ -16,7 +17,7 @@ def show(console: Console, results: list[Result], verdict: Verdict, brought: Bro
     console.print(_table(results))
     lost = ROWS - brought.rows
     console.print(
-        f"a dropped table is back after {brought.took_s:.1f} s: {brought.rows} rows, "
+        f"a dropped table is back after {brought.took_s:.1f} s: {counted(brought.rows, 'row')}, "
         f"[bold]{lost} lost[/bold]"
     )
     console.print(
@@ -36,7 +37,7 @@ def show(console: Console, results: list[Result], verdict: Verdict, brought: Bro
         ("ROLLED BACK, BUT PRESENT", verdict.resurrected),
     ):
         if rows:
-            console.print(f"[red]{what}: {len(rows)} rows: {_some(rows)}[/red]")
+            console.print(f"[red]{what}: {counted(len(rows), 'row')}: {_some(rows)}[/red]")
     if verdict.imbalance:
         console.print(f"[red]The accounts are off by {verdict.imbalance}.[/red]")
 
@@ -83,7 +84,8 @@ def _unpromised(results: list[Result]) -> list[str]:
     told = []
     for each in results:
         if each.errors is not None and not each.errors.as_promised:
-            told.append(f"{each.title}: {each.errors.between} errors between transactions")
+            errors = counted(each.errors.between, "error")
+            told.append(f"{each.title}: {errors} between transactions")
             told += [f"  {error}" for error in each.errors.others[:_SHOWN]]
     return told
 

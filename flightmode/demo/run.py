@@ -34,6 +34,7 @@ from flightmode.demo.load.ledger import check
 from flightmode.demo.load.proxied import Application
 from flightmode.demo.report import show
 from flightmode.errors import ProgramMissing, RehearsalFailed
+from flightmode.model.plural import counted
 
 CLIENTS = 16
 HOSTS = (*NODES, APP)
@@ -144,7 +145,8 @@ async def _demo(lab: Lab, console: Console, wanted: Wanted) -> bool:
         picture.say(f"starting three nodes; their files are in {cluster.directory}")
         await cluster.start()
         await cluster.make_database()
-        picture.say(f"{wanted.clients} clients write through the proxy beside them")
+        clients = counted(wanted.clients, "client writes", "clients write")
+        picture.say(f"{clients} through the proxy beside them")
         async with Application(cluster.proxied(), writers=wanted.clients, clock=clock) as workload:
             await workload.prepare()
             workload.start()

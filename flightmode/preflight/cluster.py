@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from flightmode.model.cluster import Mode
+from flightmode.model.plural import counted
 from flightmode.preflight import shortfalls as lacks
 from flightmode.preflight.facts import Facts
 from flightmode.preflight.finding import Finding
@@ -97,11 +98,11 @@ def failover_is_allowed(facts: Facts) -> Iterator[Finding]:
     since_s = facts.wall_s - policy.crash_window_s
     recent = sum(at_s > since_s for at_s in state.crashes_wall_s)
     if recent and recent >= policy.crashes_max:
-        minutes = f"{policy.crash_window_s / 60:.0f} minutes"
+        minutes = counted(policy.crash_window_s / 60, "minute")
         text = (
-            f"PostgreSQL crashed {recent} times within {minutes}: after the next crash it is "
-            "restarted in place, which takes longer than a failover. Each crash is in the log of "
-            "the node that was primary at the time"
+            f"PostgreSQL crashed {counted(recent, 'time')} within {minutes}: after the next crash "
+            "it is restarted in place, which takes longer than a failover. Each crash is in the "
+            "log of the node that was primary at the time"
         )
         yield lacks.CrashesGoRound.found(text)
 

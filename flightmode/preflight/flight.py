@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from flightmode.model.plural import counted
 from flightmode.preflight.machine_load import Readings
 
 DAY_S: Final = 86400.0
@@ -199,8 +200,9 @@ def _lets_all_in(name: str, primary: Readings, other: str, standby: Readings) ->
         text = f"{other} has not reported how many connections its PostgreSQL accepts"
         yield Check("capacity", False, text, _STEWARD)
     elif clients > most:
+        peak = counted(primary.peak_connections, "client")
         text = (
-            f"{name} had {primary.peak_connections} clients at its peak: after a failover {other} "
+            f"{name} had {peak} at its peak: after a failover {other} "
             f"would have {clients} including its own, but accepts only {most} (max_connections)"
         )
         yield Check("capacity", False, text, "flightmode config apply --help")
@@ -320,8 +322,7 @@ def _nothing_waits(facts: FlightFacts) -> Iterator[Check]:
         elif readings.reboot:
             yield Check("updates", False, f"{name} needs a reboot: {readings.reboot}", remedy)
         elif readings.updates:
-            noun = "update" if readings.updates == 1 else "updates"
-            text = f"{name} is missing {readings.updates} security {noun}"
+            text = f"{name} is missing {counted(readings.updates, 'security update')}"
             yield Check("updates", False, text, remedy)
         else:
             continue

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from flightmode.errors import hint_for
 from flightmode.model.member import NO_FENCE, Member, NodeKind
+from flightmode.model.plural import counted
 from flightmode.model.server import Run
 from flightmode.preflight import shortfalls as lacks
 from flightmode.preflight.facts import Facts
@@ -104,7 +105,7 @@ def certificates_last(facts: Facts) -> Iterator[Finding]:
             continue
         days = (member.certificate_ends_wall_s - facts.wall_s) / _DAY_S
         if days <= _CERTIFICATE_DAYS:
-            text = f"the certificates of {member.name} expire in {max(days, 0):.0f} days"
+            text = f"the certificates of {member.name} expire in {counted(max(days, 0), 'day')}"
             yield lacks.CertificateEnds.found(text, member.name)
 
 

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from flightmode.model.member import Member
+from flightmode.model.plural import counted
 from flightmode.model.server import Run
 from flightmode.model.view import JobKind
 from flightmode.preflight import shortfalls as lacks
@@ -122,9 +123,9 @@ def there_is_room_for_the_clients(facts: Facts) -> Iterator[Finding]:
             continue
         if ours.connections + theirs.connections > theirs.connections_max:
             text = (
-                f"{standby.name} accepts {theirs.connections_max} clients and already has "
-                f"{theirs.connections}: the {ours.connections} clients of {primary.name} would not "
-                "all fit (max_connections)"
+                f"{standby.name} accepts {counted(theirs.connections_max, 'client')} and already "
+                f"has {theirs.connections}: the {counted(ours.connections, 'client')} of "
+                f"{primary.name} would not all fit (max_connections)"
             )
             yield lacks.RoomMissing.found(text, standby.name)
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from datetime import date
 from typing import Final
 
+from flightmode.model.plural import counted
 from flightmode.preflight.flight import Check
 
 DAYS: Final = 7
@@ -68,7 +69,7 @@ def told(week: Week, today: str) -> tuple[str, str] | None:
     good = sum(each.flyable for each in days)
     lines = [_line(each) for each in days if not each.flyable]
     text = "\n".join(lines) or "Nothing stood in the way."
-    return f"you could have flown on {good} of {len(days)} days", text
+    return f"you could have flown on {good} of {counted(len(days), 'day')}", text
 
 
 def _line(day: Day) -> str:

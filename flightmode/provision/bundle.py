@@ -7,6 +7,7 @@ from pathlib import Path
 from flightmode.config import Config
 from flightmode.errors import BundleMissing, CertificateInvalid, typed
 from flightmode.model.member import NodeKind
+from flightmode.model.plural import counted
 from flightmode.model.text_file import decoded
 from flightmode.notify.addresses import HEARTBEAT_SECRET, people_secret
 from flightmode.pki import (
@@ -119,7 +120,8 @@ def end_soon(config: Config, toml: Path, names: Iterable[str]) -> list[str]:
         if name in config.nodes:
             _serves(standing, config.nodes[name].host, toml, name)
         if standing.ends_soon:
-            told.append(f"the certificate of {name} expires in {standing.days_left:.0f} days")
+            days = counted(standing.days_left, "day")
+            told.append(f"the certificate of {name} expires in {days}")
     return told
 
 

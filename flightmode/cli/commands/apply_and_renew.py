@@ -10,6 +10,7 @@ from flightmode.cli.commands.provision import show_plan
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out
+from flightmode.model.plural import counted
 from flightmode.operations.checks.flight_guard import nobody_flies
 from flightmode.operations.credentials.certificates import renew_certificates
 from flightmode.operations.credentials.passwords import renew_passwords
@@ -125,5 +126,5 @@ async def _apply(here: ClusterDir, *, wait_s: float, only_plan: bool, json: bool
         restarts = [{"turn": each.turn.value, "node": each.node} for each in done.restarts]
         as_json({"steps": done.steps, "restarts": restarts, "took_s": round(took_s, 1)})
         return
-    how = f"{len(done.restarts)} restarts" if done.restarts else "nothing had to restart"
+    how = counted(len(done.restarts), "restart") if done.restarts else "nothing had to restart"
     out.print(f"all machines have {here.path}; {how}; this took {took_s:.0f} s")

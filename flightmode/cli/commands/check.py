@@ -10,6 +10,7 @@ from flightmode.cli.options import AsJson, ConfigPath, NodeName
 from flightmode.cli.show import as_json, out
 from flightmode.daemon.check import Finding, amounts, look_around
 from flightmode.errors import CheckFailed
+from flightmode.model.plural import counted
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 
 _STYLES = {"ok": "green", "warning": "yellow", "error": "red"}
@@ -31,7 +32,7 @@ def check(
     here = place(config)
     name = node if node is None else here.known(node)
     name = name or here.here()
-    findings = [Finding("ok", f"{config} is valid: {len(here.config.nodes)} nodes")]
+    findings = [Finding("ok", f"{config} is valid: {counted(len(here.config.nodes), 'node')}")]
     findings += amounts(here)
     if name is not None and not file_only:
         findings += look_around(here, name)

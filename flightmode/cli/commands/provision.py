@@ -11,6 +11,7 @@ from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, out
 from flightmode.cli.times import moment_of
 from flightmode.errors import RequestWrong
+from flightmode.model.plural import counted
 from flightmode.operations.backups.backup import check_configured
 from flightmode.operations.backups.parse_time import written
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
@@ -91,4 +92,11 @@ def show_plan(plans: Sequence[Plan], *, json: bool) -> None:
     lines = summary(plans)
     for line in lines:
         out.print(f"  {line}")
-    out.print(f"{len(lines)} things to do" if lines else "nothing to do: everything is up to date")
+    out.print(to_do(len(lines)))
+
+
+def to_do(steps: int) -> str:
+    """The last line of a plan."""
+    if not steps:
+        return "nothing to do: everything is up to date"
+    return f"{counted(steps, 'thing')} to do"

@@ -9,6 +9,7 @@ import typer
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.config import policy_of
 from flightmode.daemon.log import log_as_json
+from flightmode.model.plural import counted
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
 from flightmode.proxy.settings import Places
 
@@ -76,7 +77,8 @@ def check(
     mine = here.config.proxy
     out.print(f"the proxy can start: it will listen on {mine.host}:{mine.port}")
     servers = ", ".join(policy_of(here.config).databases)
-    out.print(f"servers: {servers}; {mine.pool_mode} pooling, {mine.pool_size} servers per pool")
+    size = counted(mine.pool_size, "server")
+    out.print(f"servers: {servers}; {mine.pool_mode} pooling, {size} per pool")
     out.print(f"clients are held for {mine.hold_for_s:g} s while no node accepts writes")
 
 

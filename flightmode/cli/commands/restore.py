@@ -15,6 +15,7 @@ from flightmode.cli.times import moment_of
 from flightmode.daemon.restore import restoring_on, this_machine
 from flightmode.daemon.restore_in_place import go_back
 from flightmode.errors import typed
+from flightmode.model.plural import counted
 from flightmode.operations.backups.backup import check_configured
 from flightmode.operations.backups.restore import Restoring, Taken, Wanted
 from flightmode.operations.backups.restore_in_place import whole_at
@@ -116,7 +117,7 @@ def _go_back(
 
 def _show(taken: Sequence[Taken], scratch: Scratch) -> None:
     for each in taken:
-        out.print(f"{each.table.written} is in {each.table.database}: {each.rows} rows")
+        out.print(f"{each.table.written} is in {each.table.database}: {counted(each.rows, 'row')}")
     if not taken:
         out.print(f"connect to it: {shlex.join(scratch.psql())}")
         out.print("then delete it: flightmode restore --remove")

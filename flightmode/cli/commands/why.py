@@ -9,6 +9,7 @@ import typer
 from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
 from flightmode.cli.show import as_json, decision_view, err, out
 from flightmode.errors import ReplayDiffers
+from flightmode.model.plural import counted
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 from flightmode.operations.why import decided_otherwise, last_decisions
 
@@ -60,6 +61,7 @@ def replay(
             out.print(f"line {line['line']}: {line['then']} -> {line['now']}")
             out.print(f"    then: {'; '.join(line['did_then']) or 'nothing'}")
             out.print(f"    now:  {'; '.join(line['did_now']) or 'nothing'}")
-        out.print(f"{total} decisions, {len(changed)} would be different today")
+        out.print(f"{counted(total, 'decision')}, {len(changed)} would be different today")
     if changed:
-        raise ReplayDiffers(f"{len(changed)} of {total} decisions would be different today")
+        of = counted(total, "decision")
+        raise ReplayDiffers(f"{len(changed)} of {of} would be different today")

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any
 
 from flightmode.errors import FlightmodeError, RequestUnfinished, typed
+from flightmode.model.plural import counted
 from flightmode.operations.clients.requests import by_operator, freshness
 from flightmode.operations.clients.ssh import etcd_through, remotes_of
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -168,7 +169,8 @@ async def _ailing(here: ClusterDir, nodes: Sequence[str]) -> tuple[str, ...]:
     gone = memberless(members, here.config)
     found += [f"{name} is not a member of etcd" for name in nodes if name in gone]
     if len(members) + len(gone) != len(here.config.nodes):
-        found.append(f"etcd has {len(members)} members for {len(here.config.nodes)} nodes")
+        wanted = counted(len(here.config.nodes), "node")
+        found.append(f"etcd has {counted(len(members), 'member')} for {wanted}")
     return tuple(found)
 
 

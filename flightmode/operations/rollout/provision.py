@@ -12,6 +12,7 @@ from typing import Any
 
 from flightmode.errors import BundleMissing
 from flightmode.model.member import NodeKind
+from flightmode.model.plural import counted
 from flightmode.model.progress import Progress
 from flightmode.operations.checks.flight_guard import nobody_flies
 from flightmode.operations.checks.health import lacks, quiet, wait_until_healthy, wait_until_serving
@@ -96,7 +97,7 @@ async def provision(
         )
     settled_s = time.monotonic()
     steps = sum(len(each.steps) for each in plans)
-    report(f"{steps} steps done" if steps else "nothing to do: everything is up to date")
+    report(f"{counted(steps, 'step')} done" if steps else "nothing to do: everything is up to date")
     status = await _settled(here, names, wait_s, lost)
     await wait_until_serving(here, planned.hosts, wait_s)
     if {*here.config.nodes, *here.config.provision.apps} <= set(names):

@@ -19,6 +19,7 @@ from typing import TypeVar
 from flightmode.config import Config
 from flightmode.errors import RequestRefused, RequestUnfinished, StoreUnknown
 from flightmode.model.contact import bracketed
+from flightmode.model.plural import counted
 from flightmode.provision.desired import ETCD, ETCD_DROP_INS, STATE, File, Owned
 from flightmode.provision.plan import Plan, Step
 from flightmode.store.etcd_members import EtcdHealth, EtcdMember, EtcdMembers
@@ -130,7 +131,8 @@ async def _strike_off(members: EtcdMembers, config: Config) -> None:
     known = await members.list()
     strays = [each for each in known if not urls & set(each.peer_urls)]
     if len(strays) > 1:
-        text = f"{len(strays)} of etcd's {len(known)} members are not in flightmode.toml"
+        members, verb = counted(len(known), "member"), "is" if len(strays) == 1 else "are"
+        text = f"{len(strays)} of etcd's {members} {verb} not in flightmode.toml"
         raise RequestRefused(text, hint="flightmode status")
     stay = [each for each in known if each.name and not each.learner and each not in strays]
     for stray in strays:

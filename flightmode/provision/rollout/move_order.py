@@ -12,6 +12,7 @@ from itertools import product
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import RequestWrong
 from flightmode.model.member import NodeKind
+from flightmode.model.plural import counted
 
 Nodes = Mapping[str, NodeSettings]
 
@@ -38,7 +39,8 @@ def next_exchange(now: Nodes, wanted: Nodes, primary: str) -> Exchange | None:
     come = [name for name in wanted if name not in now]
     if len(leave) != len(come):
         raise RequestWrong(
-            f"{len(leave)} nodes would leave and {len(come)} would join: a cluster has three nodes"
+            f"{counted(len(leave), 'node')} would leave and {len(come)} would join: "
+            "a cluster has three nodes"
         )
     exchanges = [Exchange(out, name, wanted[name]) for out, name in product(leave, come)]
     allowed = [each for each in exchanges if _databases(now, each) >= 2]

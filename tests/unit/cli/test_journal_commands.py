@@ -65,7 +65,7 @@ def test_a_replay_shows_what_would_be_different(journal: Path, capsys: Capsys) -
     assert ran.status == 1
     assert f"line 1: leading: other -> {decide(seen).rule}" in ran.out
     assert "then: accept clients" in ran.out
-    assert "1 decisions, 1 would be different today" in ran.out
+    assert "1 decision, 1 would be different today" in ran.out
 
 
 @pytest.mark.parametrize(("old", "same"), [("FM601: it is mute", True), ("FM602: gone", False)])
