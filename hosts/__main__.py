@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from hosts.commands import HostsFailed
-from hosts.image import image
+from hosts.image import image, image_with_packages
 from hosts.lab import Hosts
 
 app = typer.Typer(no_args_is_help=True, add_completion=False, pretty_exceptions_enable=False)
@@ -19,8 +19,9 @@ app = typer.Typer(no_args_is_help=True, add_completion=False, pretty_exceptions_
 
 @app.command("image")
 def make_image() -> None:
-    """Make the image that hosts start from, if it is not there (about a minute)."""
+    """Make the two images that hosts start from, if they are not there (about two minutes)."""
     print(image())
+    print(image_with_packages())
 
 
 @app.command()

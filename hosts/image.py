@@ -1,6 +1,7 @@
-"""The image that every host starts from: what a provider hands out, and nothing more."""
+"""The images that hosts start from: a bare Debian, and one with the servers' packages installed."""
 
 import fcntl
+import hashlib
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -20,6 +21,8 @@ LATER = ("etcd-server", "nftables", "postgresql", "python3", "python3-venv", "sy
 """What hosts will install: it lies in apt's cache there, so that no run waits for a mirror."""
 PACKAGES = ("systemd-sysv", "dbus", "openssh-server", "iproute2", "ca-certificates", "procps")
 """A kernel and a network come from the machine; what is left of a cloud image is this."""
+INSTALLED = (*LATER, "logrotate", "pgbackrest")
+"""The packages of the second image: all that `provision` installs on any host."""
 
 
 def image(cache: Path = CACHE, suite: str = SUITE) -> Path:
@@ -28,6 +31,42 @@ def image(cache: Path = CACHE, suite: str = SUITE) -> Path:
     All runs of this machine share it: the first one makes it, and the others wait for that.
     """
     return made_once(cache, f"{suite}-{MADE_AS}", lambda draft: _bootstrap(draft, suite))
+
+
+def image_with_packages(cache: Path = CACHE, suite: str = SUITE) -> Path:
+    """The bare image with `INSTALLED` added.  It has no database, and starts no server at boot.
+
+    This saves each host the installation, which takes longer than most stories do.
+    """
+    bare = image(cache, suite)
+    name = f"{bare.name}-{hashlib.sha256(' '.join(INSTALLED).encode()).hexdigest()[:8]}"
+    return made_once(cache, name, lambda draft: _install(bare, draft))
+
+
+def chroot(root: Path, *argv: str) -> tuple[str, ...]:
+    """The command that runs `argv` in an image, without this machine's environment."""
+    variables = ("PATH=/usr/sbin:/usr/bin:/sbin:/bin", "DEBIAN_FRONTEND=noninteractive")
+    return ("chroot", str(root), "env", "-i", *variables, *argv)
+
+
+def _install(bare: Path, draft: Path) -> None:
+    run("cp", "-a", str(bare), str(draft))
+    (draft / MARK).unlink()
+    # Without these files the packages would create a cluster, and start servers on this machine.
+    no_start = draft / "usr/sbin/policy-rc.d"
+    no_start.write_text("#!/bin/sh\nexit 101\n")
+    no_start.chmod(0o755)
+    no_cluster = draft / "etc/postgresql-common/createcluster.d/image.conf"
+    no_cluster.parent.mkdir(parents=True)
+    no_cluster.write_text("create_main_cluster = false\n")
+    run("chroot", str(draft), "apt-get", "-q", "update")
+    options = ("-q", "-y", "--no-install-recommends")
+    run("chroot", str(draft), "apt-get", "install", "--download-only", *options, *INSTALLED)
+    run(*chroot(draft, "apt-get", "install", *options, *INSTALLED))
+    run(*chroot(draft, "systemctl", "disable", "etcd.service", "postgresql.service"))
+    no_start.unlink()
+    no_cluster.unlink()
+    (draft / "etc" / "machine-id").write_text("")
 
 
 def made_once(cache: Path, name: str, make: Callable[[Path], None]) -> Path:

@@ -20,10 +20,11 @@ from flightmode.demo.lab.namespaces import Wiring, carry_out, namespaces_of, pid
 from flightmode.demo.lab.run_record import Record
 from flightmode.demo.lab.sweep import sweep
 from hosts.commands import HostsFailed, run
-from hosts.image import CACHE, SUITE, image
-from hosts.machine import MARK, Machine, unmounted
+from hosts.image import image
+from hosts.machine import MARK, Disk, Machine, unmounted
 
 _POLL_S = 0.1
+_SSH_POLL_S = 0.25
 
 KIND = "hosts"
 """The kind of a run's record."""
@@ -34,9 +35,10 @@ FORWARD = Path("/proc/sys/net/ipv4/ip_forward")
 class Hosts:
     """Made by `with`; leaving it removes every trace."""
 
-    def __init__(self, names: Sequence[str], *, suite: str = SUITE, cache: Path = CACHE) -> None:
+    def __init__(self, names: Sequence[str], disks: Mapping[str, Disk] | None = None) -> None:
+        """`disks`: what each host starts from; by default the bare image."""
         self._names = tuple(names)
-        self._image = partial(image, cache, suite)
+        self._disks = disks or dict.fromkeys(names, Disk((image(),)))
         self._machines: dict[str, Machine] = {}
         self._forwarded = FORWARD.read_text()
         self._closing = threading.Event()
@@ -63,7 +65,6 @@ class Hosts:
 
     def __enter__(self) -> Self:
         sweep(kinds={KIND: remove})
-        base = self._image()
         self._record = Record.claim(KIND)
         self._record.hosts = self._names
         self._record.save()
@@ -76,7 +77,7 @@ class Hosts:
             keygen = ("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "flightmode-hosts")
             run(*keygen, "-f", str(self.key))
             for name in self._names:
-                self._machines[name] = self._machine(name, base)
+                self._machines[name] = self._machine(name)
         except BaseException:
             self.close()
             raise
@@ -96,12 +97,12 @@ class Hosts:
             for machine in tuple(self._machines.values()):
                 machine.boot_if_it_reboots()
 
-    def _machine(self, name: str, base: Path) -> Machine:
+    def _machine(self, name: str) -> Machine:
         made = Machine(
             name,
             self._wiring.hosts[name].address,
             self._wiring.namespace(name),
-            base,
+            self._disks[name],
             self._record.scratch / name,
             self.key.with_suffix(".pub").read_text(),
             tuple(self._cgroups.prefix(name)),
@@ -123,12 +124,14 @@ class Hosts:
         old = self._machines[name]
         old.erase()
         run("rm", "-rf", "--one-file-system", str(old.home))
-        self._machines[name] = self._machine(name, self._image())
+        self._machines[name] = self._machine(name)
 
     def ssh(self, name: str, command: str, *, within_s: float = 120.0) -> str:
         """What a command printed, run as root there.  Raises HostsFailed."""
         options = ["-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null"]
         options += ["-o", "LogLevel=ERROR", "-o", "BatchMode=yes", "-i", str(self.key)]
+        # The default key exchange costs several times more processor time.
+        options += ["-o", "KexAlgorithms=curve25519-sha256"]
         argv = ["ssh", *options, f"root@{self._machines[name].address}", command]
         done = subprocess.run(
             argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=within_s
@@ -147,7 +150,7 @@ class Hosts:
             except HostsFailed:
                 if time.monotonic() > until_s:
                     raise
-            time.sleep(_POLL_S)
+            time.sleep(_SSH_POLL_S)
 
     def cut(self, name: str) -> None:
         """Silence its cable."""

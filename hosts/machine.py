@@ -18,9 +18,20 @@ REBOOTS = 133
 _POLL_S = 0.1
 
 
+@dataclass(frozen=True)
+class Disk:
+    """What a fresh host has on its disk."""
+
+    layers: tuple[Path, ...]
+    """An image, and before it the layers that lie on top of it."""
+    syncs: bool = True
+    """False: fsync returns at once.  No test depends on it for its data, because a host's power
+    loss leaves this machine's page cache alone."""
+
+
 @dataclass
 class Machine:
-    """A container on an overlay of the image.
+    """A container on an overlay of an image.
 
     `home` holds its disk; `namespace` is the network that it finds when it boots.  `into` is the
     argv that moves a command into the host's own cgroup: two systemds in one would take each
@@ -30,7 +41,7 @@ class Machine:
     name: str
     address: str
     namespace: str
-    base: Path
+    disk: Disk
     home: Path
     public_key: str
     into: tuple[str, ...]
@@ -45,7 +56,9 @@ class Machine:
         """A fresh disk, with the key of who may log in as root, as a provider puts it there."""
         for room in ("root", "upper", "work"):
             (self.home / room).mkdir(parents=True, exist_ok=True)
-        where = f"lowerdir={self.base},upperdir={self.home / 'upper'},workdir={self.home / 'work'}"
+        lower = ":".join(map(str, self.disk.layers))
+        where = f"lowerdir={lower},upperdir={self.home / 'upper'},workdir={self.home / 'work'}"
+        where += "" if self.disk.syncs else ",volatile"
         run("mount", "-t", "overlay", "overlay", "-o", where, str(self.root))
         keys = self.root / "root" / ".ssh"
         keys.mkdir(mode=0o700, exist_ok=True)

@@ -7,7 +7,8 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,13 +16,23 @@ from typing import Any
 
 from flightmode.demo.load.ledger import Gap, Outcome, Verdict, check, write_gap
 from flightmode.demo.load.proxied import Application, Seen, seen
+from flightmode.errors import FlightmodeError
+from flightmode.operations.clients.requests import by_operator
+from flightmode.operations.local.node_addresses import Glance
+from flightmode.operations.status import status_of
 from hosts.commands import HostsFailed
-from hosts.image import SUITE
+from hosts.image import SUITE, image, image_with_packages
 from hosts.lab import Hosts
+from hosts.logs import keep_logs
+from hosts.machine import Disk
+from hosts.release_layer import release_layer
+from hosts.wheel import installed_wheel
 
 NODES = ("ams", "fra", "wit")
 APP = "web"
-JOURNALS = Path(__file__).parents[2] / ".flightmode" / "journals"
+MACHINES = (*NODES, APP)
+FLIGHTMODE = (sys.executable, "-P", "-m", "flightmode.cli.main")
+"""With -P, a checkout in the working directory does not hide the installed package."""
 _POLL_S = 0.2
 ALL_RUN = """
 units=$(systemctl list-unit-files --no-legend --state=enabled 'flightmode-*.service' |
@@ -44,6 +55,8 @@ class Founder:
 
     hosts: Hosts
     home: Path
+    environment: Mapping[str, str] | None = None
+    """What `flightmode` runs with, which decides the release; None: this process's variables."""
 
     @property
     def toml(self) -> Path:
@@ -58,7 +71,7 @@ class Founder:
         beside all other tests in ours it would miss its own deadlines.
         """
         began_s = time.monotonic()
-        argv = [sys.executable, "-m", "flightmode.cli.main", *words]
+        argv = [*FLIGHTMODE, *words]
         try:
             done = subprocess.run(
                 argv,
@@ -67,7 +80,7 @@ class Founder:
                 stderr=subprocess.STDOUT,
                 text=True,
                 timeout=within_s,
-                env=environment,
+                env=environment or self.environment,
                 cwd="/",
                 start_new_session=True,
             )
@@ -112,15 +125,33 @@ class Founder:
         self.toml.write_text(text.replace(old, new))
 
     def status(self) -> dict[str, Any] | None:
-        """`flightmode status --json`; None: no node answers."""
-        return self.asks("status")
+        """What `flightmode status --json` prints; None: it fails, and the reason is printed.
+
+        This process asks the API itself, because a new Python for each poll keeps a core busy.
+        """
+
+        async def ask() -> dict[str, Any]:
+            here = Glance(self.toml)
+            async with by_operator(here, here.tls(None, None)) as cluster:
+                return await status_of(here, cluster)
+
+        # The caller's thread may have an event loop already.
+        with ThreadPoolExecutor(1) as thread:
+            try:
+                return thread.submit(asyncio.run, ask()).result()
+            except FlightmodeError as failure:
+                print(f"no status: {failure.message}")
+                return None
 
     def asks(self, *words: str) -> dict[str, Any] | None:
         """`flightmode … --json`, in a session of its own; None: it failed, and why is printed."""
-        argv = [sys.executable, "-m", "flightmode.cli.main", *words, "--json"]
-        argv += ["--config", str(self.toml)]
         done = subprocess.run(
-            argv, capture_output=True, text=True, timeout=60, start_new_session=True
+            [*FLIGHTMODE, *words, "--json", "--config", str(self.toml)],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            env=self.environment,
+            start_new_session=True,
         )
         if not done.stdout:
             print(f"$ flightmode {' '.join(words)}\n{done.stderr}-> {done.returncode}")
@@ -204,27 +235,48 @@ def is_whole(status: dict[str, Any]) -> bool:
 
 
 @contextmanager
-def founder(suite: str = SUITE, more: tuple[str, ...] = ()) -> Iterator[Founder]:
-    """Bare hosts of that Debian that have booted; `more`: others than the cluster begins with."""
-    with Hosts((*NODES, APP, *more), suite=suite) as hosts:
-        hosts.boot()
+def founder(
+    suite: str = SUITE,
+    more: tuple[str, ...] = (),
+    *,
+    bare: Collection[str] = (),
+    release: bool = True,
+) -> Iterator[Founder]:
+    """Booted hosts on which the slow installations are already done, and the checkout's wheel.
+
+    `more`: hosts beside those that the cluster begins with.  `bare`: the hosts that start from the
+    bare image all the same.  `release`: whether the others have this release in /opt/flightmode.
+    """
+    wheel, layers = installed_wheel(), (image_with_packages(suite=suite),)
+    # The layer and the cached dependencies fit only the Python of Debian 12, if that is ours.
+    same_python = suite == SUITE and sys.version_info[:2] == (3, 11)
+    if release and same_python:
+        layers = (release_layer(wheel, layers[0]), *layers)
+    disks = {
+        name: Disk((image(suite=suite),)) if name in bare else Disk(layers, syncs=False)
+        for name in (*MACHINES, *more)
+    }
+    with booted(disks) as hosts:
+        yield Founder(hosts, hosts.scratch / "cluster", wheel.environment(index=not same_python))
+
+
+@contextmanager
+def bare_founder() -> Iterator[Founder]:
+    """Bare hosts, and `flightmode` from the checkout: `provision` builds and installs it all."""
+    with booted(dict.fromkeys(MACHINES, Disk((image(),)))) as hosts:
+        yield Founder(hosts, hosts.scratch / "cluster")
+
+
+@contextmanager
+def booted(disks: Mapping[str, Disk]) -> Iterator[Hosts]:
+    """Running hosts with these disks.  A failure keeps their logs, and its message says where."""
+    with Hosts(tuple(disks), disks) as hosts:
         try:
-            yield Founder(hosts, hosts.scratch / "cluster")
-        except BaseException:
-            print(f"what the hosts wrote down: {journals_kept(hosts)}")
+            hosts.boot()
+            yield hosts
+        except BaseException as failure:
+            failure.add_note(f"the hosts' logs are in {keep_logs(hosts.machines.values())}")
             raise
-
-
-def journals_kept(hosts: Hosts, home: Path = JOURNALS) -> Path:
-    """Where the journals of all hosts are, as text: they go with the hosts otherwise."""
-    house = home / time.strftime("%Y%m%dT%H%M%S")
-    house.mkdir(parents=True)
-    for name, machine in hosts.machines.items():
-        argv = ["journalctl", "-q", "--no-pager", "-o", "short-iso-precise"]
-        argv += ["-D", str(machine.root / "var" / "log" / "journal")]
-        with (house / f"{name}.log").open("wb") as log:
-            subprocess.run(argv, stdout=log, stderr=log, check=False)
-    return house
 
 
 @asynccontextmanager

@@ -24,11 +24,19 @@ pytestmark = [
 DATA = "/var/lib/postgresql/15/main"
 PASSWORD = "of the shop"
 LOOK_S = 0.1
+DEBIAN_S_SERVER = """set -e
+if command -v pg_createcluster; then
+    pg_createcluster 15 main && systemctl daemon-reload && systemctl enable --now postgresql
+else
+    apt-get update -q && apt-get install -q -y --no-install-recommends postgresql
+fi
+"""
+"""Starts Debian's default cluster, on a host of either image."""
 
 
 def a_server_as_people_have_it(me: Founder) -> None:
     """Debian's own, with a role, rows, a rule of access and a setting."""
-    me.hosts.ssh("ams", "apt-get update -q && apt-get install -q -y postgresql", within_s=300)
+    me.hosts.ssh("ams", DEBIAN_S_SERVER, within_s=300)
     home = "/etc/postgresql/15/main"
     rule = "host shop shop 198.18.0.0/15 scram-sha-256"
     me.hosts.ssh(
@@ -101,7 +109,7 @@ def orders(me: Founder, name: str) -> set[int]:
 
 
 async def test_a_server_with_rows_becomes_a_cluster_with_one_restart() -> None:
-    with founder() as me:
+    with founder(bare=("ams",)) as me:
         a_server_as_people_have_it(me)
         address = me.hosts.machines["ams"].address
         refused = me.types(

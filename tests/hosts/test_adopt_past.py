@@ -13,7 +13,7 @@ import pytest
 
 from flightmode.pki import Authority
 from tests.hosts.machines import Founder, founder, missing
-from tests.hosts.test_adopt import Customer
+from tests.hosts.test_adopt import DEBIAN_S_SERVER, Customer
 from tests.hosts.test_adopt_cut_off import OURS_CAN_T_START
 
 pytestmark = [
@@ -34,8 +34,7 @@ include '/etc/shop.conf'
 archive_mode = on
 archive_command = 'test -n "$KEEP_IN" && cp %p $KEEP_IN/%f'
 """
-MADE = f"""set -e
-apt-get update -q && apt-get install -q -y postgresql
+MADE = f"""{DEBIAN_S_SERVER}
 systemctl stop postgresql@15-main && echo manual > /etc/postgresql/15/main/start.conf
 echo 'work_mem = 1MB' >> /etc/postgresql/15/main/postgresql.conf
 mkdir -p {HOME}/pictures && install -d -o postgres {ARCHIVE}

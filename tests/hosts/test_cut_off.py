@@ -2,12 +2,11 @@
 
 import signal
 import subprocess
-import sys
 import time
 
 import pytest
 
-from tests.hosts.machines import Founder, founder, missing
+from tests.hosts.machines import FLIGHTMODE, Founder, founder, missing
 
 pytestmark = [
     pytest.mark.hosts,
@@ -21,9 +20,13 @@ def begun(
     me: Founder, sign: str, verb: tuple[str, ...] = ("provision",), within_s: float = 240.0
 ) -> subprocess.Popen[str]:
     """`flightmode VERB`, until it has said so."""
-    argv = [sys.executable, "-m", "flightmode.cli.main", *verb, "--config", str(me.toml)]
     process = subprocess.Popen(
-        argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL, text=True
+        [*FLIGHTMODE, *verb, "--config", str(me.toml)],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        env=me.environment,
     )
     assert process.stdout is not None
     until_s = time.monotonic() + within_s
@@ -36,10 +39,10 @@ def begun(
 
 
 def test_a_run_that_is_cut_off_is_taken_up_by_the_next_one() -> None:
-    with founder() as me:
+    with founder(bare=("ams",)) as me:
         me.begins()
 
-        # Packages are being unpacked on the database nodes when the command is killed.
+        # Packages are being unpacked on a database node when the command is killed.
         process = begun(me, "skip Debian's default cluster")
         me.hosts.until_true("ams", "pgrep -x dpkg", within_s=120)
         process.kill()

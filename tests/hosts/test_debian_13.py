@@ -15,7 +15,7 @@ pytestmark = [
 
 
 async def test_a_cluster_on_debian_13_gets_over_the_death_of_its_primary() -> None:
-    with founder("trixie") as me:
+    with founder("trixie", bare=("ams",)) as me:
         me.begins()
         refused = me.types("provision", "--config", str(me.toml))
         assert refused.status == 78

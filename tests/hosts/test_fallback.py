@@ -15,8 +15,11 @@ from flightmode.provision.adopt_cutover import changing_over, guarding
 from flightmode.provision.desired import AGENT, FENCE, UNITS
 from flightmode.provision.step import Step
 from hosts.commands import HostsFailed
+from hosts.image import image_with_packages
 from hosts.lab import Hosts
-from tests.hosts.machines import missing
+from hosts.machine import Disk
+from tests.hosts.machines import booted, missing
+from tests.hosts.test_adopt import DEBIAN_S_SERVER
 from tests.unit.provision.test_plan import ADOPTING, DEBIAN_S, want
 
 pytestmark = [
@@ -103,9 +106,8 @@ def changes_over(hosts: Machine) -> None:
 
 @pytest.fixture(scope="module")
 def hosts() -> Iterator[Hosts]:
-    with Hosts((HOST,)) as made:
-        made.boot()
-        made.ssh(HOST, "apt-get update -q && apt-get install -q -y postgresql", within_s=400)
+    with booted({HOST: Disk((image_with_packages(),), syncs=False)}) as made:
+        made.ssh(HOST, DEBIAN_S_SERVER)
         yield made
 
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import signal
-import sys
 import time
 
 import pytest
@@ -11,7 +10,7 @@ from flightmode.config.edit import with_node_exchanged
 from flightmode.config.schema import NodeSettings
 from flightmode.demo.load.proxied import Application
 from flightmode.model.member import NodeKind
-from tests.hosts.machines import Founder, acknowledged, founder, missing, told, writing
+from tests.hosts.machines import FLIGHTMODE, Founder, acknowledged, founder, missing, told, writing
 
 pytestmark = [
     pytest.mark.hosts,
@@ -62,9 +61,8 @@ def elsewhere(me: Founder) -> str:
 
 async def cut_off_in_the_middle(me: Founder, application: Application, to: str) -> None:
     """Ctrl-C once the first exchange has begun; nothing else begins before it is finished."""
-    argv = [sys.executable, "-m", "flightmode.cli.main", "move", "--to", to]
-    argv += ["--config", str(me.toml)]
-    process = await asyncio.create_subprocess_exec(*argv, cwd="/")
+    argv = [*FLIGHTMODE, "move", "--to", to, "--config", str(me.toml)]
+    process = await asyncio.create_subprocess_exec(*argv, env=me.environment, cwd="/")
     until_s = time.monotonic() + 120
     while not list((me.home / "leaving").glob("*.toml")):
         assert process.returncode is None, "it ended before it had begun"

@@ -1,10 +1,13 @@
-"""The slice of a cluster's life that every run of the tests looks at: one command, one death."""
+"""The whole installation: `provision` builds the wheel and sets up four bare hosts.
+
+The other stories start from hosts that have the packages, and from a ready wheel.
+"""
 
 import asyncio
 
 import pytest
 
-from tests.hosts.machines import acknowledged, founder, missing, told, writing
+from tests.hosts.machines import acknowledged, bare_founder, missing, told, writing
 
 pytestmark = [
     pytest.mark.hosts,
@@ -15,9 +18,8 @@ pytestmark = [
 
 
 async def test_one_command_makes_a_cluster_that_gets_over_the_death_of_its_primary() -> None:
-    with founder() as me:
+    with bare_founder() as me:
         me.begins()
-        # Four hosts install their packages, on processors that two other parts of the tests use.
         assert "the cluster is healthy" in me.does("provision", within_s=1500).out
         me.make_database()
         with me.tunnel() as conninfo:

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, contextmanager
 
 import pytest
 
-from tests.hosts.machines import Founder, founder, missing
+from tests.hosts.machines import Founder, bare_founder, missing
 
 pytestmark = [
     pytest.mark.hosts,
@@ -77,7 +77,7 @@ def prints(me: Founder) -> dict[str, list[str]]:
 
 
 def test_a_host_that_does_not_fit_is_refused_and_nothing_is_changed_on_any() -> None:
-    with founder() as me:
+    with bare_founder() as me:
         me.begins()
         for refusal, words in REFUSALS:
             with refusal(me):

@@ -162,7 +162,7 @@ def it_is_taken_down(me: Founder, page: Page) -> None:
 
 
 async def test_the_life_of_a_cluster_of_three_servers() -> None:
-    with founder() as me:
+    with founder(release=False) as me:
         page = Page(me)
         steps = [they_become_a_cluster(me, page)]
         with me.tunnel() as conninfo:

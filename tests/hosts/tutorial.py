@@ -8,11 +8,10 @@ page is left out, without a host.
 import re
 import shlex
 import subprocess
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from tests.hosts.machines import APP, Founder, Ran
+from tests.hosts.machines import APP, FLIGHTMODE, Founder, Ran
 
 PAGE = Path(__file__).parents[2] / "docs" / "tutorial" / "three-servers.md"
 PROGRAMS = ("flightmode", "runuser")
@@ -93,9 +92,14 @@ class Page:
         """The same for one that asks something."""
         program, *words = shlex.split(self._ours(line, None))
         assert program == "flightmode"
-        argv = [sys.executable, "-m", "flightmode.cli.main", *words]
         done = subprocess.run(
-            argv, input=f"{said}\n", capture_output=True, text=True, timeout=300, cwd="/"
+            [*FLIGHTMODE, *words],
+            input=f"{said}\n",
+            capture_output=True,
+            text=True,
+            timeout=300,
+            env=self._me.environment,
+            cwd="/",
         )
         print(f"$ {line}\n{said}\n{done.stdout}{done.stderr}-> {done.returncode}")
         return Ran(done.returncode, done.stdout, 0.0)
