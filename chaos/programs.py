@@ -3,9 +3,9 @@
 from pathlib import Path
 from typing import Final
 
-_ROOT: Final = Path("/var/cache/flightmode-programs")
+ROOT: Final = Path("/var/cache/flightmode-programs")
 
 
 def bin_dir(name: str) -> Path:
     """Return the directory with the programs of `postgresql-18`, `seaweedfs` and so on."""
-    return _ROOT / name / "bin"
+    return ROOT / name / "bin"

@@ -61,7 +61,9 @@ missing_servers() {
     [ -x $PG_BIN/postgres ] || echo postgresql-15
     command -v etcd >/dev/null || echo etcd-server
     command -v ip >/dev/null || echo iproute2
-    command -v nft >/dev/null || echo nftables; command -v pgbackrest >/dev/null || echo pgbackrest
+    command -v nft >/dev/null || echo nftables
+    command -v pgbackrest >/dev/null || echo pgbackrest
+    command -v openssl >/dev/null || echo openssl
 }
 
 # Other poolers, and the drivers that the proxy is tried with.
@@ -203,4 +205,33 @@ need_image() {
     cd "$ROOT"
     step "see to the image that hosts start from" "can debootstrap and apt-get reach a mirror?" \
         python -m hosts image
+}
+
+# ------------------------------------------------------------------ the longer tiers
+
+need_extended() {
+    need servers peers browser
+    need_node_driver
+    need_conda postgresql=16 postgresql=17 postgresql=18 seaweedfs
+}
+
+need_stories() {
+    need servers hosts
+    need_image
+}
+
+# Debian 12 lacks these programs. They go where the user `postgres` can run them (chaos/programs.py).
+need_conda() { # need_conda PACKAGE[=VERSION]…
+    local each home
+    for each in "$@"; do
+        home=/var/cache/flightmode-programs/${each/=/-}
+        [ ! -e "$home/.complete" ] || continue
+        command -v micromamba >/dev/null || die "the longer tiers take $each from conda-forge" \
+            "install micromamba, and put it on the PATH"
+        as_root rm -rf "$home"
+        step "install $each from conda-forge" "can micromamba reach conda-forge?" \
+            as_root "$(command -v micromamba)" create --quiet --yes --prefix "$home" \
+            --override-channels --channel conda-forge "$each"
+        as_root touch "$home/.complete"
+    done
 }

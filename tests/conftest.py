@@ -1,9 +1,15 @@
-"""Of every tier."""
+"""Settings and hooks for all tests."""
 
 import gc
 import signal
+from collections.abc import Generator
+from contextlib import nullcontext
 
+import pytest
 from hypothesis import settings
+
+from tests.tiers import durations
+from tests.tiers.marks import CORE, only_core_programs, tier_of
 
 # A shell's background job ignores SIGINT, and whatever it starts inherits that: programs that the
 # tests interrupt would go on.
@@ -13,6 +19,32 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # How long an example takes says more of what else the machine does.
 settings.register_profile("flightmode", deadline=None)
 settings.load_profile("flightmode")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Mark each test with its tier, before `-m` selects.
+
+    Workers take the longest files first, so that none of them is left alone with one at the end.
+    """
+    for item in items:
+        file = _file_of(item)
+        tier = tier_of(file, {mark.name for mark in item.iter_markers()})
+        item.add_marker(tier)
+        item.user_properties += [("file", file), ("tier", tier)]
+    if hasattr(config, "workerinput"):
+        seconds = durations.recorded()[CORE]
+        items.sort(key=lambda item: (-seconds.get(_file_of(item), 10), _file_of(item)))
+
+
+def _file_of(item: pytest.Item) -> str:
+    return item.nodeid.partition("::")[0]
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    with only_core_programs() if item.get_closest_marker(CORE) else nullcontext():
+        return (yield)
 
 
 def pytest_collection_finish() -> None:

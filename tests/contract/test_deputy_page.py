@@ -30,7 +30,7 @@ from tests.unit.views import WALL_S, store, view
 DOWN = Signal("FM652", "", Level.ALARM, "Nothing works.", "<img src=x> is down.", "x")
 BOOK = noted(Book(), [DOWN], WALL_S)
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
 
 @dataclass

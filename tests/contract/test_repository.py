@@ -143,6 +143,7 @@ async def test_the_storage_is_tried_out_and_nothing_is_left_there(scene: Scene) 
     await scene.archive.prepare()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scene", ["s3"], indirect=True)
 async def test_whether_a_bucket_keeps_versions_is_asked(
     scene: Scene, storage: ObjectStorage
@@ -260,6 +261,7 @@ async def test_another_cluster_of_the_same_name_is_refused(scene: Scene) -> None
     await scene.archive.prepare()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scene", ["s3"], indirect=True)
 async def test_a_storage_that_hangs_and_one_that_refuses_are_told_apart(
     scene: Scene, storage: ObjectStorage

@@ -365,7 +365,7 @@ def missing(
     lacking = [tool for tool in TOOLS if shutil.which(tool, path=path) is None]
     if not lacking:
         return None
-    told = f"{', '.join(lacking)}: not installed; ./dev hosts-test installs it"
+    told = f"{', '.join(lacking)}: not installed; ./dev test --stories installs it"
     if ci:
         raise HostsFailed(told)
     return told

@@ -16,7 +16,7 @@ from tests.hosts.machines import APP, FLIGHTMODE, Founder, Ran
 PAGE = Path(__file__).parents[2] / "docs" / "tutorial" / "three-servers.md"
 PROGRAMS = ("flightmode", "runuser")
 ELSEWHERE = {
-    "./dev hosts-test": "runs this very test",
+    "./dev test --stories": "runs this very test",
     "./dev wheel": "whoever runs the test has Flightmode already",
     "export FLIGHTMODE_CONFIG=$PWD/cluster/flightmode.toml": "the commands here name the file",
 }

@@ -11,12 +11,18 @@ DEV = Path(__file__).parents[2] / "dev"
 
 
 def ask(question: str, *words: str, path: str = os.environ["PATH"]) -> int:
-    """The exit status of one function of `./dev`, with those words."""
+    """Return the exit status of one function of `./dev`."""
+    return call(question, *words, path=path).returncode
+
+
+def call(
+    question: str, *words: str, path: str = os.environ["PATH"]
+) -> subprocess.CompletedProcess[str]:
     bash = shutil.which("bash")
     assert bash is not None
     cut = f"source <(sed -n '/^{question}()/,/^}}/p' '{DEV}'); {question} \"$@\""
     argv = [bash, "-c", f"PATH={path!r}:$PATH; {cut}", "dev", *words]
-    return subprocess.run(argv, stdin=subprocess.DEVNULL, check=False).returncode
+    return subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True)
 
 
 @pytest.mark.parametrize("words", [(), ("--keep",), ("--clients", "3")])
@@ -37,31 +43,28 @@ def test_a_sudo_that_refuses_is_not_gone_through(tmp_path: Path, status: int, wo
     assert ask("sudo_works", path=str(tmp_path)) == works
 
 
-@pytest.mark.parametrize("words", [(), ("--durations=15",), ("-q", "-x")])
-def test_options_alone_leave_out_no_test(words: tuple[str, ...]) -> None:
-    assert ask("wants_everything", *words) == 0
-
-
-@pytest.mark.parametrize("words", [("tests/unit",), ("-k", "it"), ("--lf",)])
-def test_some_tests_are_run_one_after_the_other(words: tuple[str, ...]) -> None:
-    assert ask("wants_everything", *words) == 1
-
-
 @pytest.mark.parametrize(
-    ("room", "words", "names"),
+    ("words", "tier", "installs"),
     [
-        ("hosts", (), 0),
-        ("hosts", ("-q", "-k", "power"), 0),
-        ("hosts", ("tests/unit",), 1),
-        ("hosts", ("tests/hosts/test_adopt.py::test_it",), 0),
-        ("integration", ("tests/integration/proxy/test_hold.py",), 0),
-        ("integration/proxy", ("tests/integration",), 0),
-        ("integration/proxy", ("tests/integration/test_fence.py",), 1),
-        ("integration/proxy", ("tests/unit", "tests/integration/proxy"), 0),
-        ("integration", ("./tests/",), 0),
+        ("", "core", set()),
+        ("-q --durations=15", "core", set()),
+        ("--extended -x", "--extended", {"extended"}),
+        ("--stories -k power", "--stories", {"stories"}),
+        ("--all --record", "--all", {"extended", "stories"}),
+        ("--slice HEAD", "--slice", {"extended", "stories"}),
+        ("--slice=HEAD", "--slice", {"extended", "stories"}),
+        ("tests/unit", "files", set()),
+        ("-k power", "files", {"extended", "stories"}),
+        ("./tests/", "files", {"extended", "stories"}),
+        ("tests/hosts/test_adopt.py::test_it", "files", {"stories"}),
+        ("tests/unit tests/integration/proxy", "files", {"extended"}),
     ],
 )
-def test_only_what_the_named_tests_need_is_prepared(
-    room: str, words: tuple[str, ...], names: int
-) -> None:
-    assert ask("names_tests_in", room, *words) == names
+def test_a_run_installs_only_what_its_tests_need(words: str, tier: str, installs: set[str]) -> None:
+    assert call("tier_of", *words.split()).stdout.strip() == tier
+    needed = {
+        each
+        for each in ("extended", "stories")
+        if ask("needs_tier", each, tier, *words.split()) == 0
+    }
+    assert needed == installs

@@ -31,27 +31,25 @@ def test_ci_says_that_it_is_ci() -> None:
     assert "export CI=true" in (ROOT / ".ci" / "run").read_text()
 
 
-def run_dev(tmp_path: Path, verb: str, euid: int) -> list[str]:
-    """What the verb asks for, in its order: `need` and what comes after it only say so."""
-    text = (ROOT / "dev").read_text()
-    body = re.search(rf"^verb_{verb}\(\) {{.*?^}}$", text, re.MULTILINE | re.DOTALL)
-    assert body is not None
+def run_dev_test(tmp_path: Path, words: str, euid: int) -> list[str]:
+    """Return what `./dev test` would install and run, in its order."""
+    text = (ROOT / "dev").read_text().replace("$EUID", str(euid))
+    names = "verb_test|tier_of|needs_tier|again_as_root"
+    functions = "\n".join(
+        re.findall(rf"^(?:{names})\(\) {{.*?^}}$", text, re.MULTILINE | re.DOTALL)
+    )
     script = f"""set -euo pipefail
 ROOT={tmp_path}
-need() {{ printf 'need %s\\n' "$@"; }}
 need_all() {{ :; }}
-need_image() {{ echo image; }}
 need_bare_proxy() {{ :; }}
-need_node_driver() {{ :; }}
+need_extended() {{ echo extended; }}
+need_stories() {{ echo stories; }}
 say() {{ :; }}
-die() {{ echo "die $1"; exit 1; }}
 sudo() {{ echo "sudo $*"; }}
 exec() {{ "$@"; exit; }}
 as_tester() {{ echo "$*"; }}
-wants_everything() {{ false; }}
-names_tests_in() {{ true; }}
-{body[0].replace("$EUID", str(euid))}
-verb_{verb} -k it
+{functions}
+verb_test {words}
 """
     done = subprocess.run(
         ["bash", "-c", script], capture_output=True, text=True, env={"PATH": os.environ["PATH"]}
@@ -60,17 +58,19 @@ verb_{verb} -k it
     return done.stdout.splitlines()
 
 
-def test_who_is_root_gets_what_hosts_need_before_the_tests(tmp_path: Path) -> None:
-    others = ["need peers", "need browser", "need browser"]
-    ran = "python -m pytest -k it"
-    assert run_dev(tmp_path, "test", 0) == [*others, "need hosts", "image", ran]
-    assert run_dev(tmp_path, "test", 1000) == [*others, ran]
+def test_root_gets_the_hosts_for_the_longer_tiers_only(tmp_path: Path) -> None:
+    assert run_dev_test(tmp_path, "", 0) == ["python -m tests.tiers"]
+    assert run_dev_test(tmp_path, "--all", 0) == [
+        "extended",
+        "stories",
+        "python -m tests.tiers --all",
+    ]
 
 
-def test_who_is_not_root_becomes_root_for_the_hosts(tmp_path: Path) -> None:
-    assert run_dev(tmp_path, "hosts-test", 1000) == [f"sudo -- {tmp_path}/dev hosts-test -k it"]
-    told = run_dev(tmp_path, "hosts-test", 0)
-    assert told == ["need hosts", "image", "python -m pytest tests/hosts -m hosts -s -k it"]
+def test_another_user_becomes_root_for_the_stories_only(tmp_path: Path) -> None:
+    assert run_dev_test(tmp_path, "", 1000) == ["python -m tests.tiers"]
+    for tier in ("--stories", "--all"):
+        assert run_dev_test(tmp_path, tier, 1000) == [f"sudo -- {tmp_path}/dev test {tier}"]
 
 
 def test_runs_that_begin_together_make_one_image_and_a_killed_one_leaves_none(

@@ -10,7 +10,12 @@ from flightmode.demo.lab.loopback import LoopbackLab
 from tests.integration.live_cluster import Live, Shared, needs_servers
 from tests.wait import until
 
-pytestmark = [pytest.mark.integration, needs_servers, pytest.mark.asyncio(loop_scope="module")]
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.slow,
+    needs_servers,
+    pytest.mark.asyncio(loop_scope="module"),
+]
 _SEEN_S = 45.0
 """Longest until a defect is told: each thing is looked at twice a minute."""
 

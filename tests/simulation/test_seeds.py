@@ -10,11 +10,17 @@ from simulator import mutants, regression_plans
 from simulator.__main__ import tell
 from simulator.planted_fast_path import BY_PLAN, FAST
 from simulator.run import plan_of, run
+from tests.tiers import rotation
 
-FRESH = range(1, 41)
+CORE_SEEDS = range(1, 11)
+_FIRST_OTHER = 11 + 30 * rotation.number()
+OTHER_SEEDS = range(_FIRST_OTHER, _FIRST_OTHER + 30)
+"""Each slice has its own."""
 
 
-@pytest.mark.parametrize("seed", FRESH)
+@pytest.mark.parametrize(
+    "seed", [*CORE_SEEDS, *(pytest.param(seed, marks=pytest.mark.slow) for seed in OTHER_SEEDS)]
+)
 def test_no_promise_is_broken(seed: int) -> None:
     result = run(plan_of(seed))
     assert result.violations == [], f"python -m simulator --seed {seed} --trace"
@@ -45,11 +51,10 @@ def test_other_seeds_tell_other_stories() -> None:
 
 
 @pytest.mark.slow
-# Other tests go first.
 @pytest.mark.timeout(1200)
 def test_planted_bugs_that_were_found_once_are_found_again() -> None:
-    """A few of them: all are below."""
-    assert mutants.main(known=True, every=6) == 0
+    """A sixth of them; the slice chooses which."""
+    assert mutants.main(known=True, every=6, first=rotation.number() % 6) == 0
 
 
 @pytest.mark.long

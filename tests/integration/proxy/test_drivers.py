@@ -16,7 +16,7 @@ import pytest
 from tests.integration.proxy.stage import Stage, staged
 from tests.wait import until_blocking
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 HERE = Path(__file__).parent / "drivers"
 JDBC = "/usr/share/java/postgresql.jar"

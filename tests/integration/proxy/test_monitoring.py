@@ -11,6 +11,7 @@ from tests.integration.proxy.stage import Console, Stage, staged
 
 pytestmark = [
     pytest.mark.integration,
+    pytest.mark.slow,
     pytest.mark.skipif(not PGBOUNCER.exists(), reason="PgBouncer is not installed"),
 ]
 

@@ -1,0 +1,60 @@
+"""The last test of `./dev test`: one real cluster fails over three times, and restores a table.
+
+Clients write through the proxy all the while. The test asserts outcomes and no times.
+"""
+
+import pytest
+
+from flightmode.agent.clock import SystemClock
+from flightmode.demo.cluster.cluster import DemoCluster
+from flightmode.demo.cluster.names import APP, NODES
+from flightmode.demo.dropped_table import ROWS, drop_and_restore
+from flightmode.demo.failures import KILL, POWER, SWITCHOVER, Stage, rehearse
+from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.load.ledger import check
+from flightmode.demo.load.proxied import Application
+from tests.integration.live_cluster import BIN
+
+pytestmark = [pytest.mark.integration, pytest.mark.alone, pytest.mark.timeout(600)]
+
+PATIENT = {
+    "ttl_s": 12.0,
+    "suspect_after_s": 0.0,
+    "standby_silent_s": 12.0,
+    "standby_lost_s": 0.0,
+    "hang_after_s": 0.0,
+    "member_fresh_s": 12.0,
+    "handover_patience_s": 30.0,
+    "start_patience_s": 60.0,
+    "promote_patience_s": 60.0,
+    "switchover_patience_s": 60.0,
+    "settle_s": 15.0,
+    "stop_patience_s": 15.0,
+    "stable_after_flap_s": 1.0,
+}
+"""A slow machine does not look like a failure. Only the power loss has to wait for `ttl_s`."""
+
+
+async def test_a_cluster_survives_three_failures_and_restores_a_table() -> None:
+    clock = SystemClock()
+    async with (
+        LoopbackLab((*NODES, APP)) as lab,
+        DemoCluster(lab, BIN, backups=True, timing=PATIENT) as cluster,
+    ):
+        await cluster.start()
+        await cluster.make_database()
+        async with Application(cluster.proxied(), writers=4, clock=clock) as clients:
+            await clients.prepare()
+            clients.start()
+            for failure in (SWITCHOVER, KILL, POWER):
+                result = await rehearse(failure, Stage(cluster, clients, clock, print))
+                assert result.after != result.before
+                assert result.acknowledged > 0
+                assert result.errors is not None
+                assert result.errors.as_promised, clients.faults
+            restored = await drop_and_restore(cluster, clock)
+            await clients.stop()
+            rows, imbalance = await clients.rows(), await clients.imbalance()
+    assert restored.rows == ROWS
+    verdict = check(clients.history, rows, imbalance=imbalance)
+    assert verdict.sound, verdict

@@ -1,0 +1,131 @@
+"""Runs tiers of the tests. `./dev test` installs what they need, and calls this."""
+
+import argparse
+import os
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.tiers import durations, rotation
+from tests.tiers.marks import EXTENDED, STORY
+
+ROOT = Path(__file__).parents[2]
+REPORTS = ROOT / ".flightmode" / "tests"
+_WORKERS = 3
+"""For two cores: much of the time, a test waits for a server."""
+_RECENT_COMMITS = 10
+_INTERRUPTED = 2
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """One run of pytest."""
+
+    name: str
+    arguments: tuple[str, ...]
+
+
+_SIDE_BY_SIDE = (f"--numprocesses={_WORKERS}", "--dist=loadfile", "--no-loadscope-reorder")
+CORE_PARTS = (
+    Part("core", ("-m", "core and not alone", *_SIDE_BY_SIDE)),
+    Part("cluster", ("-m", "core and alone", "tests/integration/test_end_to_end.py")),
+)
+EXTENDED_PARTS = (Part("extended", ("-m", EXTENDED)),)
+STORY_PARTS = (Part("stories", ("-m", STORY, "tests/hosts")),)
+
+
+def main(argv: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(
+        prog="./dev test",
+        description="Runs the core tier. Options that are not listed here go to pytest.",
+        allow_abbrev=False,
+    )
+    tier = parser.add_mutually_exclusive_group()
+    for flag, parts, text in (
+        ("--extended", EXTENDED_PARTS, "clusters, drivers, other versions and timing"),
+        ("--stories", STORY_PARTS, "commands on hosts with systemd and ssh"),
+        ("--all", CORE_PARTS + EXTENDED_PARTS + STORY_PARTS, "every test"),
+    ):
+        tier.add_argument(flag, dest="parts", action="store_const", const=parts, help=text)
+    tier.add_argument("--slice", metavar="COMMIT", help="the longer tests that CI runs for it")
+    parser.add_argument("--record", action="store_true", help="write the durations of this run")
+    wanted, for_pytest = parser.parse_known_args(argv)
+    parts = slice_of(wanted.slice) if wanted.slice else wanted.parts or CORE_PARTS
+    return run(parts, for_pytest, record=wanted.record)
+
+
+def slice_of(commit: str) -> tuple[Part, ...]:
+    """Print what the slice of this commit holds, and return it."""
+    full = _git("rev-parse", "--verify", f"{commit}^{{commit}}")[0]
+    changed = _git("log", f"-{_RECENT_COMMITS}", "--name-only", "--format=", full)
+    known, number = durations.recorded(), int(full[:8], 16)
+    known_s = {**known[EXTENDED], **known[STORY]}
+    seconds = {file: known_s.get(file, rotation.UNMEASURED_S) for file in _files_beyond_core()}
+    seeds = "tests/simulation/test_seeds.py"
+    del seconds[seeds]
+    chosen = rotation.choose(number, changed, seconds)
+    os.environ[rotation.VARIABLE] = str(number)
+    print(f"To repeat this run: ./dev test --slice {full[:12]}")
+    for title, files in (
+        ("in turn", chosen.rotation),
+        ("for recent changes", chosen.for_changes),
+        ("for recent changes, but left out for lack of time", chosen.left_out),
+    ):
+        print(f"{title}:", *files or ["none"], sep="\n  ")
+    files = (seeds, *chosen.for_changes, *chosen.rotation)
+    return (Part("slice", ("-m", "not core and not long", *files)),)
+
+
+def _files_beyond_core() -> set[str]:
+    argv = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-m", "not core and not long"]
+    listed = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False)
+    if listed.returncode != 0:
+        sys.exit(f"pytest can't collect the tests:\n{listed.stdout[-3000:]}{listed.stderr}")
+    return {line.partition("::")[0] for line in listed.stdout.splitlines() if "::" in line}
+
+
+def _git(*words: str) -> list[str]:
+    done = subprocess.run(["git", *words], cwd=ROOT, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        sys.exit(f"git {' '.join(words)}: {done.stderr.strip()}")
+    return [line for line in done.stdout.splitlines() if line]
+
+
+def run(
+    parts: Sequence[Part],
+    for_pytest: Sequence[str],
+    *,
+    record: bool = False,
+    reports: Path = REPORTS,
+) -> int:
+    """Run each part, also after one has failed. Return 0 only if each of them passed tests."""
+    outcomes: list[durations.Outcome] = []
+    lines, status = [], 0
+    for part in parts:
+        report, began_s = reports / f"{part.name}.xml", time.monotonic()
+        report.unlink(missing_ok=True)
+        argv = [sys.executable, "-m", "pytest", f"--junitxml={report}", *part.arguments]
+        ended = subprocess.run([*argv, *for_pytest], cwd=ROOT, check=False).returncode
+        found = durations.outcomes_in(report) if report.exists() else []
+        passed = ended == 0 and any(each.result == "passed" for each in found)
+        took_s = time.monotonic() - began_s
+        lines.append(f"{part.name}: {'ok' if passed else 'FAILED'} after {took_s:.0f} s")
+        lines += [f"  {each.file}::{each.name}" for each in found if each.result == "failed"]
+        outcomes += found
+        status = status or int(not passed)
+        if ended == _INTERRUPTED:
+            break
+    if record:
+        durations.record(durations.updated(durations.recorded(), outcomes, ROOT))
+    count = Counter(each.result for each in outcomes)
+    print("", *lines, sep="\n")
+    print(f"{count['passed']} passed, {count['failed']} failed, {count['skipped']} skipped")
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,66 @@
+"""The measured seconds of each test file, by tier. They order the core tier and size a slice."""
+
+import json
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from xml.etree import ElementTree
+
+FILE = Path(__file__).with_name("durations.json")
+
+Seconds = Mapping[str, Mapping[str, int]]
+"""By tier, then by the file's path from the root of the checkout."""
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """One test in a JUnit report."""
+
+    file: str
+    name: str
+    tier: str
+    seconds: float
+    result: str
+    """`passed`, `failed` or `skipped`."""
+
+
+def recorded() -> Seconds:
+    return json.loads(FILE.read_text())
+
+
+def outcomes_in(report: Path) -> list[Outcome]:
+    """Read a JUnit report of pytest. `tests/conftest.py` adds each test's file and tier to it."""
+    found = []
+    for case in ElementTree.parse(report).iter("testcase"):
+        if "name" not in case.attrib:  # pytest was interrupted in this test.
+            continue
+        about = {each.get("name"): each.get("value", "") for each in case.iter("property")}
+        tags = {child.tag for child in case}
+        result = "skipped" if "skipped" in tags else "passed"
+        found.append(
+            Outcome(
+                about.get("file", ""),
+                case.attrib["name"],
+                about.get("tier", ""),
+                float(case.attrib["time"]),
+                "failed" if tags & {"failure", "error"} else result,
+            )
+        )
+    return found
+
+
+def updated(old: Seconds, outcomes: Iterable[Outcome], root: Path) -> Seconds:
+    """Return `old` with the seconds of the files that ran, and without files that are gone."""
+    measured: dict[str, dict[str, float]] = defaultdict(lambda: defaultdict(float))
+    for each in outcomes:
+        measured[each.tier][each.file] += each.seconds
+    merged = {tier: {**old.get(tier, {}), **measured[tier]} for tier in {*old, *measured}}
+    return {
+        tier: {file: round(took) for file, took in files.items() if (root / file).is_file()}
+        for tier, files in merged.items()
+    }
+
+
+def record(seconds: Seconds) -> None:
+    FILE.write_text(json.dumps(seconds, indent=1, sort_keys=True) + "\n")

@@ -1,0 +1,52 @@
+"""Puts each test into exactly one tier, and keeps core tests from using what core lacks."""
+
+import os
+import subprocess
+from collections.abc import Iterator, Set
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from chaos.programs import ROOT as CONDA_PROGRAMS
+
+CORE, EXTENDED, STORY = TIERS = ("core", "extended", "story")
+
+_NOT_IN_CORE = frozenset(
+    {"chromium", "debootstrap", "go", "haproxy", "java", "node", "pgbouncer", "php", "ruby"}
+    | {"sshd", "strace", "systemd-nspawn"}
+)
+"""`./dev test` does not install these programs."""
+
+
+def tier_of(file: str, marks: Set[str]) -> str:
+    """Return the tier of a test with these marks. `file` is relative to the checkout."""
+    if file.startswith("tests/hosts/"):
+        return STORY
+    return EXTENDED if marks & {"slow", "long", "timing", "hosts"} else CORE
+
+
+def core_lacks(program: str) -> bool:
+    """Whether a fresh machine lacks this program during `./dev test`."""
+    return Path(program).name in _NOT_IN_CORE or Path(program).is_relative_to(CONDA_PROGRAMS)
+
+
+@contextmanager
+def only_core_programs() -> Iterator[None]:
+    """Fail a test that starts a program of the longer tiers.
+
+    A developer's machine has all of them, so only a fresh machine would notice otherwise.
+    """
+    start = subprocess.Popen.__init__
+
+    def checked(self: Any, args: Any, *more: Any, **options: Any) -> None:
+        program = os.fsdecode(args if isinstance(args, str | bytes | Path) else args[0])
+        if core_lacks(program):
+            self._child_created = False  # Popen's destructor reads it.
+            pytest.fail(f"./dev test does not install {program}: mark this test `slow`")
+        start(self, args, *more, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(subprocess.Popen, "__init__", checked)
+        yield

@@ -1,0 +1,94 @@
+"""Chooses the slice of the longer tiers that CI runs for a commit.
+
+The choice depends only on the commit and on the recorded durations, so anybody can repeat it.
+"""
+
+import os
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+BUDGET_S = 480
+"""For the whole slice. The first file of the rotation runs even if it takes longer."""
+CHANGED_BUDGET_S = 240
+UNMEASURED_S = 180
+VARIABLE = "FLIGHTMODE_SLICE"
+"""Holds the slice's number, from which the simulator's tests choose seeds and planted bugs."""
+
+_IN = "tests/integration/"
+TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
+    ("flightmode/decide/", "flightmode/agent/", "flightmode/heartbeat/", "rust/fence/"): (
+        f"{_IN}test_rehearsals.py",
+        f"{_IN}test_bad_days.py",
+    ),
+    ("flightmode/store/",): (f"{_IN}test_etcd_faults.py", f"{_IN}test_conformance_etcd.py"),
+    ("flightmode/postgres/",): (
+        f"{_IN}test_conformance_postgres.py",
+        f"{_IN}test_postgres_replication.py",
+    ),
+    ("flightmode/backup/", "flightmode/repository/", "flightmode/steward/backups/"): (
+        f"{_IN}test_backups.py",
+        "tests/contract/test_archive.py",
+    ),
+    ("flightmode/operations/backups/",): (f"{_IN}test_restore.py", f"{_IN}test_staging.py"),
+    ("flightmode/alert/", "flightmode/notify/", "flightmode/preflight/"): (
+        f"{_IN}test_alerts.py",
+        f"{_IN}test_flight.py",
+    ),
+    ("flightmode/proxy/", "rust/proxy/", "rust/pooler/", "rust/wire/"): (
+        f"{_IN}proxy/test_drivers.py",
+        f"{_IN}proxy/test_shipped.py",
+    ),
+    ("flightmode/provision/",): ("tests/hosts/test_three_servers.py",),
+    ("flightmode/operations/rollout/",): ("tests/hosts/test_upgrade.py",),
+    ("flightmode/operations/nodes/",): ("tests/hosts/test_move.py",),
+    ("bench/",): (f"{_IN}proxy/test_bench.py",),
+}
+"""The import graph can't tell this, because these tests reach the code through a subprocess."""
+
+
+@dataclass(frozen=True, slots=True)
+class Slice:
+    """The test files of one run."""
+
+    rotation: tuple[str, ...]
+    for_changes: tuple[str, ...]
+    left_out: tuple[str, ...]
+    """Files that test a change, and did not fit."""
+
+
+def choose(number: int, changed: Iterable[str], seconds: Mapping[str, int]) -> Slice:
+    """Choose among the files of `seconds`. `number` says where the rotation begins."""
+    files = sorted(seconds)
+    start = number % len(files)
+    first, *following = files[start:] + files[:start]
+    left_s = BUDGET_S - seconds[first]
+    wanted = [file for file in _tests_for(changed) if file in seconds and file != first]
+    for_changes = _fit(wanted, seconds, min(left_s, CHANGED_BUDGET_S))
+    left_s -= sum(seconds[file] for file in for_changes)
+    rotation = _fit([file for file in following if file not in for_changes], seconds, left_s)
+    left_out = (file for file in wanted if file not in (*for_changes, *rotation))
+    return Slice((first, *rotation), for_changes, tuple(left_out))
+
+
+def number() -> int:
+    """Return the number of the slice that is running, or 0 outside of one."""
+    return int(os.environ.get(VARIABLE, "0"))
+
+
+def _tests_for(changed: Iterable[str]) -> list[str]:
+    """A changed file itself, in case it is a test, and the tests that the table names for it."""
+    found = []
+    for path in changed:
+        found.append(path)
+        for prefixes, tests in TESTS_FOR.items():
+            found += tests if path.startswith(prefixes) else ()
+    return list(dict.fromkeys(found))
+
+
+def _fit(files: Iterable[str], seconds: Mapping[str, int], budget_s: int) -> tuple[str, ...]:
+    taken = []
+    for file in files:
+        if seconds[file] <= budget_s:
+            taken.append(file)
+            budget_s -= seconds[file]
+    return tuple(taken)
