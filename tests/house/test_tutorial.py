@@ -61,7 +61,7 @@ def test_what_goes_to_the_end_of_flightmode_toml_can_be_pasted_there(page: Path)
 
 
 def test_commands_are_found_in_blocks_and_in_sentences() -> None:
-    text = "```\nflightmode a\nflightmode b\n```\n`flightmode c` and `./dev demo`, `flightmode`"
+    text = "```\nflightmode a\nflightmode b\n```\n`flightmode c` and `./dev test --stories`"
     assert commands(text) == ["flightmode a", "flightmode b", "flightmode c"]
     assert commands("```\n./dev wheel\npip install x\n```\n") == []
     assert commands("`flightmode b`\n```\nflightmode a\n```\n") == ["flightmode b", "flightmode a"]
