@@ -131,8 +131,8 @@ async def _strike_off(members: EtcdMembers, config: Config) -> None:
     known = await members.list()
     strays = [each for each in known if not urls & set(each.peer_urls)]
     if len(strays) > 1:
-        members, verb = counted(len(known), "member"), "is" if len(strays) == 1 else "are"
-        text = f"{len(strays)} of etcd's {members} {verb} not in flightmode.toml"
+        total, verb = counted(len(known), "member"), "is" if len(strays) == 1 else "are"
+        text = f"{len(strays)} of etcd's {total} {verb} not in flightmode.toml"
         raise RequestRefused(text, hint="flightmode status")
     stay = [each for each in known if each.name and not each.learner and each not in strays]
     for stray in strays:
