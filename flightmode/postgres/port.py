@@ -1,9 +1,8 @@
 """The interface to the local PostgreSQL.
 
-`server.py` is the real one; the simulator has its own.  Starting and stopping
-processes is the fence's: this hand only says *what* to start.
-No method blocks the loop: file-system calls and subprocesses run in threads or
-children, and every query has a deadline.
+`server.py` implements it, and the simulator has its own implementation.  The fence starts and stops
+processes: this interface only says *what* to start.  No method blocks the loop.  File access runs
+in threads, programs in child processes, and every query has a deadline.
 """
 
 from dataclasses import dataclass
@@ -17,15 +16,15 @@ from flightmode.model.survey import Readiness
 PROBE_S: Final = 1.5
 """How long a probe may take."""
 AT_ONCE_S: Final = 1.0
-"""How long, at most, an act waits for its answer that the loop itself waits for: it has to renew
-meanwhile.  What became of it is not known then."""
+"""The timeout of an action that the loop awaits, because the loop must keep renewing.  After it,
+the action's outcome is unknown."""
 QUIET_S: Final = 0.06
-"""How long no client has to be seen at work: news of a stop take a moment to reach the proxies."""
+"""How long clients must stay idle before a stop.  The proxies need a moment to learn of it."""
 
 
 @dataclass(frozen=True, slots=True)
 class StartCommand:
-    """How to start the postmaster: what the fence is told."""
+    """What the fence needs to start the postmaster."""
 
     argv: tuple[str, ...]
     environment: tuple[tuple[str, str], ...]
@@ -36,12 +35,13 @@ class StartCommand:
 
 
 class SelfTest(Protocol):
-    """What a server has to say of itself now and then, and not at each look."""
+    """Checks of the server that run now and then, not at each observation."""
 
     async def readiness(self, proxies: tuple[str, ...]) -> Readiness:
-        """What it will need once it leads; `proxies`: the addresses that matter of its clients.
+        """Check what the server needs to become the primary.
 
-        Takes some milliseconds a database, at most 20 of them at a time.  Raises PostgresError.
+        `proxies` are the client addresses to look for.  Takes a few milliseconds per database, for
+        at most 20 databases a call.  Raises PostgresError.
         """
 
 
@@ -49,39 +49,44 @@ class Postgres(Protocol):
     """The local PostgreSQL server and its data directory."""
 
     async def observe(self, fence: FenceView) -> Server:
-        """What it is now.  Never raises for a sick server: that is what `Server.run` tells.
+        """Return the server's current state.
 
-        Takes at most 0.5 s; a server that runs and does not answer is STARTING, or SILENT when
-        it has answered since its start.  Cheap enough for 20 calls a second: one query over a kept
-        connection; control data is read only when the server does not run, and cached.
+        Never raises for a sick server: `Server.run` shows that.
+
+        Takes at most 0.5 s.  A running server that doesn't answer is STARTING, or SILENT if it has
+        answered since its start.  Cheap enough for 20 calls a second: it runs one query on an open
+        connection.  Control data is cached, and read only while the server is stopped.
         """
 
     async def greet(self) -> None:
-        """Connect as `observe` does, and ask the same; nothing else follows from it.
+        """Connect and query as `observe` does, and discard the answer.
 
-        Raises ServerSilent, ServerUnwilling."""
+        Raises ServerSilent, ServerUnwilling.
+        """
 
     async def probe(self) -> None:
-        """A new connection to the running primary, and a small write that is flushed.
+        """Open a new connection to the running primary, and flush a small write.
 
-        Takes at most `PROBE_S`.  Raises ServerDeaf when it gets no connection within that time,
-        ServerSilent when the write does not come to its end (the next one waits for it again),
-        and ServerUnwilling when the server answers and refuses."""
+        Takes at most `PROBE_S`.  Raises ServerDeaf if it gets no connection in that time,
+        ServerSilent if the write doesn't finish (the next probe waits for the same write), and
+        ServerUnwilling if the server refuses.
+        """
 
     async def configure(self, role: Role, *, following: str | None, admit: bool) -> StartCommand:
-        """Write postgresql.conf, pg_hba.conf, standby.signal for a start in this role.
+        """Write postgresql.conf, pg_hba.conf and standby.signal for a start in this role.
 
-        `following`: the member to stream from (standby), None for nobody.  For a primary,
-        synchronous_standby_names keeps what was last set by `set_sync_names`.
-        `admit` False: only our own roles may connect (S8).  Where PostgreSQL would not take a
-        setting, those of before stay, and `Server.refused_settings` tells.  Raises PostgresError;
-        SettingsRefused where there are none of before.
+        `following` is the member that a standby streams from, or None.  A primary keeps the
+        synchronous_standby_names that `set_sync_names` set last.  With `admit` False, only our own
+        roles may connect (S8).  If PostgreSQL rejects a setting, the previous settings stay and
+        `Server.refused_settings` reports it.  Raises PostgresError, or SettingsRefused if there are
+        no previous settings.
         """
 
     async def initdb(self) -> None:
-        """Make a new data directory (checksums on).  Repeatable: starts over what was unfinished.
+        """Create a data directory with checksums.  An unfinished attempt starts over.
 
-        Raises PostgresError; never touches a directory that holds a finished cluster."""
+        Raises PostgresError; never touches a directory that holds a finished cluster.
+        """
 
     async def detach(self) -> None:
         """Clear primary_conninfo and reload.  Does not wait for the receiver to end."""
@@ -90,34 +95,36 @@ class Postgres(Protocol):
         """Point the running standby at `member` and reload."""
 
     async def promote(self) -> None:
-        """Ask the standby to promote (no wait: `observe` tells when it is primary)."""
+        """Ask the standby to promote.  Doesn't wait: `observe` shows when it is a primary."""
 
     async def set_sync_names(self, names: tuple[str, ...]) -> Lsn:
-        """Set synchronous_standby_names (`ANY 1 ("a")`, or empty) and prove it (S2).
+        """Set synchronous_standby_names (`ANY 1 ("a")`, or empty),
+        and prove that it is in force (S2).
 
-        Returns a position from which on every commit is certain to wait: the new value is
-        visible to a connection opened after the reload, and the checkpointer, which owns the
-        shared flag that committing backends read (syncrep.c, SyncRepUpdateSyncStandbysDefined),
-        has gone round its main loop since, shown by a CHECKPOINT asked for after that.
-        `Server.sync_since` shows the position.  An empty list is only asked for, over the
-        connection that is there: who waits for a lost standby may hold all others.
-        Raises PostgresError when it could not be proven.
+        Returns a position after which every commit is certain to wait.  `Server.sync_since` shows
+        it too.  The proof has two steps.  A connection opened after the reload sees the new value.
+        Then a CHECKPOINT shows that the checkpointer has gone round its main loop: it owns the
+        shared flag that committing backends read (syncrep.c, SyncRepUpdateSyncStandbysDefined).
+
+        An empty list needs no proof, and is set over the open connection, because commits that wait
+        for a lost standby may hold all other connections.  Raises PostgresError if the proof fails.
         """
 
     async def admit(self) -> None:
         """Let clients in: render pg_hba.conf open and reload."""
 
     async def prepare(self, slots: tuple[str, ...]) -> None:
-        """On a primary: make our roles (replication, rewind, monitor) and exactly these slots.
+        """On a primary, create our roles (replication, rewind, monitor) and exactly these slots.
 
-        Repeatable.  Slots of others that are not in the list and inactive are dropped."""
+        May be repeated.  Inactive slots of members that are not in the list are dropped.
+        """
 
     async def apply_settings(self) -> None:
-        """Render settings as configured and reload; `Server.pending_restart` tells the rest.
+        """Write the configured settings and reload.  `Server.pending_restart` shows what must wait.
 
-        Raises SettingsRefused when PostgreSQL would not take one of them: rules of access are
-        in force then, and of the settings those of before, which `detach`, `follow` and
-        `set_sync_names` go on to write.  PostgresError.
+        Raises SettingsRefused if PostgreSQL rejects a setting.  Then the access rules take effect,
+        but the previous settings stay, also when `detach`, `follow` or `set_sync_names` write the
+        file.  Also raises PostgresError.
         """
 
     async def checkpoint(self) -> None:
@@ -130,13 +137,16 @@ class Postgres(Protocol):
         Raises ServerSilent, ServerUnwilling."""
 
     async def end_walsenders(self, keep: tuple[int, ...]) -> bool:
-        """Terminate all walsenders but those with these pids (a planned stop, S5).
+        """Terminate all walsenders except those with these pids, for a planned stop (S5).
 
-        Returns whether one of those is there."""
+        Returns whether one of those is there.
+        """
 
     async def has_ended_its_wal(self) -> bool:
-        """Of a server that is being stopped: whether its last record is written, the shutdown
-        checkpoint, so that it only sends and archives."""
+        """Whether a stopping server has written its shutdown checkpoint.
+
+        After that it only sends and archives WAL.
+        """
 
     async def clone(self, member: str) -> None:
         """pg_basebackup from `member` into a new directory beside, then swap by rename.
@@ -144,19 +154,23 @@ class Postgres(Protocol):
         The old directory is kept under another name (I10).  Raises PostgresError."""
 
     async def rewind(self, member: str) -> None:
-        """pg_rewind against `member`; marks the directory unfinished meanwhile.
+        """Run pg_rewind against `member`.  The directory is marked as unfinished meanwhile.
 
-        Raises PostgresError; then the directory may be unusable and says so (`unfinished`)."""
+        Raises PostgresError.  The directory may then be unusable,
+        and keeps the mark (`unfinished`).
+        """
 
     async def close(self) -> None:
-        """Give up connections and children.  The server goes on."""
+        """Close connections and end child processes.  The server keeps running."""
 
 
 class Refilling(Protocol):
     """Gets the WAL that a standby lacks from the backups."""
 
     async def refill(self, member: str) -> None:
-        """While Postgres is down.  After its next start it goes on from `member` with its data.
+        """Fetch the missing WAL while PostgreSQL is down,
+        so that it can stream from `member` again.
 
-        Raises FlightmodeError when that is not possible, or a copy would be quicker.  The data are
-        then as good as before; also when this is cut off anywhere."""
+        Raises FlightmodeError if that is impossible, or if a clone would be quicker.  The data
+        stays as usable as before, also after an interruption at any point.
+        """

@@ -1,4 +1,4 @@
-"""Our roles and slots on a primary; each only what its work needs."""
+"""Creates Flightmode's roles and slots on a primary.  Each role gets only the rights it needs."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -35,12 +35,12 @@ _log = structlog.get_logger("postgres.roles")
 @dataclass(frozen=True, slots=True)
 class _Role:
     secret: str
-    """The file of its password."""
+    """The name of the file with its password."""
     attributes: LiteralString
 
 
 _OPEN: Final = "LOGIN CONNECTION LIMIT -1 VALID UNTIL 'infinity'"
-"""Also after somebody has given each role a limit, or an end."""
+"""Also undoes a connection limit or an expiry date that somebody has set on all roles."""
 _ROLES: Final = {
     REPLICATION: _Role(OWN[REPLICATION], f"{_OPEN} REPLICATION"),
     REWIND: _Role(OWN[REWIND], _OPEN),
@@ -48,8 +48,8 @@ _ROLES: Final = {
     APPLICATION: _Role("app", "LOGIN"),
 }
 _GIVEN: Final = "flightmode_app"
-"""Nobody logs in as this one.  It keeps the password that `app` was given last, where only a
-superuser reads it: a person may have changed the one of `app` since."""
+"""A role without login that stores the last password that Flightmode gave to `app`, where only a
+superuser can read it.  The operator may have changed the password of `app` since."""
 
 _ACT_S: Final = 5.0
 _COPIES_S: Final = 60.0
@@ -59,9 +59,9 @@ _REMARK: Final = "made by Flightmode"
 
 
 async def make_home(connection: Connection) -> None:
-    """The database `postgres`, where it was dropped or closed, or an adopted server never had it.
+    """Create the database `postgres` if it is missing, or reopen it if it refuses connections.
 
-    Not only we look for it: so do pg_rewind, the proxy, and most tools of other people.
+    pg_rewind, the proxy and most other tools need it too.
     """
     rows = await fetch(connection, queries.TAKES_LOGINS, (HOME,), within_s=_ACT_S)
     if not rows:
@@ -71,11 +71,11 @@ async def make_home(connection: Connection) -> None:
 
 
 async def make_roles(connection: Connection, config: PostgresConfig) -> None:
-    """Make them, or set their passwords to what the files say; may be repeated.
+    """Create our roles, or set their passwords from the files.  May be repeated.
 
-    What is sent is the SCRAM verifier: a password must not stand in the server's log.
-    A role `app` that an adopted server brought along keeps its password: its clients know it.  So
-    does one whose password was changed with ALTER ROLE, until the file says another one.
+    Only the SCRAM verifier is sent, so that no password reaches the server's log.  A role `app`
+    from an adopted server keeps its password, because its clients use it.  So does one whose
+    password was changed with ALTER ROLE, until the password file changes.
     """
     await fetch(connection, queries.LOCK_ROLES, within_s=_ACT_S)
     await _make_roles(connection, config)
@@ -117,33 +117,33 @@ async def _set(
 
 
 def are_as_made(config: PostgresConfig, found: Mapping[str, str | None]) -> bool:
-    """Whether the other nodes can come in by them.  `found`: as `queries.FIT_ROLES` tells.
+    """Whether the other nodes can log in with our roles.  `found` comes from `queries.FIT_ROLES`.
 
-    Somebody may have dropped one, or given each role a new password or an end.  A standby that
-    streams goes on all the same, and would not come back after its next restart.
+    Somebody may have dropped a role, changed its password or let it expire.  A streaming standby
+    would continue, but could not reconnect after its next restart.
     """
     return all(scram_verifier.is_of(found.get(role), password(config, OWN[role])) for role in OWN)
 
 
 async def stay(connection: Connection, within_s: float) -> None:
-    """Keep the role that we come in as: hardened servers lock or rename it.
+    """Restore the login of the role `postgres`, which hardening scripts lock or rename.
 
-    Only who is in already can help, and no agent gets in after the next restart.
+    Only an open session can repair that.  After the next restart, no agent could log in.
     """
     ((shut_out, exists),) = await fetch(connection, queries.SHUT_OUT, within_s=within_s)
     if shut_out:
         _log.warning("the role postgres could no longer log in, and Flightmode needs it")
         with suppress(ServerUnwilling):
-            # Somebody's transaction holds it, or we are no superuser: asked for again later.
+            # A transaction locks the role, or we are no superuser.  The next audit tries again.
             await fetch(
                 connection, queries.LET_IN if exists else queries.MAKE_US, within_s=within_s
             )
 
 
 async def make_slots(connection: Connection, members: tuple[str, ...]) -> None:
-    """Exactly one slot for each member; one that holds nothing any more is left to its owner.
+    """Keep exactly one slot for each member.  A member recreates its own invalidated slot.
 
-    What is not ours stays: a backup host may be away for a while.
+    Other people's slots stay, because a backup host may only be away for a while.
     """
     rows = await fetch(connection, queries.SLOTS, within_s=_ACT_S)
     wanted = {name_of(member) for member in members}
@@ -153,7 +153,7 @@ async def make_slots(connection: Connection, members: tuple[str, ...]) -> None:
                 connection, queries.DROP_SLOT, (name,), done=GONE_ALREADY, within_s=_ACT_S
             )
     for name in sorted(wanted - {row[0] for row in rows}):
-        # A standby that comes back drops its slot, and makes it again.
+        # A returning standby may create its slot at the same moment.
         await bring_about(
             connection, queries.CREATE_SLOT, (name,), done=THERE_ALREADY, within_s=_ACT_S
         )

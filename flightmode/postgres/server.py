@@ -1,4 +1,4 @@
-"""The real `port.Postgres`: one local PostgreSQL, its data directory, and its cached state."""
+"""Implements `port.Postgres` for a real local server and its data directory."""
 
 import asyncio
 import time
@@ -65,7 +65,7 @@ _LET_IN_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class _Proof:
-    """Since `since`, in this life of the postmaster, every commit waits for `names`."""
+    """Proof that every commit after `since` waits for `names`, until the postmaster restarts."""
 
     names: tuple[str, ...]
     since: Lsn
@@ -76,13 +76,13 @@ class PostgresServer:
     """Implements `port.Postgres`."""
 
     def __init__(self, config: PostgresConfig, reread: Reread | None = None) -> None:
-        """`reread`: what flightmode.toml says now; None: as it was is how it stays."""
+        """`reread` reads flightmode.toml again.  With None, the configuration never changes."""
         self._config, self._reread = config, reread
         self._data = DataReader(config)
         self._disk_of_data = Disk()
         self._room = RoomKept(config.data_dir, self._disk_of_data)
         self._admitted = True
-        """What pg_hba.conf was last made to say: goes for what it says while its disk hangs."""
+        """Whether the last pg_hba.conf that we wrote admits clients.  Used while the disk hangs."""
         self._looking: Connection | None = None
         self._opening = Opening(config)
         self._deep = DeepProbe(config)
@@ -128,7 +128,7 @@ class PostgresServer:
             read = partial(timeline_history.read, self._config.data_dir, data.timeline)
             known = await self._disk_of_data.ask("the history", read)
         except (DataUnreadable, OSError):
-            # A disk that died answers with errors: nothing runs here, and others have to hear so.
+            # A dead disk returns errors.  Report STOPPED, so that the other nodes learn of it.
             return Server(Run.STOPPED)
         said = self._conf.last_words
         return Server(Run.STOPPED, data, known, data.position, last_words=said)
@@ -145,7 +145,7 @@ class PostgresServer:
             if not fence.running:
                 return await unguarded(self._config, self._disk_of_data, self._data)
             self._mending.begin()
-            # It has served, and goes on: it is not one whose recovery takes too long.
+            # A server that is only out of connections still serves, and is not recovering.
             serves = bool(self._answered) and is_full(refusal.sqlstate)
             return Server(Run.SILENT if serves else Run.STARTING, last_words=reason_of(refusal))
         is_new, self._answered = not self._answered, status.started(answer)
@@ -157,7 +157,7 @@ class PostgresServer:
             with suppress(DataUnreadable, OSError):
                 await self._disk_of_data.ask("its log", came_up)
         if proof is self._proof and self._proven(seen.sync_names) is None:
-            # Once the names were others, commits went by that did not wait for these (S2).
+            # The names changed, so some commits did not wait for the proven standbys (S2).
             self._proof = None
         return replace(
             seen,
@@ -180,7 +180,7 @@ class PostgresServer:
         return at_home and self._prepared == f"{self._answered} {run}"
 
     async def _look(self) -> str:
-        """One query over the kept connection, or a new one where somebody has ended that.
+        """Run the observation query on the open connection, or on a new one if that was closed.
 
         Raises ServerSilent, ServerUnwilling.
         """
@@ -201,9 +201,9 @@ class PostgresServer:
             self._looking = None
 
     async def _received(self, alone: status.Alone | None) -> int:
-        """The timeline of the WAL that a standby without a receiver has; 0: nothing is known.
+        """Return the WAL's timeline on a standby without a receiver, or 0 if it is unknown.
 
-        Its control file learns of a new one only at the next restartpoint.
+        The control file only shows a new timeline after the next restartpoint.
         """
         if alone is None:
             return 0
@@ -215,7 +215,7 @@ class PostgresServer:
             return 0
 
     def _history(self, timeline: int) -> History | None:
-        """Cached: a history file never changes once it is there."""
+        """Return a timeline's history.  It is cached, because a history file never changes."""
         if timeline not in self._histories:
             found = timeline_history.read(self._config.data_dir, timeline)
             if found is None:
@@ -240,7 +240,7 @@ class PostgresServer:
         now_s = time.monotonic()
         if self._looking is None or now_s - self._audited_s < EVERY_S:
             return
-        # Also of one that fails: it reads files, and a disk that stalls holds each one up.
+        # Count a failed audit too, or a stalled disk would delay every observation.
         self._audited_s = now_s
         try:
             self._audit = await audit(self._looking, self._config, self._answered, _LOOK_S)
@@ -306,7 +306,7 @@ class PostgresServer:
     async def _change(
         self, change: Callable[[Changing], Changing], within_s: float = AT_ONCE_S
     ) -> None:
-        """Write and reload, for the loop.  Raises PostgresError."""
+        """Rewrite the settings and reload, within the loop's time limit.  Raises PostgresError."""
         rewrite = partial(self._conf.rewrite, change)
         await self._writing.at_once("the settings", rewrite, within_s)
         await self._reload()
@@ -315,10 +315,10 @@ class PostgresServer:
         await self._at_once(queries.RELOAD)
 
     async def _until_effective(self, name: str, wanted: str) -> None:
-        """Until a connection opened after the reload has the value.
+        """Wait until a new connection sees the value.
 
-        The postmaster signals its children before it forks again, so by then every process
-        has been told.  Raises SyncNamesUnproven.
+        The postmaster signals its children before it forks again, so by then every process has the
+        signal.  Raises SyncNamesUnproven.
         """
         show = queries.SHOW.format(sql.Identifier(name))
         await self._until(show, (), wanted, f"{name} did not become {wanted!r}")
@@ -344,7 +344,7 @@ class PostgresServer:
         await self._change(lambda _: Changing(member, ()))
 
     async def _renew_passwords(self) -> None:
-        """As the files have them now; a primary is prepared anew where they have changed."""
+        """Rewrite the password file.  If it changed, a primary must be prepared again."""
         if await in_thread(password_files.write, self._config):
             self._prepared = ""
 
@@ -353,14 +353,14 @@ class PostgresServer:
         leads = self._is_prepared(Run.PRIMARY)
         await self._renew_passwords()
         await self._take_up(asked=True)
-        # By a signal: a setting of before may keep everybody out.
+        # Reload with a signal, because an old setting may block all logins.
         await in_thread(postmaster.reload, self._config)
         async with local(self._config, patience_s=_LET_IN_S) as connection:
             await self._access.take_up(connection, admit=False)
             if leads:
                 await roles.make_roles(connection, self._config)
             await fetch(connection, queries.RELOAD, within_s=_ACT_S)
-            # It reads the files by itself, so nothing has to be waited for.
+            # This query reads the files itself, so it need not wait for the reload.
             in_files = await against_files(connection, _ACT_S)
         self._audit = replace(self._audit, in_files=in_files)
         wrong = (*self._conf.refused, *self._access.refused) or in_files
@@ -373,7 +373,7 @@ class PostgresServer:
             )
 
     async def _take_up(self, *, asked: bool) -> None:
-        """What flightmode.toml says now, if PostgreSQL runs with it.  Raises PostgresError."""
+        """Write the settings of flightmode.toml if they pass the check.  Raises PostgresError."""
         if self._reread is not None:
             self._config = await in_thread(self._reread)
             self._conf.config = self._access.config = self._config
@@ -402,7 +402,7 @@ class PostgresServer:
         self._admitted = True
 
     async def set_sync_names(self, names: tuple[str, ...]) -> Lsn:
-        # What was proven before says nothing of the commits in between (S2).
+        # An earlier proof doesn't cover the commits since then (S2).
         self._proof = None
         if not names:
             # Sessions that wait for a lost standby may hold every connection there is.
@@ -431,13 +431,13 @@ class PostgresServer:
         try:
             await self._at_once(queries.PROMOTE)
         finally:
-            # Also when nobody answers: it may be under way, and waits for them.
+            # Do this after a timeout too: the promotion may have begun, and may wait for readers.
             self._readers.make_way()
 
     async def _at_once(self, query: LiteralString) -> None:
-        """Over the kept connection, if there is one: every millisecond of a failover counts.
+        """Run a query on the open connection, if any: in a failover every millisecond counts.
 
-        For what the loop does itself; a job beside it would be in the way of its looks.
+        Only the loop may call this.  A background job would collide with its observations.
         """
         if self._looking is not None:
             await fetch(self._looking, query, within_s=AT_ONCE_S)
@@ -452,14 +452,14 @@ class PostgresServer:
     async def prepare(self, slots: tuple[str, ...]) -> None:
         async with local(self._config) as connection:
             await roles.make_home(connection)
-            # One job at a time: one that waits for a user's transaction would hold up all others.
+            # Jobs run one at a time, so a wait for a user's transaction would block all others.
             await fetch(connection, queries.STATEMENTS_END, within_s=_ACT_S)
             await roles.make_slots(connection, slots)
             await roles.make_roles(connection, self._config)
             await fetch(connection, queries.STATEMENTS_LAST, within_s=_ACT_S)
             rows = await fetch(connection, queries.TIMELINES, within_s=_ACT_S)
             if rows[0][0] != rows[0][1]:
-                # Whoever rewinds against us compares control files: ours must tell our timeline.
+                # pg_rewind compares control files, so ours must show the new timeline.
                 await fetch(connection, queries.CHECKPOINT, within_s=None)
             started = str((await fetch(connection, queries.STARTED, within_s=_ACT_S))[0][0])
         self._prepared = f"{started} {Run.PRIMARY}"

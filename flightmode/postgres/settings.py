@@ -1,8 +1,8 @@
-"""The text of what Postgres reads at its start and at each reload.  Pure.
+"""Renders and parses PostgreSQL's configuration files.  Pure.
 
-Our settings stand in `flightmode.conf`, included last by postgresql.conf, and our own
-pg_hba and pg_ident files stand beside it, so that an adopted server keeps its own.
-Sources: Postgres manual, chapters 20 (server configuration), 21 (authentication).
+Our settings are in `flightmode.conf`, which postgresql.conf includes last.  Our pg_hba and pg_ident
+files have their own names, so an adopted server keeps its files.  Sources: PostgreSQL manual,
+chapters 20 (server configuration) and 21 (authentication).
 """
 
 from collections.abc import Container, Mapping
@@ -58,7 +58,7 @@ class Peer:
 
 @dataclass(frozen=True, slots=True)
 class PostgresConfig:
-    """Everything that the hand needs to know of its node."""
+    """Everything that this package needs to know about its node."""
 
     name: str
     host: str
@@ -68,12 +68,12 @@ class PostgresConfig:
     socket_dir: Path
     secrets_dir: Path
     log: Path
-    """Where Postgres writes what it says."""
+    """The server's log file."""
     tls_dir: Path | None
-    """ca.crt, node.crt, node.key; None: a Postgres without TLS."""
+    """The directory with ca.crt, node.crt and node.key.  None: TLS is off."""
     peers: tuple[Peer, ...]
     parameters: tuple[tuple[str, str], ...]
-    """The user's, as text."""
+    """The user's settings, as text."""
     hba: tuple[str, ...]
     """The user's lines of pg_hba.conf."""
     user: str
@@ -81,17 +81,17 @@ class PostgresConfig:
     gid: int
     pg_major: int
     also_at: tuple[str, ...] = ()
-    """Further addresses, and directories of sockets."""
+    """Additional listen addresses and socket directories."""
     clients_ca: Path | None = None
-    """The authorities of clients' certificates, ours among them; None: only ours."""
+    """The CAs for client certificates, including ours.  None: only ours."""
     archive_every_s: int | None = None
-    """WAL is stored at least so often; None: there are no backups of ours."""
+    """The longest time between two archived segments.  None: Flightmode takes no backups."""
     copy_mb_per_s: int = 100
-    """What a copy takes of its source's disk and network at most."""
+    """The rate limit of a clone, which spares the source's disk and network."""
 
     @property
     def passfile(self) -> Path:
-        """The passwords of our roles for connections to the peers."""
+        """The password file for connections to the peers."""
         return self.socket_dir / "pgpass"
 
     def peer(self, name: str) -> Peer:
@@ -100,23 +100,24 @@ class PostgresConfig:
 
 @dataclass(frozen=True, slots=True)
 class Changing:
-    """The part of our settings that follows the cluster."""
+    """The settings that change with the cluster's state: the upstream and the sync names."""
 
     following: str | None
     sync_names: tuple[str, ...]
 
 
 def least_of(standbys: int) -> dict[str, int]:
-    """What a server needs for so many of ours: a copy for a new one takes two connections."""
+    """Return the minimum settings for that many standbys.  A clone takes two connections."""
     return {"max_wal_senders": 2 * standbys} if standbys else {}
 
 
 _OF_STANDBYS: Final = "-cwal_sender_timeout=4s"
-"""A standby that says nothing for so long is cut off, and says so itself: others are only slow."""
+"""Disconnects a standby after 4 s of silence.  Each standby sets this for its own connection, so
+other replication clients may be slower."""
 
 
 def quoted(value: str) -> str:
-    """A value as postgresql.conf wants it (manual, 20.1.2)."""
+    """Quote a value for postgresql.conf (manual, 20.1.2)."""
     return "'" + value.replace("\\", "\\\\").replace("'", "''") + "'"
 
 
@@ -126,9 +127,9 @@ def conf(
     slot_keep_mb: int,
     floors: Mapping[str, int] = MappingProxyType({}),
 ) -> str:
-    """The text of flightmode.conf: the user's parameters, then ours, which win.
+    """Render flightmode.conf: first the user's parameters, then ours, which override them.
 
-    `floors`: what a standby must not be below, and would be.
+    `floors` are the settings that must be raised to a standby's minimum.
     """
     settings = dict(config.parameters)
     settings.update(_fixed(config, slot_keep_mb))
@@ -180,18 +181,18 @@ def _fixed(config: PostgresConfig, slot_keep_mb: int) -> dict[str, str]:
         "wal_retrieve_retry_interval": "100ms",
         "wal_receiver_status_interval": "1s",
         "wal_receiver_timeout": "4s",
-        # Of readers of logical changes and copies: the default.  Our standbys ask for less.
+        # The default, for logical consumers and clones.  Our standbys set a shorter one.
         "wal_sender_timeout": "60s",
         "tcp_keepalives_idle": "2",
         "tcp_keepalives_interval": "1",
         "tcp_keepalives_count": "3",
-        # After a crash the agent decides who goes on, not the postmaster.
+        # After a crash the agent decides which node continues, not the postmaster.
         "restart_after_crash": "off",
         "recovery_target_timeline": "latest",
-        # A restore in the past may have left one; a standby would stop there.
+        # An earlier restore may have left a recovery target, and a standby would stop there.
         **dict.fromkeys(_TARGETS, ""),
         "recovery_min_apply_delay": "0",
-        # What an adopted server has in its own postgresql.conf.
+        # Override what an adopted server has in its own postgresql.conf.
         **dict.fromkeys(_COMMANDS_OF_RECOVERY, ""),
         **_statistics(config),
         "logging_collector": "off",
@@ -202,7 +203,10 @@ def _fixed(config: PostgresConfig, slot_keep_mb: int) -> dict[str, str]:
 
 
 def _reached_at(config: PostgresConfig) -> dict[str, str]:
-    """Our own socket is in a directory that is closed to others; further ones are for them."""
+    """Return the listen settings.
+
+    Our socket directory is private, so others need additional ones.
+    """
     sockets = [each for each in config.also_at if each.startswith("/")]
     hosts = [config.host, *(each for each in config.also_at if not each.startswith("/"))]
     return {
@@ -213,7 +217,10 @@ def _reached_at(config: PostgresConfig) -> dict[str, str]:
 
 
 def _statistics(config: PostgresConfig) -> dict[str, str]:
-    """Where PostgreSQL 14 keeps them: Debian names a directory that only its own starter makes."""
+    """Set stats_temp_directory on PostgreSQL 14.
+
+    Debian's value names a directory that only Debian's start script creates.
+    """
     own = "stats_temp_directory"
     if config.pg_major > _LAST_WITH_FILES or own in dict(config.parameters):
         return {}
@@ -221,18 +228,24 @@ def _statistics(config: PostgresConfig) -> dict[str, str]:
 
 
 def _archive(every_s: int) -> dict[str, str]:
-    """A segment ends after so long, and can be stored then.  Nothing else of PostgreSQL's own
-    archiving: a server that stops would wait for its archiver, and that one for the storage."""
+    """Set archive_timeout, so that segments end in time to be archived.
+
+    PostgreSQL's own archiver is not used:
+    a stopping server would wait for it, and so for the storage.
+    """
     return {"archive_timeout": f"{every_s}s"}
 
 
 def fixed_names(config: PostgresConfig) -> frozenset[str]:
-    """The settings that are ours: a user's value for one of them is overruled."""
+    """Return the settings that Flightmode manages.
+
+    A user's value for one of them is overridden.
+    """
     return frozenset(_fixed(config, SLOT_KEEP_LEAST_MB))
 
 
 def conninfo(config: PostgresConfig, member: str, user: str = REPLICATION, **more: str) -> str:
-    """How to reach a peer with one of our roles; the password is in the password file."""
+    """Return the connection string for a peer.  The password comes from the password file."""
     peer = config.peer(member)
     tls = config.tls_dir
     encryption = (
@@ -241,7 +254,7 @@ def conninfo(config: PostgresConfig, member: str, user: str = REPLICATION, **mor
         else {
             "sslmode": "verify-full",
             "sslrootcert": str(tls / "ca.crt"),
-            # Else those below ~/.postgresql are used, which are for somebody else.
+            # Otherwise libpq uses the files in ~/.postgresql, which are meant for something else.
             "sslcert": _NO_FILE,
             "sslcrl": _NO_FILE,
         }
@@ -263,7 +276,7 @@ def conninfo(config: PostgresConfig, member: str, user: str = REPLICATION, **mor
 
 
 def sync_names_text(names: tuple[str, ...]) -> str:
-    """Exact names, never `*` (S2)."""
+    """Render synchronous_standby_names with exact names, never `*` (S2)."""
     listed = ", ".join(f'"{name_of(name)}"' for name in sorted(names))
     return f"ANY 1 ({listed})" if names else ""
 
@@ -280,7 +293,7 @@ def parse_sync_names(text: str) -> tuple[str, ...]:
 
 
 def changing_of(conf_text: str, config: PostgresConfig) -> Changing:
-    """The opposite of `conf`, for the part that follows the cluster."""
+    """Parse the upstream and the sync names from the text of flightmode.conf."""
     values = {
         name.strip(): value.strip().strip("'").replace("''", "'")
         for name, equals, value in (line.partition("=") for line in conf_text.splitlines())
@@ -294,7 +307,10 @@ def changing_of(conf_text: str, config: PostgresConfig) -> Changing:
 
 
 def parameters_of(conf_text: str) -> tuple[tuple[str, str], ...]:
-    """The opposite of `conf`, for everything in it: what is ours is overwritten in any case."""
+    """Parse all settings from the text of flightmode.conf.
+
+    `conf` overwrites ours among them anyway.
+    """
     lines = (line.partition(" = ") for line in conf_text.splitlines())
     return tuple((name, _unquoted(value)) for name, equals, value in lines if equals)
 
@@ -307,23 +323,24 @@ _OURS = "flightmode_"
 
 
 def name_of(member: str) -> str:
-    """Of a member's slot, and of its connection to the primary.
+    """Return the name of a member's slot and of its replication connection.
 
-    Commits wait for whoever streams under such a name, also a subscription that somebody happens to
-    call like a node; and a slot without our mark is somebody's own.
+    The prefix keeps commits from waiting for a subscription that happens to be named like a node.
+    A slot without the prefix belongs to the user.
     """
     return f"{_OURS}{member}"
 
 
 def member_of(name: str) -> str | None:
-    """The opposite of `name_of`; None: it is none of ours."""
+    """Return the member that `name_of` gave this name, or None if the name is not ours."""
     return name.removeprefix(_OURS) if name.startswith(_OURS) else None
 
 
 def hba(config: PostgresConfig, *, admit: bool, taken: tuple[str, ...] | None = None) -> str:
-    """Our rules first; the user's only when clients are let in (S8).
+    """Render pg_hba.conf: our rules, then the user's if clients are admitted (S8).
 
-    `taken`: the user's lines that PostgreSQL took last, kept as remarks beside others, or none.
+    `taken` are the user's rules that PostgreSQL accepted last.  They are kept as comments while the
+    file has other rules, or none.
     """
     how = "host" if config.tls_dir is None else "hostssl"
     hosts = [_address(peer.host) for peer in config.peers]
@@ -342,7 +359,7 @@ def hba(config: PostgresConfig, *, admit: bool, taken: tuple[str, ...] | None = 
 
 
 def taken_in(hba_text: str) -> tuple[str, ...]:
-    """The user's lines that PostgreSQL took last, by the text of the file as it is."""
+    """Return the user's rules that PostgreSQL accepted last, from the text of pg_hba.conf."""
     lines = hba_text.splitlines()
     if _TAKEN in lines:
         return tuple(line.removeprefix("# ") for line in lines[lines.index(_TAKEN) + 1 :])
@@ -356,14 +373,15 @@ def admits(hba_text: str) -> bool:
 
 
 def ident(config: PostgresConfig) -> str:
-    """The system users that may be our local roles: root, and the one Postgres runs as."""
+    """Render pg_ident.conf, which lets root and PostgreSQL's system user log in as our local
+    roles."""
     users = dict.fromkeys((config.user, "root"))
     roles = (SUPERUSER, MONITOR)
     return "".join(f"flightmode {user} {role}\n" for user in users for role in roles)
 
 
 def _address(host: str) -> str:
-    """An address as pg_hba.conf wants it; a host name stands as it is."""
+    """Format an address for pg_hba.conf.  A host name stays as it is."""
     try:
         address = ip_address(host)
     except ValueError:
@@ -375,20 +393,20 @@ def _address(host: str) -> str:
 
 
 def with_include(postgresql_conf: str) -> str:
-    """postgresql.conf that ends with our include, once."""
+    """Return the text of postgresql.conf with our include as its last line, and only there."""
     lines = [line for line in postgresql_conf.splitlines() if line.strip() != INCLUDE]
     return "\n".join([*lines, INCLUDE, ""])
 
 
 def ours_in(auto_conf: str) -> tuple[str, ...]:
-    """What somebody else has set in postgresql.auto.conf and is ours to set."""
+    """Return the settings in postgresql.auto.conf that Flightmode manages."""
     names = dict.fromkeys(map(_setting, auto_conf.splitlines()))
     return tuple(name for name in names if name in RESERVED_PARAMETERS)
 
 
 def without_ours(auto_conf: str, refused: Container[str] = ()) -> str:
-    """postgresql.auto.conf without what is ours to set: it would win over our file; and without
-    what PostgreSQL would not run with."""
+    """Return postgresql.auto.conf without the `refused` settings and those that would override
+    ours."""
     kept = [
         line
         for line in auto_conf.splitlines()
@@ -402,10 +420,11 @@ def _setting(line: str) -> str:
 
 
 def slot_keep_mb(total_bytes: int, free_bytes: int) -> int:
-    """How much WAL slots may hold: a quarter of the disk, half of what is free, at least 256.
+    """Return the slots' WAL limit:
+    a quarter of the disk or half of its free space, at least 256 MB.
 
-    Beyond it a standby's slot is given up and the standby clones itself again: better than
-    a primary with a full disk (S9).
+    The smaller of the two counts.  Beyond the limit, a standby loses its slot and clones again,
+    which is better than a primary with a full disk (S9).
     """
     allowed = min(total_bytes // 4, free_bytes // 2)
     return max(SLOT_KEEP_LEAST_MB, allowed >> 20)

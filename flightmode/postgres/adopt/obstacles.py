@@ -1,8 +1,7 @@
 """Checks whether an existing data directory can be adopted, and which settings come with it.
 
-Nothing is changed here.  A server that runs may be looked at beforehand, so that it need not be
-down meanwhile; when it is taken over it has to be stopped, and cleanly.  Each reason to refuse is
-a function.
+Nothing is changed here.  A running server can be inspected in advance, without downtime.  For the
+adoption itself it must be stopped cleanly.  Each reason to refuse is a function.
 """
 
 import re
@@ -40,17 +39,17 @@ class Adoptable:
     data_dir: Path
     data: DataDirectory
     running: bool
-    """Whether its server runs: then nothing is known of how it will be stopped."""
+    """Whether its server is running.  If so, it is not yet known whether it will stop cleanly."""
     brings: Brought
     hba: tuple[dict[str, str], ...]
-    """Its rules of access, as [[postgres.hba]] has them."""
+    """Its access rules, in the form of [[postgres.hba]]."""
     notes: tuple[str, ...]
-    """What a person should know or do."""
+    """Notes and instructions for the operator."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Found:
-    """What the reasons to refuse look at."""
+    """The input of the checks that may refuse an adoption."""
 
     data_dir: Path
     data: DataDirectory
@@ -63,7 +62,7 @@ def inspect(
     config_file: Path | None = None,
     may_run: bool = False,
 ) -> Adoptable:
-    """Look at it.  Raises NotAdoptable, DataUnreadable, PostgresCommandFailed."""
+    """Inspect a data directory.  Raises NotAdoptable, DataUnreadable, PostgresCommandFailed."""
     pid = _server_of(data_dir)
     if pid is not None and not may_run:
         text = f"{data_dir}: its server seems to be running (process {pid}); stop it first"
@@ -81,7 +80,7 @@ def inspect(
     reasons = _REASONS if pid is None else _REASONS_OF_RUNNING
     refusals = [each for reason in reasons for each in reason(_Found(data_dir, data))]
     if refusals:
-        # All at once; the hint is for the first.
+        # Report all reasons at once.  The hint is for the first.
         text = "; ".join(refusal for refusal, _ in refusals)
         raise NotAdoptable(f"{data_dir}: {text}", hint=refusals[0][1])
     conf = config_file or config_of(data_dir, programs, major)
@@ -150,7 +149,10 @@ def _open_to_others(found: _Found) -> Iterator[tuple[str, str]]:
 
 
 def _parts_elsewhere(found: _Found) -> Iterator[tuple[str, str]]:
-    """A copy beside the directory would share them with it (I10), or could not take its place."""
+    """Refuse mount points, links and tablespaces.
+
+    A clone beside the directory would share them with it (I10), or could not replace it.
+    """
     fixed = files.fixed(found.data_dir)
     if fixed is not None:
         yield f"it {fixed}", f"findmnt -T {typed(found.data_dir)}"
@@ -170,11 +172,11 @@ def _files_elsewhere(found: _Found) -> Iterator[tuple[str, str]]:
 
 
 def _settings_above_ours(found: _Found) -> Iterator[tuple[str, str]]:
-    """ALTER SYSTEM wins over every file; what our promises rest on must not be set there."""
+    """Refuse reserved settings that ALTER SYSTEM has set, because they would override ours."""
     path = found.data_dir / "postgresql.auto.conf"
     lines = path.read_text().splitlines() if path.exists() else []
     names = {line.partition("=")[0].strip().lower() for line in lines if "=" in line}
-    # Those that follow the cluster are cleared by us at each start.
+    # We clear the replication settings at each start anyway.
     names -= {"primary_conninfo", "primary_slot_name", "synchronous_standby_names"}
     for name in sorted(names & RESERVED_PARAMETERS):
         yield f"ALTER SYSTEM has set {name}", f'psql --command="ALTER SYSTEM RESET {name}"'
@@ -223,7 +225,7 @@ def _notes(
 
 
 def _kept_inside(data_dir: Path) -> Iterator[str]:
-    """Where its settings stand in the directory itself, or ALTER SYSTEM made it, it stays too."""
+    """Yield the archive_command lines in the data directory's own files, which stay in force."""
     for name in ("postgresql.conf", "postgresql.auto.conf"):
         path = data_dir / name
         for line in path.read_text().splitlines() if path.exists() else ():
@@ -232,7 +234,10 @@ def _kept_inside(data_dir: Path) -> Iterator[str]:
 
 
 def notes_on_rights(archive_commands: Iterable[str]) -> Iterator[str]:
-    """`restore_command` and its like are ours to make, and are not kept."""
+    """Warn if an archive_command needs sudo or the like.
+
+    `restore_command` and its relatives need no check: Flightmode overrides them.
+    """
     names = sorted({name for each in archive_commands for name in _GAINS_RIGHTS.findall(each)})
     if names:
         yield (

@@ -28,16 +28,16 @@ _USES_POSTGRES: Final = re.compile(r"^(?!\s*#).*\b(?:pg_dump(?:all)?|psql|vacuum
 
 @dataclass(frozen=True, slots=True)
 class Past:
-    """What is known only while it runs."""
+    """Facts that only a running server can report."""
 
     md5: tuple[str, ...]
-    """Roles whose passwords are kept in the old form."""
+    """Roles whose passwords are stored as md5."""
     clients: tuple[str, ...]
     """Addresses of other machines that are connected now."""
 
 
 def asked(programs: Path, data_dir: Path) -> Past | None:
-    """Over its own socket, as the superuser postgres.  None: that one does not get in."""
+    """Query the server over its socket, as the user postgres.  Return None if that login fails."""
     lines = (data_dir / "postmaster.pid").read_text().splitlines()
     port, socket = lines[_SOCKET_LINE - 1], lines[_SOCKET_LINE]
     owner = pwd.getpwuid(data_dir.stat().st_uid).pw_name
@@ -52,7 +52,7 @@ def asked(programs: Path, data_dir: Path) -> Past | None:
 
 
 def notes(past: Past) -> Iterator[str]:
-    """What a person has to do, or somebody stays out."""
+    """Yield what the operator must do so that no client is locked out."""
     if past.md5:
         again = " and ".join(f"\\password {_typed(role)}" for role in past.md5)
         yield (
@@ -68,13 +68,13 @@ def notes(past: Past) -> Iterator[str]:
 
 
 def _typed(role: str) -> str:
-    """As psql takes it (its manual, "Meta-Commands")."""
+    """Quote a role name for psql (its manual, "Meta-Commands")."""
     if re.fullmatch("[a-z_][a-z0-9_]*", role):
         return role
     return '"' + role.replace('"', '""') + '"'
 
 
 def cron_jobs(root: Path = Path("/")) -> list[str]:
-    """The files of those that use a PostgreSQL."""
+    """Return the cron files that run psql, pg_dump or vacuumdb."""
     found = [path for pattern in _CRON for path in sorted(root.glob(pattern)) if path.is_file()]
     return [str(each) for each in found if _USES_POSTGRES.search(each.read_text(errors="replace"))]

@@ -1,8 +1,8 @@
-"""The settings, access rules and environment of a server that is being adopted.
+"""Reads the settings, access rules and environment of a server that is being adopted.
 
-Settings are not parsed but asked for (`postgres -C`, manual, chapter 20.1 and `postgres`' own
-page); only their names are read from the files, with every file that these include.  Debian keeps
-them outside the data directory, where a copy of that would not find them.
+Only the names of settings are parsed, from the files and all that they include.  The values come
+from `postgres -C` (manual, chapter 20.1 and the page of `postgres`).  Debian keeps the files
+outside the data directory, so a clone would not have them.
 """
 
 import os
@@ -26,42 +26,42 @@ _OF_ONE_MACHINE: Final = frozenset(
         "ssl_crl_file",
         "ssl_dh_params_file",
         "ssl_passphrase_command",
-        # In a directory that only Debian's starter makes (PostgreSQL 14).
+        # It names a directory that only Debian's start script creates (PostgreSQL 14).
         "stats_temp_directory",
     }
 )
-"""They name files that no other machine has: no standby would start."""
+"""These settings name files that other machines lack, so no standby would start with them."""
 _METHODS: Final = frozenset({"scram-sha-256", "md5", "peer", "cert", "reject", "ident"})
 _HOST_TYPES: Final = frozenset({"host", "hostssl", "hostnossl"})
 
 
 @dataclass(frozen=True, slots=True)
 class Brought:
-    """What stands outside the data directory, or ends with the old server."""
+    """The old server's configuration, which a clone of its data directory would not have."""
 
     parameters: dict[str, str]
     """Settings that differ from the defaults."""
     port: int
     also_at: tuple[str, ...]
-    """Where it takes connections: directories of sockets, and addresses."""
+    """The socket directories and addresses on which it listens."""
     clients_ca: str
-    """The authorities of its clients' certificates, in PEM; empty: it asks for none."""
+    """The CAs of its clients' certificates, in PEM.  Empty if it asks for no certificate."""
     environment: dict[str, str]
-    """Variables that Debian starts it with: they may hold keys."""
+    """The environment variables that Debian starts it with.  They may contain secrets."""
     environment_file: Path | None
-    """Where they stand."""
+    """The file that sets those variables."""
     left: tuple[str, ...]
     """Settings that are not taken over, because they name files of this machine."""
 
 
 def config_of(data_dir: Path, programs: Path, major: int, debian: Path = DEBIAN) -> Path | None:
-    """Its postgresql.conf, where Debian keeps it; None: it is in the data directory.
+    """Return Debian's postgresql.conf for this server, or None if it is in the data directory.
 
-    Debian is asked first: what lies in the directory may be of another time.
-    Raises NotAdoptable when it is in neither place.
+    Debian's file comes first, because one in the data directory may be stale.  Raises NotAdoptable
+    if it is in neither place.
     """
     for conf in sorted(debian.glob(f"{major}/*/postgresql.conf")):
-        with suppress(PostgresCommandFailed):  # It is another's, and may be broken.
+        with suppress(PostgresCommandFailed):  # Another cluster's file may be broken.
             its = _asked(programs, "data_directory", conf)
             if os.path.realpath(its) == os.path.realpath(data_dir):
                 return conf
@@ -72,7 +72,7 @@ def config_of(data_dir: Path, programs: Path, major: int, debian: Path = DEBIAN)
 
 
 def brought(programs: Path, data_dir: Path, conf: Path | None) -> Brought:
-    """All of it.  `conf`: as `config_of` says.  Raises PostgresCommandFailed."""
+    """Read the old configuration.  `conf` comes from `config_of`.  Raises PostgresCommandFailed."""
     file = conf or data_dir / "postgresql.conf"
 
     def now(name: str) -> str:
@@ -95,7 +95,7 @@ def brought(programs: Path, data_dir: Path, conf: Path | None) -> Brought:
 
 
 def _asked(programs: Path, name: str, conf: Path, data_dir: Path | None = None) -> str:
-    # Without a data directory it wants to know where these are, and reads neither.
+    # Without a data directory, postgres demands these two paths, but reads neither.
     other = ["-c", f"hba_file={os.devnull}", "-c", f"ident_file={os.devnull}"]
     where = other if data_dir is None else ["-D", str(data_dir)]
     argv = [str(programs / "postgres"), "-C", name, *where, "-c", f"config_file={conf}"]
@@ -107,17 +107,17 @@ def _listed(value: str) -> tuple[str, ...]:
 
 
 def _parameters(programs: Path, data_dir: Path, conf: Path) -> dict[str, str]:
-    """Every setting that differs from its default and is not ours to make.
+    """Return every setting that differs from its default and that Flightmode doesn't manage.
 
-    Only names that occur in a file are asked for: each is a run of Postgres.
-    Its --describe-config does not tell the defaults, whatever it prints (guc.c, PG 15).
+    Only names that occur in a file are looked up, because each lookup runs `postgres`.
+    `--describe-config` doesn't print the true defaults (guc.c, PG 15).
     """
     described = run_now([str(programs / "postgres"), "--describe-config"]).splitlines()
     known = {fields[0].lower() for fields in (line.split("\t") for line in described)}
     names = {name.lower(): name for name in names_in(conf)}
     found = {}
     for lower, name in sorted(names.items()):
-        # An extension's has a dot, and no default that is known without the extension.
+        # An extension's setting has a dot.  Its default is unknown without the extension.
         if lower in known - RESERVED_PARAMETERS - _PLACES or "." in lower:
             value = _asked(programs, name, conf, data_dir)
             if value != _default(programs, name, data_dir):
@@ -132,7 +132,7 @@ def _default(programs: Path, name: str, data_dir: Path) -> str:
 
 
 def names_in(conf: Path) -> Iterator[str]:
-    """The names that a file sets, and those of all that it includes."""
+    """Yield the names of the settings in a file and in every file that it includes."""
     for line in conf.read_text(errors="replace").splitlines():
         found = SETTING.match(line)
         if found is None:
@@ -153,7 +153,7 @@ def _included(conf: Path, how: str, where: str) -> list[Path]:
 
 
 def included_from_elsewhere(data_dir: Path) -> list[str]:
-    """Lines of the postgresql.conf in the data directory whose files no copy of it would have."""
+    """Return the lines of postgresql.conf that include files outside the data directory."""
     conf, found = data_dir / "postgresql.conf", []
     for line in conf.read_text(errors="replace").splitlines() if conf.exists() else ():
         setting = SETTING.match(line)
@@ -165,9 +165,9 @@ def included_from_elsewhere(data_dir: Path) -> list[str]:
 
 
 def rules_in(hba_text: str) -> tuple[tuple[dict[str, str], ...], tuple[str, ...]]:
-    """The plain rules of a pg_hba.conf, and the lines that a person has to carry over.
+    """Split a pg_hba.conf into simple rules, and lines that the operator must carry over by hand.
 
-    Rules for replication are left away: ours replace them.
+    Replication rules are dropped, because ours replace them.
     """
     rules, left_out = [], []
     for line in (each.partition("#")[0].strip() for each in hba_text.splitlines()):

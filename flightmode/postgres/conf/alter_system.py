@@ -1,13 +1,12 @@
-"""Our settings have the last word, also when somebody sets one of them while PostgreSQL runs.
+"""Keeps ALTER SYSTEM and edits of postgresql.conf from overriding Flightmode's settings.
 
-PostgreSQL reads postgresql.auto.conf (ALTER SYSTEM) after every other file, and of two lines in
-postgresql.conf the later one counts.  Only arguments of the server win over that.  They can't be
-changed while it runs, and a detach and the sync set have to be.  So whenever we write a setting,
-what would win over it is taken out first: a standby that somebody has pointed elsewhere can still
-be detached and promoted.
+PostgreSQL reads postgresql.auto.conf (ALTER SYSTEM) last, and within a file the last line wins.
+Only command-line arguments override that, but they can't change at run time, as a detach and the
+sync set must.  So before we write a setting, we remove whatever would override it.  A standby that
+somebody has pointed elsewhere can then still be detached and promoted.
 
-Somebody's ALTER SYSTEM in the same few milliseconds may get lost, or win once more; a setting that
-counts is proven after the reload, and written again.
+An ALTER SYSTEM in the same few milliseconds may be lost, or may win once more.  Settings that
+matter are verified after the reload, and written again if needed.
 """
 
 import time
@@ -26,16 +25,18 @@ _TOLD_S: Final = 600.0
 
 
 class LastWord:
-    """Of one data directory."""
+    """Removes overriding settings from one data directory."""
 
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
         self._taken_out: dict[str, float] = {}
 
     def take(self, refused: Container[str] = ()) -> None:
-        """Before flightmode.conf is written; it counts from the next reload or start on.
+        """Remove the overrides.
 
-        `refused`: what PostgreSQL would not run with goes too.
+        Call it before writing flightmode.conf.  Takes effect at the next reload.
+
+        The settings in `refused`, which PostgreSQL would not start with, are removed too.
         """
         conf, auto = (
             self._config.data_dir / name for name in ("postgresql.conf", "postgresql.auto.conf")
@@ -53,6 +54,6 @@ class LastWord:
 
     @property
     def taken_out(self) -> tuple[str, ...]:
-        """The settings of others that were taken out lately."""
+        """Return the names of the settings that were removed recently."""
         since_s = time.monotonic() - _TOLD_S
         return tuple(name for name, at_s in self._taken_out.items() if at_s > since_s)

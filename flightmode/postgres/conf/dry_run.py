@@ -1,11 +1,11 @@
-"""Would PostgreSQL run with these settings on this machine?  It is asked itself, before it has to.
+"""Asks `postgres -C` whether the server would start with given settings on this machine.
 
-Its option -C reads a configuration as a start does; asked for what is known only later it also
-loads the libraries and reckons the memory (postmaster.c, "runtime-computed").  That takes no data
-but the control file, and starts nothing.
+`-C` reads the configuration as a start does.  For a runtime-computed setting it also loads the
+libraries and computes the memory size (postmaster.c).
+It needs only the control file, and starts nothing.
 
-This file needs the standard library only: the Python of a host that has another version of
-Flightmode runs it too (`provision/parameter_check.py`).
+This file may import only the standard library, because `provision` also runs it on hosts that have
+another version of Flightmode.
 """
 
 import mmap
@@ -19,7 +19,7 @@ from typing import TypedDict
 
 WITHIN_S = 10.0
 HEARD = ("-c", "lc_messages=C", "-c", "log_min_messages=warning")
-"""What is wrong is said in words that are known, whatever else is in the file."""
+"""Makes PostgreSQL report errors in English, whatever the file sets."""
 _SAID = re.compile(r"^(?:.*?(?:LOG|ERROR|FATAL):  |postgres: )(.*)$", re.MULTILINE)
 _NO_NEWS = ("skipping missing configuration file", "configuration file ")
 _WHERE = re.compile(r' in file "[^"]*" line \d+$')
@@ -27,23 +27,23 @@ AUTO = "postgresql.auto.conf"
 _LIBRARIES = ("shared_preload_libraries", "session_preload_libraries", "local_preload_libraries")
 _PAGES = "shared_memory_size_in_huge_pages"
 _RECKONS = 15
-"""The first version that tells this without starting."""
+"""The first version that computes the memory size without starting."""
 _SLOT_NAME, _SLOT_DATABASE = slice(16, 80), slice(80, 84)
 """In `pg_replslot/*/state` (slot.c, ReplicationSlotOnDisk); a physical slot has no database."""
 
 
 class Question(TypedDict):
-    """Whether that server would run with this postgresql.conf."""
+    """A postgresql.conf to check, and the server that it is for."""
 
     program: str
     data_dir: str
     conf: str
     least: Mapping[str, int]
-    """What Flightmode needs of a setting."""
+    """The minimum values that Flightmode needs."""
 
 
 class Refused(Exception):
-    """What PostgreSQL says instead of an answer, a text for each complaint."""
+    """PostgreSQL rejected the configuration.  `said` has its messages."""
 
     def __init__(self, said: Sequence[str]) -> None:
         super().__init__("; ".join(said))
@@ -51,7 +51,7 @@ class Refused(Exception):
 
 
 class Silent(Exception):
-    """It ended without a word, or did not end: that is no judgement."""
+    """PostgreSQL timed out or exited without a message, so the result is unknown."""
 
 
 def complaints(
@@ -62,11 +62,11 @@ def complaints(
     text_only: bool = False,
     altered: bool = True,
 ) -> list[str]:
-    """What is wrong, each with the name of the setting; nothing: it would run.
+    """Return the errors, each with its setting's name.  Empty means that the server would start.
 
-    `user`: as whom PostgreSQL is asked, where this is root.  `under`: where there is room for a few
-    small files.  `text_only`: it has run with these, and only has to read them.
-    `altered`: together with what ALTER SYSTEM has set.
+    `user` runs PostgreSQL if this process is root.  `under` is a directory for a few temporary
+    files.  `text_only`: only parse the file, since these settings have worked here.  `altered`:
+    include the ALTER SYSTEM settings.
 
     Raises Silent, OSError.
     """
@@ -82,7 +82,7 @@ def complaints(
 
 
 class _Trial:
-    """One configuration on one machine."""
+    """The dry run of one configuration on this machine."""
 
     def __init__(self, asked: Question, room: Path, user: tuple[int, int] | None) -> None:
         self._asked, self._data, self._room, self._user = asked, Path(asked["data_dir"]), room, user
@@ -90,7 +90,7 @@ class _Trial:
     def complaints(self, *, text_only: bool) -> list[str]:
         self.lay("postgresql.conf", self._asked["conf"].encode())
         self._own(self._room)
-        # Before all else: names and values that can't be read.
+        # Reading any setting first finds unknown names and invalid values.
         self._value("port")
         if text_only:
             return []
@@ -110,7 +110,7 @@ class _Trial:
             os.chown(path, *self._user)
 
     def _value(self, name: str, *more: str) -> str:
-        """As it would be in force.  Raises Refused, Silent."""
+        """Return the value that the setting would have.  Raises Refused, Silent."""
         argv = [self._asked["program"], "-C", name, "-D", str(self._room), *HEARD, *more]
         uid, gid = self._user or (None, None)
         try:
@@ -137,7 +137,10 @@ class _Trial:
         return done.stdout.strip()
 
     def _has_control_file(self) -> bool:
-        """Where there are no data yet, what needs them is judged at the first start."""
+        """Copy the control file, if there is one.
+
+        Without it, the other checks wait for the first start.
+        """
         (self._room / "global").mkdir(mode=0o700)
         self._own(self._room / "global")
         try:
@@ -157,7 +160,7 @@ class _Trial:
         ]
 
     def _slots(self) -> list[str]:
-        """A server does not start while it has a slot that its settings do not allow."""
+        """Check that the settings allow the existing slots.  Otherwise the server doesn't start."""
         states = _slots_in(self._data)
         if not states:
             return []
@@ -171,12 +174,15 @@ class _Trial:
         return [f"wal_level: {told}"]
 
     def _libraries(self, name: str) -> list[str]:
-        """Whether they can be loaded: as those of a whole server, which is what can be tried."""
+        """Check that a setting's libraries load.
+
+        They can only be tried as shared_preload_libraries.
+        """
         value = self._value(name)
         if not value or not self._reckons():
             return []
         if name.startswith("local"):
-            # So a session finds them (miscinit.c, load_libraries).
+            # This is where a session looks for them (miscinit.c, load_libraries).
             each = [word.strip().strip('"') for word in value.split(",") if word.strip()]
             value = ",".join(f"$libdir/plugins/{one}" if "/" not in one else one for one in each)
         try:
@@ -189,7 +195,10 @@ class _Trial:
         return int((self._room / "PG_VERSION").read_text()) >= _RECKONS
 
     def _memory(self) -> list[str]:
-        """What the server that runs holds comes back with its restart."""
+        """Check that the shared memory fits.
+
+        The running server's counts as free: a restart releases it.
+        """
         if not self._reckons():
             return []
         pages = int(self._value(_PAGES))
@@ -198,7 +207,8 @@ class _Trial:
             there = _meminfo("HugePages_Free") + self._held_pages()
             enough = f"{pages} huge pages are needed, but this machine has {there}"
             return [f"huge_pages: {enough} (vm.nr_hugepages)"] if pages > there else []
-        # Strict about promises (mode 2), the kernel counts what runs too; else each request alone.
+        # Under strict overcommit (mode 2) the running server counts too.
+        # Otherwise each request is judged alone.
         strict = Path("/proc/sys/vm/overcommit_memory").read_text().strip() == "2"
         more = needed - self._held_bytes() if strict else needed
         try:
@@ -208,7 +218,7 @@ class _Trial:
         return []
 
     def _of_server(self, name: str) -> str:
-        """A file of /proc about the postmaster; empty: none runs."""
+        """Read a file in the postmaster's /proc directory.  Empty if no postmaster runs."""
         try:
             pid = (self._data / "postmaster.pid").read_text().split()[0]
             return Path(f"/proc/{pid}/{name}").read_text()
@@ -220,7 +230,8 @@ class _Trial:
         return int(held[1]) // max(1, _meminfo("Hugepagesize")) if held else 0
 
     def _held_bytes(self) -> int:
-        """Its shared memory is a mapping of /dev/zero (the kernel's shmem.c)."""
+        """Return the size of the server's shared memory,
+        a mapping of /dev/zero (the kernel's shmem.c)."""
         lines = (line.split() for line in self._of_server("maps").splitlines())
         areas = (words[0].split("-") for words in lines if "/dev/zero" in words)
         return sum(int(end, 16) - int(begin, 16) for begin, end in areas)
@@ -231,7 +242,7 @@ def _slots_in(data_dir: Path) -> list[bytes]:
 
 
 def logical_slots(data_dir: Path) -> list[str]:
-    """Their names, also of a server that is down."""
+    """Return the names of the logical slots.  Works while the server is down."""
     found = [each for each in _slots_in(data_dir) if any(each[_SLOT_DATABASE])]
     return sorted(each[_SLOT_NAME].rstrip(b"\0").decode(errors="replace") for each in found)
 
@@ -242,6 +253,6 @@ def _meminfo(name: str) -> int:
 
 
 def told(output: str) -> tuple[str, ...]:
-    """What is wrong, of all that PostgreSQL has printed."""
+    """Extract the error messages from PostgreSQL's output."""
     found = [_WHERE.sub("", each) for each in _SAID.findall(output)]
     return tuple(each for each in found if not each.startswith(_NO_NEWS))

@@ -1,8 +1,8 @@
-"""One server's flightmode.conf: the configured settings, if PostgreSQL can run with them.
+"""Writes flightmode.conf, and falls back to the last settings that worked.
 
-Else it says what was in force before: a server with yesterday's settings is better than none.
-Before a start PostgreSQL judges them (`trial`); what only a start can tell is found out by that,
-and the next start goes by the settings with which the server last came up on this machine.
+A server with yesterday's settings is better than none.  PostgreSQL checks the configured settings
+in a dry run before each start.  Some errors only show in a real start.  After such a failure, the
+next start uses the settings with which the server last came up on this machine.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ _OF_CLIENTS: Final = re.compile(
     "the database system is|authentication failed|no pg_hba.conf|does not exist|too many clients"
     "|connection slots|terminating|could not (receive|send|connect)|canceling"
 )
-"""What a login, or a connection that ended, is told; it says nothing of the server."""
+"""FATAL messages about a login or a lost connection.  They don't explain a failed start."""
 
 
 _REMARK: Final = "# "
@@ -42,37 +42,38 @@ def _with_remark(remark: str, parameters: tuple[tuple[str, str], ...]) -> str:
 
 
 class Reread(Protocol):
-    """What flightmode.toml says of this server now."""
+    """Reads this server's configuration from flightmode.toml again."""
 
     waits: tuple[str, ...]
-    """What else had changed there at the last call: only a new agent goes by that."""
+    """The other changes that the last call found.  They need a restart of the agent."""
 
     def __call__(self) -> PostgresConfig:
-        """Raises ConfigMissing, ConfigInvalid."""
+        """Return the current configuration.  Raises ConfigMissing, ConfigInvalid."""
 
 
 class ConfFile:
-    """One node's."""
+    """The flightmode.conf of one node."""
 
     def __init__(self, config: PostgresConfig) -> None:
         self.config = config
         self.last_word = LastWord(config)
         self.floors: dict[str, int] = {}
-        """What a standby must not be below."""
+        """The minimum values of settings on a standby."""
         self.refused: tuple[str, ...] = ()
-        """What PostgreSQL has against the settings that are configured."""
+        """PostgreSQL's errors about the configured settings."""
         self.altered: frozenset[str] = frozenset()
-        """Settings of ALTER SYSTEM that it would not start with."""
+        """The ALTER SYSTEM settings with which PostgreSQL would not start."""
         self._takes = False
-        """It runs with those as configured; until that is known the ones of before are written."""
+        """Whether PostgreSQL accepts the configured settings.
+        Until then, the old ones are written."""
         self._failed: tuple[tuple[str, str], ...] | None = None
         """The parameters with which a start failed."""
         self.last_words = ""
-        """Of the server, when its last start failed."""
+        """The server's fatal message, if its last start failed."""
         self._log_began: int | None = None
-        """The length of the server's log before a start that has not come up yet."""
+        """The size of the server's log when the pending start began."""
         self.writing = asyncio.Lock()
-        """Held while it is read and written: a reload goes beside a job that sets the names."""
+        """Guards each read and write: a reload can run beside a job that sets the sync names."""
 
     @property
     def path(self) -> Path:
@@ -80,21 +81,25 @@ class ConfFile:
 
     @property
     def _proven(self) -> Path:
-        """Beside the log, and not in the data directory, which is copied to other machines."""
+        """The file with the last settings that worked.
+
+        It is outside the data directory, which is cloned to other machines.
+        """
         return self.config.log.with_name("postgres.proven")
 
     @property
     def _unfit(self) -> Path:
-        """What it did not start with, and why: the next agent has to say so too."""
+        """The file with the settings of a failed start and the reason,
+        for the next agent to report."""
         return self.config.log.with_name("postgres.unfit")
 
     # ---------------------------------------------------------------- judging
 
     async def judge(self, *, asked: bool = False) -> None:
-        """Take up what is configured, if PostgreSQL runs with it.  Raises PostgresError, OSError.
+        """Check the configured settings, and use them if they pass.  Raises PostgresError, OSError.
 
-        A start that failed is the last word, until something else is configured, or a person has
-        `asked` for it again.
+        Settings with which a start failed stay rejected until they change, or until the operator
+        has `asked` for another try.
         """
         await in_thread(self._recall)
         if self._failed == self.config.parameters and not asked:
@@ -107,26 +112,26 @@ class ConfFile:
         self.refused, self.altered = await ask(), frozenset()
         self._takes = not self.refused
         if self.refused and not await ask(altered=False):
-            # What is configured is right, and something else wins over it.
+            # The configured settings are valid.  The fault is in an ALTER SYSTEM setting.
             self._takes = True
             self.altered = frozenset(each.partition(":")[0] for each in self.refused)
 
     def not_taken(self, wrong: tuple[str, ...]) -> SettingsRefused:
-        """The error that says so."""
+        """Build the error for rejected settings."""
         told = "PostgreSQL rejects the new settings and keeps the previous ones"
         return SettingsRefused(f"{self.config.name}: {told}: {'; '.join(wrong)}")
 
     # ---------------------------------------------------------------- starts
 
     def begins(self) -> None:
-        """The server is about to be started with this file."""
+        """Note that the server is about to start with this file."""
         log = self.config.log
         self._log_began = log.stat().st_size if log.exists() else 0
 
     def came_up(self, *, waits: bool) -> None:
-        """It answers, so it has run with these parameters, on this machine.
+        """Record that the server answers, so these parameters work on this machine.
 
-        `waits`: not yet with all that the file says.
+        `waits`: some settings in the file still wait for a restart.
         """
         began, self._log_began, self.last_words = self._log_began, None, ""
         if began is None:
@@ -140,37 +145,42 @@ class ConfFile:
         files.write(self.config, self._proven, self._proof_of(parameters))
 
     def _proof_of(self, parameters: tuple[tuple[str, str], ...]) -> str:
-        """With a mark of what ALTER SYSTEM has set."""
+        """Return the record of a good start: the parameters and a hash of postgresql.auto.conf."""
         altered = self.config.data_dir / AUTO
         mark = sha256(altered.read_bytes() if altered.exists() else b"").hexdigest()
         return _with_remark(f"ran together with {mark}", parameters)
 
     def _is_proven(self) -> bool:
-        """It has run with all of that."""
+        """Whether the server has run with these parameters and these ALTER SYSTEM settings."""
         wanted = self._proof_of(self.config.parameters)
         return self._proven.exists() and self._proven.read_text() == wanted
 
     def ended(self) -> None:
-        """It is down.  If its start has failed, the next one goes by the parameters of before."""
+        """Note that the server is down.
+
+        If its start failed, the next uses the previous parameters.
+        """
         if self._log_began is None:
             return
         words, self._log_began = self._fatal_since(self._log_began), None
         self.last_words, before = words, self._has_run_with()
         if words and before == self.config.parameters:
-            # Something else has changed, like a library that is gone: all has to be judged again.
+            # The parameters worked before, so something else broke, such as a library.
+            # Check again.
             self._proven.unlink()
         elif words and self._takes and before is not None:
             self._blame(words, before)
             files.write(self.config, self._unfit, _with_remark(words, self.config.parameters))
 
     def _blame(self, words: str, before: tuple[tuple[str, str], ...]) -> None:
-        """What is configured now, and was not before, is why it did not start."""
+        """Blame the failed start on the parameters that changed since the last good one."""
         self._takes, self._failed = False, self.config.parameters
         changed = ", ".join(sorted({name for name, _ in set(self._failed) ^ set(before)}))
         self.refused = (f"{changed} in flightmode.toml: PostgreSQL failed to start: {words}",)
 
     def _recall(self) -> None:
-        """A start that failed in an earlier life of the agent, if the same is configured still."""
+        """Load a failed start that an earlier agent recorded,
+        if the same parameters are configured."""
         if self._failed is not None or not self._unfit.exists():
             return
         text, before = self._unfit.read_text(), self._has_run_with()
@@ -185,28 +195,29 @@ class ConfFile:
         return next((each for each in reversed(said) if not _OF_CLIENTS.search(each)), "")
 
     def _has_run_with(self) -> tuple[tuple[str, str], ...] | None:
-        """None: nothing is known."""
+        """Return the parameters of the last good start, or None if there is no record."""
         path = self._proven
         return settings.parameters_of(path.read_text()) if path.exists() else None
 
     # ---------------------------------------------------------------- writing
 
     def is_behind(self) -> bool:
-        """Whether something else is configured than it says, and nothing is known against that."""
+        """Whether the file differs from the configured settings, and those were not rejected."""
         least_mb = settings.SLOT_KEEP_LEAST_MB
         config = replace(self.config, parameters=self._fitted(self.config.parameters))
         wanted = settings.conf(config, self.changing(), least_mb, self.floors)
         texts = (dict(settings.parameters_of(text)) for text in (wanted, self._text()))
-        # This one goes by the room on the disk.
+        # Ignore this setting: it depends on the free disk space.
         new, old = ({**each, "max_slot_wal_keep_size": ""} for each in texts)
         return not self.refused and new != old
 
     def changing(self) -> Changing:
-        """What it says now of the part that follows the cluster."""
+        """Read the upstream and the sync names from the file."""
         return settings.changing_of(self._text(), self.config)
 
     def write(self, changing: Changing) -> None:
-        """With the parameters as configured, or those of before."""
+        """Write the file with the configured parameters,
+        or with the previous ones if those failed."""
         self.last_word.take(self.altered)
         files.bring_to_present(self.config.data_dir / settings.HBA)
         config = self.config
@@ -218,22 +229,25 @@ class ConfFile:
         files.write(config, self.path, text)
 
     def _fitted(self, parameters: tuple[tuple[str, str], ...]) -> tuple[tuple[str, str], ...]:
-        """With what follows from the disk and the data here; a user's own word wins over it."""
+        """Add the settings that depend on this disk and its data.
+
+        The user's values override defaults.
+        """
         data_dir = self.config.data_dir
         fitted = {
             "recovery_init_sync_method": recovery_sync_method.method(data_dir),
             **dict(parameters),
         }
         if logical_slots(data_dir):
-            # Without it the server would not start again.
+            # A server with logical slots doesn't start without it.
             fitted["wal_level"] = "logical"
         if fitted.get("wal_level") == "logical":
-            # Consumers go on at a standby only with the catalogs that its primary keeps for it.
+            # Consumers can only continue on a standby if the primary keeps the catalogs for it.
             fitted.setdefault("hot_standby_feedback", "on")
         return tuple(fitted.items())
 
     async def rewrite(self, change: Callable[[Changing], Changing]) -> None:
-        """Read what it says, and write it anew: nobody else does in between."""
+        """Read, change and write the file under the lock."""
         async with self.writing:
             before = await in_thread(self.changing)
             await in_thread(self.write, change(before))

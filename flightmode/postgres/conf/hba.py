@@ -1,7 +1,7 @@
-"""The access rules in pg_hba.conf.  PostgreSQL checks them before they take effect.
+"""Manages pg_hba.conf, and has PostgreSQL check new rules before they take effect.
 
-With one line that it does not take it does not start.  At a reload it passes the whole file over,
-and after a failover every client would stay out.
+One invalid line keeps PostgreSQL from starting.  At a reload it ignores the whole file, so after a
+failover no client could connect.
 """
 
 import os
@@ -20,49 +20,53 @@ _JUDGED_WITHIN_S = 5.0
 
 
 class Access:
-    """The rules of one server."""
+    """The pg_hba.conf of one server."""
 
     def __init__(self, config: PostgresConfig) -> None:
         self.config = config
         self.refused: tuple[str, ...] = ()
-        """What PostgreSQL has against the rules that are configured; those of before stay."""
+        """PostgreSQL's errors about the configured rules.  The previous rules stay in force."""
 
     @property
     def path(self) -> Path:
         return self.config.data_dir / settings.HBA
 
     def admits(self, loaded_wall_s: float) -> bool:
-        """Whether the file lets clients in, and was read since: a reload that failed is asked for
-        again."""
+        """Whether the file admits clients and the server has loaded it since it was written.
+
+        If not, the agent repeats the reload.
+        """
         if not self.path.exists() or self.path.stat().st_mtime > loaded_wall_s:
             return False
         return settings.admits(self._text())
 
     def is_settled(self) -> bool:
-        """Whether PostgreSQL has said what it thinks of the rules that are configured."""
+        """Whether PostgreSQL has accepted or rejected the configured rules."""
         return bool(self.refused) or self._taken() == self.config.hba
 
     def waits(self) -> bool:
-        """Whether clients are in by other rules than those that it could be asked about now."""
+        """Whether clients are admitted under old rules,
+        and the configured ones still need a check."""
         return self._is_open() and not self.is_settled()
 
     def write(self, *, admit: bool) -> None:
-        """The rules that PostgreSQL took last, or took never: then there is no file yet.
+        """Write the rules that PostgreSQL accepted last,
+        or the configured ones if there is no file yet.
 
-        Also the time of the file when its text stays: a wall clock that was set back since it was
-        written would have it look newer than whatever has read it, and nobody would be let in.
+        Updates the file's mtime even if the text is unchanged.  After the wall clock was set back,
+        the file would otherwise look newer than every reload, and no client would be admitted.
         """
         self._write(self._taken(), admit=admit)
         os.utime(self.path)
 
     async def take_up(self, connection: Connection, *, admit: bool) -> None:
-        """Write the rules that are configured, if PostgreSQL takes them; the caller reloads them.
+        """Write the configured rules if PostgreSQL accepts them.  The caller reloads.
 
-        They are judged in the file itself, where any reload would find them: only when clients are
-        in, or shall be.  Raises PostgresError, OSError.
+        PostgreSQL can only check the real file, which any reload would activate.  So the check runs
+        only while clients are admitted, or are about to be.  Raises PostgresError, OSError.
         """
         if not admit and not await in_thread(self._is_open):
-            # Our own rules name the nodes, of which one may be new.
+            # Our own rules list the nodes, and a node may have been added.
             await in_thread(self._write, await in_thread(self._taken), admit=False)
             return
         lines = await in_thread(self._write_for_judging)
@@ -72,14 +76,21 @@ class Access:
         await in_thread(self._heed, wrong)
 
     def _write_for_judging(self) -> list[str]:
-        """The lines of the file.  Whoever starts the server now goes by the remarks at its end."""
+        """Write the unchecked rules, and return the file's lines.
+
+        A restart during the check uses the accepted rules, which are kept in comments at the end.
+        """
         text = settings.hba(self.config, admit=True, taken=self._taken())
         self._put(text)
         return text.splitlines()
 
     def _heed(self, wrong: Mapping[int, str]) -> None:
-        """Nothing is wrong: as configured.  Else as before; and where nothing was, what stands
-        before the first line that is wrong: it may reject whom one behind it lets in."""
+        """Write the rules that follow from the check:
+        the configured ones, or on an error the previous ones.
+
+        Without previous rules, keep only the lines before the first invalid one, because that line
+        may reject a client that a later line admits.
+        """
         rules = self.config.hba
         if wrong:
             ours = len(settings.hba(self.config, admit=False).splitlines())
@@ -91,7 +102,11 @@ class Access:
         self._put(settings.hba(replace(self.config, hba=rules), admit=admit, taken=kept))
 
     def _put(self, text: str) -> None:
-        """Clients that are in stay in: they do not wait for the reload of a file that is newer."""
+        """Write the file.
+
+        If it admits clients before and after, keep its mtime, so that it doesn't count as waiting
+        for a reload.
+        """
         before = self.path.stat().st_mtime_ns if self._is_open() else None
         files.write(self.config, self.path, text)
         if before is not None and settings.admits(text):

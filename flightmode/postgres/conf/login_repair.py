@@ -15,7 +15,7 @@ EVERY_S: Final = 2.0
 
 
 class Mending:
-    """Beside the looks, which find it refusing, and do not wait."""
+    """Runs the repair in the background, so that the observation that starts it doesn't wait."""
 
     def __init__(self, mend: Callable[[], Awaitable[None]]) -> None:
         self._mend = mend
@@ -23,7 +23,7 @@ class Mending:
         self._running: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
-        """Unless it is under way, or was a moment ago."""
+        """Start a repair, unless one is running or has just run."""
         now_s = time.monotonic()
         busy = self._running is not None and not self._running.done()
         if not busy and now_s - self._begun_s >= EVERY_S:
@@ -37,7 +37,7 @@ class Mending:
             _log.warning("could not update PostgreSQL's settings", why=str(failure))
 
     async def close(self) -> None:
-        """Nothing is under way afterwards."""
+        """Cancel a running repair, and wait for it to end."""
         if self._running is not None:
             self._running.cancel()
             await asyncio.gather(self._running, return_exceptions=True)

@@ -1,8 +1,8 @@
-"""How PostgreSQL makes sure, before it recovers, that what it wrote before is on the disk.
+"""Chooses how PostgreSQL syncs its data directory before crash recovery.
 
-By default it opens and syncs each file, which takes a second for some thousand tables, and nobody
-can write meanwhile.  `syncfs` has the kernel write back the whole file system at once.  It may only
-be used where a write that fails then is reported: kernels before 5.8 say that all is well.
+By default it opens and syncs each file.  That takes a second for a few thousand tables, and nobody
+can write meanwhile.  `syncfs` flushes the whole file system at once.  It is only safe if failed
+writes are reported, and kernels before 5.8 report success.
 """
 
 import os
@@ -12,14 +12,14 @@ from typing import Final
 
 _REPORTS_SINCE: Final = (5, 8)
 _USUAL: Final = ("ext4", "xfs", "btrfs")
-"""Others may have no errors to report, as layers over a file system do."""
+"""Other file systems, such as overlays, may not report write errors."""
 _MOUNTS: Final = Path("/proc/self/mountinfo")
 
 
 def method(data_dir: Path, release: str | None = None, mounts: str | None = None) -> str:
-    """For recovery_init_sync_method: fsync | syncfs.
+    """Return the value of recovery_init_sync_method: fsync or syncfs.
 
-    `release`, `mounts`: of this kernel; None: it is asked.  Raises OSError.
+    `release` and `mounts` default to those of the running kernel.  Raises OSError.
     """
     told = re.match(r"(\d+)\.(\d+)", os.uname().release if release is None else release)
     if told is None or (int(told[1]), int(told[2])) < _REPORTS_SINCE:
@@ -30,14 +30,17 @@ def method(data_dir: Path, release: str | None = None, mounts: str | None = None
 
 
 def _places(data_dir: Path) -> list[Path]:
-    """Those that PostgreSQL syncs (fd.c, SyncDataDirectory)."""
+    """Return the directories that PostgreSQL syncs (fd.c, SyncDataDirectory)."""
     return [
         each.resolve() for each in (data_dir, data_dir / "pg_wal", *data_dir.glob("pg_tblspc/*"))
     ]
 
 
 def _kinds(mounts: str) -> dict[Path, str]:
-    """The file system of each mount point; of two at one place the later one is seen (proc(5))."""
+    """Return the file system type of each mount point.
+
+    A later mount hides an earlier one (proc(5)).
+    """
     kinds = {}
     for line in mounts.splitlines():
         before, _, after = line.partition(" - ")

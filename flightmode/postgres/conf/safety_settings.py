@@ -1,6 +1,6 @@
-"""Whether the settings that safety rests on are in force.  Pure.
+"""Checks that the settings that safety depends on are in force.  Pure.
 
-They stand in our file, and something may win over it: ALTER SYSTEM, until the next start.
+They are in flightmode.conf, but ALTER SYSTEM can override them until the next start.
 """
 
 from collections.abc import Callable, Mapping
@@ -14,13 +14,13 @@ _ON: Final = "on".__eq__
 _AS_WANTED: Final[Mapping[str, Callable[[str], bool]]] = {
     "fsync": _ON,
     "full_page_writes": _ON,
-    # pg_rewind cannot work without (or checksums, which an adopted directory may lack).
+    # pg_rewind needs this or checksums, which an adopted directory may lack.
     "wal_log_hints": _ON,
     "wal_level": lambda value: value in ("replica", "logical"),
     "hot_standby": _ON,
-    # After a crash the agent decides who goes on.
+    # After a crash the agent decides which node continues.
     "restart_after_crash": _OFF,
-    # After a failed fsync the kernel has forgotten the pages: a second one would succeed.
+    # After a failed fsync the kernel drops the dirty pages, so a retry would falsely succeed.
     "data_sync_retry": _OFF,
     "zero_damaged_pages": _OFF,
     "ignore_checksum_failure": _OFF,
@@ -34,11 +34,11 @@ NAMES: Final = (*_AS_WANTED, "hba_file", "ident_file")
 
 
 def strays(config: PostgresConfig, effective: Mapping[str, str]) -> tuple[str, ...]:
-    """Each setting that is not as it must be, `name = value`, with the value in force.
+    """Return `name = value` for each setting whose current value is unsafe.
 
-    `effective`: what pg_settings says of `NAMES`; one that this version does not have is left out.
+    `effective` has the values of `NAMES` from pg_settings, without those that this version lacks.
     """
-    # With another file of access rules clients come in when they must not (S8).
+    # Another pg_hba.conf would admit clients when they must stay out (S8).
     files = {"hba_file": str(config.data_dir / HBA), "ident_file": str(config.data_dir / IDENT)}
     wanted = {**_AS_WANTED, **{name: path.__eq__ for name, path in files.items()}}
     return tuple(

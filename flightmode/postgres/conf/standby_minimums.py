@@ -1,7 +1,7 @@
-"""Settings that must not be lower on a standby than they were on its primary.
+"""Settings that must not be lower on a standby than on its primary.
 
-Postgres refuses to start such a standby (manual, 27.4.3).  Who lowers one restarts the primary
-first; until a standby has replayed that, it goes on with the old value.
+PostgreSQL refuses to start such a standby (manual, 27.4.3).  To lower one, the primary restarts
+first.  A standby keeps the old value until it has replayed that change.
 """
 
 import asyncio
@@ -22,22 +22,22 @@ _PRINTED: Final = {
     "max_prepared_transactions": "max_prepared_xacts setting",
     "max_locks_per_transaction": "max_locks_per_xact setting",
 }
-"""The setting, and how pg_controldata calls it."""
+"""Maps each setting to its label in the output of pg_controldata."""
 
 
 def told(control: str) -> dict[str, int]:
-    """What the primary had, from the output of pg_controldata.  Pure."""
+    """Return the primary's values from the output of pg_controldata.  Pure."""
     fields = controldata.fields(control)
     return {name: int(fields[line]) for name, line in _PRINTED.items() if line in fields}
 
 
 def too_low(wanted: Mapping[str, int], floors: Mapping[str, int]) -> dict[str, int]:
-    """The floors that are above what is wanted.  Pure."""
+    """Return the minimums that exceed the wanted values.  Pure."""
     return {name: floor for name, floor in floors.items() if wanted[name] < floor}
 
 
 async def of(config: PostgresConfig) -> dict[str, int]:
-    """What a start as standby needs above the settings in the (written) files.
+    """Return the settings that a standby needs higher than its files have them.
 
     Raises PostgresCommandFailed.
     """
@@ -48,9 +48,9 @@ async def of(config: PostgresConfig) -> dict[str, int]:
 
 
 async def outgrown(config: PostgresConfig, connection: Connection, within_s: float) -> bool:
-    """Whether this standby has stopped to replay because its primary was given more than it has.
+    """Whether this standby has paused replay because a setting on its primary was raised.
 
-    Promoted as it is, it would end (manual, 27.4.3).  Raises PostgresError.
+    If it were promoted in this state, it would shut down (manual, 27.4.3).  Raises PostgresError.
     """
     ((halted,),) = await fetch(connection, queries.REPLAY_HALTED, within_s=within_s)
     if not halted:

@@ -1,7 +1,7 @@
 """Asks PostgreSQL whether it accepts new settings, before they are written.
 
-One name that it does not know, and it takes up nothing of its files at a reload: neither whom to
-follow nor for whom commits wait.  One value that it can't read, and it does not start.
+One unknown name makes a reload ignore all files, including the upstream and the sync names.  One
+invalid value keeps the server from starting.
 """
 
 import os
@@ -17,11 +17,11 @@ from flightmode.postgres.system.threads import in_thread
 async def refusals(
     config: PostgresConfig, conf_text: str, *, text_only: bool = False, altered: bool = True
 ) -> tuple[str, ...]:
-    """What PostgreSQL has against this postgresql.conf, in its words; nothing: it would run.
+    """Return PostgreSQL's errors about this postgresql.conf.  Empty means that it would start.
 
-    `text_only`: it has run with these settings here.  `altered`: together with what ALTER SYSTEM
-    has set.  Raises PostgresCommandFailed: it ended
-    without a word, which is no judgement, or takes too long; OSError.
+    `text_only`: only parse the file, since these settings have worked here.  `altered`: include the
+    ALTER SYSTEM settings.  Raises OSError, or PostgresCommandFailed if the check timed out or
+    exited without a message.
     """
     asked = dry_run.Question(
         program=str(config.bin_dir / "postgres"),
@@ -44,9 +44,9 @@ async def refusals(
 
 
 def in_files(rows: Iterable[Sequence[object]], waiting: Iterable[object]) -> tuple[str, ...]:
-    """The same of a server that runs: of its files, without what only waits for a restart."""
+    """Format a running server's configuration errors, except settings that only await a restart."""
     spared = set(waiting)
-    # Of a setting that is in no file any more there is neither a name nor a place (guc-file.l).
+    # A setting that was removed from all files is reported without name or place (guc-file.l).
     waits = 'parameter "{}" cannot be changed without restarting the server'
     removed = {waits.format(name) for name in spared}
     return tuple(

@@ -1,4 +1,4 @@
-"""What pg_controldata prints, as a DataDirectory.  Pure."""
+"""Parses the output of pg_controldata.  Pure."""
 
 from flightmode.errors import DataUnreadable
 from flightmode.model.lsn import Lsn
@@ -8,10 +8,10 @@ from flightmode.model.server import DataDirectory
 def parse(
     text: str, *, pg_major: int, standby_signal: bool, unfinished: str | None
 ) -> DataDirectory:
-    """From its output in the C locale.  Raises DataUnreadable.
+    """Parse output in the C locale.  Raises DataUnreadable.
 
-    `position` is the latest checkpoint's location, where its record *begins*, or the end of
-    the minimum recovery, whichever is further.
+    `position` is the *start* of the latest checkpoint record,
+    or the minimum recovery point if that is later.
     """
     found = fields(text)
     try:
@@ -34,6 +34,6 @@ def parse(
 
 
 def fields(text: str) -> dict[str, str]:
-    """Its lines, by name."""
+    """Return the output's values by field name."""
     lines = (line.partition(":") for line in text.splitlines())
     return {name.strip(): value.strip() for name, colon, value in lines if colon}

@@ -1,8 +1,8 @@
-"""Making a data directory: new, as a copy of a peer's, or rewound to a peer's history.
+"""Creates a data directory with initdb, by cloning a peer, or by rewinding to a peer's history.
 
-Each can be repeated after it was cut off anywhere: a copy is made beside and put in its
-place by a rename, a rewind is marked as begun.  What was there before a copy is kept under
-another name: it may hold WAL that nobody else has (I10).
+Each can be repeated after an interruption at any point.  A clone is built beside the data directory
+and renamed into place, and a rewind leaves a marker until it is done.  The directory that a clone
+replaces is kept under another name, because it may hold WAL that no other node has (I10).
 """
 
 import asyncio
@@ -46,13 +46,13 @@ _log = structlog.get_logger("postgres.copying")
 
 _SOURCE_READY_S = 30.0
 _ANSWER_S = 5.0
-# It looks at each file.
+# The size query stats every file.
 _SIZE_S = 60.0
 _POLL_S = 0.05
 
 
 async def initdb(config: PostgresConfig) -> None:
-    """A new cluster at `data_dir`.  Raises DataInTheWay, PostgresCommandFailed."""
+    """Create a cluster at `data_dir`.  Raises DataInTheWay, PostgresCommandFailed."""
     if not await in_thread(files.is_empty, config.data_dir):
         text = f"{config.data_dir} is not empty; nothing was changed"
         raise DataInTheWay(text, hint=f"flightmode adoptable {typed(config.data_dir)}")
@@ -69,19 +69,19 @@ async def initdb(config: PostgresConfig) -> None:
 
 
 def _size_wal(config: PostgresConfig, conf: Path) -> None:
-    """PostgreSQL's usual sizes, which the user may change.
+    """Write PostgreSQL's usual WAL sizes into postgresql.conf, where the user can override them.
 
-    initdb counts them in files (write_config of initdb.c), and ours are small: with a quarter of
-    max_wal_size a loaded server has four times the checkpoints.
+    initdb derives them from the segment size (write_config of initdb.c), and our segments are
+    small.  With a quarter of max_wal_size, a busy server has four times as many checkpoints.
     """
     sizes = ("min_wal_size = 80MB", "max_wal_size = 1GB", "wal_buffers = 16MB")
     files.write(config, conf, "\n".join([conf.read_text(), *sizes, ""]))
 
 
 async def clone(config: PostgresConfig, member: str) -> None:
-    """A copy of `member` at `data_dir`, ready to start as its standby.
+    """Clone `member` into `data_dir`, ready to start as its standby.
 
-    Raises DataInTheWay: a mount point or a link there could not make room for it.
+    Raises DataInTheWay if `data_dir` is a mount point or a link, which the clone can't replace.
     """
     fixed = await in_thread(files.fixed, config.data_dir)
     if fixed is not None:
@@ -93,7 +93,7 @@ async def clone(config: PostgresConfig, member: str) -> None:
     await in_thread(files.fresh_directory, config, beside)
     theirs = await _look(config, member)
     mapped = await in_thread(tablespaces.begin, config, theirs)
-    # The slot may be lost, and then holds nothing: a new one begins at what the copy needs.
+    # Recreate the slot: the old one may be invalidated, and then retains no WAL.
     await run(config, commands.slot(config, member, "drop-slot"), quiet=True)
     await run(config, commands.slot(config, member, "create-slot"))
     await run(config, commands.basebackup(config, member, beside, mapped))
@@ -103,16 +103,16 @@ async def clone(config: PostgresConfig, member: str) -> None:
 
 
 async def _look(config: PostgresConfig, member: str) -> list[str]:
-    """Where its tablespaces are, if there is room for a copy.
+    """Check that the disk has room for a clone, and return the source's tablespace directories.
 
-    One that ends when the disk is full is begun again and again, and loads the primary.  Raises
-    NoRoomForCopy.
+    A clone that fills the disk would be retried endlessly, and would load the primary.
+    Raises NoRoomForCopy.
     """
     try:
         found = await ask(config, member, queries.SPACES, _ANSWER_S, role=MONITOR)
         ((needed,),) = await ask(config, member, queries.SIZE, _SIZE_S, role=MONITOR)
     except SourceNotReady as error:
-        # A copy needs no ordinary connection, which clients may have used up.
+        # Clients may have used up the ordinary connections.  The clone itself needs none.
         _log.warning("could not check the disk space for a copy", why=str(error))
         return []
     free = (await in_thread(shutil.disk_usage, config.data_dir.parent)).free
@@ -130,7 +130,7 @@ async def ask(
     *,
     role: str = REWIND,
 ) -> list[tuple[Any, ...]]:
-    """What another node's server answers.  Raises SourceNotReady."""
+    """Run a query on another node's server.  Raises SourceNotReady."""
     async with remote(config, member, role) as source:
         return await fetch(source, query, within_s=within_s)
 
@@ -139,7 +139,7 @@ async def ask(
 async def remote(
     config: PostgresConfig, member: str, role: str, **more: str
 ) -> AsyncIterator[Connection]:
-    """A connection to another node's server.  `more`: its options.  Raises SourceNotReady."""
+    """Connect to another node's server, with the options in `more`.  Raises SourceNotReady."""
     where = conninfo(config, member, role, dbname=SUPERUSER, **more)
     try:
         async with await linked(where) as source:
@@ -149,20 +149,21 @@ async def remote(
 
 
 async def rewind(config: PostgresConfig, member: str) -> None:
-    """Back to where this directory parted from `member`'s history, and on as its standby."""
+    """Rewind the data directory to where it diverged from `member`,
+    ready to start as its standby."""
     await _source_ready(config, member)
-    # Else pg_rewind can't recover the directory, where that number is somebody's by now.
+    # pg_rewind can't recover the directory if another process now has the pid in postmaster.pid.
     await in_thread(postmaster.forget_dead, config)
     marker = files.unfinished(config.data_dir)
     await in_thread(files.write, config, marker, "rewind")
     await in_thread(rewind_wal.keep, config.data_dir)
-    # What has crashed pg_rewind recovers first, by a server for one user: that follows nobody.
+    # After a crash, pg_rewind recovers in single-user mode, which can't run as a standby.
     await in_thread(files.remove, config.data_dir / SIGNAL)
     await run(config, commands.rewind(config, member))
     control = controldata.fields(await run(config, commands.controldata(config)))
     if control["Database cluster state"] == "shut down":
-        # It found nothing to undo, and has first recovered: into the middle of a history that is
-        # longer elsewhere.  So it is with an earlier image of the machine.
+        # pg_rewind found nothing to undo, but its crash recovery has written into the middle of a
+        # history that continues on the source.  This happens with an old image of the machine.
         raise PostgresCommandFailed(f"pg_rewind can't find where this node diverged from {member}")
     await in_thread(_put_back, config, member, control)
     await in_thread(files.write, config, config.data_dir / SIGNAL, "")
@@ -170,9 +171,9 @@ async def rewind(config: PostgresConfig, member: str) -> None:
 
 
 def _put_back(config: PostgresConfig, member: str, control: dict[str, str]) -> None:
-    """The WAL from which it is to recover.  Raises PostgresCommandFailed if some of it is gone.
+    """Put back the WAL that recovery needs.  Raises PostgresCommandFailed if some of it is gone.
 
-    The server would wait for it for ever, and refuse every connection meanwhile.
+    The server would wait for that WAL forever, and refuse all connections meanwhile.
     """
     timeline = int(control["Min recovery ending loc's timeline"])
     found = timeline_history.read(config.data_dir, timeline)
@@ -188,9 +189,9 @@ def _put_back(config: PostgresConfig, member: str, control: dict[str, str]) -> N
 
 
 async def _source_ready(config: PostgresConfig, member: str) -> None:
-    """Wait until the source's control file tells its new timeline, which pg_rewind compares.
+    """Wait until the source's control file shows its new timeline, which pg_rewind compares.
 
-    A promoted server writes it with its next checkpoint; `prepare` on the source asks for one.
+    A promoted server writes it at its next checkpoint.  `prepare` on the source requests one.
     """
     until_s = time.monotonic() + _SOURCE_READY_S
     while time.monotonic() < until_s:
@@ -206,7 +207,7 @@ def _beside(config: PostgresConfig, what: str) -> Path:
 
 
 def _put_in_place(config: PostgresConfig, beside: Path) -> None:
-    """Rename, and keep what was there (I10)."""
+    """Rename `beside` to the data directory, and keep the old one under another name (I10)."""
     data_dir, kept = config.data_dir, None
     if not files.is_empty(data_dir):
         kept = files.set_aside(data_dir)
@@ -216,7 +217,7 @@ def _put_in_place(config: PostgresConfig, beside: Path) -> None:
     files.sync_directory(data_dir.parent)
     marker = files.unfinished(data_dir)
     if kept is not None and marker.exists():
-        # It goes on being said of what is set aside.
+        # The marker belongs to the old directory, so it moves with it.
         marker.rename(files.unfinished(kept))
         files.sync_directory(data_dir.parent)
     files.remove(marker)

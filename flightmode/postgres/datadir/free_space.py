@@ -1,4 +1,4 @@
-"""Free space on the data disk, and how much of it slots may use."""
+"""Measures the free space on the data disk, and limits the WAL that slots may retain."""
 
 import re
 import shutil
@@ -20,7 +20,7 @@ _EVERY_S: Final = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Room:
-    """What is left, as a part of all, and what might be removed."""
+    """The free fraction of the disk, and the replaced data directories that could be deleted."""
 
     read_s: float
     free: float = 1.0
@@ -28,20 +28,20 @@ class Room:
 
 
 def room_of(data_dir: Path, now_s: float) -> Room:
-    """Raises OSError."""
+    """Measure the disk.  Raises OSError."""
     usage = shutil.disk_usage(data_dir.parent)
     return Room(now_s, usage.free / usage.total, files.replaced(data_dir))
 
 
 class RoomKept:
-    """As it was seen last.  A file system that does not answer at once keeps its last figure."""
+    """Caches the disk's free space.  If the file system hangs, the last value stays."""
 
     def __init__(self, data_dir: Path, disk: Disk) -> None:
         self._data_dir, self._disk = data_dir, disk
         self._seen = Room(-1e9)
 
     async def look(self) -> Room:
-        """Cheap: the disk is asked now and then."""
+        """Return the cached value, and refresh it every few seconds."""
         now_s = time.monotonic()
         if now_s - self._seen.read_s >= _EVERY_S:
             try:
@@ -54,22 +54,23 @@ class RoomKept:
 
 
 def keep_mb(data_dir: Path) -> int:
-    """How much WAL slots may hold on this disk, as it is now.  Raises OSError."""
+    """Return how much WAL the slots may retain on this disk now.  Raises OSError."""
     usage = shutil.disk_usage(data_dir)
     return settings.slot_keep_mb(usage.total, usage.free + _held(data_dir))
 
 
 def _held(data_dir: Path) -> int:
-    """What is held already was free before."""
+    """Return the size of pg_wal, which counts as space that is available for WAL."""
     segments = [each for each in (data_dir / "pg_wal").glob("*") if len(each.name) == 24]
     return len(segments) * segments[0].stat().st_size if segments else 0
 
 
 def is_outdated(data_dir: Path) -> bool:
-    """Whether the limit is of a time with far more room, or far less.
+    """Whether the written limit is far from the one that the free space allows now.
 
-    With more: a lost standby could fill the disk.  With less, as while a large query had its files
-    there: a consumer that is away for an hour would lose its slot for want of room that there is.
+    If it is too high, a lost standby could fill the disk.  It may be too low if it was set while a
+    large query had temporary files.  Then a consumer that is away for an hour would lose its slot
+    although the disk has room.
     """
     found = _WRITTEN.search((data_dir / settings.CONF).read_text())
     if found is None:

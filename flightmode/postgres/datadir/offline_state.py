@@ -1,4 +1,4 @@
-"""The data directory while Postgres does not run."""
+"""Reads the state of a data directory while PostgreSQL is stopped."""
 
 import os
 from dataclasses import dataclass
@@ -16,17 +16,18 @@ from flightmode.postgres.system.run import run
 
 @dataclass(frozen=True, slots=True)
 class _Print:
-    """What tells that the directory has changed since it was last read."""
+    """A fingerprint that shows whether the directory has changed since the last read."""
 
     control: tuple[int, int, int]
-    """Device, inode and time of change (ns): a directory may be swapped for an older one."""
+    """Device, inode and mtime (ns) of pg_control.
+    The directory may be swapped for an older one."""
     major: int
     signal: bool
     unfinished: str | None
 
 
 class DataReader:
-    """Reads a stopped data directory; asks pg_controldata only when something changed."""
+    """Reads a stopped data directory.  Runs pg_controldata only if something has changed."""
 
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
@@ -34,7 +35,10 @@ class DataReader:
         self._last: tuple[_Print, DataDirectory] | None = None
 
     async def read(self) -> DataDirectory | None:
-        """None: there is none.  Raises DataUnreadable."""
+        """Return the directory's state, or None if it is empty or missing.
+
+        Raises DataUnreadable.
+        """
         found = await self._disk.ask("the data directory", self._print)
         if found is None:
             return None
@@ -51,7 +55,7 @@ class DataReader:
         return data
 
     async def is_shut_down(self) -> bool:
-        """Also while it runs: whether the last record of its WAL is written."""
+        """Whether the shutdown checkpoint is written.  Works while the server is still running."""
         try:
             data = await self.read()
         except DataUnreadable:

@@ -1,11 +1,11 @@
-"""WAL that pg_rewind takes away and the start after it needs.
+"""Keeps the WAL that pg_rewind would remove, and that the following start needs.
 
-pg_rewind removes every segment that its source no longer has.  Recovery goes on from the last
-checkpoint that both have, and replays from where that began: on a busy server that is hundreds of
-megabytes before it, which a primary that has written a checkpoint since has removed.  So each
-segment has a second name meanwhile, and what belongs to the common history gets its first one back.
+pg_rewind removes every segment that its source no longer has.  Recovery starts at the redo point of
+the last common checkpoint.  On a busy server that is hundreds of megabytes earlier, and the source
+has removed that WAL if it has written a checkpoint since.  So each segment is hard-linked before
+the rewind, and those of the common history are put back afterwards.
 
-Source: `filemap.c`, `pg_rewind.c`; that the rewound server looks for it: `xlogrecovery.c`.
+Source: `filemap.c` and `pg_rewind.c`; for the recovery, `xlogrecovery.c`.
 """
 
 import os
@@ -31,14 +31,17 @@ def _home(data_dir: Path) -> Path:
 
 
 def aside(data_dir: Path) -> Path:
-    """On the same disk, and not where pg_rewind looks."""
+    """Return the directory for the hard links: on the same disk, but outside pg_rewind's reach."""
     wal = _home(data_dir)
     near = wal.resolve() if wal.is_symlink() else data_dir
     return near.with_name(f"{near.name}.wal")
 
 
 def keep(data_dir: Path) -> None:
-    """A second name for each segment.  Without the right to it the rewind may do all the same."""
+    """Hard-link each segment.
+
+    A failure is only logged, since the rewind may succeed without them.
+    """
     place = aside(data_dir)
     try:
         forget(data_dir)
@@ -51,9 +54,9 @@ def keep(data_dir: Path) -> None:
 
 
 def put_back(data_dir: Path, history: History, segment_bytes: int) -> int:
-    """What is missing and lies whole before the place where its timeline was left; how many.
+    """Put back the missing segments that end before their timeline forked, and return their number.
 
-    What lies behind that is what the rewind undoes, and MUST NOT be found.
+    Later WAL is what the rewind undoes, and recovery MUST NOT find it.
     """
     place, count = aside(data_dir), 0
     for kept in sorted(place.iterdir()) if place.is_dir() else ():
@@ -68,7 +71,7 @@ def put_back(data_dir: Path, history: History, segment_bytes: int) -> int:
 
 
 def first_gap(data_dir: Path, history: History, until: Lsn, segment_bytes: int) -> str | None:
-    """A segment that recovery needs on its way to `until`, and that the source has removed.
+    """Return the first missing segment that recovery needs to reach `until`, or None.
 
     pg_rewind copies all WAL of its source.  Segments after the last one that is here were written
     meanwhile, and will be streamed.
@@ -89,12 +92,13 @@ def first_gap(data_dir: Path, history: History, until: Lsn, segment_bytes: int) 
 
 
 def forget(data_dir: Path) -> None:
-    """Also what a run that was cut off has left."""
+    """Remove the hard links, including those of an interrupted run."""
     shutil.rmtree(aside(data_dir), ignore_errors=True)
 
 
 def _is_common(name: str, history: History, segment_bytes: int) -> bool:
-    """By its name (manual, "WAL Internals"): timeline, and two parts of its place."""
+    """Whether the segment ends before its timeline forked, by its name (manual,
+    "WAL Internals")."""
     timeline, high, low = (int(name[at : at + 8], 16) for at in (0, 8, 16))
     end = Lsn((high << 32) + (low + 1) * segment_bytes)
     left_at = history.end_of(timeline)

@@ -1,6 +1,6 @@
-"""A system identifier of its own for a copy, so that nothing takes it for the cluster.
+"""Gives a copy its own system identifier, so that nothing mistakes it for the cluster.
 
-As pg_createsubscriber gives one: a new number in pg_control, and new WAL that bears it.
+The method is that of pg_createsubscriber: change pg_control, then reset the WAL.
 """
 
 import os
@@ -21,20 +21,23 @@ _LONGEST: Final = 512
 
 
 async def change_identity(config: PostgresConfig) -> None:
-    """Of a server that was stopped cleanly.  Raises DataUnreadable, PostgresCommandFailed."""
+    """Change the identifier of a cleanly stopped server.
+
+    Raises DataUnreadable, PostgresCommandFailed.
+    """
     path = config.data_dir / "global" / "pg_control"
     _rewrite(path, _new_identifier())
     await run(config, (str(config.bin_dir / "pg_resetwal"), f"--pgdata={config.data_dir}"))
 
 
 def _new_identifier() -> int:
-    """Made as initdb does: the time, and the number of this process (xlog.c, BootStrapXLOG)."""
+    """Make an identifier from the time and the pid, as initdb does (xlog.c, BootStrapXLOG)."""
     now_us = time.time_ns() // 1000
     return (now_us // 1_000_000) << 32 | (now_us % 1_000_000) << 12 | os.getpid() & 0xFFF
 
 
 def _rewrite(path: Path, identifier: int) -> None:
-    """In place, as PostgreSQL itself does: the record lies in one sector."""
+    """Overwrite pg_control in place, as PostgreSQL does.  The record fits in one sector."""
     changed = with_identifier(path.read_bytes(), identifier)
     with path.open("r+b") as file:
         file.write(changed)
@@ -43,10 +46,10 @@ def _rewrite(path: Path, identifier: int) -> None:
 
 
 def with_identifier(control: bytes, identifier: int) -> bytes:
-    """The content of pg_control with another system identifier, which is its first field.
+    """Return the content of pg_control with a new system identifier, which is its first field.
 
-    Its last field is the checksum of all before it: where that stands depends on the version, and
-    is found by it.  Raises DataUnreadable.
+    The last field is a checksum.  Its offset depends on the version, so it is found by searching
+    for a matching checksum.  Raises DataUnreadable.
     """
     sums = checksums(control[:_LONGEST])
     ends = (at for at in range(8, _LONGEST, 4) if _WORD.unpack_from(control, at)[0] == sums[at])
@@ -58,7 +61,7 @@ def with_identifier(control: bytes, identifier: int) -> bytes:
 
 
 def checksums(data: bytes) -> list[int]:
-    """CRC-32C of each beginning of the data, the empty one first."""
+    """Return the CRC-32C of each prefix of the data, starting with the empty prefix."""
     register, found = 0xFFFFFFFF, [0]
     for byte in data:
         register ^= byte

@@ -1,7 +1,7 @@
-"""Tablespaces: parts of a database outside of its data directory.
+"""Places the tablespaces of a clone or a restore.
 
-A copy never shares one with the data that it stands beside (I10), so each copy has a directory of
-its own inside the tablespace's, next to PostgreSQL's.  Only links in the data directory name it.
+A copy must never share a tablespace with the data beside it (I10).  So each copy gets its own
+subdirectory in the tablespace's directory.  Only the links in its data directory point there.
 """
 
 import os
@@ -20,16 +20,16 @@ _OURS: Final = re.compile(r"/flightmode-[0-9a-f]{16}$")
 
 
 def links(data_dir: Path) -> dict[str, Path]:
-    """The place of each tablespace, by its number."""
+    """Return each tablespace's directory, by OID."""
     room = data_dir / _LINKS
     found = sorted(room.iterdir()) if room.is_dir() else ()
     return {each.name: each.readlink() for each in found if each.is_symlink()}
 
 
 def places(data_dir: Path, theirs: Iterable[str]) -> Mapping[str, str]:
-    """Where a copy puts each: by the place that it has on the machine of the original.
+    """Map each tablespace directory of the source to a new directory for the copy.
 
-    On the same disk, if this machine has that directory; else beside the data directory.
+    It is inside the same directory if this machine has it, or else beside the data directory.
     """
     name, found = f"flightmode-{secrets.token_hex(8)}", {}
     for number, each in enumerate(sorted(theirs)):
@@ -41,10 +41,10 @@ def places(data_dir: Path, theirs: Iterable[str]) -> Mapping[str, str]:
 
 
 def made_since(data_dir: Path, restored: Path, wall_s: float | None) -> tuple[Path, ...]:
-    """Places that recovery up to that moment (None: the newest) would write into.
+    """Return the live tablespaces that recovery up to `wall_s` (None: the end) would write into.
 
-    A tablespace that was made after the backup is made again by the WAL, where it was: among the
-    data that are there now.  That of a copy has another place, and its link is younger.
+    WAL replay recreates a tablespace that is newer than the backup at its original path, among the
+    live data.  A clone's tablespace has another path, and a newer link.
     """
     known = links(restored)
     rooms = data_dir.parent.glob(f"{data_dir.name}*/{_LINKS}")
@@ -59,7 +59,7 @@ def made_since(data_dir: Path, restored: Path, wall_s: float | None) -> tuple[Pa
 
 
 def move(config: PostgresConfig, restored: Path, data_dir: Path) -> None:
-    """Put those of restored data, whose server is stopped, beside the data directory for good."""
+    """Move the tablespaces of a stopped, restored server to their final place beside `data_dir`."""
     for number, place in links(restored).items():
         home = data_dir.with_name(f"{data_dir.name}.spaces") / number
         home.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -75,12 +75,15 @@ def move(config: PostgresConfig, restored: Path, data_dir: Path) -> None:
 
 
 def _begun(data_dir: Path) -> Path:
-    """Names what a copy is being put into.  Its links come last, so a half-made one has none."""
+    """Return the file that lists the directories of a running clone.
+
+    An unfinished clone has no links to them yet.
+    """
     return data_dir.with_name(f"{data_dir.name}.clone.spaces")
 
 
 def begin(config: PostgresConfig, theirs: Iterable[str]) -> Mapping[str, str]:
-    """`places`, written down; what a copy that was cut off has left is removed."""
+    """Choose and record the directories for a clone, after removing those of an interrupted one."""
     end(config.data_dir)
     found = places(config.data_dir, theirs)
     if found:
@@ -89,7 +92,7 @@ def begin(config: PostgresConfig, theirs: Iterable[str]) -> Mapping[str, str]:
 
 
 def end(data_dir: Path) -> None:
-    """Forget the copy: what no data directory here has a link to was never finished."""
+    """Remove the record of a clone, and each of its directories that no data directory links to."""
     begun = _begun(data_dir)
     if not begun.exists():
         return

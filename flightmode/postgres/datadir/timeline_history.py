@@ -7,10 +7,10 @@ from flightmode.model.timeline import History, parse
 
 
 def received(data_dir: Path, position: Lsn, segment_bytes: int) -> int:
-    """The latest timeline of which the WAL up to `position` is there; 0: none.
+    """Return the latest timeline that has WAL up to `position` here, or 0 if none has.
 
-    From the names of its segments (manual, 30.5): a segment of a later timeline is there only
-    after WAL of it was received, or replayed.
+    It is read from the segment names (manual, 30.5).  A segment of a later timeline only exists
+    once WAL of that timeline was received or replayed.
     """
     last = max(position - 1, 0)
     place = f"{last >> 32:08X}{(last & 0xFFFFFFFF) // segment_bytes:08X}"
@@ -19,7 +19,7 @@ def received(data_dir: Path, position: Lsn, segment_bytes: int) -> int:
 
 
 def read(data_dir: Path, timeline: int) -> History | None:
-    """From pg_wal; None when the file of a later timeline is not there (yet)."""
+    """Read a timeline's history from pg_wal.  Return None if its file is not there yet."""
     if timeline == 1:
         return History(1)
     try:

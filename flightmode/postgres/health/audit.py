@@ -17,25 +17,25 @@ _HAS_COLLATION_VERSIONS: Final = 15
 
 @dataclass(frozen=True, slots=True)
 class Audit:
-    """The fields of a `Server` that are called the same, or tell more there."""
+    """The results of the checks.  They fill the fields of `Server`, which describes them."""
 
     started: str = ""
-    """Which postmaster it was, by its start time."""
+    """The start time of the postmaster that was checked."""
     lowered_commit: tuple[str, ...] = ()
     stray_settings: tuple[str, ...] = ()
     unfit_locales: tuple[str, ...] = ()
     oldest_wal: Lsn = NOWHERE
     in_files: tuple[str, ...] = ()
-    """What the server has against its files."""
+    """The errors that the server reports about its configuration files."""
     outgrown: bool = False
     roles: tuple[tuple[str, str | None], ...] = ()
-    """Our own that can do their work, with the verifiers of their passwords."""
+    """Those of our roles that have the rights they need, each with its password verifier."""
 
 
 async def audit(
     connection: Connection, config: PostgresConfig, started: str, within_s: float
 ) -> Audit:
-    """Each question has `within_s`.  Raises PostgresError."""
+    """Run all checks, with `within_s` for each query.  Raises PostgresError."""
     await roles.stay(connection, within_s)
     lowered = await fetch(connection, queries.LOWERED_COMMIT, within_s=within_s)
     names = list(safety_settings.NAMES)
@@ -67,8 +67,8 @@ async def _unfit_locales(
 
 
 async def against_files(connection: Connection, within_s: float) -> tuple[str, ...]:
-    """What the server has against its files.  Raises PostgresError."""
+    """Return the server's errors about its configuration files.  Raises PostgresError."""
     rows = await fetch(connection, queries.FILE_ERRORS, within_s=within_s)
-    # Asked after it: the view before has this very session find out what waits for a restart.
+    # The order matters: reading pg_file_settings makes this session set `pending_restart`.
     waiting = await fetch(connection, queries.WAITING, within_s=within_s) if rows else ()
     return validate.in_files(rows, (row[0] for row in waiting))

@@ -1,10 +1,10 @@
-"""Locales that databases need, and that this machine lacks or has in another version.
+"""Finds locales that databases need, and that this machine lacks or has in another version.
 
-They are made on each machine by itself (locale-gen), and a standby replays the creation of a
-database without ever opening it: its clients would hear of it after the failover.
+Each machine generates its own locales (locale-gen).  A standby replays CREATE DATABASE without
+opening the database, so clients would only see the error after a failover.
 
-Source: newlocale(3); PostgreSQL's `CheckMyDatabase` of postinit.c; its manual, 24.2.2.2
-"Collation Versions".
+Source: newlocale(3); PostgreSQL's `CheckMyDatabase` of postinit.c; its manual,
+24.2.2.2 "Collation Versions".
 """
 
 import ctypes
@@ -18,7 +18,7 @@ _NAMED: Final = 3
 
 
 def missing(databases: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
-    """Of databases with their collation and character types: which lack what, in words."""
+    """Return a message for each missing locale, from rows of (database, collation, ctype)."""
     lacking: dict[str, list[str]] = {}
     for name, *both in databases:
         for wanted in dict.fromkeys(both):
@@ -31,11 +31,11 @@ def missing(databases: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
 
 
 def changed(databases: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
-    """Of databases with the version that their text is sorted by, and this machine's: in words.
+    """Return a message for each collation mismatch, from rows of (database, its version, ours).
 
-    Indexes are copied as they are: read by other rules, they find some rows no more.  CONCURRENTLY,
-    for else writes would wait.  That leaves out the system's catalogs: they are sorted by "C",
-    which is the same everywhere.
+    Indexes are replicated as they are, so under other sort rules they miss rows.  The advice says
+    CONCURRENTLY so that writes don't wait.  That skips the system catalogs, which use the collation
+    "C" and are the same everywhere.
     """
     sorted_by: dict[tuple[str, str], list[str]] = {}
     for name, theirs, ours in databases:
@@ -50,14 +50,14 @@ def changed(databases: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
 
 
 def _named(databases: list[str]) -> str:
-    """A few by name: there may be thousands, and this is written to etcd each second."""
+    """Name only a few databases: there may be thousands, and the text goes to etcd every second."""
     named, more = databases[:_NAMED], len(databases) - _NAMED
     rest = f" and {more} more" if more > 0 else ""
     return f"the database{'s' if len(databases) > 1 else ''} {', '.join(named)}{rest}"
 
 
 def _exists(locale: str) -> bool:
-    """One that is made later is found: what is missing is asked for again."""
+    """Whether the locale exists.  Only hits are cached, so one that is generated later is found."""
     return locale in _found or _ask(locale)
 
 

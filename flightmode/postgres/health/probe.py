@@ -13,9 +13,9 @@ from flightmode.postgres.sql.connection import Connection, fetch, open_local
 
 
 class DeepProbe:
-    """One at a time: a write that the disk holds up is waited for again, and no other is begun.
+    """Runs one probe at a time.  If the disk delays a write, the next probe waits for that write.
 
-    Each would keep a backend for as long, and in the end all connections that clients may have.
+    Each new write would hold a backend, until clients had no connections left.
     """
 
     def __init__(self, config: PostgresConfig) -> None:
@@ -23,7 +23,7 @@ class DeepProbe:
         self._write: asyncio.Task[None] | None = None
 
     async def once(self) -> None:
-        """As `port.Postgres.probe` says."""
+        """See `port.Postgres.probe`."""
         began_s = time.monotonic()
         if self._write is None:
             try:
@@ -42,7 +42,7 @@ class DeepProbe:
             raise ServerUnwilling(str(error).strip(), sqlstate=error.sqlstate or "") from None
 
     async def close(self) -> None:
-        """Leave what is still waited for."""
+        """Cancel a pending write."""
         if self._write is not None:
             self._write.cancel()
             await asyncio.wait({self._write})

@@ -1,7 +1,6 @@
 """Checks, once or twice a minute, that this server has what it needs to become the primary.
 
-Over connections of its own, which it gives up again: some databases could not be dropped while
-somebody is connected to them.
+It closes its connections after each check, because an open one prevents DROP DATABASE.
 """
 
 import hashlib
@@ -20,9 +19,9 @@ from flightmode.postgres.sql.connection import fetch, local
 _ASK_S: Final = 2.0
 _SEARCHES_FOR_ALL: Final = 18
 _AT_ONCE: Final = 20
-"""How many databases are looked into at a time; of more, each has its turn."""
+"""How many databases one check inspects.  If there are more, they take turns."""
 _MOST: Final = 40
-"""Settings and libraries that are told by name: the record is written each second."""
+"""How many settings and libraries are reported by name.  The record is written every second."""
 _OF_THIS_MACHINE: Final = frozenset(
     (
         "data_directory",
@@ -35,7 +34,7 @@ _OF_THIS_MACHINE: Final = frozenset(
         "synchronous_standby_names",
     )
 )
-"""Settings that may differ, besides those that are ours."""
+"""Settings that may differ between nodes, in addition to those that Flightmode manages."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +47,8 @@ class LibraryPath:
     """dynamic_library_path."""
     data_dir: Path
     searches_for_all: bool = False
-    """Also for what an extension has in $libdir: from PostgreSQL 18 on."""
+    """Whether the path is also searched for names that start with $libdir (PostgreSQL 18 and
+    later)."""
 
 
 class Readying:
@@ -57,10 +57,10 @@ class Readying:
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
         self._libraries: dict[str, tuple[str, ...]] = {}
-        """By database, in the order in which they were looked into."""
+        """The libraries of each database, least recently inspected first."""
 
     async def readiness(self, proxies: tuple[str, ...]) -> Readiness:
-        """As `port.SelfTest` says."""
+        """See `port.SelfTest`."""
         async with local(self._config) as connection:
             ((answer,),) = await fetch(connection, queries.READINESS, within_s=_ASK_S)
             files = await fetch(connection, queries.IN_FILES, within_s=_ASK_S)
@@ -81,7 +81,8 @@ class Readying:
         )
 
     async def _look_into(self, databases: list[str]) -> None:
-        """Those whose turn it is: first the new ones, then the ones that were longest ago."""
+        """Read the libraries of some databases:
+        new ones first, then the least recently inspected."""
         known = {name: libs for name, libs in self._libraries.items() if name in databases}
         new = [name for name in databases if name not in known]
         for name in [*new, *known][:_AT_ONCE]:
@@ -89,7 +90,7 @@ class Readying:
                 async with local(self._config, database=name) as connection:
                     rows = await fetch(connection, queries.LIBRARIES, within_s=_ASK_S)
             except PostgresError:
-                # It was dropped meanwhile, or lets nobody in: what was known of it stays.
+                # The database was dropped or refuses logins.  Keep what is known about it.
                 continue
             known.pop(name, None)
             known[name] = tuple(str(row[0]) for row in rows)
@@ -97,7 +98,7 @@ class Readying:
 
 
 def missing(wanted: Mapping[str, Iterable[str]], place: LibraryPath) -> list[str]:
-    """`library (database)` of each that no file is found for, as PostgreSQL looks (dfmgr.c)."""
+    """Return `library (database)` for each library that PostgreSQL would not find (dfmgr.c)."""
     lacking: dict[str, str] = {}
     for database, libraries in wanted.items():
         for library in libraries:
@@ -121,9 +122,9 @@ def _is_there(library: str, place: LibraryPath) -> bool:
 
 
 def digests(config: PostgresConfig, files: Iterable[tuple[str, str]]) -> tuple[str, ...]:
-    """`name=digest` of the settings that are to be the same on every node, sorted.
+    """Return a sorted `name=digest` for each setting that should be equal on all nodes.
 
-    Two bytes of a hash tell a difference, and nothing of a value, which may hold a password.
+    A two-byte hash shows a difference without revealing the value, which may contain a password.
     """
     ours = fixed_names(config) | _OF_THIS_MACHINE
     told = sorted((name.lower(), value) for name, value in files if name.lower() not in ours)

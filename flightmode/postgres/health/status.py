@@ -1,4 +1,4 @@
-"""From the answer of `queries.OBSERVE` to a Server.  Pure."""
+"""Converts the result of `queries.OBSERVE` into a `Server`.  Pure."""
 
 import json
 from collections.abc import Callable, Iterator
@@ -17,25 +17,25 @@ Histories = Callable[[int], History | None]
 
 
 def loaded_wall_s(answer: str) -> float:
-    """When the server last read its configuration, pg_hba.conf with it."""
+    """Return when the server last loaded its configuration, including pg_hba.conf."""
     return float(json.loads(answer)["loaded"])
 
 
 def started(answer: str) -> str:
-    """When the postmaster that answered was started."""
+    """Return the postmaster's start time."""
     return str(json.loads(answer)["started"])
 
 
 @dataclass(frozen=True, slots=True)
 class Alone:
-    """A standby whose receiver does not tell a timeline."""
+    """A standby that is not streaming, so its receiver reports no timeline."""
 
     position: Lsn
     segment_bytes: int
 
 
 def alone(answer: str) -> Alone | None:
-    """None: it is a primary, or its receiver tells the timeline."""
+    """Return the position of a standby that is not streaming.  Otherwise return None."""
     told: dict[str, Any] = json.loads(answer)
     receiver = _receiver(told)
     if not told["recovery"] or (receiver is not None and receiver.streaming):
@@ -44,9 +44,9 @@ def alone(answer: str) -> Alone | None:
 
 
 def server(answer: str, config: PostgresConfig, histories: Histories, received: int = 0) -> Server:
-    """What the answer says.  What this node remembers beside it is put in by the caller.
+    """Build a `Server` from the query's result.  The caller adds the fields that the agent caches.
 
-    `received`: the timeline of the WAL at its position, where that is known (`Alone`).
+    `received` is the timeline of the WAL at the server's position, if known (see `Alone`).
     """
     told: dict[str, Any] = json.loads(answer)
     recovery = bool(told["recovery"])
@@ -82,7 +82,10 @@ def server(answer: str, config: PostgresConfig, histories: Histories, received: 
 
 
 def _receiver(told: dict[str, Any]) -> Receiver | None:
-    """Also a receiver that has no row yet is one: it may go on to stream (S3)."""
+    """Return the WAL receiver.
+
+    One without a row yet counts too, because it may start to stream (S3).
+    """
     row = told["receiver"]
     if row is not None:
         flushed = _lsn(row["flushed"])
@@ -97,7 +100,7 @@ def _receiver(told: dict[str, Any]) -> Receiver | None:
 
 
 def _ours(rows: list[dict[str, Any]] | None) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Those of members, with their names."""
+    """Yield the rows that belong to cluster members, each with the member's name."""
     for row in rows or ():
         name = member_of(row["name"])
         if name is not None:
@@ -118,10 +121,10 @@ def _replica(name: str, row: dict[str, Any]) -> Replica:
 
 
 def _member(primary_conninfo: str, config: PostgresConfig) -> str | None:
-    """The peer that a primary_conninfo of ours leads to; else the address, also of several hosts.
+    """Return the peer that primary_conninfo points to, or its raw address if we didn't write it.
 
-    Under another name than ours it streams as nobody that commits could wait for.  PostgreSQL
-    itself takes any text for one.
+    Under another application name, no commit can wait for this standby.  The text may list several
+    hosts or be invalid, because PostgreSQL accepts any text for this setting.
     """
     if not primary_conninfo.strip():
         return None

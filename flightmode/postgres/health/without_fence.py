@@ -11,10 +11,10 @@ from flightmode.postgres.system.nonblocking_reads import Disk
 
 
 async def unguarded(config: PostgresConfig, disk: Disk, data: DataReader) -> Server:
-    """SILENT or DYING; with its data once nothing is left that could still change them.
+    """Return SILENT or DYING, with the control data once no process can change it any more.
 
-    ABSENT without any: a node that boots looks before its fence is up, and whoever makes a cluster
-    asks the others whether they have data.
+    Without data, return ABSENT.  A booting node observes before its fence is up, and the node that
+    creates a cluster asks the others whether they have data.
     """
     try:
         if await disk.ask("postmaster.pid", partial(postmaster.lives, config)):

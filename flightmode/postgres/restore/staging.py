@@ -1,7 +1,7 @@
-"""A copy of the database that other programs may use, and that can't touch the cluster.
+"""A staging copy of the database, which applications may use and which can't affect the cluster.
 
-Until `open` it listens on a socket in its directory and nowhere else.  It archives nothing, follows
-nobody, and knows none of the cluster's passwords.
+Until `make_ready`, it listens only on a socket in its directory.  It archives nothing, follows no
+server, and knows none of the cluster's passwords.
 """
 
 import asyncio
@@ -42,7 +42,8 @@ DO $$ DECLARE one record; BEGIN
   END LOOP;
 END $$
 """
-"""No statement of ours names a role: its name may be no text (`names.py`)."""
+"""Drops subscriptions and user mappings.  Names are looked up on the server, because they may not
+be valid text."""
 _NO_PASSWORDS: Final = "UPDATE pg_authid SET rolpassword = NULL WHERE rolpassword IS NOT NULL"
 _PASSWORD: Final = "UPDATE pg_authid SET rolpassword = %s WHERE oid = %s"
 _USERS: Final = """
@@ -58,22 +59,21 @@ WHERE datallowconn AND NOT datistemplate AND datname <> 'postgres' ORDER BY datn
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """What a person needs to know of a copy."""
+    """What the operator needs to know to use a copy."""
 
     password: str
     databases: tuple[tuple[str, str], ...]
-    """Each with its owner, as `names.py` keeps names."""
+    """Each database with its owner.  The names are raw bytes, decoded like file names."""
     size: int
     secrets: dict[str, str]
-    """Of each role that may log in: the password, or what PostgreSQL keeps of one that the
-    scrubbing has given."""
+    """For each login role: its password, or the verifier if the scrub script has set a password."""
 
 
 class Staging:
     """The copy below `room`, and its server."""
 
     def __init__(self, config: PostgresConfig, room: Path) -> None:
-        """`config`: of this node's own server, whose programs and user it has."""
+        """`config` is that of this node's own server, whose programs and system user are reused."""
         self._own = config
         self.room = room
         self.scratch = Scratch(config, room)
@@ -82,17 +82,20 @@ class Staging:
     async def check_before(
         self, ports: Sequence[int], database: str | None, *, scrubs: bool
     ) -> None:
-        """What would be noticed after the restore only.  Raises PostgresPortTaken, RequestWrong."""
+        """Check ports and database name before the long restore.
+
+        Raises PostgresPortTaken, RequestWrong.
+        """
         for port in ports:
             check_port_free(self._own.host, port)
         if scrubs:
             chosen(await databases(self._own), database)
 
     async def part(self) -> None:
-        """Make a stopped copy a database of its own, and start it: nobody can reach it yet.
+        """Make the stopped copy independent of the cluster, and start it without network access.
 
-        Subscriptions and the passwords for other servers go: through these it would act on what
-        production acts on.  So do all passwords of roles.
+        Drops subscriptions and user mappings, through which it could act on production's remote
+        servers.  Also removes the passwords of all roles.
         """
         await change_identity(self._config)
         await self.scratch.start()
@@ -107,7 +110,10 @@ class Staging:
         return (str(self._own.bin_dir / "psql"), "-Xq", "-vON_ERROR_STOP=1")
 
     async def scrub(self, statements: str, database: str | None) -> None:
-        """Run them as the superuser, as psql does a file.  Raises RequestWrong: one has failed."""
+        """Run the scrub script with psql, as the superuser.
+
+        Raises RequestWrong if a statement fails.
+        """
         name = chosen(await databases(self._config), database)
         path = self.room / "scrub.sql"
         await asyncio.to_thread(files.write, self._config, path, statements)
@@ -119,10 +125,10 @@ class Staging:
             raise RequestWrong(text, hint="flightmode staging up --help") from None
 
     async def make_ready(self, port: int, certificate: Mapping[str, bytes]) -> Ready:
-        """Stop it, so that its next start lets people in over TLS.
+        """Set passwords, stop the server, and configure it to accept clients over TLS.
 
-        Every role that may log in and is no superuser has that password, but for those that the
-        scrubbing has given one.
+        Every login role except superusers gets the same new password,
+        unless the scrub script has set one.
         """
         password = secrets.token_urlsafe(_PASSWORD_BYTES)
         async with local(self._config) as link:
@@ -131,7 +137,7 @@ class Staging:
                 if UNREADABLE not in role:
                     known[role] = secret or password
                 if secret is None:
-                    # Only md5 puts the name into what it keeps.
+                    # The role name can be empty: only md5 hashes it with the password.
                     made = link.pgconn.encrypt_password(password.encode(), b"", b"scram-sha-256")
                     await fetch(link, _PASSWORD, (made.decode(), oid), within_s=_ACT_S)
             owned = await fetch(link, _OWNED, within_s=_ACT_S)
@@ -142,7 +148,7 @@ class Staging:
         return Ready(password, theirs, int(size), known)
 
     async def put(self, name: str, text: str) -> None:
-        """A file in its directory, which goes with it."""
+        """Write a file into the copy's directory.  It is deleted with the copy."""
         await asyncio.to_thread(files.write, self._config, self.room / name, text)
 
     def _configure(self, port: int, certificate: Mapping[str, bytes]) -> None:
@@ -181,13 +187,13 @@ class Staging:
         return postmaster.lives(self._config)
 
     async def start(self) -> None:
-        """With the settings that it has.  Raises PostgresCommandFailed."""
+        """Start the server with its current settings.  Raises PostgresCommandFailed."""
         await asyncio.to_thread(postmaster.forget_dead, self._config)
         where = (f"-l{self.room / 'log'}", f"-D{self._config.data_dir}")
         await run(self._config, (self._pg_ctl, "start", "-w", f"-t{_STARTS_S}", *where))
 
     async def stop(self) -> None:
-        """Without waiting for clients."""
+        """Stop the server without waiting for clients."""
         stop = ("stop", "-w", "-mfast", f"-t{_STARTS_S}", f"-D{self._config.data_dir}")
         await run(self._config, (self._pg_ctl, *stop))
 
@@ -197,8 +203,8 @@ class Staging:
 
 
 def admitted(hba: Sequence[str]) -> list[str]:
-    """Whoever may come to the cluster's database may come to the copy: encrypted, and with a
-    password, whatever else lets them in there."""
+    """Derive the copy's access rules from the cluster's:
+    the same clients, but always with TLS and a password."""
     found = []
     for line in hba:
         kind, _, rest = line.partition(" ")
@@ -210,7 +216,7 @@ def admitted(hba: Sequence[str]) -> list[str]:
 
 
 def chosen(names: Sequence[str], wanted: str | None) -> str:
-    """Where to scrub.  Raises RequestWrong."""
+    """Return the database to scrub.  Raises RequestWrong if it is unknown or ambiguous."""
     if wanted is not None:
         if wanted in names:
             return wanted

@@ -1,7 +1,7 @@
-"""Local connections: one that is kept for looking, and fresh ones for acts.
+"""Opens local connections to PostgreSQL, and runs queries with deadlines.
 
-Every wait has an end.  A query that does not answer is left by shutting its socket down:
-asking a hung server to cancel it would wait for the same server.
+A query that times out is abandoned by shutting down its socket.  A cancel request would wait for
+the same hung server.
 """
 
 import asyncio
@@ -35,19 +35,19 @@ _OPTIONS: Final = (
     "-c log_min_error_statement=panic "
     "-c auto_explain.log_min_duration=-1 -c pg_stat_statements.track=none -c pgaudit.log=none"
 )
-"""What a user may have set for everybody must not change what ours do.  A standby takes no
-`serializable`, and a time that is printed in another zone is not equal to itself.  A database may
-hand each session to the role that owns its tables, and that one sees neither standbys nor settings.
+"""Session options that override whatever a user may have set globally.  A standby rejects
+`serializable`.  Times are compared as text, so the zone must be fixed.  A database may switch each
+session to the role that owns its tables, which sees neither standbys nor settings.
 
-`local`: our own statements (roles, slots) never wait for a standby; no client is told of them.
-Nothing of ours is logged or counted: verifiers of passwords would stand there, and the looks
-would drown what the user wants to see.  A setting of an extension that is not loaded is
-without effect.
+`synchronous_commit=local`: our own statements (roles, slots) never wait for a standby, because no
+client depends on them.  Our statements are neither logged nor counted: they contain password
+verifiers, and the frequent observations would drown the user's queries.  A setting of an extension
+that is not loaded has no effect.
 """
 _SINCE_17: Final = "-c transaction_timeout=0 -c event_triggers=off"
 _BEFORE_17: Final = "-c session_replication_role=replica"
-"""Somebody's event trigger may refuse a GRANT of ours, or fail for the pinned search_path.  There
-only those fire then that are made to fire `ALWAYS` (manual, ALTER EVENT TRIGGER)."""
+"""Disables event triggers, which may refuse our GRANTs or fail under the pinned search_path.
+Before 17, triggers that are enabled `ALWAYS` still fire (manual, ALTER EVENT TRIGGER)."""
 CONNECT_S: Final = 2.0
 _AGAIN_S: Final = 0.02
 
@@ -56,18 +56,18 @@ GONE_ALREADY: Final = "42704"
 """duplicate_object and undefined_object (manual, appendix A)."""
 
 HOME: Final = "postgres"
-"""The database that is there for administration.  People may drop it all the same."""
+"""The administrative database.  Users can drop it."""
 _ELSEWHERE: Final = "template1"
-"""Nobody can stay there: as long as somebody does, CREATE DATABASE fails."""
+"""The fallback database.  Don't keep a connection to it: that makes CREATE DATABASE fail."""
 
 
 async def open_local(
     config: PostgresConfig, *, within_s: float = CONNECT_S, database: str | None = None
 ) -> Connection:
-    """A connection over the Unix socket, by the identity of this process.
+    """Connect over the Unix socket, with peer authentication.
 
-    To `database`, or else to any: what we ask is the same in each.
-    Raises ServerUnwilling (it answers, and says no) or ServerSilent.
+    Without `database`, any database will do.  Raises ServerUnwilling if the server refuses, and
+    ServerSilent if it doesn't answer.
     """
     if database is not None:
         return await _open(config, within_s, database)
@@ -80,12 +80,12 @@ async def open_local(
 
 
 def options_of(config: PostgresConfig) -> str:
-    """What makes a session independent of the user's settings and event triggers."""
+    """Return the options that shield a session from the user's settings and event triggers."""
     return f"{_OPTIONS} {_BEFORE_17 if config.pg_major < 17 else _SINCE_17}"
 
 
 def is_at_home(connection: Connection) -> bool:
-    """Whether it may be kept."""
+    """Whether the connection is to the database `postgres`, and so may be kept open."""
     return connection.info.dbname == HOME
 
 
@@ -106,13 +106,13 @@ async def _open(config: PostgresConfig, within_s: float, database: str) -> Conne
     except psycopg.OperationalError as error:
         told = str(error).strip()
         if os.strerror(errno.EAGAIN) in told:
-            # It waits behind so many others that its postmaster has not taken.
+            # The listen queue is full of connections that the postmaster has not accepted.
             raise ServerSilent(told) from None
         raise ServerUnwilling(told, sqlstate=await sqlstate_of(config, database)) from None
 
 
 def reason_of(refusal: ServerUnwilling) -> str:
-    """Why nobody gets in, in PostgreSQL's words; empty while it starts or stops."""
+    """Return PostgreSQL's reason for refusing logins.  Empty while it starts or stops."""
     # Two spaces follow the severity in every language.
     return "" if passes(refusal.sqlstate) else refusal.message.partition(":  ")[2]
 
@@ -125,7 +125,7 @@ async def local(
     patience_s: float = 0.0,
     database: str | None = None,
 ) -> AsyncIterator[Connection]:
-    """A fresh connection for one act.  `patience_s`: for a server that may let us in soon."""
+    """Open a connection for one task.  Retries a refused login for `patience_s`."""
     until_s = time.monotonic() + patience_s
     while True:
         try:
@@ -148,9 +148,10 @@ async def fetch(
     *,
     within_s: float | None,
 ) -> list[tuple[Any, ...]]:
-    """The rows.  After a time-out the connection is unusable.
+    """Run a query and return its rows.  After a timeout the connection is unusable.
 
-    Raises ServerSilent, or ServerUnwilling when the server refused it or ended the connection.
+    Raises ServerSilent, or ServerUnwilling if the server refused the query or closed the
+    connection.
     """
     asking = asyncio.ensure_future(_rows(connection, query, values))
     try:
@@ -174,9 +175,9 @@ async def bring_about(
     done: str,
     within_s: float,
 ) -> None:
-    """Make or drop something that another node may make or drop in the same moment.
+    """Create or drop an object that another node may create or drop at the same time.
 
-    `done`: the SQLSTATE that says that the other one was first.  Raises like `fetch`.
+    `done` is the SQLSTATE that means that the other node was first.  Raises like `fetch`.
     """
     try:
         await fetch(connection, query, values, within_s=within_s)
@@ -195,7 +196,7 @@ async def _rows(
 def abort(connection: Connection) -> None:
     """End the connection now.  May be repeated."""
     with suppress(psycopg.OperationalError, OSError), _wire(connection) as wire:
-        # Not connected any more: then there is nothing to end.
+        # The error means that it is already disconnected.
         wire.shutdown(socket.SHUT_RDWR)
 
 
@@ -204,10 +205,12 @@ def _wire(connection: Connection) -> socket.socket:
 
 
 async def _over(asking: "asyncio.Future[list[tuple[Any, ...]]]") -> None:
-    """An abandoned query ends at once, for its socket is shut; its error was told already.
+    """Wait for an abandoned query to end, and discard its error.
 
-    Whoever abandoned it closes the connection next.  psycopg would go on with the query all the
-    same, in memory that libpq has given back by then: that has ended whole agents.
+    Its socket is shut, so this is quick.
+
+    The caller closes the connection next.  Without this wait, psycopg would continue the query in
+    memory that libpq has freed, which crashes the agent.
     """
     await until_over(asking)
     if not asking.cancelled():

@@ -1,8 +1,8 @@
-"""Before a planned stop: wait for the transactions that are under way.
+"""Waits for open transactions before a planned stop.
 
-A client's own work gets a short time, because one that sleeps in a transaction holds up all others.
-A commit gets longer.  It waits for the disk or the standby, and the stop needs both as well.  A
-stop in its middle would leave the client without an answer to whether it has committed.
+A client gets a short time to finish, because one that is idle in a transaction delays all others.
+A commit gets longer: it waits for the disk or the standby, which the stop needs too.  A stop during
+a commit would leave the client unsure whether it has committed.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ SELECT EXISTS (
 
 
 async def settle(connection: Connection, within_s: float) -> None:
-    """As `Postgres.settle`."""
+    """See `Postgres.settle`."""
     if await _gets_quiet(connection, within_s, _AT_WORK):
         return
     ((now,),) = await fetch(connection, "SELECT now()", within_s=_ANSWERS_S)
@@ -45,7 +45,7 @@ async def settle(connection: Connection, within_s: float) -> None:
 async def _gets_quiet(
     connection: Connection, within_s: float, query: LiteralString, *values: object
 ) -> bool:
-    """Whether the query finds nobody for `QUIET_S`, before the time is over."""
+    """Poll until the query has found no session for `QUIET_S`.  Return False after `within_s`."""
     now_s = asyncio.get_running_loop().time
     began_s = busy_s = now_s()
     while now_s() - began_s < within_s:

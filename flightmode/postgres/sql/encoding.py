@@ -1,8 +1,8 @@
 """Connections that decode all of PostgreSQL's text, whatever its encoding.
 
-The names of databases and roles are stored once for all databases, as the bytes that the encoding
-of some database had for them (manual, 24.3.3).  So a name may be no text in any other encoding.
-And a server that was made without a locale has no encoding at all: psycopg reads bytes there.
+Names of databases and roles are shared by all databases, and stored in the encoding of the one
+where they were created (manual, 24.3.3).  So a name may be invalid in another encoding.  A server
+that was created without a locale has no encoding at all, and psycopg returns bytes there.
 """
 
 import json
@@ -15,18 +15,18 @@ from psycopg.adapt import Loader
 from psycopg.types.json import set_json_loads
 
 UNREADABLE = "\N{REPLACEMENT CHARACTER}"
-"""Stands in a name for what is no text.  Nobody can connect to a database by such a name."""
+"""Replaces undecodable bytes in a name.  Such a name can't be used to connect."""
 
 
 class _Forgiving(Loader):
-    """Text, with `UNREADABLE` for what is none."""
+    """Loads text, with `UNREADABLE` in place of undecodable bytes."""
 
     def load(self, data: Buffer) -> str:
         return _text("utf-8" if self.connection is None else encoding_of(self.connection), data)
 
 
 def encoding_of(connection: BaseConnection[Any]) -> str:
-    """psycopg says ascii of a database without an encoding; people type UTF-8 there."""
+    """Return the connection's encoding.  For SQL_ASCII, assume UTF-8, which is what people type."""
     encoding = connection.info.encoding
     return "utf-8" if encoding == "ascii" else encoding
 
@@ -40,10 +40,10 @@ def _json(encoding: str, document: str | bytes) -> Any:
 
 
 async def linked(where: str = "", **words: Any) -> AsyncConnection[tuple[Any, ...]]:
-    """A connection in autocommit mode.  `where`, `words`: as for psycopg, which raises its own.
+    """Open a connection in autocommit mode.  Arguments and exceptions are those of psycopg.
 
-    It has the encoding of its database: to any other one PostgreSQL converts, and refuses a whole
-    answer for one name that it can't convert.
+    It uses its database's encoding.  With any other, PostgreSQL would convert, and would fail a
+    whole query for one name that it can't convert.
     """
     connection = await AsyncConnection.connect(where, autocommit=True, **words)
     for name in ("text", "name", "varchar", "bpchar"):

@@ -21,14 +21,15 @@ _POLL_S = 0.05
 
 
 class Readers:
-    """Of one standby."""
+    """Watches one standby for queries that block its promotion."""
 
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
         self._going: asyncio.Task[None] | None = None
 
     def make_way(self) -> None:
-        """Until it is a primary, end the sessions that its recovery waits for; meanwhile."""
+        """Start a task that ends the sessions that block recovery,
+        until the server is a primary."""
         if self._going is None or self._going.done():
             self._going = asyncio.create_task(self._end_those_in_the_way())
 
@@ -43,11 +44,11 @@ class Readers:
                         )
                     await asyncio.sleep(_POLL_S)
         except PostgresError as failure:
-            # It was stopped; or it takes nobody, and then there are no readers to end.
+            # The server was stopped, or it refuses logins and so has no readers to end.
             _log.info("stopped checking for sessions that delay the promotion", why=str(failure))
 
     async def close(self) -> None:
-        """Leave it to itself."""
+        """Stop the task."""
         if self._going is not None:
             self._going.cancel()
             await asyncio.wait({self._going})

@@ -1,6 +1,6 @@
-"""The SQLSTATE of a refused login, which libpq does not pass on.
+"""Gets the SQLSTATE of a refused login, which libpq doesn't expose.
 
-Its words are in the language of the server, so they can't be told apart.
+The message can't be matched instead, because it is in the server's language.
 """
 
 import asyncio
@@ -11,9 +11,9 @@ from typing import Final
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
 
 NO_DATABASE: Final = ("3D000", "55000")
-"""There is no database of that name, or it takes no connections."""
+"""The database doesn't exist, or doesn't accept connections."""
 _NOT_NOW: Final = "57P03"
-"""It starts up, or shuts down."""
+"""The server is starting up or shutting down."""
 _NO_ROOM: Final = "53"
 _PROTOCOL: Final = 3 << 16
 _LONGEST: Final = 30000
@@ -21,17 +21,20 @@ _ASKS_S: Final = 0.3
 
 
 def is_full(sqlstate: str) -> bool:
-    """Whether a server has no room for one more connection, and goes on with those that it has."""
+    """Whether the server is out of connections, and still serves the existing ones."""
     return sqlstate.startswith(_NO_ROOM)
 
 
 def passes(sqlstate: str) -> bool:
-    """Whether it only starts up or shuts down."""
+    """Whether the refusal is temporary, because the server is starting up or shutting down."""
     return sqlstate == _NOT_NOW
 
 
 async def sqlstate_of(config: PostgresConfig, database: str) -> str:
-    """Why a login is refused now; empty if it is not, or nobody answers in time."""
+    """Try a login and return the SQLSTATE of the refusal.
+
+    Empty on success or without an answer.
+    """
     path = str(config.socket_dir / f".s.PGSQL.{config.port}")
     with suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
         async with asyncio.timeout(_ASKS_S):
@@ -55,7 +58,7 @@ async def _refused(reader: asyncio.StreamReader) -> str:
     while True:
         kind, length = struct.unpack("!ci", await reader.readexactly(5))
         if kind == b"E" and not 4 <= length <= _LONGEST:
-            # A postmaster that can't fork says so in bare text (postmaster.c).
+            # A postmaster that can't fork sends its error as plain text (postmaster.c).
             return f"{_NO_ROOM}000"
         body = await reader.readexactly(length - 4)
         if kind == b"E":

@@ -10,15 +10,18 @@ _OPENS_S = 5.0
 
 
 class Opening:
-    """At most one is under way.  Who gives up after each look and begins anew gets none from a
-    server that has much to do, and takes it for one that has not come up."""
+    """One connection attempt that can span several observations.
+
+    A new attempt at each observation would never succeed on a busy server, which would then look as
+    if it had not started.
+    """
 
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
         self._begun: asyncio.Task[Connection] | None = None
 
     async def get(self, within_s: float) -> Connection:
-        """Raises ServerSilent: not yet, so ask again; ServerUnwilling."""
+        """Return the connection.  Raises ServerSilent if it is not open yet, or ServerUnwilling."""
         if self._begun is None:
             self._begun = asyncio.create_task(open_local(self._config, within_s=_OPENS_S))
         await asyncio.wait({self._begun}, timeout=within_s)
@@ -28,7 +31,7 @@ class Opening:
         return begun.result()
 
     async def drop(self) -> None:
-        """The server that was asked is gone, or nobody looks any more."""
+        """Cancel the attempt, because the server is gone or is no longer observed."""
         begun, self._begun = self._begun, None
         if begun is None:
             return

@@ -1,4 +1,4 @@
-"""Every SQL text, with where it looks.  Names are qualified: search_path is pinned anyway."""
+"""The SQL texts of the agent.  Names are not schema-qualified, because search_path is pinned."""
 
 from typing import Final
 
@@ -41,11 +41,12 @@ SELECT json_build_object(
 )::text
 FROM (SELECT pg_is_in_recovery() AS recovery) AS r
 """
-"""pg_stat_wal_receiver, pg_stat_replication, pg_replication_slots, pg_settings, control file; and
-pg_stat_activity for a recovery that waits because no source has its WAL (manual, "Wait Events").
+"""The observation query.  It reads pg_stat_wal_receiver, pg_stat_replication, pg_replication_slots,
+pg_settings and the control file.  pg_stat_activity shows a recovery that waits because no source
+has its WAL (manual, "Wait Events").
 
-A primary's timeline comes from the WAL it writes: the control file follows at the next
-checkpoint only.
+A primary's timeline comes from the WAL that it writes,
+because the control file only follows at the next checkpoint.
 """
 
 LOWERED_COMMIT: Final = """
@@ -61,35 +62,36 @@ SELECT regexp_replace(sourcefile, '.*/', '') FROM pg_file_settings
 WHERE name = 'synchronous_commit' AND applied
   AND lower(setting) NOT IN ('on', 'true', 'yes', '1', 'remote_apply')
 """
-"""Our own connections have a value of their own, so the files are asked, not pg_settings."""
+"""Finds where synchronous_commit is lowered.  Our sessions set their own value, so this reads the
+files and not pg_settings."""
 
 EFFECTIVE: Final = "SELECT name, setting FROM pg_settings WHERE name = ANY(%s)"
 FILE_ERRORS: Final = """
 SELECT regexp_replace(sourcefile, '.*/', ''), sourceline, coalesce(name, ''), error
 FROM pg_file_settings WHERE error IS NOT NULL ORDER BY sourcefile, sourceline
 """
-"""What keeps a file from being taken up, also what only waits for a restart.  With a name that it
-does not know PostgreSQL takes up nothing of all its files at a reload (guc-file.l)."""
+"""Errors in the configuration files, including settings that only await a restart.  One unknown
+name makes a reload ignore all files (guc-file.l)."""
 HBA_ERRORS: Final = """
 SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL AND type IS NULL
 """
-"""Of the file as it is now, whether or not the server goes by it (manual, 54.10).  A rule with a
-type is taken, and only never matches: `hostssl` without TLS."""
+"""Errors in the file on disk, loaded or not (manual, 54.10).  A rule with an error and a type is
+accepted, and just never matches: `hostssl` without TLS."""
 WAITING: Final = "SELECT name FROM pg_settings WHERE pending_restart"
 SHOW: Final = sql.SQL("SHOW {}")
-"""One setting.  Unlike a view of them it has a new process read no catalog."""
+"""Reads one setting.  Unlike pg_settings, it doesn't make a new backend read the catalogs."""
 FLUSHED: Final = "SELECT pg_current_wal_flush_lsn()::text"
 STARTED: Final = "SELECT pg_postmaster_start_time()::text"
 RELOAD: Final = "SELECT pg_reload_conf()"
 PROBE: Final = "SELECT pg_logical_emit_message(true, 'flightmode', '')"
-"""A transaction with a record of WAL and nothing else: its commit waits for the disk (xact.c)."""
+"""A transaction that only writes one WAL record.  Its commit waits for the disk (xact.c)."""
 OTHERS_COUNT: Final = """
 SELECT count(*) FROM pg_stat_replication
 WHERE sync_priority > 0 AND application_name <> ALL(%s) AND state NOT IN ('startup', 'backup')
 """
-"""Each walsender goes by the synchronous_standby_names that it has read itself, and until it has
-read the new ones it releases commits for a standby that counts no more (syncrep.c).  One that
-streams nothing releases none, and reads them when it begins to."""
+"""Counts walsenders that still use the old synchronous_standby_names.  Until one has reloaded, it
+releases commits for a standby that no longer counts (syncrep.c).  A walsender that is not streaming
+releases none, and reloads when it starts to stream."""
 PROMOTE: Final = "SELECT pg_promote(false)"
 CHECKPOINT: Final = "CHECKPOINT"
 RECOVERS: Final = "SELECT pg_is_in_recovery()"
@@ -107,9 +109,9 @@ WHERE reader.backend_type = 'client backend' AND reader.application_name <> 'fli
     ELSE recovery.wait_event_type = 'BufferPin' OR recovery.wait_event LIKE 'RecoveryConflict%'
   END
 """
-"""Only while recovery waits for one of them (manual, "Wait Events").  Who holds a lock can be told
-(pg_blocking_pids knows nothing of recovery, which wants relations for itself alone); whose snapshot
-is too old, or who has a page pinned, can't: that may be any of them."""
+"""Ends sessions only while recovery waits for one (manual, "Wait Events").  For a lock, pg_locks
+shows the holder: pg_blocking_pids ignores recovery, whose locks are all exclusive.  For an old
+snapshot or a pinned page, the session is unknown, so all are ended."""
 
 TIMELINES: Final = """
 SELECT (SELECT timeline_id FROM pg_control_checkpoint()),
@@ -128,7 +130,7 @@ WHERE rolcanlogin AND rolconnlimit = -1 AND coalesce(rolvaliduntil, 'infinity') 
     WHEN 'flightmode_monitor' THEN pg_has_role(oid, 'pg_monitor', 'member')
     ELSE rolname = 'flightmode_rewind' END
 """
-"""Ours, if they may still do their work."""
+"""Those of our roles that still have the rights they need."""
 SHUT_OUT: Final = """
 SELECT NOT pg_is_in_recovery()
   AND NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'postgres' AND rolcanlogin),
@@ -150,7 +152,7 @@ SELECT ('0/0'::pg_lsn + min(
   * pg_size_bytes(current_setting('wal_segment_size'))))::text
 FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'
 """
-"""By the names of its segments (manual, 30.6 "WAL Internals")."""
+"""The start of the oldest segment, from the file names (manual, 30.6 "WAL Internals")."""
 SLOTS: Final = """
 SELECT slot_name, active, wal_status FROM pg_replication_slots
 WHERE slot_type = 'physical' AND NOT temporary
@@ -161,22 +163,24 @@ FORGET_SLOTS: Final = """
 SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 WHERE pg_is_in_recovery() AND NOT active AND starts_with(slot_name, 'flightmode_')
 """
-"""A standby's, of when it was the primary: they hold back WAL for nobody until they are lost, and
-its next standby would be copied anew for a slot that was lost long ago."""
+"""Drops the slots that a standby kept from its time as primary.  They would retain WAL for nobody
+until they are invalidated.
+After a later promotion, an invalidated slot would make its standby clone again."""
 
 SIZE: Final = """
 SELECT coalesce(sum(pg_database_size(oid)), 0)::bigint FROM pg_database
 """
-"""In bytes, without WAL.  Of a role that may read all statistics: others may not enter each."""
+"""The size in bytes, without WAL.  Needs a role that may read all statistics, since others may lack
+access to some databases."""
 
 DROP_OWN_SLOT: Final = "DROP_REPLICATION_SLOT {}"
 CREATE_OWN_SLOT: Final = "CREATE_REPLICATION_SLOT {} PHYSICAL RESERVE_WAL"
-"""Of a connection for replication.  A slot that pg_receivewal makes holds no WAL yet."""
+"""For a replication connection.  A slot that pg_receivewal creates would not retain WAL yet."""
 RESERVED: Final = """
 SELECT slot_name::text, restart_lsn::text FROM pg_replication_slots
 WHERE slot_type = 'physical' AND restart_lsn IS NOT NULL
 """
-"""Where the WAL begins that each slot holds."""
+"""The oldest WAL position that each physical slot retains."""
 
 SPACES: Final = """
 SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) LIKE '/%'
@@ -186,7 +190,7 @@ SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_locati
 TAKES_LOGINS: Final = "SELECT datallowconn FROM pg_database WHERE datname = %s"
 OPEN_HOME: Final = "ALTER DATABASE postgres WITH ALLOW_CONNECTIONS true"
 MAKE_HOME: Final = "CREATE DATABASE postgres TEMPLATE template0"
-"""Of template0: we may be in template1 ourselves, and then it can't be copied."""
+"""Uses template0, because we may be connected to template1, and then it can't be copied."""
 
 REWIND_GRANTS: Final = (
     "GRANT EXECUTE ON FUNCTION pg_catalog.pg_ls_dir(text, boolean, boolean) TO flightmode_rewind",
@@ -196,11 +200,11 @@ REWIND_GRANTS: Final = (
     " TO flightmode_rewind",
     "GRANT CONNECT ON DATABASE postgres TO flightmode_rewind, flightmode_monitor",
 )
-"""What pg_rewind needs of a role that is no superuser (manual, pg_rewind, Notes); and to come in,
-also where PUBLIC may not."""
+"""The rights that pg_rewind needs without a superuser (manual, pg_rewind, Notes), and CONNECT, in
+case it was revoked from PUBLIC."""
 LOCK_ROLES: Final = "SELECT pg_advisory_lock(hashtext('flightmode: roles'))"
 UNLOCK_ROLES: Final = "SELECT pg_advisory_unlock(hashtext('flightmode: roles'))"
-"""PostgreSQL refuses two changes of a role at a time: "tuple concurrently updated"."""
+"""Serializes changes of roles.  Two at once fail with "tuple concurrently updated"."""
 
 MONITOR_GRANT: Final = "GRANT pg_monitor TO flightmode_monitor"
 
@@ -229,15 +233,15 @@ FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND application_name <> 'flightmode'
   AND NOT starts_with(usename::text, 'flightmode_')
 """
-"""pg_config, pg_db_role_setting, pg_stat_activity."""
+"""The facts for the readiness check, from pg_config, pg_db_role_setting and pg_stat_activity."""
 IN_FILES: Final = "SELECT name, setting FROM pg_file_settings WHERE applied"
-"""What a session of ours has set for itself does not show there."""
+"""The settings in the files.  Unlike pg_settings, it doesn't show our session's own values."""
 LIBRARIES: Final = """
 SELECT DISTINCT probin FROM pg_proc
 WHERE probin IS NOT NULL AND prolang = (SELECT oid FROM pg_language WHERE lanname = 'c')
 """
-"""What functions in C are loaded from, as CREATE FUNCTION was told (pg_proc.probin)."""
+"""The libraries of all C functions, as given to CREATE FUNCTION (pg_proc.probin)."""
 
 STATEMENTS_END: Final = "SET statement_timeout = '4s'"
 STATEMENTS_LAST: Final = "SET statement_timeout = 0"
-"""Somebody's open transaction may hold the row of one of our roles (pg_authid)."""
+"""A timeout is needed because a user's transaction may lock one of our roles in pg_authid."""

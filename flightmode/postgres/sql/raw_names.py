@@ -1,7 +1,7 @@
-"""Names of databases and roles as they are stored, also those that are no UTF-8 (`linking.py`).
+"""Handles database and role names as raw bytes, because they may not be valid UTF-8.
 
-Such a name is kept as Python keeps that of a file, so a program gets its bytes as an argument.  No
-statement can hold it: PostgreSQL has to put it there itself.
+Such a name is kept like a Python file name, so a program gets its exact bytes as an argument.  It
+can't be written into an SQL statement: the statement must look it up on the server.
 """
 
 import os
@@ -19,16 +19,17 @@ WHERE datallowconn AND datconnlimit <> -2 AND (%s OR NOT datistemplate) ORDER BY
 
 
 async def databases(config: PostgresConfig, *, templates: bool = False) -> list[str]:
-    """Those that can be entered.  Raises PostgresError."""
+    """Return the databases that accept connections.  Raises PostgresError."""
     async with local(config, within_s=_ANSWER_S) as link:
         rows = await fetch(link, _DATABASES, (templates,), within_s=_ANSWER_S)
     return [os.fsdecode(name) for (name,) in rows]
 
 
 def entering(config: PostgresConfig, database: str, *, as_ours: bool = False) -> str:
-    """The argument by which psql or pg_dump gets there as the superuser, whatever is in the name.
+    """Return the `--dbname` argument with which psql or pg_dump connects as the superuser.
 
-    `as_ours`: as on our own connections, without the user's settings and event triggers.
+    It works for any name.  `as_ours` disables the user's settings and event triggers,
+    as on our own connections.
     """
     words = {"host": str(config.socket_dir), "port": str(config.port), "user": SUPERUSER}
     words["dbname"] = database
@@ -38,5 +39,5 @@ def entering(config: PostgresConfig, database: str, *, as_ours: bool = False) ->
 
 
 def _escaped(value: str) -> str:
-    """Manual, 34.1.1.1."""
+    """Escape a value for a connection string (manual, 34.1.1.1)."""
     return value.replace("\\", "\\\\").replace("'", "\\'")

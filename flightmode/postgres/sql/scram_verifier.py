@@ -1,4 +1,5 @@
-"""The verifier of a password, which is all that PostgreSQL stores of it (RFC 5802, 5803)."""
+"""Checks a password against its SCRAM verifier,
+which is all that PostgreSQL stores (RFC 5802, 5803)."""
 
 import hmac
 import re
@@ -12,7 +13,10 @@ _SCRAM: Final = re.compile(r"SCRAM-SHA-256\$(\d+):([^$]+)\$([^:]+):.+")
 
 
 def is_of(verifier: str | None, password: str) -> bool:
-    """Whether that password opens it.  None: a role without a password."""
+    """Whether the password matches the verifier.
+
+    A role without a password has the verifier None.
+    """
     found = _SCRAM.fullmatch(verifier or "")
     if found is None:
         return False

@@ -11,10 +11,10 @@ _NEEDED = ("postgres", "initdb", "pg_basebackup", "pg_controldata", "pg_receivew
 
 
 def find_bin_dir(configured: Path | None, major: int) -> Path:
-    """Where the programs of this major version are; Debian's place, if none is configured.
+    """Return the directory with this major version's programs.  The default is Debian's.
 
-    Raises ConfigInvalid: they are not there, or are another version's, which would refuse the
-    data directory only after a start was ordered.
+    Raises ConfigInvalid if they are missing or of another version.  Another version would only
+    refuse the data directory when it starts.
     """
     bin_dir = configured or Path(f"/usr/lib/postgresql/{major}/bin")
     problem = _problem(bin_dir, major)

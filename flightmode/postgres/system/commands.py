@@ -1,4 +1,4 @@
-"""Argv of every program of Postgres that we run.  Pure; no password ever stands in one."""
+"""Builds the argument lists of PostgreSQL's programs.  Pure.  No list contains a password."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -9,18 +9,21 @@ from flightmode.postgres.settings import REWIND, SUPERUSER, PostgresConfig, conn
 
 
 def postgres(config: PostgresConfig) -> tuple[str, ...]:
-    """The postmaster."""
+    """The command that starts the postmaster."""
     return (str(config.bin_dir / "postgres"), "-D", str(config.data_dir))
 
 
 _SEGMENT_MB = 4
-"""Instead of 16.  Each promotion copies a whole segment to its new timeline, and syncs it, before
-anybody can write (XLogInitNewTimeline of xlog.c): the disk of a small server takes 0.1 s for 16 MB.
-"""
+"""The default is 16.  Before anybody can write, each promotion copies a whole segment to the new
+timeline and syncs it (XLogInitNewTimeline of xlog.c).
+For 16 MB, the disk of a small server takes 0.1 s."""
 
 
 def initdb(config: PostgresConfig, into: Path, password_file: Path) -> tuple[str, ...]:
-    """A new cluster with checksums; nobody keeps the superuser's password: it enters locally."""
+    """Create a cluster with checksums.
+
+    The superuser logs in locally, so nobody keeps its password.
+    """
     return (
         str(config.bin_dir / "initdb"),
         f"--pgdata={into}",
@@ -36,7 +39,7 @@ def initdb(config: PostgresConfig, into: Path, password_file: Path) -> tuple[str
 
 
 def setting(config: PostgresConfig, name: str) -> tuple[str, ...]:
-    """What a server that is not running would have for it, from its files."""
+    """Print a setting's value from the configuration files.  The server need not run."""
     return (str(config.bin_dir / "postgres"), "-C", name, "-D", str(config.data_dir))
 
 
@@ -45,7 +48,7 @@ def controldata(config: PostgresConfig) -> tuple[str, ...]:
 
 
 def slot(config: PostgresConfig, member: str, verb: str) -> tuple[str, ...]:
-    """`verb`: drop-slot or create-slot, of this node's slot on `member`."""
+    """Drop or create this node's slot on `member`.  `verb` is drop-slot or create-slot."""
     return (
         str(config.bin_dir / "pg_receivewal"),
         f"--dbname={_of_a_copy(config, member)}",
@@ -57,16 +60,16 @@ def slot(config: PostgresConfig, member: str, verb: str) -> tuple[str, ...]:
 
 
 _STALLS_S = 300
-"""A copy whose disk or line takes nothing for longer is begun anew."""
+"""A clone whose disk or network stalls for longer than this starts over."""
 
 
 def _of_a_copy(config: PostgresConfig, member: str) -> str:
-    """Under a name that no commit waits for: what a copy has received is no standby's yet (I5).
+    """Return the connection string for a clone, under a name that no commit waits for (I5).
 
-    With a slot pg_basebackup reports what it has received as flushed, so under the member's name
-    it would acknowledge commits (receivelog.c, reportFlushPosition).
+    With a slot, pg_basebackup reports received WAL as flushed.  Under the member's name it would
+    acknowledge commits that no standby has (receivelog.c, reportFlushPosition).
 
-    And with patience: nobody waits for it, and a moment's stall must not cost hours of copying.
+    The timeouts are long: nobody waits for a clone, and a short stall must not cost hours.
     """
     return make_conninfo(
         conninfo(config, member),
@@ -81,11 +84,11 @@ def _of_a_copy(config: PostgresConfig, member: str) -> str:
 def basebackup(
     config: PostgresConfig, member: str, into: Path, spaces: Mapping[str, str]
 ) -> tuple[str, ...]:
-    """A copy of `member`, with the WAL it needs, held back by our slot.
+    """Clone `member`, with the WAL that the clone needs.  Our slot retains that WAL.
 
-    `spaces`: the place of each tablespace there, and here.
+    `spaces` maps each tablespace's directory on `member` to its directory here.
     """
-    # With a backslash "=" is part of a name (pg_basebackup's manual).
+    # A backslash escapes "=" in a directory name (pg_basebackup's manual).
     written = [[each.replace("=", r"\=") for each in pair] for pair in sorted(spaces.items())]
     return (
         str(config.bin_dir / "pg_basebackup"),
@@ -101,7 +104,7 @@ def basebackup(
 
 
 def rewind(config: PostgresConfig, member: str) -> tuple[str, ...]:
-    """Recovery of an uncleanly stopped target is done by pg_rewind itself."""
+    """Rewind this node against `member`.  pg_rewind runs crash recovery first if it has to."""
     return (
         str(config.bin_dir / "pg_rewind"),
         f"--target-pgdata={config.data_dir}",

@@ -1,7 +1,7 @@
-"""The variables that PostgreSQL starts with: an `archive_command` may go by them.
+"""The environment variables that PostgreSQL starts with.  An `archive_command` may need them.
 
-Debian keeps them in a file that is written like a postgresql.conf.  Of an adopted server they are
-among the secrets of each database node: they may hold keys.
+Debian keeps them in a file with the syntax of postgresql.conf.  They may contain keys, so those of
+an adopted server are stored with the secrets of each database node.
 """
 
 import os
@@ -15,20 +15,20 @@ from flightmode.postgres.settings import PostgresConfig
 ENVIRONMENT: Final = "environment"
 _WORD: Final = r"[A-Za-z_\x80-\uffff][\w$]*"
 SETTING: Final = re.compile(rf"\s*({_WORD}(?:\.{_WORD})*)\s*(?:=\s*|\s+)('(?:[^']|'')*'|[^\s#]+)")
-"""A line that says something, as guc-file.l has it."""
+"""Matches a line that sets a value, with the syntax of guc-file.l."""
 
 
 def environment_of(config: PostgresConfig) -> tuple[tuple[str, str], ...]:
-    """Of this node."""
+    """Return the environment of this node's server."""
     own = {"PATH": os.environ.get("PATH", "/usr/bin:/bin")}
     path = config.secrets_dir / ENVIRONMENT
     theirs = environment_in(decoded(path.read_bytes())) if path.exists() else {}
-    # A database that was made by one order of letters is not read by another.
+    # Pin the locale: a database must be read with the sort order that it was written with.
     return tuple({**own, **theirs, "LC_ALL": "C.UTF-8"}.items())
 
 
 def environment_in(text: str) -> dict[str, str]:
-    """Name and value of each."""
+    """Parse an environment file."""
     found = (SETTING.match(line) for line in text.splitlines())
     return {each[1]: plain(each[2]) for each in found if each is not None}
 
@@ -40,5 +40,5 @@ def environment_text(variables: Mapping[str, str]) -> str:
 
 
 def plain(value: str) -> str:
-    """Without its quotes."""
+    """Remove the quotes from a value."""
     return value[1:-1].replace("''", "'") if value.startswith("'") else value

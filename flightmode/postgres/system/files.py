@@ -1,4 +1,4 @@
-"""Files of the data directory: written whole, or not at all."""
+"""Atomic, durable file operations in and around the data directory."""
 
 import ctypes
 import errno
@@ -14,20 +14,20 @@ from flightmode.errors import DataModes, typed
 from flightmode.postgres.settings import PostgresConfig
 
 _SPARE = "flightmode.spare"
-"""Room that Postgres can't take: given up for a file of settings when there is no other."""
+"""A file that reserves disk space.  It is deleted when a settings file needs the space."""
 _SPARE_BYTES = 64 << 10
 _REPLACED = ".old-"
-"""Between the name of the data directory and the time at which a copy took its place."""
+"""Separates the directory's name from the timestamp in the name of a replaced data directory."""
 _HERE = -100
 _EXCHANGE = 2
 """AT_FDCWD and RENAME_EXCHANGE of renameat2(2)."""
 
 
 def write(config: PostgresConfig, path: Path, text: str) -> None:
-    """Write it durably, 0600, owned by the user of Postgres.  Unchanged text is left alone.
+    """Write a file durably, with mode 0600, owned by PostgreSQL's user.  Skips unchanged text.
 
-    In the data directory also on a full disk: a primary whose standby is lost for want of room goes
-    on alone only if that can be written.
+    In the data directory this works on a full disk too.  A primary that has lost its standby to a
+    full disk can only continue alone if it can write its settings.
     """
     if path.exists() and path.read_text() == text:
         return
@@ -42,7 +42,7 @@ def write(config: PostgresConfig, path: Path, text: str) -> None:
         _write(config, path, text)
     if path.parent == config.data_dir and not spare.exists():
         with suppress(OSError):
-            # There is none while the disk is full.
+            # The spare file can't be recreated while the disk is full.
             _write(config, spare, secrets.token_hex(_SPARE_BYTES // 2))
 
 
@@ -62,8 +62,10 @@ def _write(config: PostgresConfig, path: Path, text: str) -> None:
 
 
 def bring_to_present(path: Path) -> None:
-    """A file that was written before the wall clock was set back: whatever reads it from now on
-    would seem to have read it before."""
+    """Reset an mtime that is in the future because the wall clock was set back.
+
+    Otherwise every reload would seem to be older than the file.
+    """
     if path.exists() and path.stat().st_mtime > time.time():
         os.utime(path)
 
@@ -84,13 +86,16 @@ def sync_directory(path: Path) -> None:
 
 
 def own(config: PostgresConfig, path: Path) -> None:
-    """Give it to the user of Postgres, where this process may."""
+    """Give the file to PostgreSQL's user, if this process is root."""
     if os.geteuid() == 0:
         os.chown(path, config.uid, config.gid)
 
 
 def check_private(config: PostgresConfig, data_dir: Path) -> None:
-    """Postgres would refuse to start, and say so in its log only.  Raises DataModes."""
+    """Check the data directory's owner and mode.  Raises DataModes.
+
+    PostgreSQL would refuse to start, and would give the reason only in its log.
+    """
     found = data_dir.stat()
     if os.geteuid() == 0 and found.st_uid != config.uid:
         owner = f"{config.user}:"
@@ -102,14 +107,17 @@ def check_private(config: PostgresConfig, data_dir: Path) -> None:
 
 
 def fresh_directory(config: PostgresConfig, path: Path) -> None:
-    """An empty directory of Postgres; what stood there is an unfinished try of ours."""
+    """Create an empty directory for PostgreSQL's user.  Deletes what an unfinished attempt left."""
     shutil.rmtree(path, ignore_errors=False) if path.exists() else None
     path.mkdir(mode=0o700, parents=True)
     own(config, path)
 
 
 def set_aside(data_dir: Path) -> Path:
-    """Another name for what a copy replaces: it may hold WAL that nobody else has (I10)."""
+    """Rename a data directory that a clone replaces.
+
+    It may hold WAL that no other node has (I10).
+    """
     return data_dir.rename(_kept(data_dir))
 
 
@@ -119,10 +127,10 @@ def _kept(data_dir: Path) -> Path:
 
 
 def change_places(data_dir: Path, other: Path) -> Path:
-    """Put `other` in the place of the data directory; where that is now, under a name for good.
+    """Replace the data directory with `other`, and return the old directory's new path.
 
-    Cut off anywhere it leaves one whole data directory in its place, as long as the file system
-    can exchange two names at once (renameat2(2): ZFS before 2.2 can't).
+    An interruption always leaves one complete data directory in place, provided that the file
+    system can exchange two names atomically (renameat2(2); ZFS before 2.2 can't).
     """
     kept = other.rename(_kept(data_dir))
     sync_directory(other.parent)
@@ -135,7 +143,7 @@ def change_places(data_dir: Path, other: Path) -> Path:
 
 
 def _exchange(one: Path, other: Path) -> bool:
-    """False: this file system can't."""
+    """Exchange two paths atomically.  Return False if the file system can't."""
     rename = ctypes.CDLL(None, use_errno=True).renameat2
     if rename(_HERE, os.fsencode(one), _HERE, os.fsencode(other), _EXCHANGE) == 0:
         return True
@@ -146,7 +154,7 @@ def _exchange(one: Path, other: Path) -> bool:
 
 
 def fixed(data_dir: Path) -> str | None:
-    """Why `set_aside` can't rename it, or would leave the data on another disk; None: it can."""
+    """Return why `set_aside` can't rename the directory or would leave its data behind, or None."""
     if data_dir.is_symlink():
         return f"is a link to {data_dir.readlink()}: set postgres.data_dir to that path"
     if data_dir.is_mount():
@@ -155,20 +163,20 @@ def fixed(data_dir: Path) -> str | None:
 
 
 def replaced(data_dir: Path) -> tuple[str, ...]:
-    """The names of what was set aside and is still there, the oldest first."""
+    """Return the names of the replaced data directories that still exist, oldest first."""
     found = data_dir.parent.glob(f"{data_dir.name}{_REPLACED}*")
     return tuple(sorted(each.name for each in found if each.is_dir()))
 
 
 def unfinished(data_dir: Path) -> Path:
-    """Marks a data directory that a rewind was begun in and not finished.
+    """Return the path of the marker for an unfinished rewind.
 
-    Beside it: pg_rewind removes whatever its source does not have long before it is done
-    (filemap.c), and what it has written is durable only at its end.
+    It lies beside the data directory, because pg_rewind removes files that its source lacks early
+    on (filemap.c), and syncs its writes only at the end.
     """
     return data_dir.with_name(f"{data_dir.name}.unfinished")
 
 
 def is_empty(path: Path) -> bool:
-    """Whether there is nothing at all."""
+    """Whether the directory is missing or empty."""
     return not path.exists() or next(path.iterdir(), None) is None

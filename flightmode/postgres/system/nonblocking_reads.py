@@ -1,4 +1,4 @@
-"""Calls to a file system that may hang: an observation never blocks on them (S10)."""
+"""Reads from a file system that may hang, without blocking an observation (S10)."""
 
 import asyncio
 from collections.abc import Callable
@@ -12,14 +12,19 @@ WITHIN_S: Final = 0.4
 
 
 class Disk:
-    """Asks in threads.  A question that is still open is not put again: each holds a thread."""
+    """Runs each read in a thread.
+
+    A read that still hangs is not repeated, since each holds a thread.
+    """
 
     def __init__(self) -> None:
         self._asked: dict[str, asyncio.Future[Any]] = {}
 
     async def ask(self, what: str, call: Callable[[], T]) -> T:
-        """The answer, of now.  Raises DiskSilent when there is none in time, and what `call`
-        raises."""
+        """Run `call` and return its result.
+
+        Raises DiskSilent after a timeout, or what `call` raises.
+        """
         before = self._asked.get(what)
         if before is not None and not before.done():
             raise DiskSilent(f"the disk has not answered yet: {what}")
@@ -33,6 +38,6 @@ class Disk:
 
 
 def _forget(asking: "asyncio.Future[T]") -> None:
-    """What comes late is an answer to a question of before."""
+    """Discard a late result, because it is stale."""
     if not asking.cancelled():
         asking.exception()

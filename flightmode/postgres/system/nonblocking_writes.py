@@ -14,16 +14,16 @@ _LATE: Final = "the disk has not finished"
 
 
 class Writing:
-    """Of one server.  What comes late comes before whatever is written next."""
+    """Serializes one server's file writes.  A late write finishes before the next one starts."""
 
     def __init__(self) -> None:
         self._last: asyncio.Task[None] | None = None
 
     async def at_once(self, what: str, work: Work, within_s: float = AT_ONCE_S) -> None:
-        """For the loop.  Raises DiskSilent, and what `work` does.
+        """Run a write for the loop, with a time limit.  Raises DiskSilent, or what `work` raises.
 
-        DiskSilent: it was begun and may yet be done; or, behind another one that is late, it was
-        not begun.
+        After DiskSilent the write may still finish,
+        unless it never started because an earlier one is late.
         """
         if self._last is not None and not self._last.done():
             raise DiskSilent(f"{_LATE} an earlier write: {what} must wait")
@@ -31,7 +31,7 @@ class Writing:
         try:
             await asyncio.wait({writing}, timeout=within_s)
         except asyncio.CancelledError:
-            # Whoever comes next must not find it written over his own.
+            # Let it finish, so that it can't overwrite the next caller's write.
             await until_over(writing)
             raise
         if not writing.done():
@@ -40,12 +40,12 @@ class Writing:
         writing.result()
 
     async def over(self) -> None:
-        """For a job, which has the time: until nothing is late any more."""
+        """Wait until a late write has finished.  For jobs, which have no time limit."""
         if self._last is not None:
             await asyncio.wait({self._last})
 
 
 def _forget(late: "asyncio.Task[None]") -> None:
-    """The next look tells what became of it."""
+    """Discard a late write's error.  The next observation shows its outcome."""
     if not late.cancelled():
         late.exception()

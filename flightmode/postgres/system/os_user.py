@@ -6,7 +6,7 @@ from flightmode.errors import ConfigInvalid
 
 
 def system_user(name: str) -> pwd.struct_passwd:
-    """The entry of that name.  Raises ConfigInvalid."""
+    """Look up the user.  Raises ConfigInvalid."""
     try:
         return pwd.getpwnam(name)
     except KeyError:

@@ -1,4 +1,4 @@
-"""The passwords of our roles on this node: files that an operator may replace at any time."""
+"""Reads and writes the password files of our roles.  An operator may replace them at any time."""
 
 from pathlib import Path
 
@@ -7,17 +7,19 @@ from flightmode.postgres.settings import MONITOR, REPLICATION, REWIND, PostgresC
 from flightmode.postgres.system import files
 
 OWN = {REPLICATION: "replication", REWIND: "rewind", MONITOR: "monitor"}
-"""Roles that only we log in as, and the file of each one's password."""
+"""Maps each role that only Flightmode uses to the file with its password."""
 
 
 def password(config: PostgresConfig, secret: str) -> str:
-    """As it is in the file now."""
+    """Read a password from its file."""
     return decoded(Path(config.secrets_dir / secret).read_bytes()).strip()
 
 
 def write(config: PostgresConfig) -> bool:
-    """The file for connections to the peers.  Whether it says anything new: then our roles have to
-    get these passwords too, where this is the primary."""
+    """Write the password file for connections to the peers, and return whether it changed.
+
+    If so, a primary must update its roles.
+    """
     path, text = config.passfile, lines(config)
     before = path.read_text() if path.exists() else text
     files.write(config, path, text)
@@ -25,12 +27,12 @@ def write(config: PostgresConfig) -> bool:
 
 
 def lines(config: PostgresConfig) -> str:
-    """A password file (manual, 34.16)."""
+    """Return the text of the password file (manual, 34.16)."""
     return "".join(
         f"*:*:*:{role}:{escaped(password(config, secret))}\n" for role, secret in OWN.items()
     )
 
 
 def escaped(password: str) -> str:
-    """As a password file wants it, which splits its lines at colons."""
+    """Escape colons and backslashes for a password file."""
     return password.replace("\\", "\\\\").replace(":", "\\:")

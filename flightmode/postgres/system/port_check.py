@@ -1,4 +1,4 @@
-"""Whether Postgres will get its port: it would end at once, and say so in its log only."""
+"""Checks that PostgreSQL's port is free.  Otherwise it exits, with the reason only in its log."""
 
 import errno
 import socket
@@ -7,9 +7,9 @@ from flightmode.errors import PostgresPortTaken
 
 
 def check_port_free(host: str, port: int) -> None:
-    """Bind as Postgres does (SO_REUSEADDR), and let go.  Raises PostgresPortTaken.
+    """Try to bind the port as PostgreSQL does (SO_REUSEADDR).  Raises PostgresPortTaken.
 
-    Any other trouble with the address is left to Postgres, who knows all of its addresses.
+    Other errors are left to PostgreSQL, which knows all of its addresses.
     """
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)

@@ -1,4 +1,4 @@
-"""The local server's process, as the operating system sees it."""
+"""Finds and signals the local server's processes through the operating system."""
 
 import contextlib
 import os
@@ -15,17 +15,17 @@ def _postmaster(config: PostgresConfig) -> psutil.Process | None:
     try:
         first, *_ = (config.data_dir / "postmaster.pid").read_text().splitlines()
         process = psutil.Process(int(first))
-        # A pid alone is soon somebody else's.  When it was started, as the file has it, is no
-        # proof: the system counts that back from a wall clock that may have been set since.
+        # Pids are reused.  The start time in the file is no proof either: the system derives a
+        # process's start time from the wall clock, which may have been set since.
         return process if _works_in(process, config) else None
     except (OSError, ValueError, psutil.Error):
         return None
 
 
 def _works_in(process: psutil.Process, config: PostgresConfig) -> bool:
-    """A postmaster's directory is its data directory, and a zombie has none.
+    """Whether the process's working directory is the data directory.  A zombie has none.
 
-    Not by its name: a container on this host may have another one of the same.
+    Compares the inode and not the path, because a container on this host may use the same path.
     """
     try:
         return os.path.samefile(f"/proc/{process.pid}/cwd", config.data_dir)
@@ -38,7 +38,7 @@ def lives(config: PostgresConfig) -> bool:
 
 
 def reload(config: PostgresConfig) -> None:
-    """Let it read its files again, whomever it lets in.  Nothing if it does not run."""
+    """Send SIGHUP to the postmaster, if it runs.  This works even if it refuses all logins."""
     postmaster = _postmaster(config)
     if postmaster is not None:
         with contextlib.suppress(psutil.NoSuchProcess):
@@ -46,7 +46,7 @@ def reload(config: PostgresConfig) -> None:
 
 
 def make_place(config: PostgresConfig) -> None:
-    """What it needs around its data before it starts.  Raises DataModes."""
+    """Prepare the directories that the server needs to start.  Raises DataModes."""
     files.check_private(config, config.data_dir)
     forget_dead(config)
     for directory in (config.socket_dir, config.log.parent):
@@ -57,17 +57,17 @@ def make_place(config: PostgresConfig) -> None:
 def forget_dead(config: PostgresConfig) -> None:
     """Remove postmaster.pid, if no process works in the data directory.
 
-    PostgreSQL does not start while any process of its user has the number in there (miscinit.c,
-    CreateLockFile): after a loss of power that may be a thread of our own agent, at every try.
+    PostgreSQL doesn't start while any process of its user has the pid in that file (miscinit.c,
+    CreateLockFile).  After a power loss, that may be a thread of our own agent, at every attempt.
     """
     if not is_used(config):
         files.remove(config.data_dir / "postmaster.pid")
 
 
 def is_used(config: PostgresConfig) -> bool:
-    """Whether any process works in the data directory, also one that its postmaster has left."""
+    """Whether any process works in the data directory, including an orphaned backend."""
     for process in psutil.process_iter():
-        # Another user's can't be a PostgreSQL of this directory, which has to be its own.
+        # A process that we can't inspect is another user's, so it is not this PostgreSQL.
         with contextlib.suppress(psutil.Error):
             if _works_in(process, config):
                 return True
@@ -75,9 +75,9 @@ def is_used(config: PostgresConfig) -> bool:
 
 
 def end_walsenders(config: PostgresConfig, keep: tuple[int, ...]) -> bool:
-    """By their titles: a server that is shutting down answers no query.
+    """Terminate all walsenders except those in `keep`, and return whether one of those exists.
 
-    Returns whether one of those to keep, by their pids, is there.
+    They are found by process title, because a server that is shutting down answers no query.
     """
     postmaster = _postmaster(config)
     if postmaster is None:

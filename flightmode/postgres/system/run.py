@@ -1,4 +1,4 @@
-"""The one file that runs programs of Postgres."""
+"""Runs PostgreSQL's programs."""
 
 import os
 import subprocess
@@ -17,10 +17,10 @@ _ENVIRONMENT = {
 
 
 async def run(config: PostgresConfig, argv: Sequence[str], *, quiet: bool = False) -> str:
-    """Run it as the user of Postgres; what it prints.  Raises PostgresCommandFailed.
+    """Run a program as PostgreSQL's user, and return its output.  Raises PostgresCommandFailed.
 
-    Killed with everything it started when the task is cancelled.  No time limit: a copy takes
-    as long as it takes.  `quiet`: a failure is told by an empty answer.
+    Cancelling the task kills the program and its children.  There is no time limit, because a clone
+    may take any time.  With `quiet`, a non-zero exit returns an empty string.
     """
     user = process.User(config.uid, config.gid)
     try:
@@ -36,7 +36,9 @@ async def run(config: PostgresConfig, argv: Sequence[str], *, quiet: bool = Fals
 
 
 def run_now(argv: Sequence[str]) -> str:
-    """Run a short one that only looks, as whoever we are; for commands of a person.
+    """Run a short, read-only program as the current user.
+
+    It blocks, so it is for the command line.
 
     Raises PostgresCommandFailed.
     """

@@ -1,7 +1,7 @@
-"""File writes run in threads, and a thread can't be cancelled.
+"""Runs file work in a thread, and waits for the thread even when the task is cancelled.
 
-So whoever is cancelled meanwhile waits for its end: a copy that counts as given up must not be put
-in its place later, beside the next job.
+A thread can't be cancelled.  Without the wait, an abandoned clone could be renamed into place while
+the next job is running.
 """
 
 import asyncio
@@ -13,14 +13,14 @@ T = TypeVar("T")
 
 
 async def in_thread(call: Callable[P, T], /, *values: P.args, **named: P.kwargs) -> T:
-    """As `asyncio.to_thread`; when it ends, also by being cancelled, the thread has ended."""
+    """Like `asyncio.to_thread`, but a cancelled call returns only after the thread has ended."""
     working = asyncio.ensure_future(asyncio.to_thread(call, *values, **named))
     await until_over(working)
     return working.result()
 
 
 async def until_over(work: "asyncio.Future[Any]") -> None:
-    """Wait for it, however often this is cancelled; that is raised afterwards."""
+    """Wait until `work` is done.  A cancellation meanwhile is raised afterwards."""
     cancelled: asyncio.CancelledError | None = None
     while not work.done():
         try:

@@ -1,8 +1,9 @@
-"""Logical slots of the leader, copied as files before a standby starts (slot.c, snapbuild.c).
+"""Copies the leader's logical slots as files before a standby starts (slot.c, snapbuild.c).
 
-Their state, and what tells which transactions were under way where they go on: without that a
-consumer might miss the first changes.  And the WAL from there on, which is older than a new copy
-has; where that is much, the slot stays away until its consumer has gone on.
+A slot needs its state file, and the snapshot of the transactions that were open at its restart
+position.  Without the snapshot, a consumer might miss the first changes.  It also needs the WAL
+from that position on, which a fresh clone lacks.  If that is too much WAL, the slot is skipped
+until its consumer has advanced.
 """
 
 import asyncio
@@ -32,7 +33,7 @@ _MOST_SEGMENTS: Final = 16
 _TRIES: Final = 3
 _RESTART: Final = struct.Struct("=Q")
 _RESTART_AT: Final = 96
-"""Of restart_lsn in `state` (ReplicationSlotOnDisk)."""
+"""The offset of restart_lsn in the file `state` (ReplicationSlotOnDisk)."""
 _STATES: Final = """
 SELECT slot_name::text, pg_read_binary_file('pg_replslot/' || slot_name || '/state')
 FROM pg_replication_slots
@@ -63,9 +64,9 @@ class _Copy:
 
 
 async def bring(config: PostgresConfig, member: str) -> None:
-    """Those that are not here yet.  PostgreSQL must not run here.
+    """Copy the logical slots of `member` that are missing here.  PostgreSQL must be stopped.
 
-    A leader that can't be asked now holds up no start.
+    A failure is only logged, so an unreachable leader never prevents a start.
     """
     where = conninfo(config, member, REWIND, dbname=SUPERUSER)
     try:
@@ -99,7 +100,7 @@ async def _has_wal(
     size: int,
     segments: list[str],
 ) -> bool:
-    """Whether all from that segment on is here; what a copy lacks of it is fetched."""
+    """Fetch the missing segments from `since` on, and return whether all are here now."""
     if begins - since > _MOST_SEGMENTS:
         return False
     for name in sorted(segments):
@@ -113,7 +114,10 @@ async def _has_wal(
 
 
 async def _copies(source: psycopg.AsyncConnection[tuple[Any, ...]]) -> list[_Copy]:
-    """A slot that moves on while it is read is read again: both files must be of one moment."""
+    """Read each slot's state and snapshot.
+
+    Retries if a slot advances meanwhile, because the two files must match.
+    """
     found: dict[str, _Copy] = {}
     for _ in range(_TRIES):
         states = dict(await fetch(source, _STATES, within_s=_WITHIN_S))
@@ -129,14 +133,14 @@ async def _copies(source: psycopg.AsyncConnection[tuple[Any, ...]]) -> list[_Cop
 
 
 def _put(config: PostgresConfig, copies: list[_Copy], most: int) -> list[str]:
-    """Write them down; their names."""
+    """Write the new slots into the data directory, and return their names."""
     slots, known = config.data_dir / "pg_replslot", Known(config)
     here = {each.name for each in slots.iterdir()}
     new = [copy for copy in copies if copy.name not in here][: max(0, most - len(here))]
     for copy in new:
         if copy.snapshot is not None:
             _write(config, config.data_dir / copy.snapshot_name, copy.snapshot)
-        # What is cut off is removed at the next start (StartupReplicationSlots).
+        # PostgreSQL removes a leftover *.tmp at its next start (StartupReplicationSlots).
         half = slots / f"{copy.name}.tmp"
         files.fresh_directory(config, half)
         _write(config, half / "state", copy.state)

@@ -1,11 +1,11 @@
-"""A standby gets from the backups the WAL that its leader no longer has, and keeps its data.
+"""Fetches WAL that the leader no longer has from the backups, so that a standby keeps its data.
 
-The files are put where a WAL receiver would have written them.  With a `restore_command` instead, a
-promotion would wait for the storage.
+The files go where a WAL receiver would have written them.  A `restore_command` would make a
+promotion wait for the storage.
 
-After a forced failover, two timelines may have one number, and the WAL of both has the same names.
-So the last whole segment that is here must be equal to the stored one, and the segments after it
-must have been stored later: by the node that has led since.
+After a forced failover, two timelines may have the same ID, and so the same segment names.  So the
+last complete local segment must equal the archived one, and the following segments must have been
+archived later, by the node that has led since.
 """
 
 import asyncio
@@ -36,10 +36,10 @@ from flightmode.postgres.wal.logical_slots import segment_of
 _log = structlog.get_logger("postgres.refilling")
 
 _STORED_WITHIN_S: Final = 30.0
-"""The newest segments may be on their way to the storage."""
+"""How long to wait for the newest segments, which may still be uploading."""
 _POLL_S: Final = 1.0
 _AT_ONCE: Final = 4
-"""How many are fetched at the same time.  The steward stores as many at the same time."""
+"""How many segments are fetched in parallel.  The steward uploads the same number in parallel."""
 _LEAST_S: Final = 60.0
 _BESIDE_S: Final = 2.0
 """How much earlier a segment may be stored than the one before it."""
@@ -48,11 +48,11 @@ _WHOLE_NAME: Final = 24
 _PAGE: Final = 8192
 _PIECE: Final = 1 << 20
 _HEADER: Final = struct.Struct("=HHIQ")
-"""How a page of WAL begins; the last of these is its own address (XLogPageHeaderData)."""
+"""The header of a WAL page.  The last field is the page's own address (XLogPageHeaderData)."""
 
 
 class Backups(Protocol):
-    """What is asked of the repository: `archive.port.Archive`."""
+    """The part of the backup repository's interface that this module uses."""
 
     async def segments(self, folder: str = "") -> dict[str, float]: ...
 
@@ -60,25 +60,28 @@ class Backups(Protocol):
 
 
 class Leader(Protocol):
-    """The server that the standby will follow.  Each raises PostgresError if it does not answer."""
+    """The server that the standby will follow.
+
+    Each call raises PostgresError without an answer.
+    """
 
     async def timeline(self) -> int:
-        """The one that it writes."""
+        """Return the timeline that it writes."""
 
     async def new_slot(self) -> Lsn:
-        """Make this node's slot anew.  Returns where the WAL begins that it holds."""
+        """Recreate this node's slot, and return the position from which it retains WAL."""
 
     async def database_bytes(self) -> int: ...
 
 
 @dataclass(frozen=True, slots=True)
 class _Lack:
-    """The segments to fetch: from the last whole one that is here, up to what the leader holds."""
+    """The segments to fetch: from the last complete local one up to the leader's oldest."""
 
     segments: tuple[Segment, ...]
     size: int
     replayed: Lsn
-    """The data hold what WAL says up to here."""
+    """The position up to which WAL has been replayed."""
 
     @property
     def names(self) -> list[str]:
@@ -99,7 +102,7 @@ class FromBackups:
         leader: Callable[[PostgresConfig, str], Leader] = Source,
         stored_within_s: float = _STORED_WITHIN_S,
     ) -> None:
-        """`backups`: called for each use, since keys and flightmode.toml change."""
+        """`backups` is called for each use, because keys and flightmode.toml can change."""
         self._config, self._backups, self._leader = config, backups, leader
         self._stored_within_s = stored_within_s
 
@@ -126,7 +129,7 @@ class FromBackups:
         )
         wal = config.data_dir / "pg_wal"
         last = await in_thread(_last, wal, Segment(timeline, redo // size), size)
-        # First: a new slot hides that WAL is missing.
+        # Check this first, because a new slot hides that WAL is missing.
         await _check_timeline(leader, timeline)
         begins = await leader.new_slot() // size
         if begins <= last.number:
@@ -148,9 +151,10 @@ class FromBackups:
         _log.info("fetched WAL from the backups", segments=len(lack.segments), took_s=took_s)
 
     async def _worth(self, leader: Leader, lack: _Lack) -> float:
-        """How long it may take: as long as a copy would.  Raises PostgresError.
+        """Return the time limit, which is the time that a clone would take.
 
-        WAL has to be replayed too, so more of it than the database has is never worth it.
+        Raises PostgresError if a clone is quicker.  WAL must be replayed too, so fetching more WAL
+        than the size of the database never pays.
         """
         config, database = self._config, await leader.database_bytes()
         free = (await in_thread(shutil.disk_usage, config.data_dir / "pg_wal")).free
@@ -160,7 +164,7 @@ class FromBackups:
         return _LEAST_S + database / (config.copy_mb_per_s << 20)
 
     async def _fetch(self, backups: Backups, leader: Leader, lack: _Lack) -> None:
-        """All of them, into a directory beside pg_wal."""
+        """Fetch the missing segments into a directory beside pg_wal."""
         stored = await _stored(backups, lack.names, self._stored_within_s)
         first, *others = lack.names
         if any(stored[name] < stored[first] - _BESIDE_S for name in others):
@@ -181,14 +185,17 @@ class FromBackups:
 
 
 async def _check_timeline(leader: Leader, ours: int) -> None:
-    """Raises PostgresError, also when the leader is gone: a person may want this node to lead."""
+    """Raise PostgresError if the leader has another timeline or is gone.
+
+    If it is gone, the operator may want this node to lead.
+    """
     written = await leader.timeline()
     if written != ours:
         raise PostgresError(f"the leader is on timeline {written}, but this node is on {ours}")
 
 
 async def _stored(backups: Backups, names: Sequence[str], within_s: float) -> dict[str, float]:
-    """When each of them was stored; waits for the newest ones.  Raises ArchiveError."""
+    """Return when each segment was archived, waiting for the newest ones.  Raises ArchiveError."""
     until_s = time.monotonic() + within_s
     while True:
         found: dict[str, float] = {}
@@ -198,19 +205,19 @@ async def _stored(backups: Backups, names: Sequence[str], within_s: float) -> di
         if not missing:
             return found
         later = sum(name > missing[0] for name in found)
-        # The first ones are old.  Where nothing is stored, they are not on their way either.
+        # Only the newest can still be uploading.  If none is stored, waiting won't help either.
         if not found or later >= _AT_ONCE or time.monotonic() >= until_s:
             raise ArchiveError(f"{missing[0]} is not in the backups")
         await asyncio.sleep(_POLL_S)
 
 
 def _address(page: bytes) -> int:
-    """The place in the WAL for which it was written.  PostgreSQL gives new names to old files."""
+    """Return the WAL position in a page's header.  It exposes a recycled segment file."""
     return int(_HEADER.unpack_from(page)[3]) if len(page) >= _HEADER.size else -1
 
 
 def _is_written(wal: Path, segment: Segment, size: int) -> bool:
-    """Whether it holds WAL of its own, and is not an old file that waits to be written."""
+    """Whether the segment file holds its own WAL, and is not a recycled file."""
     path = wal / segment.name(size)
     if not path.exists():
         return False
@@ -219,7 +226,10 @@ def _is_written(wal: Path, segment: Segment, size: int) -> bool:
 
 
 def _last(wal: Path, redo: Segment, size: int) -> Segment:
-    """The last one with WAL in it; recovery begins in `redo`.  Raises PostgresError."""
+    """Return the last local segment that holds WAL.
+
+    Recovery starts in `redo`.  Raises PostgresError.
+    """
     names = [each.name for each in wal.iterdir() if _NAME.fullmatch(each.name)]
     if max(names, default="")[:8] > f"{redo.timeline:08X}":
         raise PostgresError(f"{max(names)} is from a later timeline than this node's data")
@@ -237,9 +247,10 @@ def _last(wal: Path, redo: Segment, size: int) -> Segment:
 
 
 def _put(config: PostgresConfig, lack: _Lack) -> None:
-    """Check what was fetched, and move it into pg_wal.  Raises ArchiveError: nothing has changed.
+    """Verify the fetched segments, and move them into pg_wal.
 
-    If this is cut off, recovery ends where the first segment is missing: the rest is lacking still.
+    On ArchiveError nothing has changed.  After an interruption, recovery stops at the first missing
+    segment, as it did before.
     """
     place, wal, size = segments.aside(config.data_dir), config.data_dir / "pg_wal", lack.size
     whole, cut, *_ = lack.names
@@ -247,7 +258,7 @@ def _put(config: PostgresConfig, lack: _Lack) -> None:
         path = place / each.name(size)
         if path.stat().st_size != size or not _is_written(place, each, size):
             raise ArchiveError(f"{path.name} in the backups is not a complete segment")
-        # As PostgreSQL makes them; pgBackRest lets the group read.
+        # PostgreSQL uses 0600, but pgBackRest makes files readable by the group.
         path.chmod(0o600)
         with path.open("rb") as file:
             os.fsync(file.fileno())
@@ -262,10 +273,11 @@ def _put(config: PostgresConfig, lack: _Lack) -> None:
 
 
 def _written(cut: Path, begin: Lsn, replayed: Lsn) -> int:
-    """How many bytes of this segment certainly are WAL, and have to be stored too (I2, I10).
+    """Return how many bytes of this segment are certainly WAL,
+    and must match the archive (I2, I10).
 
-    The last page with WAL may end with what the file held before, so it counts only as far as it
-    was replayed.
+    The last page with WAL may end with the file's old content,
+    so it counts only as far as it was replayed.
     """
     end = 0
     with cut.open("rb") as file:
@@ -278,7 +290,7 @@ def _written(cut: Path, begin: Lsn, replayed: Lsn) -> int:
 
 
 def _same(one: Path, other: Path, end: int) -> bool:
-    """Whether the first `end` bytes are equal.  In pieces: a segment may have a gigabyte."""
+    """Whether the first `end` bytes are equal.  Reads in pieces, since a segment may be 1 GB."""
     with one.open("rb") as ours, other.open("rb") as theirs:
         pieces = (min(_PIECE, end - at) for at in range(0, end, _PIECE))
         return all(ours.read(piece) == theirs.read(piece) for piece in pieces)

@@ -15,13 +15,13 @@ from flightmode.postgres.sql.connection import GONE_ALREADY, THERE_ALREADY, brin
 
 _ANSWER_S: Final = 5.0
 _SIZE_S: Final = 60.0
-"""It looks at each file."""
+"""The size query stats every file."""
 _POLL_S: Final = 0.05
 _RENEW: Final = ((queries.DROP_OWN_SLOT, GONE_ALREADY), (queries.CREATE_OWN_SLOT, THERE_ALREADY))
 
 
 class Source:
-    """The server of `member`, as this node reaches it."""
+    """The queries that a standby with missing WAL sends to the server of `member`."""
 
     def __init__(self, config: PostgresConfig, member: str) -> None:
         self._config, self._member = config, member
@@ -31,13 +31,16 @@ class Source:
         return int(written)
 
     async def new_slot(self) -> Lsn:
-        """The leader's agent makes a slot that it misses, too.  That one is as good as ours."""
+        """Recreate this node's slot.
+
+        If the leader's agent creates it first, that one serves as well.
+        """
         config, member, name = self._config, self._member, name_of(self._config.name)
         async with remote(config, member, REPLICATION, replication="true") as source:
             for text, done in _RENEW:
                 query = sql.SQL(text).format(sql.Identifier(name))
                 await bring_about(source, query, done=done, within_s=_ANSWER_S)
-        # A slot has its name a moment before it holds WAL.
+        # A new slot is visible a moment before it retains WAL.
         until_s = time.monotonic() + _ANSWER_S
         while True:
             held = dict(await ask(config, member, queries.RESERVED, _ANSWER_S, role=MONITOR))

@@ -1,12 +1,12 @@
-"""Logical slots on a standby, so that consumers can continue there after a failover.
+"""Keeps logical slots on a standby, so that consumers can continue there after a failover.
 
-PostgreSQL copies no slots to a standby.  So they are advanced here as their consumers get on, which
-a standby allows.  Until PostgreSQL 16 it allows nobody to make one: such a slot is copied as a file
-before a start (`bring`).
+PostgreSQL doesn't replicate slots.  So this module advances the standby's slots as the consumers
+progress.  Before PostgreSQL 16 a standby can't create a logical slot, so the slot is copied as a
+file before a start (`bring`).
 
-A slot is only good with the system catalogs of its time.  The standby asks its primary to keep them
-(hot_standby_feedback); what the primary had removed before it heard of that, nobody knows.  From
-the slot there one can tell how far that was at most.
+A slot needs the system catalogs as they were at its position.  The standby asks its primary to keep
+them (hot_standby_feedback).  What the primary removed before that is unknown, but the primary's own
+slot gives an upper bound.
 """
 
 import json
@@ -31,9 +31,9 @@ _log = structlog.get_logger("postgres.logical")
 
 _ANSWER_S: Final = 10.0
 _DECODE_S: Final = 300.0
-"""All WAL is read that a consumer has confirmed since the last time."""
+"""Advancing a slot decodes all WAL that the consumer has confirmed since the last time."""
 _MAKES_SINCE: Final = 16
-"""From that version on a standby may make logical slots."""
+"""The first version in which a standby can create logical slots."""
 _XIDS: Final = 1 << 32
 _UNLOGGED_EVERY_S: Final = 60.0
 
@@ -44,7 +44,7 @@ SELECT slot_name::text, database::text, plugin::text, active, restart_lsn::text,
   coalesce(to_jsonb(slot) ->> 'synced' = 'true', false)
 FROM pg_replication_slots AS slot WHERE slot_type = 'logical' AND NOT temporary ORDER BY slot_name
 """
-"""From PostgreSQL 17 on it may keep some by itself (`synced`)."""
+"""From version 17 on, PostgreSQL may synchronize some slots itself (`synced`)."""
 _KEEPS: Final = """
 SELECT catalog_xmin::text::bigint FROM pg_replication_slots WHERE slot_name = %s
 """
@@ -54,7 +54,7 @@ _MAKE: Final = "SELECT pg_create_logical_replication_slot(%s, %s, false, %s)"
 _DROP: Final = "SELECT pg_drop_replication_slot(%s)"
 _DATABASES: Final = "SELECT datname::text FROM pg_database WHERE oid = ANY(%s) ORDER BY datname"
 _SNAPSHOT: Final = "SELECT pg_log_standby_snapshot()"
-"""A standby that makes a slot waits for one."""
+"""A standby that creates a slot waits for such a snapshot record."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,7 @@ class _Found:
 
 
 class LogicalSlots:
-    """Of the local server.  Every call raises PostgresError."""
+    """The logical slots of the local server.  Every call can raise PostgresError."""
 
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
@@ -76,7 +76,8 @@ class LogicalSlots:
         self._looked_s = -1e9
 
     async def as_leader(self) -> tuple[LogicalSlot, ...]:
-        """All of them.  They are ours to look after once another node leads."""
+        """Return all logical slots, and remember them,
+        to keep them current once another node leads."""
         async with local(self._config) as link:
             found = await _slots(link)
             if found.slots and self._config.pg_major >= _MAKES_SINCE:
@@ -85,7 +86,10 @@ class LogicalSlots:
         return tuple(found.slots.values())
 
     async def as_standby(self, leader: str) -> tuple[LogicalSlot, ...]:
-        """Bring them to where the leader's are; those that this node could go on with."""
+        """Advance the slots to the leader's positions.
+
+        Return those that would survive a promotion.
+        """
         theirs, keeps = await self._of_leader(leader)
         known = await in_thread(self._known.read)
         async with local(self._config) as link:
@@ -94,7 +98,7 @@ class LogicalSlots:
                 here = mine.slots[name]
                 if here.active or (name in theirs.slots and not here.lost):
                     continue
-                # It holds WAL for nobody: its consumer has gone, or goes on elsewhere.
+                # The slot only wastes WAL: its consumer is gone, or continues on another node.
                 await fetch(link, _DROP, (name,), within_s=_ANSWER_S)
                 _log.info("dropped an obsolete logical slot", slot=name)
                 del mine.slots[name]
@@ -118,7 +122,8 @@ class LogicalSlots:
         return self._unlogged
 
     async def _of_leader(self, leader: str) -> tuple[_Found, int | None]:
-        """And since which transaction it keeps the catalogs for us; None: it does not."""
+        """Return the leader's slots,
+        and the catalog_xmin that it keeps for us (None if it keeps none)."""
         where = conninfo(self._config, leader, MONITOR, dbname=SUPERUSER)
         try:
             async with await linked(where) as link:
@@ -134,7 +139,10 @@ class LogicalSlots:
         known: dict[str, int | None],
         two_phase: bool,
     ) -> None:
-        """One that can't be brought along holds up no other."""
+        """Advance or create one slot.
+
+        A failure is only logged, so that the other slots continue.
+        """
         try:
             async with local(self._config, database=there.database) as link:
                 if here is not None and here.confirmed < there.confirmed:
@@ -190,7 +198,7 @@ async def _slots(link: psycopg.AsyncConnection[tuple[Any, ...]]) -> _Found:
 
 
 def _not_before(xid: int, other: int) -> bool:
-    """Transaction ids go round (manual, 25.1.5)."""
+    """Compare transaction IDs, which wrap around (manual, 25.1.5)."""
     return (xid - other) % _XIDS < _XIDS // 2
 
 
@@ -204,17 +212,20 @@ def _segments(wal: Path, size: int) -> frozenset[int]:
 
 
 def _with_unlogged(data_dir: Path) -> list[int]:
-    """The numbers of their databases: only unlogged tables have a fork `init` (manual, 73.5)."""
+    """Return the OIDs of databases with unlogged tables.
+
+    Only those have `init` forks (manual, 73.5).
+    """
     databases = (*data_dir.glob("base/*"), *data_dir.glob("pg_tblspc/*/PG_*/*"))
     found = {each.name for each in databases if next(each.glob("*_init"), None) is not None}
     return sorted(int(name) for name in found if name.isdigit())
 
 
 class Known:
-    """Slots that are here for the sake of the leader's, and not a user's own on this standby.
+    """A file that lists the slots that mirror the leader's, unlike a user's own on this standby.
 
-    For each the transaction up to which the leader may have removed catalogs before it kept them
-    for us; None: it does not keep them yet.
+    For each, it stores the transaction ID up to which the leader may have removed catalog rows
+    before it began to keep them for us.  None means that it doesn't keep them yet.
     """
 
     def __init__(self, config: PostgresConfig) -> None:

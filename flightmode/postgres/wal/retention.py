@@ -1,4 +1,4 @@
-"""What the steward asks of the local PostgreSQL: how far its WAL goes, and to keep some of it."""
+"""Reads the WAL position of the local server, and keeps WAL in a slot until it is archived."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,7 +12,7 @@ from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import fetch, local
 
 HOLD: Final = "archive_hold"
-"""The slot that keeps WAL until it is stored.  Its name must not look like a node's."""
+"""The slot that keeps WAL until it is archived.  Its name must not look like a node's slot."""
 
 _ANSWER_S: Final = 10.0
 _LOOK: Final = """
@@ -52,34 +52,37 @@ class Written:
     history: History
     segment_bytes: int
     settled: str | None = None
-    """All transactions before this one have ended, and it has not begun; None: some are open."""
+    """The next transaction ID, if no transaction is open.  Otherwise None."""
     checkpoint_s: float | None = None
-    """How long a spread checkpoint takes at most.  None: it was just promoted, and needs a
-    checkpoint at once, for its control file still names the timeline of before."""
+    """The longest duration of a spread checkpoint.  None: the server was just promoted and needs an
+    immediate checkpoint, because its control file still names the old timeline."""
 
 
 @dataclass(frozen=True, slots=True)
 class Replayed:
-    """How far a standby has what its primary wrote."""
+    """How far a standby has replayed WAL."""
 
     position: Lsn
     segment_bytes: int
 
 
 class Archiving:
-    """The local server, as far as its WAL is concerned.  Every call raises PostgresError."""
+    """WAL operations on the local server.  Every call can raise PostgresError."""
 
     def __init__(self, config: PostgresConfig, slot: str = HOLD) -> None:
-        """`slot`: what keeps its WAL; each archive is at its own place."""
+        """`slot` is the slot that keeps the WAL.
+
+        Each archive has its own position, so its own slot.
+        """
         self._config, self._slot = config, slot
 
     @property
     def wal(self) -> Path:
-        """Where its segments are."""
+        """The pg_wal directory."""
         return self._config.data_dir / "pg_wal"
 
     async def written(self) -> Written | None:
-        """None on a standby."""
+        """Return the primary's WAL position, or None on a standby."""
         async with local(self._config) as link:
             if (await fetch(link, _IS_STANDBY, within_s=_ANSWER_S))[0][0]:
                 return None
@@ -92,16 +95,16 @@ class Archiving:
         return Written(system, Lsn.parse(position), known, size, settled, checkpoint_s)
 
     async def replayed(self) -> Replayed | None:
-        """None on a primary, and on a standby that has just begun."""
+        """Return the replay position, or None on a primary or a standby that has just started."""
         async with local(self._config) as link:
             ((position, size),) = await fetch(link, _REPLAYED, within_s=_ANSWER_S)
         return None if position is None else Replayed(Lsn.parse(position), size)
 
     async def hold(self, since: Lsn) -> None:
-        """Keep all WAL from there on, also over a promotion.  May be repeated, with a later one.
+        """Keep all WAL from `since` on, even across a promotion.  Call it again to advance.
 
-        `max_slot_wal_keep_size` bounds it: beyond that PostgreSQL gives the slot up, and a new one
-        keeps what is left.
+        `max_slot_wal_keep_size` is the limit.  Beyond it PostgreSQL invalidates the slot, and a new
+        slot keeps the WAL that is left.
         """
         async with local(self._config) as link:
             rows = await fetch(link, _HELD, (self._slot,), within_s=_ANSWER_S)
@@ -114,21 +117,24 @@ class Archiving:
                 await fetch(link, _ADVANCE, (self._slot, str(since)), within_s=_ANSWER_S)
 
     async def release(self) -> None:
-        """Keep nothing: there are no backups any more."""
+        """Drop the slot, because backups are no longer configured."""
         async with local(self._config) as link:
             if await fetch(link, _HELD, (self._slot,), within_s=_ANSWER_S):
                 await fetch(link, _DROP, (self._slot,), within_s=_ANSWER_S)
 
     async def finish_segment(self) -> str:
-        """End the segment that is being written, so that it can be stored; its name."""
+        """Commit a marker and switch to a new segment.  Return the name of the finished one."""
         async with local(self._config) as link:
-            # A restore to a time ends at the first commit after it: this is one.
+            # A point-in-time restore ends at the first commit after its target, so write a commit.
             await fetch(link, _MARK, within_s=_ANSWER_S)
             ((name,),) = await fetch(link, _SWITCH, within_s=_ANSWER_S)
         return str(name)
 
     async def end_segment(self) -> None:
-        """What is written by now can be stored then.  May be repeated: an empty one goes on."""
+        """Switch to a new segment, so that the current one can be archived.
+
+        Does nothing if it is empty.
+        """
         async with local(self._config) as link:
             await fetch(link, _SWITCH, within_s=_ANSWER_S)
 
@@ -138,6 +144,6 @@ class Archiving:
             return bool(await fetch(link, _BACKUP_WAITS, within_s=_ANSWER_S))
 
     async def checkpoint(self) -> None:
-        """A fast one.  It also makes a spread one that is under way write the rest at once."""
+        """Run a fast checkpoint.  It also makes a running spread checkpoint finish at once."""
         async with local(self._config) as link:
             await fetch(link, "CHECKPOINT", within_s=None)

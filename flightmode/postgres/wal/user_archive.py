@@ -1,8 +1,8 @@
-"""A user's own archive_command: what it has stored, and what it is to store once more.
+"""Tracks a user's own archive_command, and has it archive the segments that a failover skipped.
 
-PostgreSQL writes `archive_status/NAME.ready` for each segment that waits, and `.done` once it is
-stored.  A standby marks as done whatever it receives, so a new primary would store nothing of what
-the old one had left (walreceiver.c, XLogArchiveForceDone).
+PostgreSQL writes `archive_status/NAME.ready` for each waiting segment, and `.done` once it is
+archived.  A standby marks all received segments as done, so a new primary would never archive what
+the old one left (walreceiver.c, XLogArchiveForceDone).
 """
 
 from collections.abc import Iterable
@@ -22,10 +22,10 @@ from flightmode.postgres.wal.logical_slots import segment_of
 from flightmode.postgres.wal.retention import Archiving
 
 _SLOT: Final = "their_archive_hold"
-"""Its name must not look like a node's."""
+"""The slot that keeps WAL for the user's archive.  Its name must not look like a node's slot."""
 _MARK: Final = "flightmode.led"
-"""Tells who led, and in which term; PostgreSQL passes it over.  Once a rewind or a copy has
-replaced what is beside it, it is gone, or somebody else's."""
+"""A file in archive_status that names the node and the term that it led.  PostgreSQL ignores it.  A
+rewind or a clone removes it, or replaces it with another node's."""
 _ANSWER_S: Final = 10.0
 _LOOK: Final = """
 SELECT current_setting('archive_mode') = 'on' AND (current_setting('archive_command') <> ''
@@ -36,12 +36,12 @@ SELECT current_setting('archive_mode') = 'on' AND (current_setting('archive_comm
     ELSE ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int END,
   pg_size_bytes(current_setting('wal_segment_size'))::bigint
 """
-"""With archive_mode = always each node stores everything, and nothing is left."""
+"""Only archive_mode = on needs help.  With `always`, every node archives everything."""
 
 
 @dataclass(frozen=True, slots=True)
 class WalPosition:
-    """Where the local server is."""
+    """The local server's WAL position and history."""
 
     position: Lsn
     history: History
@@ -49,7 +49,7 @@ class WalPosition:
 
 
 class UserArchive:
-    """Of the local server.  Every call raises PostgresError or OSError."""
+    """The user's archive on the local server.  Every call can raise PostgresError or OSError."""
 
     def __init__(self, config: PostgresConfig) -> None:
         self._config = config
@@ -57,29 +57,30 @@ class UserArchive:
         self._holds = True
 
     async def place(self) -> WalPosition | None:
-        """None: nobody archives anything."""
+        """Return the server's WAL position, or None if the user has no archive that needs help."""
         async with local(self._config) as link:
             ((active, position, timeline, size),) = await fetch(link, _LOOK, within_s=_ANSWER_S)
         known = history.read(self._config.data_dir, timeline) if active else None
         return None if known is None else WalPosition(Lsn.parse(position or "0/0"), known, size)
 
     async def hold(self, since: Lsn) -> None:
-        """Keep the WAL that may have to be stored from here."""
+        """Keep the WAL from `since` on, which this node may have to archive."""
         self._holds = True
         await self._holding.hold(since)
 
     async def release(self) -> None:
-        """Keep none.  May be repeated."""
+        """Drop the slot.  May be repeated."""
         if self._holds:
             await self._holding.release()
             self._holds = False
 
     async def leads(self, term: int) -> None:
-        """From here on what waits here is what the archive lacks."""
+        """Record that this node leads in `term`,
+        so its .ready files show what the archive lacks."""
         await in_thread(files.write, self._config, self._status / _MARK, self._led(term))
 
     async def has_led(self, term: int) -> bool:
-        """Whether what is there is still what it left as it led in that term."""
+        """Whether archive_status is still the one that this node had as the leader of `term`."""
         return await in_thread(self._has_led, term)
 
     def _has_led(self, term: int) -> bool:
@@ -90,7 +91,8 @@ class UserArchive:
         return f"{self._config.name} led term {term}"
 
     async def waits_since(self, place: WalPosition) -> Lsn:
-        """Where the oldest segment begins that waits, or else the one that is written now."""
+        """Return the start of the oldest segment that awaits archiving,
+        or else of the current one."""
         return await in_thread(self._waits_since, place)
 
     def _waits_since(self, place: WalPosition) -> Lsn:
@@ -99,9 +101,9 @@ class UserArchive:
         return Lsn(min([now, *(each for each in waiting if each is not None)]) * size)
 
     async def store_again(self, place: WalPosition, since: Lsn) -> tuple[str, ...]:
-        """Have PostgreSQL store what was complete as this timeline began, from there on.
+        """Mark the segments from `since` up to the start of this timeline for archiving.
 
-        Returns the names of those that are not here.
+        Returns the names of those that are missing here.
         """
         size, before = place.segment_bytes, place.history.ancestors
         until = before[-1].end // size if before else 0
@@ -129,7 +131,7 @@ class UserArchive:
 
 
 def _number(name: str, size: int) -> int | None:
-    """Of the segment whose status a file tells; None: it is another file's."""
+    """Return the segment number of a status file, or None if it is not about a segment."""
     segment = name.partition(".")[0]
     if len(segment) != 24 or name.count(".") != 1:
         return None
