@@ -1,7 +1,7 @@
-"""Which node has a duty: one key for each, taken by comparison with its revision.
+"""Assigns each duty to one node, with one key per duty and compare-and-swap.
 
-As with the leader's term (docs/invariants.md, I1), an outcome that is unknown counts as no; and
-others measure with their own clocks how long a node has been silent.
+As with the leader's term (docs/invariants.md, I1), an unknown outcome gains nothing, and each node
+measures on its own clock how long the holder has been silent.
 """
 
 from collections.abc import Callable
@@ -15,11 +15,11 @@ from flightmode.store.port import Compare, Entry, Put, Snapshot, Store
 
 @dataclass(frozen=True, slots=True)
 class Holding:
-    """Who has a duty."""
+    """The record of which node holds a duty."""
 
     owner: str
     term: int
-    """Grows by one whenever it passes to another node."""
+    """Increases by one whenever the duty passes to another node."""
     leads_term: int
     """The cluster's term, for a duty of its leader; else 0."""
     lasts_s: float
@@ -28,14 +28,14 @@ class Holding:
 
 @dataclass(frozen=True, slots=True)
 class _Seen:
-    """A revision of the key, and when this node saw it first, or sent it."""
+    """A revision of the key, and when this node first saw or sent it."""
 
     revision: int
     since_s: float
 
 
 class Claims:
-    """The duties of this node."""
+    """Claims and renews this node's duties."""
 
     def __init__(self, store: Store, cluster: str, me: str, now_s: Callable[[], float]) -> None:
         self._store = store
@@ -47,9 +47,9 @@ class Claims:
         """When the last confirmed renewal was sent."""
 
     async def hold(self, duty: Duty, taken: Snapshot, leads_term: int) -> bool:
-        """Whether the duty is this node's from now on: taken, or renewed in time.
+        """Take or renew the duty, and return whether this node holds it.
 
-        `taken`: what the store says now.
+        `taken` is the store's current content.
         """
         key = keys.duty(self._cluster, duty.name)
         entry, now_s = taken.entries.get(key), self._now_s()
@@ -94,6 +94,6 @@ class Claims:
         return done.succeeded
 
     def still_holds(self, duty: Duty) -> bool:
-        """Whether nobody else can have it yet, though the store does not answer."""
+        """Whether this node's claim has not yet expired, for use while the store doesn't answer."""
         last = self._mine.get(duty.name)
         return last is not None and self._now_s() - last.since_s < duty.lasts_s * 0.9

@@ -1,4 +1,4 @@
-"""What a duty is.  A new one is a function, and a line in daemon/steward.py."""
+"""Defines a duty.  To add one, write a function and list it in daemon/steward.py."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -16,37 +16,39 @@ class Where(Enum):
     """On which nodes a duty can be done."""
 
     LEADER = auto()
-    """By the one that leads; a new leader takes it over at once."""
+    """On the leader.  A new leader takes it over at once."""
     STANDBY = auto()
-    """By one that does not lead: what needs a disk and a processor, and can wait."""
+    """On one node that doesn't lead.  For work that needs disk and CPU, and can wait."""
     ANYWHERE = auto()
-    """By any one node, until it is silent."""
+    """On any one node, until that node goes silent."""
     EVERYWHERE = auto()
-    """By each node for itself: it belongs to nobody."""
+    """On every node, without a claim."""
 
 
 class Reports(Protocol):
-    """Where a duty finds what others said, and leaves what it has to say.  Raises StoreError.
+    """Reads the reports and requests in etcd, and publishes a duty's own report.
 
-    Within one turn it finds what was there at its begin, also after it has published something.
+    Raises StoreError.
+
+    All reads of one round use the same snapshot, so they don't show what that round published.
     """
 
     async def report(self, kind: type[T], duty: str) -> T | None:
-        """What came of a duty, as its node said last."""
+        """Return a duty's latest report."""
 
     async def wish(self, kind: type[T], duty: str) -> T | None:
-        """What a person asks of a duty."""
+        """Return the operator's request to a duty."""
 
     async def readings(self) -> tuple[Readings, ...]:
-        """What the stewards have measured, each on its own machine."""
+        """Return the measurements of all machines."""
 
     async def publish(self, value: object) -> None:
-        """The report of this very duty.  Raises DutyLost when it is another node's by now."""
+        """Publish this duty's report.  Raises DutyLost if another node has taken the duty over."""
 
 
 @dataclass(frozen=True, slots=True)
 class DutyContext:
-    """The cluster as a duty finds it."""
+    """The cluster's state at the start of a duty's round."""
 
     me: str
     wall_s: float
@@ -61,10 +63,10 @@ class DutyContext:
 
 @dataclass(frozen=True, slots=True)
 class Duty:
-    """Something that is done for the cluster again and again.
+    """A task that the steward repeats for the cluster.
 
-    `work` is cancelled when the duty passes to another node.  What it raises is logged, and it is
-    called again after `every_s`; one duty never holds up another.
+    `work` is cancelled when the duty passes to another node.  Its exceptions are logged, and it
+    runs again after `every_s`.  One duty never delays another.
     """
 
     name: str
@@ -72,8 +74,8 @@ class Duty:
     every_s: float
     work: Callable[[DutyContext], Awaitable[None]]
     lasts_s: float = 30.0
-    """A node that has been silent for so long has lost it."""
+    """A holder that is silent for this long loses the duty."""
     fit: Callable[[], bool] = lambda: True
-    """Whether this node can do it now; if not, it leaves the duty to another one."""
+    """Whether this node can do the duty now.  If not, it leaves it to another node."""
     alone: Callable[[], Awaitable[None]] | None = None
-    """What is done instead, on every node, while etcd does not answer."""
+    """What every node runs instead while etcd doesn't answer."""

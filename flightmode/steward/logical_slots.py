@@ -1,4 +1,4 @@
-"""The duty `slots`, of each database node: logical consumers continue after a failover."""
+"""Each database node's duty `slots`: lets logical consumers continue after a failover."""
 
 from typing import Final, Protocol
 
@@ -12,7 +12,7 @@ EVERY_S: Final = 5.0
 
 
 class Server(Protocol):
-    """What is asked of PostgreSQL: `postgres.logical.LogicalSlots`."""
+    """The slot operations that this duty needs from the local server."""
 
     async def as_leader(self) -> tuple[LogicalSlot, ...]: ...
 
@@ -22,15 +22,18 @@ class Server(Protocol):
 
 
 class KeepSlots:
-    """Says what there is, or what is kept here."""
+    """Publishes the leader's logical slots.
+
+    On a standby, syncs them and publishes the usable ones.
+    """
 
     def __init__(self, cluster: str, store: Store, server: Server) -> None:
         self._cluster, self._store, self._server = cluster, store, server
         self._any = True
-        """Whether the last turn had any: nobody needs to hear again that there are none."""
+        """Whether the last round found any.  An empty list is published only once."""
 
     async def work(self, context: DutyContext) -> None:
-        """Raises PostgresError, StoreError."""
+        """Run one round.  Raises PostgresError, StoreError."""
         leader = context.state.leader
         slots = await (
             self._server.as_leader() if context.leads else self._server.as_standby(leader)

@@ -1,4 +1,4 @@
-"""The loop: look at the store, take the duties that fit, and do those whose time has come."""
+"""The steward's loop: reads the store, claims duties, and runs those that are due."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Clocks:
-    """Two clocks: a person's time may jump, and a deadline's must not."""
+    """The wall clock, which may jump, and a monotonic clock for deadlines."""
 
     now_s: Callable[[], float]
     wall_s: Callable[[], float]
@@ -35,14 +35,14 @@ class Clocks:
 
 @dataclass(slots=True)
 class _Work:
-    """A duty that is being done, or was."""
+    """The current or last run of a duty."""
 
     task: asyncio.Task[None]
     began_s: float
 
 
 class Steward:
-    """The duties of one node."""
+    """Runs the duties of one node."""
 
     def __init__(
         self, me: str, cluster: str, store: Store, duties: Sequence[Duty], clocks: Clocks
@@ -56,7 +56,7 @@ class Steward:
         self._work: dict[str, _Work] = {}
 
     async def run(self) -> None:
-        """Until it is cancelled; then it ends what it does."""
+        """Run until cancelled, then cancel all running duties."""
         try:
             while True:
                 await self.look()
@@ -66,7 +66,10 @@ class Steward:
                 await self._end(duty)
 
     async def look(self) -> None:
-        """Once.  Without an answer of the store nothing begins, and a duty ends with its term."""
+        """Run one round.
+
+        Without the store only `alone` runs, and a duty ends when its claim expires.
+        """
         try:
             context = await self._scene()
             held = await self._store.read(keys.steward(self._cluster))
@@ -95,7 +98,7 @@ class Steward:
                 await self._end(duty)
 
     async def _scene(self) -> "_Seen | None":
-        """None: there is no cluster yet."""
+        """Read the cluster's state.  Returns None if there is no cluster yet."""
         taken = await self._store.read(keys.prefix(self._cluster))
         entry = taken.entries.get(keys.state(self._cluster))
         if entry is None:
@@ -110,7 +113,7 @@ class Steward:
         return _Seen(self._clocks.wall_s(), state, known, state.leader == self._me)
 
     def _begin(self, duty: Duty, work: Callable[[], Awaitable[None]]) -> None:
-        """Unless it is under way, or was done a moment ago."""
+        """Start the duty, unless it is running or started less than `every_s` ago."""
         now_s, last = self._clocks.now_s(), self._work.get(duty.name)
         if last is not None and (not last.task.done() or now_s - last.began_s < duty.every_s):
             return
@@ -127,7 +130,7 @@ class Steward:
 
 @dataclass(frozen=True, slots=True)
 class _Seen:
-    """What the cluster's own keys say."""
+    """The cluster's state and members, as read from the store."""
 
     wall_s: float
     state: ClusterState
@@ -144,7 +147,7 @@ def _leads_term(duty: Duty, context: _Seen) -> int:
 
 
 async def _done(duty: Duty, work: Callable[[], Awaitable[None]]) -> None:
-    """One turn.  Whatever goes wrong is told, and ends this turn alone."""
+    """Run one round of a duty.  An error is logged, and ends only this round."""
     try:
         await work()
     except FlightmodeError as failure:
@@ -155,7 +158,7 @@ async def _done(duty: Duty, work: Callable[[], Awaitable[None]]) -> None:
 
 @dataclass(slots=True)
 class _EtcdReports:
-    """Implements `duty.Reports`, for one turn of one duty: all that it finds is of one moment."""
+    """A duty's access to etcd for one round.  All reads use the same snapshot."""
 
     store: Store
     cluster: str
@@ -180,13 +183,16 @@ class _EtcdReports:
         return None if entry is None else codec.load_known(kind, entry.value)
 
     async def _all(self) -> Snapshot:
-        """One question for the whole turn, at its begin."""
+        """Return the snapshot, which is read once per round."""
         if self._taken is None:
             self._taken = await self.store.read(keys.steward(self.cluster))
         return self._taken
 
     async def publish(self, value: object) -> None:
-        """A renewal of the duty may go between the look at its key and the write."""
+        """Write the report if this node holds the duty.
+
+        Retries, since a renewal may change the key.
+        """
         key, report = keys.duty(self.cluster, self.duty.name), codec.dump(value)
         put = Put(keys.report(self.cluster, self.duty.name), report)
         for _ in range(_TRIES):

@@ -1,7 +1,7 @@
-"""The duty `staging`, of each database node: run its staging copy until the copy expires.
+"""Each database node's duty `staging`: runs its staging copy until the copy expires.
 
-Also without etcd, and after a reboot.  Whoever makes or deletes a copy has its lock meanwhile: one
-that lies there unfinished without that was given up.
+It also works without etcd, and after a reboot.  A command holds the copy's lock while it creates or
+deletes it, so an unfinished copy without a lock was abandoned.
 """
 
 import asyncio
@@ -30,12 +30,13 @@ _log = structlog.get_logger("steward.staging")
 NAME: Final = "staging"
 EVERY_S: Final = 5.0
 LEAST_FREE: Final = 0.05
-"""Of the disk, which is the cluster's too: below it the copy goes."""
+"""With less than this fraction of the disk free, the copy is deleted:
+the cluster needs the space."""
 _POLL_S: Final = 0.2
 
 
 class Copy(Protocol):
-    """What is asked of the copy: `postgres.staging.Staging`."""
+    """The operations that this duty needs from the staging copy."""
 
     @property
     def room(self) -> Path: ...
@@ -50,7 +51,7 @@ class Copy(Protocol):
 
 
 class Pool(Protocol):
-    """The copy's own proxy: `daemon.pooling.CopyProxy`."""
+    """The staging copy's own proxy."""
 
     def lives(self) -> bool: ...
 
@@ -69,7 +70,7 @@ class Book:
         self._owner = owner
 
     def read(self) -> Staged | None:
-        """None: there is no copy.  Raises RecordUnreadable."""
+        """Return the record, or None if there is no copy.  Raises RecordUnreadable."""
         try:
             return codec.load(Staged, self._record.read_bytes())
         except FileNotFoundError:
@@ -88,7 +89,10 @@ class Book:
 
     @asynccontextmanager
     async def locked(self, patience_s: float = 0.0) -> AsyncIterator[None]:
-        """Raises RequestOpen: somebody else has it."""
+        """Hold the copy's lock.
+
+        Raises RequestOpen if another process has it after `patience_s`.
+        """
         until_s = time.monotonic() + patience_s
         number = os.open(self._lock, os.O_RDWR | os.O_CREAT, 0o600)
         try:
@@ -112,13 +116,13 @@ def _taken(number: int) -> bool:
 
 
 async def discard(copy: Copy, book: Book) -> None:
-    """Its record goes last: what is left of a copy is deleted another time."""
+    """Delete the copy, and its record last, so that an interrupted deletion is finished later."""
     await copy.remove()
     book.forget()
 
 
 class KeepStaging:
-    """The copy of this node."""
+    """Runs and expires this node's staging copy."""
 
     def __init__(
         self,
@@ -139,7 +143,7 @@ class KeepStaging:
             await self._count(context.me, staged)
 
     async def alone(self) -> None:
-        """Without etcd as well."""
+        """Start or delete the copy as needed.  Needs no etcd."""
         if self._book.read() is None:
             return
         try:
@@ -175,9 +179,9 @@ class KeepStaging:
         return None
 
     async def _count(self, me: str, staged: Staged) -> None:
-        """The backups were restored, and looked through: that was a rehearsal.
+        """Report the copy as a rehearsal, because its restore also verified the backups.
 
-        The standby that rehearses may write in the same moment: then it is told again later.
+        If the rehearsing standby writes its report at the same moment, a later round tries again.
         """
         key = keys.report(self._cluster, REHEARSAL_DUTY)
         entry = (await self._store.read(key)).entries.get(key)
@@ -195,7 +199,7 @@ class KeepStaging:
                 self._book.write(replace(staged, counted=True))
 
     async def rest(self) -> None:
-        """The steward ends, and the copy with it.  The next one starts it again."""
+        """Stop the copy because the steward is ending.  The next steward starts it again."""
         await self._pool.stop()
         staged = self._book.read()
         if staged is not None and staged.open and self._copy.lives():

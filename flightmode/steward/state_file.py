@@ -1,4 +1,4 @@
-"""A file that a steward needs while etcd does not answer, on a disk that may be full or broken."""
+"""A local file for state that the steward needs while etcd doesn't answer."""
 
 from pathlib import Path
 
@@ -10,15 +10,17 @@ _log = structlog.get_logger("steward.keeping")
 
 
 class KeptFile:
-    """What can't be written is kept in memory: a full disk is a reason to call people, and none to
-    be silent."""
+    """A file that falls back to memory if it can't be written.
+
+    A full disk must not silence alerts.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._unwritten: bytes | None = None
 
     def read(self) -> bytes | None:
-        """None: there is none, or it can't be read."""
+        """Return the content, or None if the file is missing or unreadable."""
         if self._unwritten is not None:
             return self._unwritten
         try:
@@ -30,7 +32,7 @@ class KeptFile:
             return None
 
     def write(self, content: bytes) -> None:
-        """Whole or not at all, and only for this user's eyes."""
+        """Write the file atomically, with mode 0600."""
         try:
             make_directory(self._path.parent)
             write_private(self._path, content)
@@ -45,7 +47,7 @@ class KeptFile:
             self._unwritten = None
 
     def remove(self) -> None:
-        """May be repeated."""
+        """Delete the file.  May be repeated."""
         self._unwritten = None
         try:
             self._path.unlink(missing_ok=True)

@@ -20,15 +20,15 @@ from flightmode.steward.alerts.stop_ringing import Hushing
 _log = structlog.get_logger("steward.telling")
 
 _DEAF_S: Final = 60.0
-"""How long a node that could not deliver something leaves the duty to others.  Three nodes that
-fail take it from each other within that time, so that it is never left lying."""
+"""How long a node that failed to deliver leaves the duty to others.  If all three nodes fail, the
+first is ready again by the time the third gives up, so the duty always has a holder."""
 _MAIL_AGAIN_S: Final = 600.0
 _NO_ADDRESS: Final = "there is no usable address"
 
 
 @dataclass(frozen=True, slots=True)
 class _Taken:
-    """By which address of a person a message went."""
+    """The address that accepted a message, and its receipt."""
 
     address: int
     receipt: str
@@ -36,49 +36,49 @@ class _Taken:
 
 @dataclass(frozen=True, slots=True)
 class _Wait:
-    """A provider wants to be left alone."""
+    """A provider's request to wait before the next message."""
 
     since_s: float
     for_s: float
     why: str
 
     def lasts(self, wall_s: float) -> bool:
-        """Not before its begin: then the clock was set back."""
+        """Whether the wait still lasts.  It ends if the clock was set back to before its start."""
         return 0 <= wall_s - self.since_s < self.for_s
 
 
 @dataclass(slots=True)
 class Delivery:
-    """The people of flightmode.toml, with the addresses of the secrets directory."""
+    """Delivers messages to the people in flightmode.toml,
+    at the addresses in the secrets directory."""
 
     cluster: str
     plan: Plan
     names: Mapping[str, str]
-    """How people are called in messages."""
+    """Each person's display name."""
     channels: Mapping[str, Sequence[Channel]]
     zone: tzinfo
     digest_at: tuple[int, int]
     marks: Mapping[str, str] = field(default_factory=dict)
-    """Of each person, what changes with their addresses, and tells nothing of them."""
+    """A fingerprint of each person's addresses.  It shows a change without revealing them."""
     flies: bool = False
-    """The owner is out of reach: whoever is no deputy is called last."""
+    """Whether the owner is out of reach.  If so, deputies are called first."""
     deputies: frozenset[str] = frozenset()
     links: Callable[[str, str, float], str] = lambda *_: ""
-    """The address at which that person can acknowledge that question, as of now."""
+    """Returns the acknowledgement URL for a question, a person and the current time."""
     _failed_s: float = -1e18
     _unreached: set[str] = field(default_factory=set)
-    """People whom none of their addresses reached the last time."""
+    """The people whose addresses all failed at the last attempt."""
     _not_taken_s: float = -1e18
-    """When nobody took a summary: it waits for a while."""
+    """When a summary last failed.  The next attempt waits a while."""
     _waits: dict[tuple[str, int], _Wait] = field(default_factory=dict)
-    """By person and address.  Two people may use the same provider, and what it refuses one of them
-    it may take for the other."""
+    """By person and address, because a provider may refuse one person and accept another."""
     _tried: dict[str, Trouble] = field(default_factory=dict)
-    """How the last message to each person went, since somebody asked."""
+    """The outcome of the last message to each person, since the last call of `tried`."""
     _hushing: Hushing = field(default_factory=Hushing)
 
     def works(self, wall_s: float) -> bool:
-        """Whether messages leave this node."""
+        """Whether this node can deliver messages."""
         return not 0 <= wall_s - self._failed_s < _DEAF_S
 
     async def send(
@@ -88,7 +88,10 @@ class Delivery:
         save: Callable[[Book], Awaitable[None]],
         week: Week | None = None,
     ) -> Book:
-        """Everything that is due.  The book is saved after each message: nothing is sent twice."""
+        """Send everything that is due.
+
+        Saves the book after each message, so that none is sent twice.
+        """
         self._hushing.note(book)
         book = await self._alerts(book, wall_s, save)
         await self._hushing.hush(book, self.channels, wall_s())
@@ -98,7 +101,7 @@ class Delivery:
         return book
 
     def tried(self) -> Sequence[Trouble]:
-        """How the last message to each person went; each is told once."""
+        """Return and clear the outcome of the last message to each person."""
         found, self._tried = tuple(self._tried.values()), {}
         return found
 
@@ -108,10 +111,11 @@ class Delivery:
         tried, unreached = set[tuple[str, str]](), set[str]()
         while True:
             messages = due(book, self._plan(), wall_s(), unreached)
-            # Whoever could not be reached has made it the next person's turn.
+            # If a person could not be reached, the next person is due at once.
             new = [each for each in messages if (each.alert.id, each.person) not in tried]
             if unreached & self._unreached and all(each.person in unreached for each in new):
-                # Not while somebody is left to call: whoever leaves the duty is stopped at once.
+                # Give up the duty only when nobody is left to call,
+                # because giving it up cancels this task.
                 self._failed_s = wall_s()
             if not new:
                 break
@@ -132,12 +136,12 @@ class Delivery:
         save: Callable[[Book], Awaitable[None]],
         week: Week | None,
     ) -> Book:
-        """Of each day and each week."""
+        """Send the daily and the weekly summary, if they are due."""
         if book.digest_wall_s < self._last_digest_s(now_s) and await self._digest(book, now_s):
             book = book.after_digest(now_s)
             await save(book)
         is_due = book.week_wall_s < self._last_week_s(now_s)
-        # The first look only sets the clock.
+        # The first round only records the time.
         if is_due and (not book.week_wall_s or await self._week(week, now_s)):
             book = book.after_week(now_s)
             await save(book)
@@ -150,7 +154,7 @@ class Delivery:
         return replace(self.plan, away=away)
 
     async def _deliver(self, message: Message, wall_s: float) -> Sent | None:
-        """By the person's first address that takes it; None: none did."""
+        """Send an alert to the person's first working address.  Returns None if all fail."""
         text = text_of(message, self.cluster, self.zone)
         link = self.links(text.question, message.person, wall_s) if text.question else ""
         note = Note(text.title, text.body, text.loud, text.question, link)
@@ -166,7 +170,10 @@ class Delivery:
         return None
 
     async def _hand_over(self, person: str, note: Note, wall_s: float) -> _Taken | None:
-        """By their first address that takes it; None: none did."""
+        """Try the person's addresses in order until one accepts the note.
+
+        Returns None if all fail.
+        """
         refusals, sure = list[str](), True
         for index, channel in enumerate(self.channels.get(person, ())):
             wait = self._waits.get((person, index))
@@ -190,7 +197,7 @@ class Delivery:
         return None
 
     async def answered(self, book: Book, wall_s: float) -> Book:
-        """The book with what people have acknowledged on their phones."""
+        """Return the book with the acknowledgements that people have made on their phones."""
         waiting = [
             each
             for each in book.alerts
@@ -222,19 +229,22 @@ class Delivery:
             return ()
 
     def _last_digest_s(self, wall_s: float) -> float:
-        """When the last one was due: each day at the hour that the owner wants."""
+        """Return when the daily summary was last due, at the configured time of day."""
         now = datetime.fromtimestamp(wall_s, self.zone)
         hour, minute = self.digest_at
         today = now.replace(hour=hour, minute=minute, second=0, microsecond=0)
         return (today if now >= today else today - timedelta(days=1)).timestamp()
 
     def _last_week_s(self, wall_s: float) -> float:
-        """The same on Mondays."""
+        """Return when the weekly summary was last due: on Monday, at the same time of day."""
         last = datetime.fromtimestamp(self._last_digest_s(wall_s), self.zone)
         return (last - timedelta(days=last.weekday())).timestamp()
 
     async def _digest(self, book: Book, wall_s: float) -> bool:
-        """Without news there is none, and the first look only sets the clock."""
+        """Send the daily summary, unless it is empty or this is the first round.
+
+        False if it failed.
+        """
         fresh = tuple(each for each in book.alerts if each.raised_wall_s >= book.digest_wall_s)
         if not fresh or not book.digest_wall_s:
             return True
@@ -242,7 +252,10 @@ class Delivery:
         return await self._mail(Note(f"{self.cluster}: yesterday and last night", text), wall_s)
 
     async def _week(self, week: Week | None, wall_s: float) -> bool:
-        """Before a whole day has been looked at there is nothing to tell."""
+        """Send the weekly summary, and return whether it was sent.
+
+        It needs one whole day of checks.
+        """
         today = datetime.fromtimestamp(wall_s, self.zone).date().isoformat()
         found = None if week is None else told(week, today)
         if found is None:
@@ -250,14 +263,14 @@ class Delivery:
         return await self._mail(Note(f"{self.cluster}: {found[0]}", found[1]), wall_s)
 
     async def _mail(self, note: Note, wall_s: float) -> bool:
-        """To the first person; where nothing takes it, again a little later."""
+        """Send a summary to the first person.  After a failure, the next attempt waits a while."""
         if self.plan.people and await self._hand_over(self.plan.people[0], note, wall_s):
             return True
         self._not_taken_s = wall_s
         return False
 
     async def close(self) -> None:
-        """Give all connections back."""
+        """Close all connections."""
         for channels in self.channels.values():
             for channel in channels:
                 await channel.close()

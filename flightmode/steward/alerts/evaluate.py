@@ -1,8 +1,8 @@
-"""The duty `alerts`: look at the cluster, keep the alert book, and send what is due.
+"""The duty `alerts`: turns the cluster's status into alerts, and sends those that are due.
 
-One node has it.  While etcd does not answer, every node looks, and the first one in the file whose
-steward can deliver messages speaks: from its own copy of the book, and from what the others say
-that they have told, so that nothing is sent again.
+One node holds the duty, and keeps the alert book in etcd.  While etcd doesn't answer, the first
+node in flightmode.toml that can deliver messages sends them.  It uses its own copy of the book, and
+asks the other nodes what they have sent, so that nothing is sent twice.
 """
 
 import asyncio
@@ -56,28 +56,32 @@ _log = structlog.get_logger("steward.alerting")
 
 _LOOK_AGAIN_S: Final = 1.0
 _SPOKE_S: Final = 120.0
-"""A look may take as long as several addresses that don't answer."""
+"""How long a node counts as sending.
+One round may wait for several addresses that don't answer."""
 
 
 class StatusClient(Protocol):
-    """How the cluster is seen: through the nodes' APIs."""
+    """Reads the cluster's state from the nodes' APIs."""
 
     async def status(self) -> dict[str, Any] | None:
-        """As this node's agent has it, else another's; None: no agent answers."""
+        """Return the status from this node's agent, or else from another.
+
+        None if no agent answers.
+        """
 
     async def is_sending(self, node: str) -> bool:
-        """Whether that node answers, and its steward looks for alerts and can deliver them."""
+        """Whether that node answers, and its steward watches for alerts and can deliver them."""
 
     async def told(self, nodes: Collection[str]) -> Sequence[OfflineBook]:
-        """What those nodes know that people were told, as far as they answer."""
+        """Return the alert books of those nodes that answer.  They show what was already sent."""
 
     async def clients(self, nodes: Collection[str]) -> Sequence[Mapping[str, Any]]:
-        """What proxies have told those nodes of clients that are not served."""
+        """Return what proxies have reported to those nodes about clients that are not served."""
 
 
 @dataclass(frozen=True, slots=True)
 class _OtherReports:
-    """What the other duties have said."""
+    """The reports of the other duties."""
 
     backups: tuple[Signal, ...]
     readings: tuple[Readings, ...]
@@ -86,7 +90,7 @@ class _OtherReports:
 
 
 class Alerting:
-    """The duty of one node."""
+    """One node's part of the duty `alerts`."""
 
     def __init__(
         self,
@@ -98,7 +102,7 @@ class Alerting:
         wall_s: Callable[[], float],
         backups_late_s: float | None = None,
     ) -> None:
-        """`backups_late_s`: how old the newest backup may be; None: the cluster wants none."""
+        """`backups_late_s` is the highest allowed age of the backups, or None without backups."""
         self._backups_late_s = backups_late_s
         self._me, self._nodes, self._client = me, tuple(nodes), client
         self._delivery, self._room, self._wall_s = delivery, copy.parent, wall_s
@@ -106,22 +110,22 @@ class Alerting:
         self._spoken = KeptFile(copy.with_name("spoken-alone.json"))
         self._flight = KeptFile(copy.with_name("flight.json"))
         self._lands_s = 0.0
-        """When the owner is back; 0: nobody flies."""
+        """When the owner's flight ends.  0 if there is no flight."""
         self._said: Sequence[OfflineBook] = ()
-        """What the other nodes knew, at the last look without etcd, that people were told."""
+        """The other nodes' alert books, as of the last round without etcd."""
         self._done_s = -1e18
-        """When all that was due had been sent last."""
+        """When the last round finished sending."""
 
     def can_deliver(self) -> bool:
-        """Whether messages leave this node; if not, another one has to send them."""
+        """Whether this node can deliver messages.  If not, another node must send them."""
         return self._delivery.works(self._wall_s())
 
     def is_sending(self) -> bool:
-        """Whether this node has looked lately, and its messages leave it."""
+        """Whether this node has finished a round recently, and can deliver messages."""
         return self.can_deliver() and 0 <= self._wall_s() - self._done_s < _SPOKE_S
 
     async def work(self, context: DutyContext) -> None:
-        """One turn with etcd: the book there is the truth."""
+        """Run one round with etcd, whose alert book is authoritative."""
         book = await self._joined(await context.reports.report(Book, DUTY) or self._kept(), context)
         wish = await context.reports.wish(Acknowledgement, DUTY)
         if wish is not None:
@@ -134,13 +138,13 @@ class Alerting:
         await self._turn(book, context.reports.publish, await self._of_reports(context))
 
     def _apply_flight(self, flight: Flight | None) -> None:
-        """While the owner flies, the deputy is called first, and sooner."""
+        """Apply the owner's flight.  During it, the deputy is called first, and sooner."""
         flies = flight is not None and flight.flying(self._wall_s())
         self._delivery.flies = flies
         self._lands_s = flight.until_wall_s if flight is not None and flies else 0.0
 
     async def _joined(self, book: Book, context: DutyContext) -> Book:
-        """The book with what single nodes have said while etcd did not answer."""
+        """Merge into the book what single nodes sent while etcd did not answer."""
         before = book
         for node in self._nodes:
             spoken = await context.reports.report(OfflineBook, name_of(node))
@@ -164,7 +168,7 @@ class Alerting:
         return _OtherReports(backups, await context.reports.readings(), services, week)
 
     async def alone(self) -> None:
-        """One turn without etcd."""
+        """Run one round without etcd."""
         self._touch_alive_file()
         if await self._may_speak():
             flight = self._flight.read()
@@ -172,13 +176,16 @@ class Alerting:
             await self._turn(self._answered(self._kept()), self._remember, None)
 
     async def _may_speak(self) -> bool:
-        """Whether it is this node's turn without etcd; it hears what others have said meanwhile."""
+        """Whether this node is the one to send without etcd.
+
+        Also fetches what the others have sent.
+        """
         others = [each for each in self._nodes if each != self._me]
         first, self._said = await asyncio.gather(self.is_first(), self._client.told(others))
         return first
 
     def _answered(self, book: Book) -> Book:
-        """With what somebody has acknowledged on this node meanwhile."""
+        """Add an acknowledgement that was made on this node while etcd did not answer."""
         said = self._answer.read()
         if said is None:
             return book
@@ -187,16 +194,17 @@ class Alerting:
         return book if answer is None else _with_answer(book, answer, self._delivery.names)
 
     async def _remember(self, book: Book) -> None:
-        """Without etcd the others hear later of what people have been told."""
+        """Save the book locally, so that the other nodes learn later what was sent without etcd."""
         if any(each.sent for each in book.alerts):
             self._spoken.write(codec.dump(OfflineBook(self._me, self._wall_s(), book)))
 
     async def upload_offline_book(
         self, context: DutyContext, put: Callable[[str, bytes], Awaitable[None]]
     ) -> None:
-        """What this node has said alone, now that etcd answers; and what it needs the next time.
+        """Upload what this node sent while etcd was down,
+        and cache what it needs for the next outage.
 
-        `put`: under that name.
+        `put` stores a report under the given name.
         """
         self._touch_alive_file()
         flight = await context.reports.wish(Flight, FLIGHT)
@@ -216,7 +224,7 @@ class Alerting:
             self._spoken.remove()
 
     async def is_first(self) -> bool:
-        """Whether no node that comes earlier in the file can speak."""
+        """Whether no node that comes earlier in flightmode.toml can send alerts."""
         earlier = self._nodes[: self._nodes.index(self._me)]
         return not any(await asyncio.gather(*map(self._client.is_sending, earlier)))
 
@@ -226,9 +234,11 @@ class Alerting:
         publish: Callable[[Book], Awaitable[None]],
         reports: "_OtherReports | None",
     ) -> None:
-        """Look, and look again at once while something is too fresh to be told.
+        """Evaluate and send the alerts.
 
-        `reports`: of the other duties; None: nobody can say.
+        Repeats after a second while an alert is too new to be sent.
+
+        `reports` are those of the other duties, or None if they can't be read.
         """
 
         async def save(now: Book) -> None:
@@ -253,7 +263,8 @@ class Alerting:
             if not any(each.soon_ripe for each in book.alerts):
                 return
             if reports is None:
-                # Whoever comes earlier may only have been slow to answer: then it speaks.
+                # An earlier node may only have been slow to answer.
+                # If so, leave the sending to it.
                 _, first = await asyncio.gather(asyncio.sleep(_LOOK_AGAIN_S), self._may_speak())
                 if not first:
                     return
@@ -280,7 +291,8 @@ class Alerting:
         return noted(_with_news(book, status["state"], wall_s), found, wall_s, sure=sure)
 
     def _touch_alive_file(self) -> None:
-        """The API beside it tells the others: who is silent leaves it to them to speak."""
+        """Touch the file from which the API reports that this node can send alerts,
+        or remove it."""
         sign = self._room / LOOKS
         try:
             if self.can_deliver():
@@ -295,7 +307,7 @@ class Alerting:
             )
 
     def _kept(self) -> Book:
-        """This node's copy; a new book, where it has none that can be read."""
+        """Return this node's copy of the book, or an empty book if it has no readable one."""
         copy = self._copy.read()
         if copy is None:
             return Book()
@@ -310,10 +322,13 @@ class Alerting:
 
 
 def _with_answer(book: Book, answer: Acknowledgement, names: Mapping[str, str]) -> Book:
-    """One from before the alert began, or came back, was meant for another."""
+    """Apply acknowledgements to the book.
+
+    Ignores those from before the alert began or returned.
+    """
     for each in answer.every:
         found = book.find(each.alert)
-        # A test proves that its own person is reached: nobody else can answer it.
+        # A test proves that one person is reachable, so only that person can acknowledge it.
         theirs = found is None or names.get(found.signal.person, each.by) == each.by
         if found is not None and theirs and each.wall_s >= found.began_wall_s:
             book = acknowledged(book, found.id, each.by, each.wall_s)
@@ -321,7 +336,7 @@ def _with_answer(book: Book, answer: Acknowledgement, names: Mapping[str, str]) 
 
 
 def _with_news(book: Book, state: Mapping[str, Any] | None, wall_s: float) -> Book:
-    """A failover since the last look is news; the first look knows of none."""
+    """Add a notice if there was a failover since the last round.  The first round reports none."""
     if state is None or state["term"] <= book.term:
         return book
     signal = took_over(state["term"], state["leader"], state["previous"], state["reason"])

@@ -1,4 +1,4 @@
-"""The cluster as the agents' APIs show it."""
+"""Reads the cluster's status from the nodes' APIs."""
 
 import asyncio
 import json
@@ -20,16 +20,17 @@ _FAILURES: Final = (aiohttp.ClientError, TimeoutError, OSError, ValueError)
 
 
 class ApiStatusClient:
-    """Implements `evaluate.StatusClient`."""
+    """The HTTPS client through which the alert duties query the nodes."""
 
     def __init__(self, me: str, urls: Mapping[str, str], tls: ssl.SSLContext) -> None:
         """`urls`: the base URL of each node's API, by name."""
         self._me, self._urls, self._tls = me, urls, tls
 
     async def status(self) -> dict[str, Any] | None:
-        """This node's own view first: another one may not see what is cut off from here.
+        """Return the first fresh status, or else the least stale one.
 
-        A node whose agent hangs has an old one: then the next node's counts.
+        This node is asked first, because another may not see what is cut off from here.  If its
+        agent hangs, its status is stale and the next node's counts.
         """
         found: dict[str, Any]
         stale: dict[str, Any] | None = None
@@ -41,7 +42,7 @@ class ApiStatusClient:
         return stale
 
     async def ask(self, path: str) -> Any:
-        """What the first node answers that can, this one first; None: none can."""
+        """Return the first valid answer, starting with this node.  None if no node answers."""
         async with aclosing(self._answers(path, dict, list)) as answers:
             return await anext(answers, None)
 
@@ -53,23 +54,30 @@ class ApiStatusClient:
                     yield found
 
     async def is_sending(self, node: str) -> bool:
-        """A node of an older version does not say it: its agent's answer has to do.
+        """Whether that node can send alerts.
 
-        Of a node whose agent hangs nobody knows it, and two who speak are better than nobody.
+        An older version doesn't report this, so any answer counts as yes.  A node whose agent hangs
+        counts as no, because two senders are better than none.
         """
         async with self._session(_ALIVE_WITHIN_S) as session:
             found = await _json(session, f"{self._urls[node]}/health", dict)
         return found is not None and "error" not in found and found.get("speaks") is not False
 
     async def told(self, nodes: Collection[str]) -> Sequence[OfflineBook]:
-        """Of all of them at once.  A node of an older version does not say it."""
+        """Fetch the alert books of all these nodes in parallel.
+
+        Older versions have none to give.
+        """
         async with self._session(_ALIVE_WITHIN_S) as session:
             urls = [f"{self._urls[name]}/alerts/copy" for name in nodes]
             answers = await asyncio.gather(*(_json(session, url, dict) for url in urls))
         return [each for each in map(_spoken, answers) if each is not None]
 
     async def clients(self, nodes: Collection[str]) -> Sequence[Mapping[str, Any]]:
-        """Of all of them at once.  A node of an older version has heard nothing."""
+        """Fetch the proxies' reports from all these nodes in parallel.
+
+        Older versions have none.
+        """
         async with self._session(_ALIVE_WITHIN_S) as session:
             urls = [f"{self._urls[name]}/clients" for name in nodes if name in self._urls]
             answers = await asyncio.gather(*(_json(session, url, dict) for url in urls))
@@ -82,7 +90,7 @@ class ApiStatusClient:
 
 
 def _spoken(answer: Mapping[str, Any] | None) -> OfflineBook | None:
-    """None: it is no record, or one that only a newer version can read."""
+    """Parse an alert book.  Returns None if it is invalid, or only readable by a newer version."""
     if answer is None:
         return None
     try:
@@ -92,7 +100,10 @@ def _spoken(answer: Mapping[str, Any] | None) -> OfflineBook | None:
 
 
 async def _json(session: aiohttp.ClientSession, url: str, *kinds: type) -> Any:
-    """The JSON of that address, whatever its status; None: no answer, or none of those kinds."""
+    """Fetch JSON, whatever the HTTP status.
+
+    Returns None on failure, or if it is none of `kinds`.
+    """
     try:
         async with session.get(url) as reply:
             found = json.loads(await reply.read())

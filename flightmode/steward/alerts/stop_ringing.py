@@ -1,5 +1,7 @@
-"""An alarm that rings on a phone by itself has to be stopped: when somebody has answered, when it
-is over, and when a newer message has taken its place."""
+"""Cancels alarms that keep ringing on a phone.
+
+An alarm stops when somebody acknowledges it, when it is over, or when a newer message replaces it.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -19,21 +21,24 @@ _AGAIN_S: Final = 60.0
 
 @dataclass(slots=True)
 class Hushing:
-    """Of one steward.  The next one stops them all once more, which does no harm."""
+    """Tracks the ringing messages of one steward.
+
+    Its successor cancels them again, which is harmless.
+    """
 
     _loud: set[Sent] = field(default_factory=set)
-    """The book keeps only the newest message to each address."""
+    """The messages that may ring.  The book keeps only the newest one for each address."""
     _quiet: set[Sent] = field(default_factory=set)
     _failed_s: float = -1e18
 
     def note(self, book: Book) -> None:
-        """Its messages may ring."""
+        """Remember the book's messages that may ring."""
         self._loud |= {each for alert in book.alerts for each in alert.sent if each.receipt}
 
     async def hush(
         self, book: Book, channels: Mapping[str, Sequence[Channel]], wall_s: float
     ) -> None:
-        """Stop all that were noted, except for those that still wait for an answer."""
+        """Cancel all ringing messages, except those that still wait for an acknowledgement."""
         self.note(book)
         self._loud = {each for each in self._loud if wall_s - each.wall_s < RINGS_S}
         self._quiet &= self._loud
@@ -53,7 +58,7 @@ class Hushing:
 
 
 def _waiting(book: Book) -> set[Sent]:
-    """Of each alarm that nobody has answered, the newest message to each address."""
+    """Return the newest message to each address, for each open alarm that is not acknowledged."""
     newest = {
         (alert.id, each.person, each.address): each
         for alert in book.alerts

@@ -1,4 +1,7 @@
-"""The duty `week`: once an hour, could the owner be out of reach for a day from now on?"""
+"""The duty `week`: runs the preflight checks every hour, for the weekly report.
+
+The checks ask whether the owner could be out of reach for the next 24 hours.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -16,14 +19,14 @@ EVERY_S: Final = 3600.0
 
 
 class StatusClient(Protocol):
-    """How the cluster is seen: `status_client.ApiStatusClient`."""
+    """Reads the cluster's state from the nodes' APIs."""
 
     async def ask(self, path: str) -> Any:
-        """What the first node answers that can; None: none can."""
+        """Return the first valid answer of a node.  None if no node answers."""
 
 
 class Judging:
-    """The same checks as those of `flightmode preflight`."""
+    """Runs the same checks as `flightmode preflight`."""
 
     def __init__(
         self,
@@ -33,15 +36,15 @@ class Judging:
         zone: tzinfo,
         wall_s: Callable[[], float],
     ) -> None:
-        """`tokens`: asks when they end."""
+        """`tokens` looks up when the tokens expire."""
         self._client, self._expected, self._tokens = client, expected, tokens
         self._zone, self._wall_s = zone, wall_s
 
     async def work(self, context: DutyContext) -> None:
-        """Raises StoreError, DutyLost."""
+        """Run the checks, and add the result to the week's report.  Raises StoreError, DutyLost."""
         status, *said = await asyncio.gather(*map(self._client.ask, ("/status", *ASKED)))
         if status is None:
-            # Of that the alarms tell.
+            # The alarms already report that no node answers.
             return
         expected = replace(self._expected, tokens=await self._tokens())
         answers, wall_s = Answers(status, *said), self._wall_s()

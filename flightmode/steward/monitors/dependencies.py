@@ -1,6 +1,6 @@
-"""The duty `dependencies`: do the services that the business needs answer?
+"""The duty `dependencies`: checks that the external services that the business needs answer.
 
-Nothing in the cluster ever follows from that: it only tells whose fault an outage is.
+The cluster never acts on the result.  It only shows whose fault an outage is.
 """
 
 import asyncio
@@ -30,21 +30,22 @@ class Service:
 
     url: str
     status_below: int
-    """An answer below this HTTP status is a good one."""
+    """An HTTP status below this counts as healthy."""
     domain_ends: str = ""
-    """As its owner says it; empty: its registry is asked."""
+    """The domain's expiry date as configured.  If empty, its registry is asked."""
 
 
 class Depending:
-    """The services of [dependencies]."""
+    """Checks the services in [dependencies]."""
 
     def __init__(self, services: Mapping[str, Service], domains: Domains) -> None:
         self._services, self._domains = services, domains
 
     async def work(self, context: DutyContext) -> None:
-        """Raises StoreError, DutyLost."""
+        """Check all services, and publish the result.  Raises StoreError, DutyLost."""
         timeout = aiohttp.ClientTimeout(total=_WITHIN_S)
-        # Made anew: the machine's list of authorities may have changed since the last turn.
+        # Use a new context, because the machine's trusted CAs may have changed since the last
+        # round.
         connector = aiohttp.TCPConnector(ssl=ssl.create_default_context())
         async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:
             looks = (self._look(session, name, each) for name, each in self._services.items())
@@ -82,9 +83,10 @@ def _reason(failure: Exception) -> str:
 
 
 async def _certificate_end(url: str) -> float | None:
-    """By a handshake of its own: of an answer that has ended, the certificate is gone.
+    """Return when the URL's TLS certificate expires, or None for plain HTTP.
 
-    None: it needs none.  Raises ssl.SSLCertVerificationError, OSError, TimeoutError.
+    It needs its own handshake, because a finished response no longer has the certificate.  Raises
+    ssl.SSLCertVerificationError, OSError, TimeoutError.
     """
     parts = urlsplit(url)
     if parts.scheme != "https":
@@ -92,7 +94,7 @@ async def _certificate_end(url: str) -> float | None:
     tls, port = ssl.create_default_context(), parts.port or _HTTPS_PORT
     async with asyncio.timeout(_WITHIN_S):
         _, writer = await asyncio.open_connection(parts.hostname, port, ssl=tls)
-    # Nobody waits for the other side's farewell.
+    # Don't wait for the peer's TLS shutdown.
     writer.transport.abort()
     found: Any = writer.get_extra_info("peercert")
     moment = datetime.strptime(found["notAfter"], "%b %d %H:%M:%S %Y %Z")

@@ -16,25 +16,25 @@ import aiohttp
 
 _KNOWN_S: Final = 12 * 3600.0
 _AGAIN_S: Final = 600.0
-"""After a question without an answer."""
+"""The delay after a failed lookup."""
 _MOST_BYTES: Final = 4 << 20
 _PRIVATE: Final = ("local", "localhost", "internal", "lan", "home.arpa")
-"""Nobody registers a name below these."""
+"""Private suffixes, under which no domain is registered."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ending:
-    """When a domain ends."""
+    """When a domain expires."""
 
     domain: str = ""
-    """Empty: the address has none that could end."""
+    """Empty if the URL has no registered domain."""
     wall_s: float | None = None
     problem: str = ""
-    """Why it can't be told."""
+    """Why the date is unknown."""
 
 
 class Domains:
-    """Asks each registry twice a day at most."""
+    """Looks up expiry dates, and caches each for half a day."""
 
     def __init__(self, registries: str, now_s: Callable[[], float] = time.monotonic) -> None:
         """`registries`: the address of the list of RDAP servers."""
@@ -42,9 +42,9 @@ class Domains:
         self._known: dict[str, tuple[float, Ending]] = {}
 
     async def ending(self, session: aiohttp.ClientSession, url: str, stated: str) -> Ending:
-        """Of the domain in `url`.  `stated`: a date that its owner has written down; empty: none.
+        """Return the expiry of the domain in `url`.  A date in `stated` replaces the lookup.
 
-        Raises nothing: what can't be told is said in `problem`.
+        Never raises: a failure is reported in `problem`.
         """
         host = host_with_domain(url)
         if not host:
@@ -64,7 +64,8 @@ class Domains:
         return found
 
     async def _asked(self, session: aiohttp.ClientSession, host: str) -> Ending:
-        """From the shortest name on: `co.uk` is nobody's, and `example.co.uk` has a date."""
+        """Query the registry, shortest name first:
+        `co.uk` has no record, but `example.co.uk` has."""
         labels = host.split(".")
         server = _server(await _json(session, self._registries), labels)
         if server is None:
@@ -85,7 +86,10 @@ class Domains:
 
 
 def host_with_domain(url: str) -> str:
-    """The host of an address if somebody has registered its name; else nothing."""
+    """Return the URL's host if it is under a registered domain.
+
+    Otherwise return an empty string.
+    """
     host = (urlsplit(url).hostname or "").rstrip(".").lower()
     try:
         ipaddress.ip_address(host)
@@ -96,7 +100,10 @@ def host_with_domain(url: str) -> str:
 
 
 async def _json(session: aiohttp.ClientSession, url: str) -> dict[str, Any] | None:
-    """None: there is no such thing.  Raises ValueError for everything else than a JSON object."""
+    """Fetch a JSON object.
+
+    Returns None for HTTP 404, and raises ValueError for any other answer.
+    """
     headers = {"Accept": "application/rdap+json, application/json"}
     async with session.get(url, headers=headers) as reply:
         if reply.status == 404:
@@ -112,7 +119,7 @@ async def _json(session: aiohttp.ClientSession, url: str) -> dict[str, Any] | No
 
 
 def _server(registries: dict[str, Any] | None, labels: list[str]) -> str | None:
-    """The longest name of the list that fits; https before http."""
+    """Return the RDAP server of the longest matching suffix.  Prefers https."""
     fits: dict[int, list[str]] = {}
     for names, urls in (registries or {}).get("services", ()):
         for name in names:

@@ -15,7 +15,7 @@ EVERY_S: Final = 60.0
 _PUBLISH_S: Final = 300.0
 _UPKEEP_S: Final = 6 * 3600.0
 _PENDING_S: Final = 600.0
-"""Whoever has installed what was missing wants to see that."""
+"""The shorter interval while something is pending, so that the operator soon sees a fix."""
 
 
 class Measuring:
@@ -30,7 +30,7 @@ class Measuring:
         self._published_s = self._looked_s = -1e18
 
     async def work(self, context: DutyContext) -> None:
-        """Raises StoreError: the next turn tells the same again."""
+        """Measure the machine.  Raises StoreError, and then the next round publishes again."""
         wall_s, load = self._wall_s(), self._machine.load()
         clients = next((m.readiness for m in context.members if m.name == self._me), None)
         if self._readings is None:
@@ -53,7 +53,7 @@ class Measuring:
             self._published_s = wall_s
 
     async def _before(self) -> Readings | None:
-        """What this node said before its steward was restarted."""
+        """Return the readings that this node published before its steward restarted."""
         entry = (await self._store.read(self._key)).entries.get(self._key)
         return None if entry is None else codec.load_known(Readings, entry.value)
 
