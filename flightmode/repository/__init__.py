@@ -1,1 +1,1 @@
-"""The repository of backups: pgBackRest, driven as a program."""
+"""The backup repository, which pgBackRest manages."""

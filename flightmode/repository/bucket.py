@@ -1,6 +1,6 @@
-"""Whether a bucket keeps old versions: the one thing that pgBackRest does not ask of an S3.
+"""Asks an S3 bucket whether it keeps old versions, which pgBackRest can't ask.
 
-Signed as the AWS reference has it: "Signature Version 4 for API requests".
+The request is signed as in the AWS reference, "Signature Version 4 for API requests".
 """
 
 import hashlib
@@ -22,7 +22,7 @@ _STATUS: Final = re.compile(rb"<Status>(\w+)</Status>")
 
 
 def keeps_versions(config: ArchiveConfig, within_s: float) -> bool | None:
-    """None: it does not say, because the key may not ask or nobody answers."""
+    """Whether versioning is on.  None if the key may not ask, or the storage doesn't answer."""
     request = _question(config, datetime.now(UTC))
     ca_file = config.place.ca_file
     trusted = ssl.create_default_context(cafile=None if ca_file is None else str(ca_file))
@@ -35,7 +35,7 @@ def keeps_versions(config: ArchiveConfig, within_s: float) -> bool | None:
 
 
 def _question(config: ArchiveConfig, now: datetime) -> urllib.request.Request:
-    """GET /?versioning of the bucket."""
+    """Build the signed request `GET /?versioning` for the bucket."""
     place = config.place
     bucket = quote(place.bucket, safe="")
     in_path = place.uri_style == "path"

@@ -1,4 +1,4 @@
-"""Argv of every command of pgBackRest that we run.  Pure; no secret ever stands in one."""
+"""Builds the argument lists of pgBackRest's commands.  Pure.  No list contains a secret."""
 
 from datetime import UTC, datetime
 from pathlib import Path
@@ -7,7 +7,7 @@ from flightmode.model.archive import BackupKind, Moment
 from flightmode.repository.settings import PROGRAM, ArchiveConfig
 
 _LOWEST = ("nice", "-n", "19", "ionice", "-c", "3")
-"""Clients come first: a backup may take as long as it takes."""
+"""The lowest CPU and I/O priority: clients come first, and a backup may take any time."""
 _QUERY_S = 1800
 """What pgBackRest gives each query by default (`db-timeout`)."""
 
@@ -25,7 +25,7 @@ def info(config: ArchiveConfig) -> tuple[str, ...]:
 
 
 def listing(config: ArchiveConfig, folder: str) -> tuple[str, ...]:
-    """What is in `folder` of the stored WAL, by its names."""
+    """List the files in `folder` of the stored WAL."""
     path = f"archive/{config.stanza}/{folder}".rstrip("/")
     return _command(config, "repo-ls", "--output=json", path)
 
@@ -36,14 +36,14 @@ def backups(config: ArchiveConfig) -> tuple[str, ...]:
 
 
 def content(config: ArchiveConfig, path: str) -> tuple[str, ...]:
-    """What a stored file holds, decrypted."""
+    """Print a stored file, decrypted."""
     return _command(config, "repo-get", f"archive/{config.stanza}/{path}")
 
 
 def trial(config: ArchiveConfig, verb: str, name: str) -> tuple[str, ...]:
-    """Write (`put`), read (`get`) or delete (`rm`) a file that belongs to nothing else.
+    """Write (`put`), read (`get`) or delete (`rm`) a test file.
 
-    `raw`: no passphrase for it; there would be none before the first backup.
+    `--raw` skips encryption, because the repository has no key for it before the first backup.
     """
     words = () if verb == "rm" else ("--raw",)
     return _command(config, f"repo-{verb}", *words, name)
@@ -58,10 +58,10 @@ def fetch(config: ArchiveConfig, name: str, into: Path) -> tuple[str, ...]:
 
 
 def back_up(config: ArchiveConfig, kind: BackupKind, spread_s: float | None) -> tuple[str, ...]:
-    """It does not look for the WAL that it needs, nor for an archive_command: we store WAL."""
+    """Take a backup.  pgBackRest's archive check is off, because the steward stores the WAL."""
     words = [f"--type={kind}", "--no-expire-auto", "--no-archive-check"]
     if spread_s is not None:
-        # One query waits for the checkpoint, and the protocol must be more patient than a query.
+        # One query waits for the checkpoint, and the protocol timeout must exceed the query's.
         query_s = int(spread_s) + _QUERY_S
         words += [
             "--no-start-fast",
@@ -78,9 +78,9 @@ def expire(config: ArchiveConfig) -> tuple[str, ...]:
 def restore(
     config: ArchiveConfig, into: Path, moment: Moment, backup: str | None
 ) -> tuple[str, ...]:
-    """`latest`: also over failovers, which begin timelines."""
+    """Restore a backup.  The target timeline is `latest`, so that recovery follows failovers."""
     words = [f"--pg1-path={into}", "--archive-mode=off", "--target-timeline=latest"]
-    # Else they would come into those of the server that runs.
+    # Otherwise the tablespaces would be restored into those of the running server.
     words.append(f"--tablespace-map-all={into}.spaces")
     if backup is not None:
         words.append(f"--set={backup}")

@@ -22,11 +22,11 @@ _ANSWER_S: Final = 60.0
 _PREPARE_S: Final = 120.0
 _EXPIRE_S: Final = 3600.0
 _FOLDER_S: Final = 600.0
-"""For the names in a folder of WAL, of which there are up to 1024."""
+"""The timeout for listing one WAL folder, which has up to 1024 files."""
 _AT_ONCE: Final = 4
 _FOLDER: Final = re.compile("[0-9A-F]{16}")
 _STORED: Final = re.compile(r"([0-9A-F]{24}|[0-9A-F]{8}\.history)(?:-[0-9a-f]{40}.*)?")
-"""A segment carries its checksum and the ending of its compression."""
+"""A stored segment's name ends with its checksum and its compression suffix."""
 _HISTORY: Final = re.compile(r"[0-9A-F]{8}\.history")
 _NOTHING_STORED: Final = (1, 2, 3)
 """pgBackRest's `status` of a repository without the cluster, or without a backup."""
@@ -37,7 +37,7 @@ class PgBackRest:
     """One cluster's repository, as this node reaches it."""
 
     def __init__(self, config: ArchiveConfig, answer_s: float = _ANSWER_S) -> None:
-        """`answer_s`: the deadline for what only asks, or stores one segment."""
+        """`answer_s` is the timeout for a query, or for storing one segment."""
         self._config = config
         self._answer_s = answer_s
         self._written = False
@@ -75,7 +75,7 @@ class PgBackRest:
         self.prepared = True
 
     async def contents(self) -> Contents:
-        # It quotes what it could not read, with control characters.
+        # Not strict: pgBackRest quotes unreadable files, including their control characters.
         told = json.loads(await self._ask(commands.info(self._config)), strict=False)
         return contents_of(told)
 
@@ -88,15 +88,15 @@ class PgBackRest:
         return {match[1]: float(each["time"]) for match, each in found if match is not None}
 
     async def _version(self) -> str | None:
-        """The folder of this major version of PostgreSQL: the last part of its name grows."""
+        """Return the WAL folder of the current major version, which has the highest suffix."""
         versions = [name for name in await self._list("") if re.fullmatch(r"\d+-\d+", name)]
         return max(versions, key=lambda name: int(name.partition("-")[2]), default=None)
 
     async def _stored(self, version: str) -> dict[str, Any]:
-        """All of it, folder by folder.
+        """List all stored WAL, folder by folder.
 
-        Over SFTP each file is asked for by itself, and a month has tens of thousands: no deadline
-        would fit all of them together.
+        Over SFTP each file costs a request, and a month has tens of thousands.  No single timeout
+        would fit them all.
         """
         listed = await self._list(version)
         folders = [name for name in listed if _FOLDER.fullmatch(name)]
@@ -154,7 +154,7 @@ class PgBackRest:
 
 
 def _write_settings(config: ArchiveConfig) -> None:
-    """Once in the life of a process: they follow flightmode.toml and the secrets."""
+    """Write pgbackrest.conf from flightmode.toml and the secrets.  Each client does this once."""
     for room in (config.home, config.home / "lock"):
         room.mkdir(mode=0o700, parents=True, exist_ok=True)
         _own(config, room)
@@ -172,7 +172,7 @@ def _own(config: ArchiveConfig, path: Path) -> None:
 
 
 def contents_of(told: list[dict[str, Any]]) -> Contents:
-    """From the answer of `info`, which tells also of errors.  Raises ArchiveError."""
+    """Parse the output of `pgbackrest info`.  Raises ArchiveError if it reports an error."""
     if not told:
         return Contents(None)
     (stanza,) = told

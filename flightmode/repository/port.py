@@ -1,9 +1,9 @@
 """The interface to a backup repository.
 
 Two implementations share one contract suite (tests/contract/test_repository.py): `pgbackrest.py`
-and `simulator/memory/repository.py`.  Every call ends within a deadline.  Every call
-raises ArchiveUnreachable when the storage does not answer in time, and ArchiveRefused when it
-answers and says no.
+and `simulator/memory/repository.py`.  Every call except a backup or a restore has a deadline.  A
+call raises ArchiveUnreachable if the storage doesn't answer in time, and ArchiveRefused if it
+refuses.
 """
 
 from pathlib import Path
@@ -23,29 +23,29 @@ class Archive(Protocol):
         """Write a small file beside the backups, read it back, and delete it."""
 
     async def prepare(self) -> None:
-        """Make room for this cluster's backups.  May be repeated.
+        """Prepare the repository for this cluster's backups.  May be repeated.
 
-        Needs the running primary.  Raises ArchiveTaken when another cluster of the same name has
-        its backups there: nothing is changed then.
+        Needs the running primary.  Raises ArchiveTaken, and changes nothing, if another cluster
+        with the same name has its backups there.
         """
 
     async def contents(self) -> Contents:
-        """The backups that are complete.  An empty repository has none, which is no error."""
+        """Return the complete backups.  An empty repository is not an error."""
 
     async def segments(self, folder: str = "") -> dict[str, float]:
-        """The WAL that is stored: the name of each segment and `.history` file, and when it came
-        (unix time).
+        """Return the name and upload time (Unix time) of each stored segment and `.history` file.
 
-        `folder`: only the segments whose names begin so (16 digits, as in `0000000100000000`).
+        `folder` limits it to segments whose names start with these 16 digits,
+        such as `0000000100000000`.
         """
 
     async def history(self) -> History:
-        """How the newest timeline came about of which WAL is stored: what a restore goes along."""
+        """Return the history of the newest stored timeline, which a restore follows."""
 
     async def push(self, path: Path) -> None:
-        """Store a segment or a `.history` file, and return when it is stored.
+        """Store a segment or a `.history` file, and return once it is stored.
 
-        May be repeated.  Raises ArchiveError when another content has that name already.
+        May be repeated.  Raises ArchiveError if that name is already stored with other content.
         """
 
     async def fetch(self, name: str, into: Path) -> None:
@@ -56,25 +56,25 @@ class Archive(Protocol):
         """
 
     async def back_up(self, kind: BackupKind, spread_s: float | None = None) -> None:
-        """Back up the running primary.  Lasts as long as it lasts, at the lowest priority.
+        """Back up the running primary, at the lowest priority and without a time limit.
 
-        The WAL that was written meanwhile has to be pushed as well, or it can't be restored.
+        The backup can only be restored once the WAL written during it is pushed too.
 
-        It begins with a checkpoint.  `spread_s`: PostgreSQL spreads the writes of that checkpoint,
-        which may take so long; None: it writes everything at once.
+        It begins with a checkpoint.  With `spread_s`, PostgreSQL spreads the checkpoint's writes
+        over at most that time.  With None, it writes everything at once.
 
-        Raises BackupCutShort when it could not be completed: the next one has to be a full one.
+        Raises BackupCutShort if it is interrupted.  The next backup must then be a full one.
         """
 
     async def expire(self) -> None:
-        """Remove what is older than flightmode.toml wants to keep."""
+        """Remove the backups that are beyond the retention in flightmode.toml."""
 
     async def size(self) -> int:
-        """The bytes that all of it takes in the storage, the WAL included."""
+        """Return the size of the stored backups and WAL, in bytes."""
 
     async def restore(self, into: Path, moment: Moment, backup: str | None = None) -> None:
-        """Fill an empty directory, so that a PostgreSQL which starts there recovers to `moment`.
+        """Restore into an empty directory, so that a server that starts there recovers to `moment`.
 
-        `backup`: the label to begin with; None: the newest that fits.  That PostgreSQL never
-        archives.  Raises MomentUnreachable when no backup ended before `moment`.
+        `backup` is the label to start from, or None for the newest that fits.  The restored server
+        never archives.  Raises MomentUnreachable if no backup ended before `moment`.
         """

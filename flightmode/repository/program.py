@@ -1,4 +1,4 @@
-"""The one file that runs pgBackRest."""
+"""Runs pgBackRest, and classifies its errors."""
 
 import os
 import re
@@ -20,8 +20,8 @@ _SHOWN: Final = 1000
 _ENVIRONMENT: Final = {
     "LC_ALL": "C.UTF-8",
     "PATH": os.environ.get("PATH", "/usr/bin:/bin"),
-    # Limits that a user has set for everybody: a backup's session waits for a checkpoint, and then
-    # is idle while the files are copied.
+    # Override a user's global timeouts: a backup's session waits for a checkpoint, and then is idle
+    # while the files are copied.
     "PGOPTIONS": "-c statement_timeout=0 -c idle_session_timeout=0",
 }
 
@@ -33,11 +33,11 @@ _KINDS: Final[tuple[tuple[str, type[ArchiveError]], ...]] = (
     (r"HostConnectError|unable to connect|unable to get address|failed with 5", ArchiveUnreachable),
     (r"timeout|timed out", ArchiveUnreachable),
 )
-"""By the first words that are found in what it says."""
+"""Maps pgBackRest's messages to error classes.  The first match wins."""
 _UNREADABLE: Final = re.compile("key/value found outside of section|CryptoError")
-"""What it says of a file that it has decrypted with the wrong passphrase."""
+"""pgBackRest's messages for a file that was decrypted with the wrong passphrase."""
 _TOO_OLD: Final = "'sftp' is not allowed for"
-"""What it says where it was built without SFTP, or before there was any (2.46)."""
+"""pgBackRest's message if it was built without SFTP, or is older than 2.46."""
 _OF_S3: Final = re.compile("<Code>(.*?)</Code>.*?<Message>(.*?)</Message>", re.DOTALL)
 
 
@@ -48,10 +48,10 @@ async def run(
     within_s: float | None,
     given: bytes | None = None,
 ) -> str:
-    """Run it as the user of PostgreSQL; what it prints.  `given`: its standard input.
+    """Run pgBackRest as PostgreSQL's user, with `given` as its input, and return its output.
 
-    It is killed with everything that it started at the deadline, and when the task is cancelled.
-    Raises ArchiveError, one of its kinds where it can be told; ProgramMissing.
+    A timeout or a cancellation kills it and its children.  Raises ProgramMissing, or ArchiveError
+    or one of its subclasses.
     """
     user = process.User(config.uid, config.gid)
     try:
@@ -69,7 +69,7 @@ async def run(
 
 
 def error_of(told: str) -> ArchiveError:
-    """The kind of error, from the words of pgBackRest."""
+    """Build the error that matches pgBackRest's message."""
     if _TOO_OLD in told:
         text = (
             "pgBackRest on this machine does not support SFTP: upgrade the database nodes to "
@@ -82,6 +82,6 @@ def error_of(told: str) -> ArchiveError:
     answer = _OF_S3.search(told)
     if answer is not None:
         return kind(f"the backup storage says {answer[1]}: {answer[2]}")
-    # What follows is advice for who runs pgBackRest by hand, and whole requests.
+    # Cut off the dumped requests, and the hints for people who run pgBackRest by hand.
     said = re.split(r"HINT:|\*\*\*", told[max(told.find("ERROR:"), 0) :])[0]
     return kind(f"pgBackRest says: {' '.join(said.split())[:_SHOWN]}")

@@ -1,7 +1,7 @@
-"""The text of pgbackrest.conf.  Pure.
+"""Renders pgbackrest.conf.  Pure.
 
-Secrets stand in that file (0600) and never in arguments, which everybody on the machine can read.
-Source: pgBackRest's configuration reference; options that Debian 12's version 2.45 knows.
+Secrets go into that file (0600) and never into arguments, which every user of the machine can read.
+Source: pgBackRest's configuration reference.  Only options of Debian 12's version 2.45 are used.
 """
 
 from collections.abc import Mapping
@@ -24,16 +24,16 @@ SSH_KEY: Final = "backup-ssh-key"
 
 @dataclass(frozen=True, slots=True)
 class ArchiveConfig:
-    """Everything that the hand needs to know of its node."""
+    """Everything that this package needs to know about its node."""
 
     stanza: str
     """The cluster's name: what pgBackRest calls a stanza."""
     place: "Backup"
     secrets: Mapping[str, str] = field(repr=False)
-    """What the files of `needed_secrets` hold."""
+    """The content of the files that `needed_secrets` names."""
     secrets_dir: Path
     home: Path
-    """Of its file of settings, and its locks."""
+    """The directory for pgbackrest.conf and pgBackRest's locks."""
     data_dir: Path
     socket_dir: Path
     port: int
@@ -42,17 +42,17 @@ class ArchiveConfig:
 
     @property
     def conf(self) -> Path:
-        """The file of settings."""
+        """The path of pgbackrest.conf."""
         return self.home / "pgbackrest.conf"
 
 
 def needed_secrets(kind: Kind) -> tuple[str, ...]:
-    """The files of one word below `secrets/` that this kind of storage needs."""
+    """Return the files in `secrets/` whose values this kind of storage needs."""
     return (PASSPHRASE, KEY_ID, KEY) if kind is Kind.S3 else (PASSPHRASE,)
 
 
 def all_secrets(kind: Kind) -> tuple[str, ...]:
-    """The same, with those that pgBackRest reads itself."""
+    """Return `needed_secrets`, plus the files that pgBackRest reads itself."""
     return (*needed_secrets(kind), *((SSH_KEY,) if kind is Kind.SFTP else ()))
 
 
