@@ -1,4 +1,4 @@
-"""Calls with a deadline to some member of an etcd cluster: `ask` (reads) and `send` (writes)."""
+"""Calls to any member of an etcd cluster, with a deadline: `ask` reads and `send` writes."""
 
 import asyncio
 from collections.abc import Callable
@@ -13,25 +13,25 @@ from flightmode.store.wire import Json, Malformed, read_header
 T = TypeVar("T")
 
 HEDGE_S: Final = 0.2
-"""After how long without an answer a read is asked of one more member."""
+"""How long a read waits for an answer before it also asks the next member."""
 PAUSE_S: Final = 0.05
-"""Before a member that has just failed is asked again, within the same read."""
+"""The pause before one read retries a member that has just failed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Call(Generic[T]):
-    """One unary RPC; `parse` raises Malformed for an answer that can't be."""
+    """One unary RPC.  `parse` raises Malformed for an invalid answer."""
 
     path: str
     body: Json
     parse: Callable[[Json], T]
     local: bool = False
-    """The member answers from what it knows itself, so its revision may lag behind."""
+    """Whether the member answers from its own state, so that its revision may lag behind."""
 
 
 @dataclass(slots=True)
 class _Race(Generic[T]):
-    """The attempts of one read that are under way, and how those that ended did."""
+    """The running attempts of one read, and the failures of the finished ones."""
 
     ends_at_s: float
     running: dict[str, asyncio.Task[T | Failed]] = field(default_factory=dict)
@@ -41,7 +41,10 @@ class _Race(Generic[T]):
         return max(self.ends_at_s - asyncio.get_running_loop().time(), 0.0)
 
     async def lap(self, wait_s: float) -> tuple[str, T] | None:
-        """Wait until an attempt ends, `wait_s` at most; the winner if there is one now."""
+        """Wait at most `wait_s` for an attempt to end.
+
+        Return the URL and answer of a successful one.
+        """
         await asyncio.wait(
             self.running.values(),
             timeout=min(wait_s, self.left_s()),
@@ -58,14 +61,14 @@ class _Race(Generic[T]):
         return None
 
     async def stop(self) -> None:
-        """Cancel the losers."""
+        """Cancel the remaining attempts."""
         for task in self.running.values():
             task.cancel()
         await asyncio.gather(*self.running.values(), return_exceptions=True)
 
 
 class Calls:
-    """Unary calls.  Each ends by its deadline: with an answer that holds, or StoreUnknown."""
+    """Makes unary calls.  Each ends by its deadline, with a valid answer or with StoreUnknown."""
 
     def __init__(
         self,
@@ -81,9 +84,9 @@ class Calls:
         self.floor = Floor()
 
     async def send(self, call: Call[T]) -> T:
-        """A write: another member is tried only while no byte of it has left.
+        """Send a write.  Another member is tried only if no byte was sent yet.
 
-        Raises StoreUnknown; then it may have happened, or may still happen.
+        After StoreUnknown, the write may have happened, or may still happen.
         """
         race = _Race[T](self._ends_at_s())
         urls = self._endpoints.order()
@@ -99,7 +102,7 @@ class Calls:
         raise self._unknown(race.failures)
 
     async def ask(self, call: Call[T]) -> T:
-        """A linearizable read: asked of more and more members until one answers.
+        """Do a linearizable read, asking more and more members until one answers.
 
         Raises StoreUnknown.
         """
@@ -122,9 +125,9 @@ class Calls:
         raise self._unknown(race.failures)
 
     async def ask_one(self, url: str, call: Call[T], within_s: float | None = None) -> T:
-        """A call to this member and no other.  Raises StoreUnknown.
+        """Call one specific member.  Raises StoreUnknown.
 
-        `within_s`: for one that takes longer than all others.
+        `within_s` replaces the usual deadline, for a slow call.
         """
         ends_at_s = self._ends_at_s()
         if within_s is not None:
@@ -137,7 +140,7 @@ class Calls:
     async def _attempt(
         self, url: str, call: Call[T], ends_at_s: float, connect_s: float
     ) -> T | Failed:
-        """One exchange; whatever it shows of the member's health is noted."""
+        """Make one request to one member, and record it if the member fails."""
         floor = self.floor
         try:
             async with self._gateway.until(ends_at_s):
@@ -156,7 +159,10 @@ class Calls:
         return failure
 
     def _check(self, call: Call[T], answer: Json, floor: Floor) -> None:
-        """Raise Malformed for an answer from another cluster or from the past; raise the floor."""
+        """Raise Malformed if the answer is stale or from another cluster.
+
+        Otherwise raise the floor.
+        """
         if call.local and "header" not in answer:
             return  # The answers to MoveLeader and Alarm have none before etcd 3.5.
         header = read_header(answer)
@@ -169,14 +175,15 @@ class Calls:
         return asyncio.get_running_loop().time() + self._deadline_s
 
     def _hopeless(self, failures: dict[str, Failed]) -> bool:
-        """Whether asking once more can't help: we are closed, or nobody trusts us."""
+        """Whether a retry is useless:
+        the client is closed, or every member refused a certificate."""
         return self._gateway.closed.is_set() or (
             len(failures) == len(self._endpoints.urls)
             and all(failure.refused for failure in failures.values())
         )
 
     def _unknown(self, failures: dict[str, Failed]) -> StoreUnknown:
-        """The error to raise, with what each member did."""
+        """Build the error that lists each member's failure."""
         told = "; ".join(f"{url}: {failure}" for url, failure in failures.items())
         if failures and all(failure.refused for failure in failures.values()):
             return StoreRefused(f"a certificate was not accepted ({told})")

@@ -1,11 +1,9 @@
-"""The model's values as versioned JSON: in the store, and in the journal.
+"""Converts the model's values to and from versioned JSON, for the store and the journal.
 
-Every record is one JSON object that carries `v`, the version it was written in.
-A reader ignores fields it does not know and fills in defaults for fields that are
-missing, so nodes of two neighbouring versions understand each other while a cluster
-is upgraded: a new field of a stored word therefore always has a default.
-A member of a union carries its class's name in `_type`; a WAL position is written
-as Postgres prints it.
+Every record is one JSON object with its version in `v`.  A reader ignores unknown fields and uses
+defaults for missing ones, so that nodes of neighbouring versions understand each other during an
+upgrade.  So a new field of a stored type must have a default.  A member of a union has its class's
+name in `_type`.  A WAL position is written as PostgreSQL prints it.
 """
 
 import json
@@ -29,7 +27,8 @@ VERSION: Final = 1
 TAG: Final = "_type"
 _VERSION_KEY: Final = "v"
 _SHORT_BYTES: Final = 4096
-"""Of what the store holds; what a journal holds is longer, and read once."""
+"""Records up to this size are cached.
+The store's are shorter; a journal's are longer, and read only once."""
 
 _JSON: Final = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False)
 
@@ -37,17 +36,17 @@ T = TypeVar("T")
 
 
 def dump(value: object) -> bytes:
-    """One record: compact JSON, in the order of the fields."""
+    """Encode a value as compact JSON, in the order of its fields."""
     return dump_data(to_data(value))
 
 
 def dump_data(data: dict[str, Any]) -> bytes:
-    """The same of what `to_data` gave."""
+    """Encode the result of `to_data`."""
     return _compact({_VERSION_KEY: VERSION, **data})
 
 
 def load(kind: type[T], record: bytes | str) -> T:
-    """The record as a `kind`.  Raises RecordUnreadable."""
+    """Decode a record as a `kind`.  Raises RecordUnreadable."""
     short = len(record) <= _SHORT_BYTES
     any_kind: Any = kind
     value: T = (_loaded_before if short else _loaded)(any_kind, record)
@@ -63,9 +62,9 @@ def _loaded(kind: Any, record: bytes | str) -> Any:
 
 
 def load_known(kind: type[T], record: bytes | str) -> T | None:
-    """The record as a `kind`; None, when this version cannot read it: others are newer.
+    """Decode a record, or return None if this version can't read it, as when a newer one wrote it.
 
-    For what a node can do without.  Who leads is not of that kind.
+    Use it only for records that a node can do without.  The cluster's state is not one of them.
     """
     try:
         return load(kind, record)
@@ -74,13 +73,13 @@ def load_known(kind: type[T], record: bytes | str) -> T | None:
 
 
 def load_at(kind: type[T], taken: Snapshot, key: str) -> T | None:
-    """The same for the record under that key; None also if there is none."""
+    """Like `load_known`, for the record under `key`.  Also returns None if the key is missing."""
     entry = taken.entries.get(key)
     return None if entry is None else load_known(kind, entry.value)
 
 
-# A key that is read by several readers, or again and again, is put together once: values are
-# frozen, so that all may have the same one.
+# Decode a record only once, however often it is read.
+# Values are frozen, so readers can share them.
 _loaded_before = lru_cache(maxsize=64)(_loaded)
 
 
@@ -123,9 +122,9 @@ Hook = Callable[[Any, Any], Any]
 
 
 def _exactly(kind: type) -> Hook:
-    """Take a value of this very type as it is: nothing is guessed from a string.
+    """Return a hook that accepts only this exact type, and never converts from a string.
 
-    Also called for the subclasses of `kind`, which here are enumerations.
+    It is also called for subclasses of `kind`, which here are enumerations.
     """
 
     def structure(value: object, target: type) -> object:
@@ -153,7 +152,7 @@ def _is_tuple(kind: Any) -> bool:
 
 
 def _tuple(kind: Any, converter: BaseConverter) -> Hook:
-    """`tuple[T, ...]` or `tuple[A, B]`, from a list only (a string has elements too)."""
+    """Return a hook for `tuple[T, ...]` or `tuple[A, B]`.  It accepts a list, but not a string."""
     kinds = get_args(kind)
     hooks = [converter.get_structure_hook(each) for each in kinds if each is not Ellipsis]
     any_length = Ellipsis in kinds

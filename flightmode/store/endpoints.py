@@ -1,9 +1,8 @@
-"""Which etcd member to ask next, and what its answers may not fall behind.
+"""Chooses the etcd member to ask next, and rejects stale answers.
 
-Intuition: stay with the member that answered last; leave it at the first doubt;
-come back to the preferred one (usually on this host) only after it has proved
-itself by answering a read, so that no write is risked on a member that may
-still be frozen.
+The client stays with the member that answered last, and leaves it at its first failure.  It returns
+to the preferred member (usually on this host) only after that has answered a read, so that no write
+goes to a member that may still be frozen.
 """
 
 from collections.abc import Iterator
@@ -25,19 +24,20 @@ class Endpoints:
         self._probe_at_s = float("-inf")
 
     def order(self) -> tuple[str, ...]:
-        """All endpoints: the best, the unsuspicious, those that failed (the latest last)."""
+        """Return all endpoints: the current one, the healthy ones, then the failed ones by age."""
         rest = [url for url in self.urls if url != self._best]
         fine = [url for url in rest if url not in self._failed]
         failed = [url for url in self._failed if url != self._best]
         return (self._best, *fine, *failed)
 
     def prefer(self, url: str, now_s: float) -> None:
-        """`url` answered first: it is the best now."""
+        """Make `url` the current endpoint, because it answered first."""
         self._failed.pop(url, None)
         self._leave(now_s, url)
 
     def failed(self, url: str, now_s: float) -> None:
-        """`url` refused, timed out, or said something that can't be: ask another one next."""
+        """Record that `url` refused, timed out or answered wrongly,
+        so that another is asked next."""
         self._failed.pop(url, None)
         self._failed[url] = None
         if url == self._best:
@@ -50,10 +50,11 @@ class Endpoints:
         self._best = url
 
     def turns(self, now_s: float, alone_s: float) -> Iterator[tuple[str, float]]:
-        """Endless: whom to ask a read next, and how long to wait before asking another one too.
+        """Yield endlessly the next member for a read,
+        and how long to wait before asking another too.
 
-        Now and then the preferred endpoint comes first, with half of the time to itself (it has to
-        connect anew): if it is back, it answers, and so becomes the best again.
+        Now and then the preferred member comes first, with half of that wait (it has to reconnect).
+        If it answers, it becomes the current one again.
         """
         if self._best != self.urls[0] and now_s >= self._probe_at_s:
             self._probe_at_s = now_s + self._probe_every_s
@@ -65,11 +66,10 @@ class Endpoints:
 
 @dataclass(frozen=True, slots=True)
 class Floor:
-    """What was known of the cluster when a request left; its answer can't be older (R8).
+    """The newest state that was known when a request left.  Its answer must not be older (R8).
 
-    A member that was frozen or cut off and still answers from its past would
-    otherwise be believed.  The price: after etcd was restored from a backup (its
-    revisions go back), the clients have to be restarted.
+    This rejects a member that was frozen or cut off and answers from its past.  The price: after
+    etcd is restored from a backup, its revisions go back, and the clients must be restarted.
     """
 
     cluster_id: int = 0

@@ -92,7 +92,7 @@ class EtcdStore:
         )
 
     def relay(self, cluster: str) -> Relay:
-        """What proxies may read of that cluster."""
+        """Return the read-only view of that cluster for proxies."""
         return Relay(self._calls, self._endpoints, self._new_watch, self._clock, cluster)
 
     async def close(self) -> None:

@@ -1,4 +1,4 @@
-"""etcd's own members: who they are, how each is, and which one should lead."""
+"""Manages etcd's own members: their list, their health, and which one leads."""
 
 import asyncio
 from dataclasses import dataclass
@@ -22,12 +22,12 @@ class EtcdMember:
     peer_urls: tuple[str, ...]
     client_urls: tuple[str, ...]
     learner: bool
-    """It gets everything and has no vote: whether it runs makes no difference to the majority."""
+    """A learner replicates everything but has no vote, so it doesn't affect the majority."""
 
 
 @dataclass(frozen=True, slots=True)
 class EtcdHealth:
-    """What one member says of itself."""
+    """The status that one member reports."""
 
     endpoint: str
     id: int
@@ -39,12 +39,12 @@ class EtcdHealth:
     db_bytes: int
     db_in_use_bytes: int
     full: bool = False
-    """A member was at its quota: etcd refuses writes until that alarm is taken back."""
+    """Whether a member hit its quota.  etcd refuses writes until that alarm is cleared."""
     learner: bool = False
 
 
 class EtcdMembers:
-    """Calls about the etcd cluster itself, for commands, alerts, and the leader's place."""
+    """etcd's membership and maintenance calls, for commands, alerts and leader placement."""
 
     def __init__(self, calls: Calls, urls: tuple[str, ...]) -> None:
         self._calls = calls
@@ -62,14 +62,14 @@ class EtcdMembers:
         )
 
     async def health(self) -> dict[str, EtcdHealth | StoreUnknown]:
-        """What each endpoint says, or why it says nothing; within one deadline.  Never raises."""
+        """Return each endpoint's status or error, within one deadline.  Never raises."""
         asked_s = asyncio.get_running_loop().time()
         found = await asyncio.gather(*(self._health(url) for url in self._urls))
         self._seen, self._seen_s = dict(zip(self._urls, found, strict=True)), asked_s
         return self._seen
 
     async def recent_health(self) -> dict[str, EtcdHealth | StoreUnknown]:
-        """The same for what has time: an answer that another task got a moment ago will do."""
+        """Like `health`, but reuses a result that is only a few seconds old."""
         age_s = asyncio.get_running_loop().time() - self._seen_s
         return self._seen if age_s < _RECENT_S else await self.health()
 
@@ -81,28 +81,27 @@ class EtcdMembers:
             return unknown
 
     async def remove(self, member_id: int) -> None:
-        """Strike a member off for ever; its data are of no use any more.  Sent once.
+        """Remove a member for good, which makes its data useless.  The request is sent only once.
 
-        Raises StoreUnknown: it may be done, now or soon; ask `list`.  etcd refuses when the
-        members that are left could not decide.
+        After StoreUnknown it may have happened or may still happen, so check `list`.  etcd refuses
+        if the remaining members would have no quorum.
         """
         body = {"ID": str(member_id)}
         await self._calls.send(Call("/v3/cluster/member/remove", body, _read_nothing))
 
     async def add(self, peer_url: str) -> None:
-        """Announce a member that has not started yet, and has no data.  It has no vote before
-        `promote`: one that never starts would count against the majority.  Sent once.
+        """Add a new, empty member as a learner.  The request is sent only once.
 
-        Raises StoreUnknown, as `remove`.  etcd takes one such member at a time.
+        It has no vote until `promote`, because a voter that never starts would count against the
+        majority.  etcd accepts one learner at a time.  Raises StoreUnknown, like `remove`.
         """
         body = {"peerURLs": [peer_url], "isLearner": True}
         await self._calls.send(Call("/v3/cluster/member/add", body, _read_nothing))
 
     async def promote(self, member_id: int) -> None:
-        """Give a member its vote.  Sent once.
+        """Give a learner its vote.  The request is sent only once.
 
-        Raises StoreUnknown, as `remove`; etcd refuses until that member has nearly all that the
-        leader has.
+        etcd refuses until the learner has nearly caught up.  Raises StoreUnknown, like `remove`.
         """
         body = {"ID": str(member_id)}
         await self._calls.send(Call("/v3/cluster/member/promote", body, _read_nothing))
@@ -125,10 +124,10 @@ class EtcdMembers:
         raise StoreUnknown("none of the configured endpoints is the etcd leader right now")
 
     async def compact(self, revision: int) -> None:
-        """Forget what was before that revision.  Safe to repeat.  Raises StoreUnknown.
+        """Drop the history before that revision.  Safe to repeat.  Raises StoreUnknown.
 
-        A member may still be busy with it when another has answered: it looks as full as before,
-        so the same is asked for again.
+        "Already compacted" is not an error: a member that is still compacting looks as full as
+        before, so the caller may ask again.
         """
         body = {"revision": str(revision), "physical": True}
         try:
@@ -138,18 +137,18 @@ class EtcdMembers:
                 raise
 
     async def defragment(self, url: str, within_s: float) -> None:
-        """Have that member write its file anew, without gaps.  Raises StoreUnknown."""
+        """Have that member rewrite its database file without gaps.  Raises StoreUnknown."""
         call = Call("/v3/maintenance/defragment", {}, _read_nothing, local=True)
         await self._calls.ask_one(url, call, within_s)
 
     async def alarmed(self) -> tuple[int, ...]:
-        """The members that were at their quota.  Raises StoreUnknown."""
+        """Return the members that have a quota alarm.  Raises StoreUnknown."""
         return await self._calls.ask(
             Call("/v3/maintenance/alarm", {"action": "GET"}, _read_alarmed, local=True)
         )
 
     async def disarm(self, member_id: int) -> None:
-        """Take back the alarm of a member that was at its quota.  Raises StoreUnknown."""
+        """Clear a member's quota alarm.  Raises StoreUnknown."""
         body = {"action": "DEACTIVATE", "memberID": str(member_id), "alarm": _NO_SPACE}
         await self._calls.send(Call("/v3/maintenance/alarm", body, _read_nothing, local=True))
 

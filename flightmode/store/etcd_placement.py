@@ -1,4 +1,4 @@
-"""Which node's member leads etcd, and how it is moved; the nodes' names for members' numbers."""
+"""Finds and moves etcd's leader, by node name instead of member ID."""
 
 from collections.abc import Mapping
 
@@ -41,6 +41,6 @@ class EtcdPlacement:
         return {
             self._nodes[url]: one
             for url, one in found.items()
-            # One without a vote neither leads nor counts for a majority.
+            # A learner neither leads nor counts for a majority.
             if isinstance(one, EtcdHealth) and one.leader_id and not one.learner
         }

@@ -1,4 +1,4 @@
-"""How full etcd's members are, and what makes room in them."""
+"""Measures how full etcd's members are, and compacts and defragments them."""
 
 import asyncio
 from collections.abc import Mapping
@@ -8,7 +8,7 @@ from flightmode.model.etcd_space import MemberRoom, StoreRoom
 from flightmode.store.etcd_members import EtcdHealth, EtcdMembers
 
 DEFRAGMENT_WITHIN_S: Final = 120.0
-"""It writes the whole file anew."""
+"""A defragmentation rewrites the whole file."""
 
 
 class EtcdUpkeep:
@@ -20,7 +20,7 @@ class EtcdUpkeep:
         self._nodes = nodes
         self._quota = quota
         self._forgotten = 0
-        """Up to which revision."""
+        """The revision of the last compaction."""
         self._uncounted: set[str] = set()
 
     async def look(self) -> StoreRoom:

@@ -1,16 +1,14 @@
-"""A watch that survives its members: it moves on, resumes, and says when it may have missed.
+"""A watch that moves to another member when one fails, and reports when it may have missed events.
 
-Intuition: a frozen member's stream looks exactly like a quiet one.  So we keep
-asking for a sign of life: every third of `silence_s` a progress request goes up
-the same stream, and if for `silence_s` nothing at all comes down, the member is
-left for another one.  (etcd's own progress messages come every 10 minutes, and
-how often can be set only from 3.5 on.  Where a member should not answer progress
-requests, the effect is a fresh connection every `silence_s`, without a gap.)
+A frozen member's stream looks exactly like a quiet one.  So the client sends a progress request
+every third of `silence_s`, and leaves a member that sends nothing for `silence_s`.  etcd's own
+progress messages come only every 10 minutes, which is configurable only from 3.5 on.  A member that
+ignores progress requests causes a reconnect every `silence_s`, but no gap.
 
-Rule: resume at the last *event's* revision + 1.  The revision in the header of
-`created` and of progress messages may run ahead of events still to come.
+The watch resumes at the last *event's* revision + 1.  The revision in the header of `created` and
+of progress messages may be ahead of events that are still to come.
 
-A member that lost its leader ends the stream by itself (`hasleader`).
+A member that has lost its leader ends the stream itself (`hasleader`).
 """
 
 import asyncio
@@ -28,11 +26,11 @@ T = TypeVar("T")
 Yields = AsyncGenerator[T, None]
 
 PAUSES_S: Final = (0.0, 0.05, 0.1, 0.2, 0.4, 1.0)
-"""Before the next member is tried, by the number of failures in a row."""
+"""The pause before the next member is tried, by the number of failures in a row."""
 
 
 class Watch:
-    """One watch: where it stands, and on which member."""
+    """One watch, across any number of members."""
 
     def __init__(
         self,
@@ -53,7 +51,7 @@ class Watch:
     async def run(
         self, prefix: str, from_revision: int
     ) -> AsyncGenerator[tuple[Change, ...], None]:
-        """Changes without end, until the gateway is closed.  See `Store.watch`."""
+        """Yield changes until the gateway is closed.  See `Store.watch`."""
         while not self._gateway.closed.is_set():
             url = self._endpoints.order()[0]
             try:
@@ -80,7 +78,7 @@ class Watch:
             await asyncio.wait_for(self._gateway.closed.wait(), pause_s)
 
     async def news(self, url: str, prefix: str, from_revision: int) -> Yields[WatchNews]:
-        """The messages of one stream on one member; raises Failed at its end, or in silence."""
+        """Yield the messages of one member's stream.  Raises Failed when it ends or goes silent."""
         requests = self._requests(prefix, from_revision)
         opening = self._gateway.open_watch(url, requests, self._silence_s)
         stream = await self._unless_silent(opening)
@@ -103,7 +101,7 @@ class Watch:
             raise Failed(f"no sign of life for {self._silence_s} s") from error
 
     async def _requests(self, prefix: str, from_revision: int) -> AsyncIterator[bytes]:
-        """What goes up: the wish, then a question for progress now and then."""
+        """Yield the watch request, and then regular progress requests."""
         yield json.dumps(watch_body(prefix, from_revision)).encode() + b"\n"
         while True:
             await asyncio.sleep(self._silence_s / 3)

@@ -1,9 +1,8 @@
-"""One exchange with one etcd member over its JSON gateway, and what can go wrong in it.
+"""Makes one request to one etcd member over its JSON gateway.
 
-Whatever fails is told as `Failed`, with the one thing that matters for a write:
-whether a byte of the request may have left this host.  Nothing is tried twice here.
-aiohttp repeats a request on a stale connection by itself for idempotent methods
-only; all of etcd's calls are POST, so it never does.
+Every error becomes `Failed`, which says whether any byte may have left this host.  That is what
+matters for a write.  Nothing is retried here.  aiohttp retries on a stale connection only for
+idempotent methods, and all of etcd's calls are POST.
 """
 
 import asyncio
@@ -27,8 +26,8 @@ AddressInfo = tuple[Any, ...]
 WATCH_HEADERS = {
     # The member ends the stream when it has lost its leader, instead of going on in silence.
     "Grpc-Metadata-hasleader": "true",
-    # Go's HTTP/1.1 server reads on after it began to answer only if the connection is not to be
-    # kept; without this it would wait for the end of our progress requests before answering.
+    # Go's HTTP/1.1 server keeps reading after it starts to answer only without keep-alive.
+    # Otherwise it would wait for the end of our progress requests before it answers.
     "Connection": "close",
 }
 
@@ -65,7 +64,7 @@ class Gateway:
                 self._waits.discard(wait)
 
     async def post(self, url: str, path: str, body: Json, connect_s: float) -> Json:
-        """One unary call.  Raises Failed.  No deadline of its own but for the connection."""
+        """Make one unary call.  Raises Failed.  Only connecting has a timeout here."""
         data = io.BytesIO(json.dumps(body).encode())
         async with _failures_sorted(), self._request(url + path, data, {}, connect_s) as response:
             return _object(await response.read(), response.status)
@@ -73,7 +72,7 @@ class Gateway:
     async def open_watch(
         self, url: str, requests: AsyncIterator[bytes], connect_s: float
     ) -> "Stream":
-        """A stream of messages both ways, to be closed by the caller.  Raises Failed."""
+        """Open a two-way stream of messages, which the caller must close.  Raises Failed."""
         async with _failures_sorted():
             response = await self._request(url + "/v3/watch", requests, WATCH_HEADERS, connect_s)
             if response.status != HTTPStatus.OK:
@@ -91,9 +90,8 @@ class Gateway:
                 connector=aiohttp.TCPConnector(limit=0, socket_factory=self._new_socket),
                 cookie_jar=aiohttp.DummyCookieJar(),
                 headers={"Content-Type": "application/json"},
-                # By this header etcd knows its gateway, and logs a warning at each request that the
-                # name on the gateway's certificate is nobody's login (auth/store.go).  We have
-                # no logins in etcd.
+                # With this header, etcd logs a warning at each request that the name on the
+                # gateway's certificate is no user (auth/store.go).  We use no etcd users.
                 skip_auto_headers=("Accept",),
             )
         return self._session.post(
@@ -112,7 +110,7 @@ class Gateway:
         return new
 
     async def close(self) -> None:
-        """End all exchanges: those under way fail.  May be repeated."""
+        """Close the client, which fails all running requests.  May be repeated."""
         self.closed.set()
         for wait in self._waits:
             if not wait.expired():
@@ -122,7 +120,7 @@ class Gateway:
         await self._hang_up()
 
     async def _hang_up(self) -> None:
-        """End the connections that still wait for a frozen member to say TLS's goodbye."""
+        """Shut down the sockets that still wait for a frozen member to finish the TLS shutdown."""
         for turn in range(10):
             left = [each for each in self._sockets if each.fileno() >= 0]
             if not left:
@@ -142,7 +140,10 @@ class Stream:
         self._buffer = bytearray()
 
     async def next(self) -> Json:
-        """The next message; raises Failed at the end, or if it is an error."""
+        """Return the next message.
+
+        Raises Failed at the end of the stream, or for an error message.
+        """
         async with _failures_sorted():
             while (end := self._buffer.find(b"\n")) < 0:
                 piece = await self._response.content.readany()
@@ -154,7 +155,7 @@ class Stream:
             return _object(line)
 
     def close(self) -> None:
-        """Drop the connection at once: TLS's goodbye would wait for a frozen member.
+        """Abort the connection, because a TLS shutdown would wait for a frozen member.
 
         May be repeated.
         """
@@ -165,7 +166,10 @@ class Stream:
 
 
 def _object(data: bytes, status: int = HTTPStatus.OK) -> Json:
-    """The JSON object of an answer; Failed if it is an error, Malformed if it is nonsense."""
+    """Parse an answer's JSON object.
+
+    Raises Failed for an error, and Malformed for invalid JSON.
+    """
     try:
         answer = json.loads(data)
     except ValueError as error:
@@ -190,14 +194,14 @@ async def _failures_sorted() -> AsyncIterator[None]:
     except (aiohttp.ClientError, OSError) as error:
         raise Failed(_words(error), refused=_is_refusal(error)) from error
     except RuntimeError as error:
-        # aiohttp's word for a session or a connection that this side has closed meanwhile.
+        # aiohttp raises this for a session or a connection that this side has closed.
         raise Failed(str(error)) from error
     except Malformed as error:
         raise Failed(str(error)) from error
 
 
 def _words(error: BaseException) -> str:
-    """The shortest true account of a transport's error."""
+    """Return a short description of a transport error."""
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         return str(error.certificate_error)
     if isinstance(error, aiohttp.ClientConnectorError):
@@ -206,7 +210,7 @@ def _words(error: BaseException) -> str:
 
 
 def _is_refusal(error: BaseException | None) -> bool:
-    """Whether a certificate is at the bottom of it: theirs, which we don't trust, or ours.
+    """Whether the error was caused by a rejected certificate, theirs or ours.
 
     With TLS 1.3 the server's verdict on our certificate arrives after the handshake, as an alert
     in the place of an answer.

@@ -78,9 +78,9 @@ def members(cluster: str) -> str:
 
 
 def member(cluster: str, node: str) -> str:
-    """What `node` says of itself (addresses, role, LSNs, health).
+    """The record that `node` publishes about itself (addresses, role, LSNs, health).
 
-    Written by that node alone.  Read by every node: it is hearsay, never a ground for a claim.
+    Written only by that node.  Read by every node, but never trusted as the ground for a claim.
     """
     return f"{members(cluster)}{_name('node', node)}"
 
@@ -91,7 +91,7 @@ def requests(cluster: str) -> str:
 
 
 def request(cluster: str, kind: str, node: str | None = None) -> str:
-    """A person's wish (switchover, pause, restart of `node`, …), with an expiry.
+    """An operator's request (switchover, pause, restart of `node`, …), with an expiry.
 
     Written by the operator's command if no request of that kind is open.  Read and, when it is
     done or has expired, deleted by the leader; one that names a node, by that node.
@@ -121,10 +121,10 @@ def events(cluster: str) -> str:
 
 
 def event(cluster: str, kind: str, node: str | None = None) -> str:
-    """How the last request of that kind ended.
+    """The outcome of the last request of that kind.
 
-    Written by whoever carried it out, in the transaction that deletes the request.  Read by the
-    command that waits for it.  One key per kind and node: so the number of keys is bounded.
+    Written by the node that carried it out, in the transaction that deletes the request.  Read by
+    the command that waits for it.  There is one key per kind and node, so their number is bounded.
     """
     return _kind_and_node(events(cluster), kind, node)
 
@@ -143,7 +143,7 @@ def duty(cluster: str, name: str) -> str:
 
 
 def report(cluster: str, name: str) -> str:
-    """What came of a duty.
+    """A duty's latest report.
 
     Written by the steward that has the duty, in a transaction that fails when it is no longer its
     own.  Read by stewards, and by commands.
@@ -165,7 +165,7 @@ def reading(cluster: str, node: str) -> str:
 
 
 def deeds(cluster: str) -> str:
-    """What people asked of the cluster, bounded.
+    """The audit log of people's requests, bounded.
 
     Written by the API that took the request, by comparison with its revision.  Read by commands.
     """
@@ -173,12 +173,12 @@ def deeds(cluster: str) -> str:
 
 
 def all_slots(cluster: str) -> str:
-    """The prefix of what the nodes say of logical slots.  Read by commands."""
+    """The prefix of the nodes' reports on logical slots.  Read by commands."""
     return f"{steward(cluster)}slots/"
 
 
 def slots(cluster: str, node: str) -> str:
-    """The logical slots of the leader; or those that this standby could go on with.
+    """The leader's logical slots, or those that would survive this standby's promotion.
 
     Written by its own steward alone.  Read by commands.
     """
@@ -186,7 +186,7 @@ def slots(cluster: str, node: str) -> str:
 
 
 def archived(cluster: str, node: str) -> str:
-    """How far a user's own archive_command was on that node, when it led last.
+    """The progress of a user's own archive_command on that node, when it last led.
 
     Written by its own steward alone.  Read by the stewards of the others.
     """
@@ -194,7 +194,7 @@ def archived(cluster: str, node: str) -> str:
 
 
 def wish(cluster: str, name: str) -> str:
-    """What a person asks of whoever has the duty: a backup now.
+    """An operator's request to a duty, such as a backup now.
 
     Written by the operator's command, also by a restore that needs the last changes stored.  Read
     by that steward, whose report says that it is done.

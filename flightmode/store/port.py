@@ -123,12 +123,14 @@ def check_txn(compares: tuple[Compare, ...], ops: tuple[Op, ...]) -> None:
 
 
 class Voting(Protocol):
-    """How the members that vote are."""
+    """The health of etcd's voting members."""
 
     async def well(self) -> tuple[str, ...]:
-        """The nodes whose member answers and follows a leader, within one deadline.  Never raises.
+        """Return the nodes whose member answers and has a leader, within one deadline.
 
-        In an election nobody does.
+        Never raises.
+
+        During an election the result is empty.
         """
 
 
@@ -136,23 +138,23 @@ class Upkeep(Protocol):
     """Makes room in the store.  Each call may be repeated.  Raises StoreError."""
 
     async def look(self) -> StoreRoom:
-        """What the members say now.  Never raises for one that does not answer."""
+        """Return the members' current sizes.  A member that doesn't answer causes no error."""
 
     async def forget(self) -> None:
-        """Drop every revision but the present one; who watches from further back has a gap."""
+        """Drop every revision but the current one.  A watch that is further back gets a gap."""
 
     async def defragment(self, node: str) -> None:
-        """Close the gaps in the file of that node's member, which answers nobody meanwhile."""
+        """Defragment that node's member, which answers no requests meanwhile."""
 
     async def reopen(self) -> None:
         """Accept writes again, after a member was full."""
 
 
 class Placing(Protocol):
-    """Where the store's own leader is.  Raises StoreError when nobody tells."""
+    """Finds and moves the store's own leader.  Raises StoreError if no member answers."""
 
     async def look(self) -> Placement:
-        """What the members say now.  Never raises for one that does not answer."""
+        """Return which member leads now.  A member that doesn't answer causes no error."""
 
     async def move(self, node: str) -> None:
         """Make that node's member lead.  Safe to repeat; an unknown outcome is harmless."""

@@ -1,7 +1,7 @@
-"""What a proxy may read of a cluster, in the words of etcd's gateway.
+"""Relays a cluster's state and members to proxies, in the format of etcd's gateway.
 
-An agent's API answers with it, so that a proxy asks a node just as it would ask etcd, and moves on
-to the next one for the same reasons; but nothing can be written there, and nothing else be read.
+The nodes' API serves it.  So a proxy asks a node just as it would ask etcd, and moves on to the
+next node for the same reasons.  But it can write nothing, and read no other keys.
 """
 
 import asyncio
@@ -20,17 +20,21 @@ from flightmode.store.port import Snapshot
 from flightmode.store.wire import Header, Json
 
 _SHARED_S: Final = 0.002
-"""All proxies ask when something has changed: who does so within this time gets one answer."""
+"""All proxies ask after a change.  Requests within this time share one read."""
 
 
 class Records(Protocol):
-    """The agreed state of a cluster, and what its nodes say of themselves."""
+    """The cluster's agreed state and its members' records."""
 
     async def read(self) -> bytes:
-        """All of it, read linearizably after this call began.  Raises StoreUnknown."""
+        """Return all records from a linearizable read that starts after this call.
+
+        Raises StoreUnknown.
+        """
 
     def watch(self, from_revision: int) -> AsyncIterator[bytes]:
-        """Changes from there on, and signs of life; ends when the member of etcd does."""
+        """Yield changes from that revision on, and signs of life,
+        until the etcd member's stream ends."""
 
 
 class Relay:

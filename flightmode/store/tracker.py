@@ -1,13 +1,12 @@
-"""What this node knows of the store's content, and since when by its own clock.
+"""Tracks what this node has read from the store, and when, by its own clock.
 
-Every decision rests on one linearizable read (S1); what a read does not tell is kept
-here: when a revision was first seen, and which swap of ours has an unknown outcome.
-Of a state that can't be read nothing is known, as of a store that does not answer; a member or
-a request that can't be read is passed over.
+Every decision rests on one linearizable read (S1).  This module adds what a read doesn't show: when
+each revision was first seen, and which of our swaps has an unknown outcome.  An unreadable state
+counts as a store that doesn't answer.  An unreadable member or request is skipped.
 
-A store that answers and takes no writes (it is over its quota, or its disks hang) is of no more use
-than one that is silent: nobody can renew, claim or record anything.  It is known by its revision,
-which stands still, so that a reader can tell too.
+A store that answers but takes no writes (it is over its quota, or its disks hang) is as useless as
+a silent one: no node can renew, claim or record anything.  A reader recognizes it by a revision
+that stands still.
 """
 
 from collections.abc import Callable
@@ -20,7 +19,7 @@ from flightmode.model.view import Renewed, StoreView
 from flightmode.store import codec, keys
 from flightmode.store.port import Entry, Snapshot, Store
 
-# Every node writes each `renew_every_s`, one after a look that may come a little later.
+# In write intervals.  Every node writes each `renew_every_s`, but a write may come a little late.
 _STANDS_STILL = 2.0
 
 
@@ -30,9 +29,9 @@ class Tracker:
     def __init__(
         self, store: Store, cluster: str, now_s: Callable[[], float], writes_every_s: float = 1.0
     ) -> None:
-        """`now_s`: CLOCK_BOOTTIME in seconds, of whoever reads.
+        """`now_s` returns the reader's CLOCK_BOOTTIME in seconds.
 
-        `writes_every_s`: how often each node writes, if the store takes it.
+        `writes_every_s` is how often each node writes while the store accepts writes.
         """
         self._still_s = _STANDS_STILL * writes_every_s
         self._moved_s = now_s()
@@ -52,12 +51,12 @@ class Tracker:
         """The store's revision as of the last answered read; 0: none was answered yet."""
         self._doubt: int | None = None
         self._doubted: tuple[ClusterState, float] | None = None
-        """What that swap was to write, and when the last read before it was sent."""
+        """The state that the doubtful swap writes, and when the last read before it was sent."""
         self.renewed: Renewed | None = None
 
     @property
     def view(self) -> StoreView:
-        """What was last known."""
+        """The last known view of the store."""
         return self._view
 
     @property
@@ -66,7 +65,7 @@ class Tracker:
         return self._view.state
 
     def member(self, key: str) -> Member | None:
-        """What was last read at this key, if that is a node's record."""
+        """Return the member record that was last read at this key, or None."""
         seen = self._seen.get(key)
         return None if seen is None else seen.member
 
@@ -75,29 +74,29 @@ class Tracker:
         return self._asked.get(key, 0)
 
     def move_to(self, store: Store) -> None:
-        """From now on ask this one: another way to the same cluster."""
+        """Use another client of the same cluster from now on."""
         self._store = store
 
     def doubted(self, expected_revision: int, ours: ClusterState | None = None) -> None:
-        """A swap that compared with this revision has an unknown outcome.
+        """Record that a swap that compared with this revision has an unknown outcome.
 
-        `ours`: what it was to write, if that has this node lead.  When just that is read, the swap
-        was carried out, after the read that showed the revision before it was sent: so long ago at
-        most others saw a sign of life.  Who only believes an answer in time is fenced by a store
-        that is slow, and carries everything out.
+        `ours` is the state that it writes, if that makes this node the leader.  If a later read
+        shows exactly that state, the swap succeeded.  It then counts as a renewal from when the
+        read before it was sent, because no other node can have seen it earlier.  Without this, a
+        slow store that applies every write would still fence the leader.
         """
         seen_s = self._view.read_s
         if self._doubt == expected_revision and self._doubted is not None:
-            # One that was sent before may be the one that is carried out, and looks the same.
+            # An earlier attempt looks the same and may be the one that succeeds, so keep its time.
             seen_s = self._doubted[1]
         self._doubt = expected_revision
         known = self._view.state_revision == expected_revision
         self._doubted = (ours, seen_s) if ours is not None and known else None
 
     def wrote(self, state: ClusterState, revision: int) -> None:
-        """A swap of ours was confirmed: nothing has to be read to know it.
+        """Record a confirmed swap of ours, so that no read is needed to know it.
 
-        It compared with what any swap in doubt did: that one will never be carried out.
+        Any doubtful swap compared with the same revision, so it can no longer succeed.
         """
         self._doubt = self._doubted = None
         self._view = replace(
@@ -164,7 +163,7 @@ class Tracker:
         return before.term < state.term or (self._view.saw_term_begin and before.term == state.term)
 
     def _take_records(self, snapshot: Snapshot) -> None:
-        """Everything but the state; the same revision has the same."""
+        """Decode the members and the requests.  They only change with the revision."""
         ordered = sorted(snapshot.entries.items())
         self._seen, unreadable = self._members(ordered, self._now_s())
         self._requests, unreadable_too = self._readable(ordered)
@@ -173,7 +172,7 @@ class Tracker:
     def _members(
         self, ordered: list[tuple[str, Entry]], now_s: float
     ) -> tuple[dict[str, MemberSeen], list[str]]:
-        """Those that can be read, by their keys, and the keys of the others."""
+        """Return the readable members by key, and the keys of the unreadable ones."""
         seen: dict[str, MemberSeen] = {}
         unreadable: list[str] = []
         for key, entry in ordered:
@@ -187,15 +186,15 @@ class Tracker:
             if member is None:
                 unreadable.append(key.removeprefix(self._prefix))
                 continue
-            # What was there before this agent's first look says nothing of the present.
+            # A record that was there at this agent's first read is no sign of life.
             changed_s = now_s if before is not None or self._view.read_s >= 0 else -1e9
             seen[key] = MemberSeen(member, entry.mod_revision, changed_s)
         return seen, unreadable
 
     def _readable(self, ordered: list[tuple[str, Entry]]) -> tuple[tuple[Request, ...], list[str]]:
-        """The requests that can be read, and the keys of the others.
+        """Return the readable requests, and the keys of the unreadable ones.
 
-        One record that nobody here can read must not cost all the others (I9).
+        One unreadable record must not hide all the others (I9).
         """
         requests: list[Request] = []
         unreadable: list[str] = []

@@ -1,10 +1,9 @@
-"""What travels between us and etcd's JSON gateway, as pure functions.
+"""Builds and parses the messages of etcd's JSON gateway.  Pure.
 
-The gateway speaks protobuf's JSON: bytes are base64, 64-bit numbers are strings,
-and a field at its zero value is left out.  So "succeeded: false" arrives as *no*
-field, exactly as it would in a mutilated answer.  To tell the two apart, a
-transaction asks on its failure branch for the keys it compared: an answer counts
-as *lost* only if it shows a comparison that does not hold (S1).
+The gateway uses protobuf's JSON: bytes are base64, 64-bit numbers are strings, and a field with its
+zero value is left out.  So "succeeded: false" arrives as *no* field, exactly as in a truncated
+answer.  To tell the two apart, a transaction's failure branch reads the compared keys.  An answer
+counts as *lost* only if it shows a comparison that doesn't hold (S1).
 
 Source: etcd 3.4 to 3.6, api/etcdserverpb/rpc.proto and mvccpb/kv.proto.
 """
@@ -89,7 +88,7 @@ def key_range(prefix: str) -> Json:
 
 
 def read_header(answer: Json) -> Header:
-    """The header, which no answer lacks."""
+    """Parse the header, which every answer must have."""
     header = answer.get("header")
     if not isinstance(header, dict):
         raise Malformed("an answer without a header")
@@ -113,7 +112,7 @@ def range_body(prefix: str) -> Json:
 
 
 def read_range(answer: Json) -> Snapshot:
-    """The answer to `range_body`."""
+    """Parse the answer to `range_body`."""
     revision = read_header(answer).revision
     rows = objects(answer, "kvs")
     if revision < 1 or answer.get("more") or len(rows) != number(answer, "count"):
@@ -159,7 +158,10 @@ def _op(op: Op) -> Json:
 
 
 def read_txn(answer: Json, compares: Sequence[Compare], ops: Sequence[Op]) -> Txn:
-    """The answer to `txn_body`: done, or *lost* with its proof; else Malformed."""
+    """Parse the answer to `txn_body`: done, or *lost* with its proof.
+
+    Otherwise raises Malformed.
+    """
     revision = read_header(answer).revision
     succeeded, responses = answer.get("succeeded", False), objects(answer, "responses")
     if revision < 1 or not isinstance(succeeded, bool):
@@ -172,7 +174,7 @@ def read_txn(answer: Json, compares: Sequence[Compare], ops: Sequence[Op]) -> Tx
 
 
 def _proves_lost(responses: Sequence[Json], compares: Sequence[Compare]) -> bool:
-    """One of the compared keys has another revision than the one it was compared with."""
+    """Whether one of the compared keys has another revision than expected."""
     if len(responses) != len(compares):
         return False
     found = [_found_revision(response) for response in responses]
@@ -217,7 +219,7 @@ class WatchNews:
 
 
 def read_watch(message: Json) -> WatchNews:
-    """One line of the stream; raises Malformed also for the error that ends a stream."""
+    """Parse one line of the stream.  Raises Malformed, also for the error that ends a stream."""
     result = message.get("result")
     if not isinstance(result, dict):
         raise Malformed(error_text(message))
@@ -240,7 +242,7 @@ def _change(event: Json) -> Change:
 
 
 def error_text(answer: Json) -> str:
-    """What an error answer says, in whichever of the gateway's three shapes it comes."""
+    """Extract the message from any of the gateway's three error formats."""
     inner = answer.get("error")
     source = inner if isinstance(inner, dict) else answer
     text = source.get("message") or source.get("error") or "an answer without a result"
@@ -251,13 +253,13 @@ def error_text(answer: Json) -> str:
 
 
 def range_answer(header: Header, entries: Sequence[Entry]) -> Json:
-    """What `read_range` reads."""
+    """Build an answer that `read_range` can parse."""
     rows = [_row(each.key, each.value, each.mod_revision) for each in entries]
     return {"header": _as_header(header), "kvs": rows, "count": str(len(rows))}
 
 
 def watch_answer(news: WatchNews) -> Json:
-    """What `read_watch` reads."""
+    """Build an answer that `read_watch` can parse."""
     events = [
         {
             "type": "DELETE" if each.value is None else "PUT",
