@@ -1,1 +1,1 @@
-"""Where programs are put together: the one place that names the real hands."""
+"""Assembles the long-running programs.  Only this package chooses the real implementations."""

@@ -1,4 +1,4 @@
-"""A node, put together: the real store, Postgres and fence around the agent and its API."""
+"""Builds and runs a node's agent and its API, with the real store, PostgreSQL and fence."""
 
 import asyncio
 import contextlib
@@ -46,18 +46,18 @@ T = TypeVar("T")
 
 _MACHINE_ID = Path("/etc/machine-id")
 _LAST_LOOKS_WITHIN_S = 2.0
-"""Longest that an agent which was told to end looks on: etcd may not answer."""
+"""The time limit for the agent's last rounds after a stop signal, since etcd may not answer."""
 
 
 Read = Callable[[], Config]
-"""flightmode.toml as it is now."""
+"""Reads the current flightmode.toml."""
 
 
 def run_agent(config: Config, node: str, read: Read, *, stands_in: bool = False) -> None:
-    """Run the node's agent until SIGTERM or SIGINT.  Raises FlightmodeError when it can't start.
+    """Run the node's agent until SIGTERM or SIGINT.  Raises FlightmodeError if it can't start.
 
-    `read`: for PostgreSQL to take up what was edited since.
-    `stands_in`: only while the agent proper restarts (`flightmode.daemon.agent_lock`).
+    `read` lets PostgreSQL pick up later edits of the file.  With `stands_in`, it runs only while
+    the regular agent restarts.
     """
     with contextlib.suppress(asyncio.CancelledError):
         asyncio.run(_run_until_told(config, node, read, stands_in=stands_in))
@@ -74,9 +74,9 @@ async def _run_until_told(config: Config, node: str, read: Read, *, stands_in: b
 async def serve(
     config: Config, node: str, read: Read, ends: asyncio.Event, *, stands_in: bool = False
 ) -> None:
-    """The agent, and its API in a process of its own.
+    """Run the agent, and its API in a child process.
 
-    Until `ends` is set; then it raises CancelledError.
+    Raises CancelledError once `ends` is set.
     """
     own = asyncio.current_task()
     assert own is not None
@@ -114,7 +114,7 @@ async def serve(
 
 
 async def _unless(ends: asyncio.Event, waiting: Coroutine[None, None, T]) -> T:
-    """What came of it.  Raises CancelledError: this process was told to end first."""
+    """Return the result of `waiting`.  Raises CancelledError if `ends` is set first."""
     mine, told = asyncio.ensure_future(waiting), asyncio.ensure_future(ends.wait())
     try:
         await asyncio.wait((mine, told), return_when=asyncio.FIRST_COMPLETED)
@@ -128,12 +128,12 @@ async def _unless(ends: asyncio.Event, waiting: Coroutine[None, None, T]) -> T:
 
 
 async def _run(agent: Agent, turn: Turn, postgres: Postgres | None) -> None:
-    """The next one need not wait until the last answer of the API is out."""
+    """Run the agent, and then release its lock, so that the next one need not wait for the API."""
     try:
         await agent.run()
     finally:
         if postgres is not None:
-            # What it still writes would come after what the next one writes.
+            # Finish pending writes first, or they would overwrite those of the next agent.
             await postgres.close()
         turn.end()
 
@@ -150,7 +150,7 @@ async def _end(agent: Agent, ends: asyncio.Event, cancel: Callable[[], object]) 
 async def _hands(
     config: Config, me: Node, places: Locations, clock: Clock, reread: Rereading
 ) -> AsyncIterator[Hands]:
-    """The real ones; given up at the end, without a word to Postgres."""
+    """Open the agent's real connections, and close them at the end.  PostgreSQL keeps running."""
     endpoints = etcd_endpoints(config)
     store = open_store(config, me.name)
     postgres = fence = refilling = None
@@ -176,7 +176,7 @@ async def _hands(
 
 
 def _pulse(config: Config, me: Node, places: Locations, clock: Clock) -> NetworkPulse | None:
-    """Heartbeats; without a key there are none, and the node says so."""
+    """Build the heartbeats.  Without a key there are none, and the node reports that."""
     try:
         key = read_secret(places.secrets_dir, places.heartbeat_key.name).encode()
     except FileMissing:
@@ -185,10 +185,10 @@ def _pulse(config: Config, me: Node, places: Locations, clock: Clock) -> Network
 
 
 def machine_id(state_dir: Path, known: Path = _MACHINE_ID) -> str:
-    """This machine's id, so that two agents under one name are noticed (machine-id(5)).
+    """Return this machine's ID, which exposes two agents with one node name (machine-id(5)).
 
-    Where it has none (a container, an image that was never booted) one is made and kept, for an
-    agent that is started anew must not be taken for another machine's.
+    If the machine has none (a container, an image that was never booted), one is generated and
+    saved, so that a restarted agent is not mistaken for another machine's.
     """
     found = known.read_text().strip() if known.exists() else ""
     if found not in ("", "uninitialized"):

@@ -1,15 +1,15 @@
-"""One agent at a time on a node, and the next one ready before the last one ends.
+"""A lock that allows one agent at a time on a node, and lets the next one wait ready.
 
-An agent takes seconds to load on a busy machine, and the fence stops a primary that nobody renews.
-So a restart has a third process, the stand-in (`flightmode agent --stand-in`):
+An agent takes seconds to load on a busy machine, and the fence stops a primary without renewals.
+So a restart uses a third process, the stand-in (`flightmode agent --stand-in`):
 
     the stand-in loads        the agent renews
-    the agent ends            the stand-in has the turn at once
+    the agent ends            the stand-in takes the lock at once
     a new agent loads         the stand-in renews
-    the stand-in is told      the new agent has the turn at once
+    the stand-in is stopped   the new agent takes the lock at once
 
-The turn is a lock of the kernel's: it goes with its process, however that ends.  So there is never
-a second agent, and whoever is ready goes on when the one before it crashes.
+The kernel releases the lock with its process, however that ends.  So there are never two agents,
+and a waiting one continues if the one before it crashes.
 """
 
 import asyncio
@@ -24,17 +24,17 @@ from typing import Final, Self
 
 FILE: Final = "agent.lock"
 _TURN, _STANDS_IN = 0, 1
-"""Bytes of the file: who has the turn, and which process stands in."""
+"""The locked bytes of the file: one for the active agent, one for the stand-in."""
 _FLOCK: Final = "@hhqqi4x"
 """`struct flock` of fcntl(2), on all 64-bit Linux."""
 _LOOK_S: Final = 0.01
 
 
 class Turn:
-    """A process' view of the node's lock; `with` gives back what it has."""
+    """One process's handle on the node's agent lock.  Leaving `with` releases it."""
 
     def __init__(self, state_dir: Path) -> None:
-        """Raises OSError."""
+        """Open the lock file.  Raises OSError."""
         state_dir.mkdir(parents=True, exist_ok=True)
         self._file = os.open(state_dir / FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
@@ -50,24 +50,27 @@ class Turn:
         self.end()
 
     def end(self) -> None:
-        """Another one may begin.  May be repeated."""
+        """Release the lock.  May be repeated."""
         if self._file >= 0:
             os.close(self._file)
             self._file = -1
 
     def take(self) -> bool:
-        """Whether it is ours now."""
+        """Try to take the lock, and return whether that worked."""
         return self._lock(_TURN)
 
     async def wait(self) -> None:
-        """Until it is ours."""
+        """Wait until this process has the lock."""
         while True:
             if self.take():
                 return
             await asyncio.sleep(_LOOK_S)
 
     def stand_in(self) -> bool:
-        """Let the next agent know whom to tell.  False: another process stands in already."""
+        """Register as the stand-in, so that the next agent can stop it.
+
+        False if there already is one.
+        """
         return self._lock(_STANDS_IN)
 
     def has_stand_in(self) -> bool:
@@ -75,14 +78,14 @@ class Turn:
         return self._holder(_STANDS_IN) is not None
 
     def dismiss(self) -> None:
-        """Tell the stand-in to end, if there is one; an agent is never told."""
+        """Send SIGTERM to the stand-in, if there is one.  A regular agent is never signalled."""
         pid = self._holder(_STANDS_IN)
         if pid is None:
             return
         with suppress(ProcessLookupError):
             process = os.pidfd_open(pid)
             try:
-                # Its number may be somebody else's by now; a process that still has it is the one.
+                # The pid may have been reused, so check again that it holds the lock.
                 if self._holder(_STANDS_IN) == pid:
                     signal.pidfd_send_signal(process, signal.SIGTERM)
             finally:
@@ -96,7 +99,7 @@ class Turn:
         return True
 
     def _holder(self, byte: int) -> int | None:
-        """The process that has it, by the kernel; None: nobody, or this one."""
+        """Return the pid that has locked this byte.  None if no other process has."""
         asked = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, byte, 1, 0)
         kind, _, _, _, pid = struct.unpack(_FLOCK, fcntl.fcntl(self._file, fcntl.F_GETLK, asked))
         return None if kind == fcntl.F_UNLCK else int(pid)

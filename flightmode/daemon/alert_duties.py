@@ -1,4 +1,4 @@
-"""The duties of alerts, put together: people and their addresses, and how the cluster is seen."""
+"""Builds the steward's alert duties from flightmode.toml and the secrets."""
 
 import hashlib
 from collections.abc import Callable, Iterator, Sequence
@@ -43,11 +43,11 @@ _log = structlog.get_logger("daemon")
 
 _LASTS_S = 15.0
 _LATE_S = 600.0
-"""A storage that is away for so long is no news."""
+"""A storage outage of up to this length raises no alert."""
 
 
 def alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
-    """Without people there is nobody to alert."""
+    """Build the duties for alerts, the weekly report, dependencies and the outside heartbeat."""
     places = locations_of(config, node)
     urls = {name: api_url(config, name) for name in config.nodes}
     client = ApiStatusClient(node, urls, hasty_context(places.tls_dir))
@@ -94,7 +94,10 @@ def alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
 
 
 def links_of(config: "Config", node: str, secrets_dir: Path) -> Callable[[str, str, float], str]:
-    """To the API of the node that sends the message: it is alive, and has its port open already."""
+    """Return a function that makes acknowledgement links.
+
+    They point to the API of the sending node, which is known to be alive and has its port open.
+    """
     people = {key: each.name or key for key, each in config.people.items()}
     try:
         secret = read_secret(secrets_dir, "api-token")
@@ -109,7 +112,7 @@ def links_of(config: "Config", node: str, secrets_dir: Path) -> Callable[[str, s
 
 
 def delivery_of(config: "Config", secrets_dir: Path) -> Delivery:
-    """The people of flightmode.toml, and how they are reached."""
+    """Build the delivery to the people in flightmode.toml."""
     people, alerts = config.people, config.alerts
     hour, _, minute = alerts.digest_at.partition(":")
     return Delivery(
@@ -125,7 +128,7 @@ def delivery_of(config: "Config", secrets_dir: Path) -> Delivery:
 
 
 def addresses_of(person: str, secrets_dir: Path) -> Sequence[str]:
-    """As they were typed."""
+    """Return a person's addresses, as written in their secrets file."""
     try:
         lines = private_text(secrets_dir / people_secret(person)).splitlines()
     except FileMissing as missing:
@@ -135,7 +138,7 @@ def addresses_of(person: str, secrets_dir: Path) -> Sequence[str]:
 
 
 def channels_of(person: str, secrets_dir: Path) -> Iterator[Channel]:
-    """What can be used of a person's addresses: a mistake in one does not silence the others."""
+    """Yield a channel for each valid address.  One mistake doesn't silence the other addresses."""
     for line in addresses_of(person, secrets_dir):
         try:
             yield channel(line)
@@ -144,12 +147,16 @@ def channels_of(person: str, secrets_dir: Path) -> Iterator[Channel]:
 
 
 def _mark(addresses: Sequence[str]) -> str:
-    """Two bytes of a hash tell that they were changed, and nothing of the tokens in them."""
+    """Return a two-byte hash, which shows a change of the addresses without revealing their
+    tokens."""
     return hashlib.blake2s("\n".join(addresses).encode(), digest_size=2).hexdigest()
 
 
 def _zone(name: str) -> tzinfo:
-    """UTC, where this machine does not know the zone: `flightmode check` says so."""
+    """Return the time zone, or UTC if this machine doesn't know it.
+
+    `flightmode check` reports that.
+    """
     try:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError):

@@ -1,7 +1,7 @@
-"""The process of an agent's API: `python -m flightmode.daemon.api LINK`.
+"""The process that serves an agent's API: `python -m flightmode.daemon.api LINK`.
 
-Started by the agent with a descriptor of a link, on which it says that it has loaded.  There it
-gets the socket that listens, and then what the agent sees.  It ends with the agent.
+The agent starts it with one end of a socket pair, on which it reports that it has loaded.  It then
+receives the listening socket, and snapshots of the agent's state.  It ends with the agent.
 """
 
 import asyncio
@@ -30,23 +30,23 @@ from flightmode.pki import read_secret, server_context
 from flightmode.pki.deputies import name_of_deputy
 
 _LESS = 5
-"""How much nicer than the agent it is, which decides."""
+"""Its nice value relative to the agent, whose decisions come first."""
 _PR_SET_PDEATHSIG = 1
 
 
 def main() -> None:
     """Serve until the agent ends."""
-    # Also when this process is frozen, or busy: it holds the port that the next agent needs.
+    # Die with the agent even if frozen or busy, because the next agent needs the port.
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     os.nice(_LESS)
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
-    # systemd tells all processes of the unit to end; this one hears of it from the agent.
+    # systemd signals all processes of the unit.  This one ends when the agent closes the link.
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
     with socket.socket(fileno=int(sys.argv[1])) as link:
         link.sendall(b".")
         _, numbers, _, _ = socket.recv_fds(link, 1, 1)
-        if numbers:  # else the agent has ended, and needed nobody
+        if numbers:  # Otherwise the agent ended before it needed an API.
             asyncio.run(_serve(link, socket.socket(fileno=numbers[0])))
 
 
@@ -85,14 +85,14 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
 
 
 async def _beat(link: asyncio.StreamWriter, serving: asyncio.Task[None], every_s: float) -> None:
-    """Without these signs of life the agent replaces this process."""
+    """Send signs of life.  Without them, the agent replaces this process."""
     while not serving.done():
         link.write(b".")
         await asyncio.sleep(every_s)
 
 
 def _token(places: Locations) -> str | None:
-    """The API's token; without the file only certificates are let in."""
+    """Read the API's token.  Without the file, only certificates are accepted."""
     try:
         return read_secret(places.secrets_dir, "api-token")
     except FileMissing:

@@ -1,5 +1,7 @@
-"""The agent's side of its API, which has a process of its own: whoever asks, and however many,
-takes no time from the loop that keeps the primary."""
+"""Starts the agent's API process, and sends it snapshots of the agent's state.
+
+The API has its own process, so that no number of requests can slow down the agent's loop.
+"""
 
 import asyncio
 import contextlib
@@ -25,30 +27,31 @@ _log = structlog.get_logger("daemon.telling")
 
 PROGRAM = "flightmode.daemon.api"
 _AS_BEFORE_S = 0.9
-"""A healthy node looks three times a second, and to tell it costs as much as to decide."""
+"""The shortest interval between unchanged snapshots.  A healthy node decides three times a second,
+and sending a snapshot costs as much as a decision."""
 _MEMBER = attrgetter("member")
 _AGAIN_S = 1.0
-"""After a process of the API that has died: it may do so each time."""
+"""The delay before a dead API process is restarted, since it may die every time."""
 _ENDS_WITHIN_S = 1.5
-"""Requests that are open when the agent ends have a second."""
+"""Open requests get one second to finish when the agent ends."""
 _BEAT_S = 5.0
 _BEATS_MISSED = 12
-"""A process of the API that gives no sign of life for a minute hangs.  On a slow and busy machine
+"""An API process that gives no sign of life for a minute counts as hung.  On a slow, busy machine
 it may need half of that to load."""
 
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """What the process of the API is told first."""
+    """The first message to the API process."""
 
     config: Config
     node: str
     beat_s: float = _BEAT_S
-    """How often it gives a sign of life."""
+    """How often the API process sends a sign of life."""
 
 
 class Telling:
-    """A journal that also tells the API what it writes: a `Journal`."""
+    """A `Journal` that also passes what it writes to the API."""
 
     def __init__(self, journal: FileJournal) -> None:
         self._journal = journal
@@ -69,8 +72,10 @@ class Telling:
         self._looked.set()
 
     async def pictures(self) -> AsyncIterator[Picture]:
-        """Each look that shows something new, and one a second, for somebody who knows nothing yet;
-        while they are busy, only the latest."""
+        """Yield a snapshot after each change, and otherwise once a second.
+
+        The first includes all recent decisions.  A busy reader gets only the latest snapshot.
+        """
         self._new = list(self._tales)
         self._looked.set()
         sent: tuple[View, Decision] | None = None
@@ -84,14 +89,14 @@ class Telling:
 
 
 def _is_as_before(sent: tuple[View, Decision] | None, now: tuple[View, Decision]) -> bool:
-    """Whether who asks could only learn from it that the agent has looked once more."""
+    """Whether the last snapshot is recent, and the new one would show nothing new."""
     if sent is None or now[0].now_s - sent[0].now_s >= _AS_BEFORE_S:
         return False
     return _shown(*sent) == _shown(*now)
 
 
 def _shown(view: View, decision: Decision) -> tuple[object, ...]:
-    """What doesn't change while nothing happens."""
+    """Return the fields that stay constant while nothing happens."""
     state, server, fence = view.store.state, view.server, view.fence
     members = [(m.run, m.term, m.streaming, m.problem) for m in map(_MEMBER, view.store.members)]
     return (
@@ -103,17 +108,17 @@ def _shown(view: View, decision: Decision) -> tuple[object, ...]:
 
 
 class Answering:
-    """The process that answers, and the one after it when it dies or hangs."""
+    """Runs the API process, and replaces it when it dies or hangs."""
 
     def __init__(self, setup: Setup) -> None:
         self._setup = setup
         self._loaded: _Process | None = None
 
     async def load(self) -> None:
-        """Have a process ready that has loaded everything: it answers as soon as `serve` begins.
+        """Start an API process in advance, so that it answers as soon as `serve` begins.
 
-        Without this one is started after the agent's first look: an agent that nobody stands in for
-        has a few seconds before the fence's deadline, and a busy machine makes each of them short.
+        Otherwise it starts after the agent's first round.  An agent without a stand-in has only a
+        few seconds before the fence's deadline, and can't spare them on a busy machine.
         """
         if self._loaded is None:
             self._loaded = await _Process.start()
@@ -122,8 +127,10 @@ class Answering:
     async def serve(
         self, listening: socket.socket, telling: Telling, *, after: asyncio.Event
     ) -> None:
-        """Until cancelled; the port is free at once then.  When the process dies, the agent goes
-        on."""
+        """Serve until cancelled, then free the port at once.
+
+        A dead API process doesn't stop the agent.
+        """
         try:
             await after.wait()
             while True:
@@ -145,7 +152,7 @@ class Answering:
 
 @dataclass(frozen=True, slots=True)
 class _Process:
-    """`flightmode.daemon.api`, and our end of the link to it."""
+    """One `flightmode.daemon.api` process, and our end of its socket pair."""
 
     process: asyncio.subprocess.Process
     link: socket.socket
@@ -165,12 +172,13 @@ class _Process:
         return cls(process, ours)
 
     async def has_loaded(self) -> None:
-        """Also when it has died of it."""
+        """Wait until the process has loaded, or has died."""
         with contextlib.suppress(ConnectionError):
             await asyncio.get_running_loop().sock_recv(self.link, 1)
 
     async def answer(self, listening: socket.socket, setup: Setup, telling: Telling) -> int:
-        """Until it has died: its status."""
+        """Pass the socket and snapshots to the process until it dies,
+        and return its exit status."""
         with contextlib.suppress(ConnectionError):
             socket.send_fds(self.link, [b"."], [listening.fileno()])
         heard, told = await asyncio.open_unix_connection(sock=self.link)
@@ -180,7 +188,7 @@ class _Process:
         try:
             return await self.process.wait()
         except asyncio.CancelledError:
-            # The next agent waits for the port, and not for the last answers.
+            # Free the port now, so that the next agent doesn't wait for the last responses.
             listening.close()
             raise
         finally:
@@ -189,7 +197,10 @@ class _Process:
             told.close()
 
     async def _kill_if_silent(self, heard: asyncio.StreamReader, beat_s: float) -> None:
-        """Counts beats, and not seconds: while the agent itself stands still, it misses one."""
+        """Kill a hung API process.
+
+        Counts missed beats, not seconds: a stall of the agent costs only one.
+        """
         missed = 0
         while missed < _BEATS_MISSED:
             try:
@@ -206,7 +217,7 @@ class _Process:
             self.process.kill()
 
     async def end(self) -> None:
-        """It ends when its link does."""
+        """Close the link, which ends the process.  Kill it if it takes too long."""
         self.link.close()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_ENDS_WITHIN_S):
@@ -217,7 +228,7 @@ class _Process:
 
 
 async def _feed(link: asyncio.StreamWriter, setup: Setup, telling: Telling) -> None:
-    """One picture after the other; who is slow to take them gets fewer."""
+    """Send the setup, and then snapshots.  A slow reader gets fewer of them."""
     with contextlib.suppress(ConnectionError):
         link.write(frame(setup))
         async for picture in telling.pictures():

@@ -1,4 +1,4 @@
-"""What `flightmode check` looks at on a machine, one function a thing; nothing is changed."""
+"""The checks of `flightmode check`, one function each.  They change nothing."""
 
 import asyncio
 import os
@@ -31,7 +31,7 @@ Level = Literal["ok", "warning", "error"]
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing that was looked at."""
+    """The result of one check."""
 
     level: Level
     what: str
@@ -42,7 +42,7 @@ Look = Callable[[ClusterDir, str], Iterator[Finding]]
 
 
 def certificates(place: ClusterDir, node: str) -> Iterator[Finding]:
-    """The node's certificate, key and authority."""
+    """Check the node's certificate, key and CA."""
     directory = place.locations(node).tls_dir
     try:
         standing = check_certificate(directory, "node")
@@ -61,7 +61,7 @@ def certificates(place: ClusterDir, node: str) -> Iterator[Finding]:
 
 
 def passwords(place: ClusterDir, node: str) -> Iterator[Finding]:
-    """The files of the secrets directory."""
+    """Check that the secrets exist and are private."""
     directory = place.locations(node).secrets_dir
     wrong = []
     for name in SECRETS:
@@ -75,7 +75,7 @@ def passwords(place: ClusterDir, node: str) -> Iterator[Finding]:
 
 
 def programs(place: ClusterDir, node: str) -> Iterator[Finding]:
-    """The fence and PostgreSQL of the right major version."""
+    """Check that the fence and the right major version of PostgreSQL are installed."""
     if place.config.nodes[node].kind is NodeKind.WITNESS:
         return
     try:
@@ -92,7 +92,10 @@ def programs(place: ClusterDir, node: str) -> Iterator[Finding]:
 
 
 def amounts(place: ClusterDir) -> Iterator[Finding]:
-    """Settings of PostgreSQL that it can't read; the rest it judges itself, on its machine."""
+    """Find setting values that PostgreSQL can't parse.
+
+    PostgreSQL checks the rest on each machine.
+    """
     for name, value in place.config.postgres.parameters.items():
         wrong = unreadable(name, value)
         if wrong is not None:
@@ -101,7 +104,7 @@ def amounts(place: ClusterDir) -> Iterator[Finding]:
 
 
 def parameters(place: ClusterDir, node: str) -> Iterator[Finding]:
-    """Whether this machine's PostgreSQL would run with its settings."""
+    """Check that this machine's PostgreSQL would start with its settings."""
     config, edit = place.config, f"sensible-editor {typed(place.path)}"
     if config.nodes[node].kind is NodeKind.WITNESS:
         return
@@ -113,7 +116,7 @@ def parameters(place: ClusterDir, node: str) -> Iterator[Finding]:
         user = (owner.pw_uid, owner.pw_gid) if os.geteuid() == 0 else None
         found = trial.complaints(asked, user=user)
     except ConfigInvalid:
-        # Said already, of what is missing here.
+        # Other checks already report the missing programs or user.
         return
     except PermissionError:
         text = "not root: skipped the check that PostgreSQL would run with its settings"
@@ -128,7 +131,7 @@ def parameters(place: ClusterDir, node: str) -> Iterator[Finding]:
 
 
 def user(place: ClusterDir, node: str) -> Iterator[Finding]:
-    """The system user that PostgreSQL runs as."""
+    """Check the system user that PostgreSQL runs as."""
     if place.config.nodes[node].kind is NodeKind.WITNESS:
         return
     name = place.config.postgres.user
@@ -145,7 +148,8 @@ def user(place: ClusterDir, node: str) -> Iterator[Finding]:
 
 
 def directories(place: ClusterDir, node: str) -> Iterator[Finding]:
-    """The data directory's parent, where old copies are kept too."""
+    """Check the data directory's mode, and the free space of its parent,
+    which also holds old copies."""
     if place.config.nodes[node].kind is NodeKind.WITNESS:
         return
     parent = place.locations(node).data_dir.parent
@@ -163,7 +167,7 @@ def directories(place: ClusterDir, node: str) -> Iterator[Finding]:
 
 
 def names(place: ClusterDir, node: str) -> Iterator[Finding]:
-    """Every node's host can be found."""
+    """Check that every node's host name resolves."""
     for name, each in place.config.nodes.items():
         try:
             socket.getaddrinfo(each.host, each.api_port)
@@ -173,7 +177,7 @@ def names(place: ClusterDir, node: str) -> Iterator[Finding]:
 
 
 def address(place: ClusterDir, node: str) -> Iterator[Finding]:
-    """This machine has the node's address."""
+    """Check that this machine has the node's address."""
     host = place.config.nodes[node].host
     try:
         with socket.create_server((host, 0), family=_family(host)):
@@ -188,7 +192,7 @@ def _family(host: str) -> socket.AddressFamily:
 
 
 def privileges(place: ClusterDir, node: str) -> Iterator[Finding]:
-    """What the fence can't do without root."""
+    """Check what the fence needs: root, the watchdog device and nft."""
     wants = place.config.fence
     if os.geteuid() != 0 and (wants.cgroup or wants.nft or wants.watchdog):
         text = "not root: skipped the fence checks that need root"
@@ -201,7 +205,7 @@ def privileges(place: ClusterDir, node: str) -> Iterator[Finding]:
 
 
 def backups(place: ClusterDir, node: str) -> Iterator[Finding]:
-    """The storage takes a file and gives it back, and the passphrase opens what is there."""
+    """Check that the storage can be written and read, and that the passphrase opens the backups."""
     wanted = place.config.backup.kind is not None
     if not wanted or place.config.nodes[node].kind is NodeKind.WITNESS:
         return
@@ -220,7 +224,7 @@ async def _tried(archive: Archive) -> tuple[int, Trial]:
 
 
 def about_key(trial: Trial) -> Iterator[Finding]:
-    """The key lies on every database node, so a stolen node is a stolen key."""
+    """Report what the storage key can destroy.  Every database node has it, so it may be stolen."""
     if not trial.deletes:
         text = "the storage key can't delete backups: old backups stay forever and cost money"
         yield Finding("warning", text)
@@ -254,5 +258,5 @@ LOOKS: Final[tuple[Look, ...]] = (
 
 
 def look_around(place: ClusterDir, node: str) -> list[Finding]:
-    """Everything, in order."""
+    """Run all checks in order."""
     return [finding for look in LOOKS for finding in look(place, node)]

@@ -1,4 +1,4 @@
-"""What flightmode.toml says of the servers beside a node: its PostgreSQL, etcd, the repository."""
+"""Builds a node's settings for PostgreSQL, etcd and the backup repository from flightmode.toml."""
 
 import ssl
 from collections.abc import Callable
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
     from flightmode.config import Config
 
 MakeContext = Callable[[Path], ssl.SSLContext]
-"""`pki.client_context`, or its hasty sister."""
+"""Builds a TLS context: `pki.client_context` or `hasty_context`."""
 
 
 def postgres_config(config: "Config", node: str) -> PostgresConfig:
-    """All that has to be known of this node's PostgreSQL.
+    """Build the configuration of this node's PostgreSQL.
 
-    Raises ConfigInvalid: its system user or its programs are not here.
+    Raises ConfigInvalid if its system user or its programs are missing.
     """
     places, me = locations_of(config, node), config.nodes[node]
     user = system_user(config.postgres.user)
@@ -65,17 +65,14 @@ def postgres_config(config: "Config", node: str) -> PostgresConfig:
 
 
 _AGENTS: Final = ("cluster", "nodes", "timing", "guards", "tls", "secrets", "paths", "postgres")
-"""The sections that an agent goes by."""
+"""The sections of flightmode.toml that an agent uses."""
 
 
 class Rereading:
-    """flightmode.toml as it is now: PostgreSQL takes up what it can without a new agent.
-
-    Implements `flightmode.postgres.conf.file.Reread`.
-    """
+    """Rereads flightmode.toml for the PostgreSQL settings that need no restart of the agent."""
 
     def __init__(self, read: Callable[[], "Config"], began: "Config", node: str) -> None:
-        """`began`: what this agent was started with."""
+        """`began` is the configuration that this agent started with."""
         self._read, self._began, self._node = read, began, node
         self.waits: tuple[str, ...] = ()
 
@@ -88,17 +85,16 @@ class Rereading:
         return replace(before, parameters=parameters_of(now), hba=hba_of(now))
 
     def backups(self) -> PgBackRest:
-        """The repository.  Raises as `archive_config` does.
+        """Build the repository's client.  Raises like `archive_config`.
 
-        pgBackRest's settings stand beside those of the steward, which may have read an earlier
-        flightmode.toml.
+        It has its own pgbackrest.conf, because the steward may have read an older flightmode.toml.
         """
         found = archive_config(self._read(), self._node)
         return PgBackRest(replace(found, home=found.home.with_name(f"{found.home.name}.refill")))
 
 
 def _rest(config: "Config", section: str) -> object:
-    """Without what a reload takes up."""
+    """Return a section without the keys that a reload applies."""
     found = getattr(config, section)
     if section != "postgres":
         return found
@@ -106,9 +102,9 @@ def _rest(config: "Config", section: str) -> object:
 
 
 def archive_config(config: "Config", node: str) -> ArchiveConfig:
-    """All that has to be known of the repository.
+    """Build the configuration of the backup repository.
 
-    Raises NoBackups: flightmode.toml has none; FileMissing: a key or the passphrase is not here.
+    Raises NoBackups if flightmode.toml has none, or FileMissing for a missing key or passphrase.
     """
     kind = config.backup.kind
     if kind is None:
@@ -129,7 +125,7 @@ def archive_config(config: "Config", node: str) -> ArchiveConfig:
 
 
 def open_store(config: "Config", node: str, context: MakeContext = client_context) -> EtcdStore:
-    """etcd, the member on this node first.  Raises what `context` does."""
+    """Build the etcd client, which prefers this node's member.  Raises what `context` raises."""
     me = config.nodes[node]
     own = f"https://{bracketed(me.host)}:{me.etcd_client_port}"
     return EtcdStore(

@@ -1,4 +1,4 @@
-"""How the fence of a node begins: its command line, and the process that becomes it."""
+"""Builds the fence's command line, and replaces this process with the fence."""
 
 import os
 import shutil
@@ -17,7 +17,7 @@ _TABLE_LETTERS = 31
 
 
 def become_fence(here: ClusterDir, node: str, *, watchdog: Path | None) -> None:
-    """Does not return.  Raises RequestWrong, ConfigInvalid, ProgramMissing."""
+    """Exec the fence.  Does not return.  Raises RequestWrong, ConfigInvalid, ProgramMissing."""
     root = os.geteuid() == 0
     uid = system_user(here.config.postgres.user).pw_uid if root else None
     argv = fence_argv(
@@ -37,11 +37,11 @@ def fence_argv(
     cgroups: Path = CGROUPS,
     watchdog: Path | None = None,
 ) -> list[str]:
-    """How the node's fence is started.  Raises RequestWrong for a witness: it has no Postgres.
+    """Build the fence's command line.  Raises RequestWrong for a witness, which has no PostgreSQL.
 
-    What only root may do (cgroup, nftables, watchdog, another user) is left out for others.
-    `cgroups`: below which directory Postgres gets its own.  `watchdog`: to be used if it is there
-    and flightmode.toml names none.
+    Options that need root (cgroup, nftables, watchdog, another user) are left out for other users.
+    `cgroups` is the parent of PostgreSQL's cgroup.  `watchdog` is used if it exists and
+    flightmode.toml names none.
     """
     config, locations = place.config, place.locations(node)
     settings = config.nodes[node]
@@ -69,10 +69,10 @@ def fence_argv(
 
 
 def cgroup_root() -> Path:
-    """Where Postgres' own cgroup is to be: below the unit's, which systemd has delegated to us.
+    """Return the parent of PostgreSQL's cgroup: the unit's cgroup, which systemd delegates to us.
 
-    Started by hand there is no unit, and it stands at the top.  Source: cgroups(7), and systemd's
-    "Control Group APIs and Delegation".
+    Without a unit, it is the root of the hierarchy.  Source: cgroups(7), and systemd's "Control
+    Group APIs and Delegation".
     """
     own = Path("/proc/self/cgroup").read_text().splitlines()
     unit = next((line[4:] for line in own if line.startswith("0::/")), "")
@@ -82,7 +82,7 @@ def cgroup_root() -> Path:
 
 
 def _make_run_dir(run_dir: Path, uid: int | None) -> None:
-    """A new one belongs to the user that the agent and Postgres run as: they need the socket."""
+    """Create the run directory for the user of the agent and PostgreSQL, who needs the socket."""
     if run_dir.is_dir():
         return
     make_directory(run_dir)

@@ -1,4 +1,4 @@
-"""What long-running programs say: one JSON object a line."""
+"""Sets up logging for long-running programs: one JSON object per line."""
 
 import asyncio
 import logging
@@ -11,12 +11,12 @@ _log = structlog.get_logger("daemon")
 
 
 def log_unforeseen(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """What the event loop tells of errors that nobody caught (`set_exception_handler`)."""
+    """Log an uncaught error of the event loop (`set_exception_handler`)."""
     _log.error(context["message"], exc_info=context.get("exception"))
 
 
 def log_as_json(level: int = logging.INFO) -> None:
-    """One JSON object a line on standard error, where journald takes it."""
+    """Log one JSON object per line to standard error, where journald collects it."""
     structlog.configure(
         processors=[
             structlog.contextvars.merge_contextvars,

@@ -1,4 +1,4 @@
-"""The proxy, put together: the data path, and the store that tells it who is primary."""
+"""Builds and runs the proxy: the data path, and the watcher that tells it the primary."""
 
 import asyncio
 import contextlib
@@ -42,25 +42,27 @@ APP_USER = "app"
 
 _EVENTS_WITHIN_S = 0.5
 _HEIR_AGAIN_S = 5.0
-"""After one that has died: it may do so each time."""
+"""The delay before a new takeover after one has died, since it may die every time."""
 _FIRST_SOCKET = 3
 """Where systemd puts the sockets it passes on (sd_listen_fds(3))."""
 
 _OF_THE_START = ("host", "port", "socket_dir", "shards", "proxy_protocol", "metrics_port")
-"""Of `[proxy]`: where it listens, and how many threads it has, stay until it is restarted."""
+"""The keys of `[proxy]` that need a restart: the listen addresses and the number of threads."""
 
 Reading = Callable[[], Config]
-"""Reads flightmode.toml anew; raises ConfigInvalid, ConfigMissing."""
+"""Reads flightmode.toml again.  Raises ConfigInvalid, ConfigMissing."""
 
 
 def _console_dir(places: Places) -> Path:
-    """Of its own: a socket's name is made of its port only, as libpq looks for it, and that of
-    `proxy.socket_dir` has the same one."""
+    """Return the directory of the console's socket.
+
+    libpq names a socket by its port alone, so it would clash with the one in `proxy.socket_dir`.
+    """
     return places.run_dir / "console"
 
 
 def settings_here(config: Config, places: Places) -> Settings:
-    """What the data path is told.  Raises ProxySettingsWrong."""
+    """Build and check the data path's settings.  Raises ProxySettingsWrong."""
     settings = settings_of(
         config,
         users_file=config.proxy.users_file or places.run_dir / "proxy-users",
@@ -76,9 +78,10 @@ def settings_here(config: Config, places: Places) -> Settings:
 
 
 def _salt_file(places: Places) -> Path | None:
-    """The password of `app`: it is made by a machine, the same on all hosts, and stays.
+    """Return the file that salts are derived from: the password of `app`.
 
-    Where users have a list of their own it may be missing, and each start has salts of its own.
+    It is random, stable, and the same on all hosts.  With a custom user list it may be missing, and
+    then each start has its own salts.
     """
     try:
         read_secret(places.secrets_dir, APP_USER)
@@ -88,7 +91,7 @@ def _salt_file(places: Places) -> Path | None:
 
 
 def check_here(config: Config, places: Places) -> Settings:
-    """The same, if the proxy could start with the files that are here; changes nothing.
+    """Check that the proxy could start with the local files, and return its settings.
 
     Raises FileMissing, FileUnsafe, CertificateInvalid, ProxySettingsWrong.
     """
@@ -105,7 +108,7 @@ def check_here(config: Config, places: Places) -> Settings:
 
 
 def _write_users(places: Places) -> None:
-    """The user `app` with its password, in the form that the data path reads."""
+    """Write the user list for the data path, with `app` and its password."""
     password = read_secret(places.secrets_dir, APP_USER)
     make_directory(places.run_dir)
     doubled = password.replace('"', '""')
@@ -113,11 +116,10 @@ def _write_users(places: Places) -> None:
 
 
 def run_proxy(read: Reading, places: Places, *, take_over: bool = False) -> None:
-    """Run until SIGTERM or SIGINT; SIGHUP reads the settings again, SIGUSR2 starts a new process
-    that takes over.
+    """Run the proxy until SIGTERM or SIGINT.  SIGHUP reloads, and SIGUSR2 starts a successor.
 
-    `take_over`: from the proxy that runs here, if one does.  Raises FlightmodeError when it can't
-    start, or can't take over.
+    With `take_over`, it takes the clients of a running proxy, if there is one.  Raises
+    FlightmodeError if it can't start or take over.
     """
     with contextlib.suppress(asyncio.CancelledError):
         asyncio.run(_run_until_told(read, places, take_over=take_over))
@@ -147,14 +149,14 @@ async def _run_until_told(read: Reading, places: Places, *, take_over: bool) -> 
 
 @dataclass
 class Running:
-    """A data path that serves, and what it is told while it does."""
+    """A running data path, and the tasks that control it."""
 
     data_path: _native.Proxy
     read: Reading
     places: Places
     config: Config
     heir: Heir | None = None
-    """Of the proxy that ran here before, until that has no client left."""
+    """The link to the previous proxy, until that has no client left."""
     _metrics: Callable[[], None] | None = None
     _tasks: set[asyncio.Task[None]] = field(default_factory=set)
     _watcher: Watcher | None = None
@@ -174,7 +176,7 @@ class Running:
         )
 
     async def serve(self) -> None:
-        """Until cancelled; then `end` is to be called."""
+        """Serve until cancelled.  The caller must then call `end`."""
         config = self.config
         way = way_to_store(config, self.places, _boottime_s)
         watcher = Watcher(way, config.cluster.name, policy_of(config), _boottime_s, self._on_news)
@@ -197,7 +199,10 @@ class Running:
             self._conceal()
 
     async def end(self) -> None:
-        """Let clients leave.  Whoever waits for a primary gets one that comes until then."""
+        """Stop gracefully.
+
+        The watcher runs until the end, so waiting clients can still get a primary.
+        """
         await asyncio.to_thread(self.data_path.stop, self.config.proxy.stop_grace_s)
         if self._watcher is not None and self._watching is not None:
             self._watching.cancel()
@@ -218,15 +223,17 @@ class Running:
             )
 
     def start_heir(self) -> None:
-        """A new process, from what is installed now, takes over."""
+        """Start a process of the installed version, which takes over."""
         _log.info("starting a new process to take over")
         task = asyncio.get_running_loop().create_task(start_heir())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     def reload(self) -> None:
-        """Read flightmode.toml and the files that it names again.  A mistake is logged, and nothing
-        has changed."""
+        """Reload flightmode.toml and the files that it names.
+
+        An error is logged, and changes nothing.
+        """
         try:
             config = self.read()
             settings = check_here(config, self.places)
@@ -248,7 +255,7 @@ class Running:
         self.data_path.topology(json.dumps(news.as_json()))
 
     async def _heed(self, watcher: Watcher) -> None:
-        """What the data path says: a doubt about the primary is settled by asking the store."""
+        """Handle the data path's events.  If it doubts the primary, the watcher asks the store."""
         while True:
             told = await asyncio.to_thread(self.data_path.events, _EVENTS_WITHIN_S)
             for each in json.loads(told):
@@ -259,7 +266,7 @@ class Running:
     def _on_event(self, watcher: Watcher, happened: dict[str, Any]) -> None:
         kind = happened.pop("event")
         if kind == "cancel_unknown":
-            # With a key in it: never for the log.
+            # This event contains a cancel key, so it is never logged.
             if self.heir is not None:
                 self.heir.cancel(happened["client"], happened["secret"])
             return
@@ -274,13 +281,13 @@ class Running:
             _log.info(event, **rest)
 
     def _conceal(self) -> None:
-        """No metrics any more."""
+        """Stop the metrics server."""
         if self._metrics is not None:
             self._metrics()
             self._metrics = None
 
     def _expose(self) -> None:
-        """Metrics, if they are wanted.  Raises PortTaken."""
+        """Start the metrics server, if one is configured.  Raises PortTaken."""
         port = self.config.proxy.metrics_port
         if port is None:
             return
@@ -299,8 +306,10 @@ class Running:
         self._metrics = end
 
     def _ends(self) -> dict[str, float]:
-        """When each certificate ends: the cluster's, and what clients are shown.  One that can't be
-        read now has no end that could be told."""
+        """Return the expiry of the cluster's certificates and of the one for clients.
+
+        Skips unreadable ones.
+        """
         home, shown = self.places.tls_dir, self.config.proxy.tls_cert
         files = {"client": home / f"{self.places.tls_stem}.crt", "authority": home / "ca.crt"}
         files |= {} if shown is None else {"shown": shown}
@@ -311,10 +320,11 @@ class Running:
         return found
 
     def _on_kept(self) -> None:
-        """Whoever took over has ended, and left us whom it had not taken.
+        """Resume after a successor died during the takeover,
+        with the clients that it had not taken.
 
-        We may be of another version and know old passwords, and systemd starts nobody while we
-        live: so we read the settings, and start the next one.
+        This process may have an old version and old passwords, and systemd starts no other while it
+        lives.  So it reloads the settings, and starts another successor.
         """
         self._expose_if_possible()
         self.reload()
@@ -323,7 +333,8 @@ class Running:
             loop.call_later(_HEIR_AGAIN_S, self.start_heir)
 
     def _expose_if_possible(self) -> None:
-        """Clients are here already, and none of them shall be lost for it."""
+        """Start the metrics server, but only log a failure:
+        it must not cost the connected clients."""
         try:
             self._expose()
         except PortTaken as wrong:
@@ -331,12 +342,12 @@ class Running:
 
 
 async def _failure_of(task: asyncio.Task[None]) -> None:
-    """Raises what ends it; it goes on when we are cancelled."""
+    """Wait for the task and raise its error.  Cancelling this wait doesn't cancel the task."""
     await asyncio.shield(task)
 
 
 def _unread(began_with: Config, config: Config) -> list[str]:
-    """The settings that differ from those at the start, and can't be taken up without a new one."""
+    """Return the settings that changed since the start and need a restart."""
     before, now = began_with.proxy, config.proxy
     changed = [f"proxy.{key}" for key in _OF_THE_START if getattr(before, key) != getattr(now, key)]
     is_another = began_with.cluster.name != config.cluster.name
@@ -360,7 +371,10 @@ def _start(config: Config, places: Places, sockets: list[int]) -> _native.Proxy:
 
 
 def _passed_sockets() -> list[int]:
-    """Descriptors of sockets that systemd listens on for us; none without a socket unit."""
+    """Return the descriptors of the listening sockets from systemd.
+
+    Empty without a socket unit.
+    """
     if os.environ.get("LISTEN_PID") != str(os.getpid()):
         return []
     count = int(os.environ.pop("LISTEN_FDS", "0"))

@@ -1,7 +1,9 @@
-"""Whether the proxy of this machine learns from every node who leads: `python -m` this file.
+"""Checks that this machine's proxy can learn the leader from every node's API.
 
-It prints a line for each node that does not tell, and `end`.  Run by `flightmode upgrade` before
-etcd is closed to applications, with the proxy's own files.
+Run with `python -m`.
+
+It uses the proxy's own files, prints a line for each node that fails, and then `end`.
+`flightmode upgrade` runs it before it closes etcd to the application machines.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""How one proxy process follows another: see `flightmode.proxy.takeover`."""
+"""Hands the clients from one proxy process to its successor.  See `flightmode.proxy.takeover`."""
 
 import asyncio
 import contextlib
@@ -32,7 +32,7 @@ _PRIMARY_WITHIN_S = 15.0
 def way_to_store(
     config: Config, places: Places, clock: Callable[[], float]
 ) -> Callable[[], EtcdStore]:
-    """Makes clients of the cluster's store, with the certificate that is here now.
+    """Return a factory for clients of the cluster's store, with the current certificate.
 
     Raises FileMissing, FileUnsafe, CertificateInvalid.
     """
@@ -41,7 +41,7 @@ def way_to_store(
 
 
 async def first_news(config: Config, places: Places, clock: Callable[[], float]) -> News:
-    """Who takes writes: clients are taken over by nobody who does not know it.
+    """Wait until the primary is known.  A successor must know it before it takes any client.
 
     Raises TakeOverFailed.
     """
@@ -72,19 +72,19 @@ async def first_news(config: Config, places: Places, clock: Callable[[], float])
 
 @dataclass
 class RunningProxy:
-    """The place of a proxy that runs, for whoever comes to take it."""
+    """The running proxy's side of a takeover."""
 
     data_path: _native.Proxy
     places: Places
     settings: Callable[[], str]
-    """As at the start: where to listen again if the heir dies."""
+    """The settings at the start, which say where to listen again if the successor dies."""
     on_given: Callable[[], None]
     on_kept: Callable[[], None]
     inherits: Callable[[], bool]
-    """Whether clients still come from the proxy that was here before."""
+    """Whether clients are still arriving from the previous proxy."""
 
     async def offer(self) -> None:
-        """Until somebody has taken it, and no client is left; or cancelled."""
+        """Offer a takeover until a successor has all clients, then end this process."""
         is_given = False
         while not is_given:
             with listen(self.places.run_dir) as listener:
@@ -95,7 +95,7 @@ class RunningProxy:
         signal.raise_signal(signal.SIGTERM)
 
     async def _heir(self, listener: socket.socket) -> Giver:
-        """The first who may take over and is ready to serve."""
+        """Wait for the first trusted successor that is ready to serve."""
         while True:
             link, _ = await asyncio.get_running_loop().sock_accept(listener)
             pid, user = peer_of(link)
@@ -120,7 +120,7 @@ class RunningProxy:
 
 
 async def _in_thread(run: Callable[[], bool], link: socket.socket) -> bool:
-    """To its end; when cancelled, `run` ends because its link does."""
+    """Run `run` in a thread.  On cancellation, shut down its link and wait for it to end."""
     running = asyncio.create_task(asyncio.to_thread(run))
     try:
         return await asyncio.shield(running)
@@ -143,19 +143,19 @@ async def inherit(heir: Heir, data_path: _native.Proxy) -> None:
 
 
 def installed_now(argv: Sequence[str], program: str) -> list[str]:
-    """How to start again what `argv` has started, as it is installed now.
+    """Return the command that starts the installed version of what `argv` started.
 
-    `program`: its file.  A script is run itself: its first line names the Python of its release,
-    and `argv` begins with the one that this line named before an upgrade.
+    `program` is the program's file.  A script is run directly, because its first line names the
+    Python of its release, while `argv` starts with the Python from before an upgrade.
     """
     is_script = program in argv and os.access(program, os.X_OK)
     return [*argv[argv.index(program) if is_script else 0 :]]
 
 
 async def start_heir() -> None:
-    """A process of what is installed now, which will take over from this one.
+    """Start a process of the installed version, which will take over from this one.
 
-    It is nobody's child, so that systemd hears of its end.
+    It is not our child, so that systemd notices when it ends.
     """
     command = installed_now(sys.orig_argv, sys.argv[0])
     command += [] if TAKE_OVER in command else [TAKE_OVER]

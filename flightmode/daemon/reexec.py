@@ -1,6 +1,6 @@
-"""A process reads flightmode.toml, and hands the settings on to the program that it becomes.
+"""Replaces this process with another program, and passes it the parsed flightmode.toml.
 
-What it takes to read them is a quarter of a steward's memory, and nobody needs it again for months.
+The parser's libraries take a quarter of a steward's memory, and are only needed at the start.
 """
 
 import os
@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
 
 def become(program: str, config: "Config", node: str, words: Sequence[str]) -> NoReturn:
-    """The same process as `python -m program SETTINGS WORDS`: systemd goes on to watch it."""
+    """Exec `python -m program SETTINGS WORDS`.  The pid stays, so systemd keeps watching it."""
     from flightmode.config.plain import plain
 
-    # Without its flag that closes it: the next program reads it.
+    # No close-on-exec flag, because the next program reads it.
     settings = os.memfd_create("flightmode.toml", 0)
     with open(settings, "wb", closefd=False) as file:
         pickle.dump((plain(config), node), file)
@@ -26,7 +26,7 @@ def become(program: str, config: "Config", node: str, words: Sequence[str]) -> N
 
 
 def handed(settings: str) -> tuple["Config", str]:
-    """What `become` has handed on: the settings, and the name of the node."""
+    """Return the settings and the node's name that `become` has passed on."""
     with open(int(settings), "rb") as file:
         config, node = pickle.load(file)
     return config, node

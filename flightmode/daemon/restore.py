@@ -1,4 +1,4 @@
-"""What restores backups on a node, with the real hands of this machine."""
+"""Builds what restores and staging copies need on a node."""
 
 import json
 from collections.abc import Mapping
@@ -28,9 +28,9 @@ from flightmode.store.etcd import EtcdStore
 
 
 def restoring_on(here: ClusterDir, name: str, report: Report) -> Restoring:
-    """With the real hands of this node, which belong to this process until it ends.
+    """Build a restore on this node, and lock its directory until this process ends.
 
-    Raises RequestOpen: another one is restoring there.
+    Raises RequestOpen if another restore is running there.
     """
     scratch = Scratch(postgres_config(here.config, name), here.locations(name).restored_dir)
     restoring = _into(scratch, here, name, report)
@@ -54,7 +54,10 @@ async def _mark(here: ClusterDir, name: str, within_s: float) -> None:
 
 
 def this_machine(here: ClusterDir, node: str | None) -> str:
-    """A database node whose files are here.  Raises RequestWrong, with the way to one."""
+    """Return the local database node's name.
+
+    Raises RequestWrong, with an ssh hint, if there is none.
+    """
     databases = [n for n, each in here.config.nodes.items() if each.kind == "database"]
     name = here.known(node) if node is not None else here.here()
     if name in databases and here.locations(name).data_dir.parent.exists():
@@ -65,7 +68,7 @@ def this_machine(here: ClusterDir, node: str | None) -> str:
 
 
 def copies_on(here: ClusterDir, report: Report) -> copies.Here:
-    """The real ones of a node whose files are here."""
+    """Return a factory for the staging commands of a node whose files are on this machine."""
 
     def of(name: str) -> Copying:
         server, room = postgres_config(here.config, name), here.locations(name).staging_dir

@@ -1,4 +1,4 @@
-"""`flightmode restore --in-place`, with the real hands of this machine."""
+"""Builds what `flightmode restore --in-place` needs on this machine."""
 
 import asyncio
 import time
@@ -27,7 +27,7 @@ _POLL_S = 0.2
 
 
 class _Requests:
-    """Implements `operations.in_place.Asks`."""
+    """Sends the requests of an in-place restore to the nodes' API."""
 
     def __init__(self, cluster: Cluster, me: str) -> None:
         self._cluster = cluster
@@ -40,7 +40,7 @@ class _Requests:
         await carry(self._cluster, Asking("/resume", {}, _ASKED_S))
 
     async def serves(self, term: int) -> None:
-        """Raises RequestUnfinished."""
+        """Wait until this node accepts writes in `term` or later.  Raises RequestUnfinished."""
         until_s = time.monotonic() + _SERVES_S
         while time.monotonic() < until_s:
             try:
@@ -57,7 +57,7 @@ class _Requests:
 async def go_back(
     here: ClusterDir, me: str, restoring: Restoring, wall_s: float, report: Report
 ) -> Path:
-    """Where the data of before are kept.  Raises what `GoingBack.go` does."""
+    """Restore the cluster in place, and return the old data's path.  Raises like `GoingBack.go`."""
     tls, policy, clock = here.tls(None, me), policy_of(here.config), SystemClock()
     server = PostgresServer(postgres_config(here.config, me))
     fence = FenceClient(here.locations(me).fence_socket)

@@ -1,4 +1,4 @@
-"""How programs that run for months import structlog."""
+"""Keeps structlog from importing rich in long-running programs."""
 
 import sys
 from collections.abc import Iterator
@@ -7,8 +7,10 @@ from contextlib import contextmanager
 
 @contextmanager
 def colourless() -> Iterator[None]:
-    """While structlog is imported, which takes rich along where it finds it: 3 MB in each process
-    that runs for months and writes JSON."""
+    """Hide rich while structlog is imported.
+
+    It would cost 3 MB in a process that only logs JSON.
+    """
     if "rich" in sys.modules:
         yield
         return

@@ -1,5 +1,4 @@
-"""The proxy of a copy for staging, as a process beside the steward.  Implements
-`steward.staging.Pool`."""
+"""Runs the proxy of a staging copy as a child of the steward."""
 
 import asyncio
 import sys
@@ -7,11 +6,11 @@ from pathlib import Path
 from typing import Final
 
 SETTINGS: Final = "proxy.json"
-"""In the copy's directory."""
+"""The proxy's settings file in the copy's directory."""
 
 
 class CopyProxy:
-    """One at most."""
+    """Starts and stops the one proxy process of a staging copy."""
 
     def __init__(self, settings: Path) -> None:
         """`settings`: a file in the copy's directory."""
@@ -22,7 +21,7 @@ class CopyProxy:
         return self._process is not None and self._process.returncode is None
 
     async def start(self) -> None:
-        """A copy that an older version made has none."""
+        """Start the proxy, unless the copy is from an older version and has no settings for one."""
         if not self._settings.exists():
             return
         argv = (sys.executable, "-m", "flightmode.proxy.staging_main", str(self._settings))

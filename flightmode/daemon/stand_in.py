@@ -1,4 +1,4 @@
-"""When a process that has loaded everything becomes this node's agent; see `turn`."""
+"""Hands over between the agent and its stand-in during a restart."""
 
 import asyncio
 import socket
@@ -18,26 +18,26 @@ from flightmode.store import keys
 _log = structlog.get_logger("daemon.relief")
 
 PART: Final = 1 / 3
-"""Of a primary's permission: the most that a restart of its agent may take."""
+"""The largest fraction of a primary's permission that a restart of its agent may use."""
 _LOOKS: Final = 4
-"""How many follow each other between the last renewal of one agent and the first of the next."""
+"""How many rounds lie between one agent's last renewal and the next agent's first."""
 _AGAIN_S: Final = 0.5
 _POLL_S: Final = 0.01
 _ENDS_WITHIN_S: Final = 10.0
-"""The agent before this one, which was told to end."""
+"""How long to wait for the previous agent to end."""
 _NEEDED_WITHIN_S: Final = 900.0
-"""A stand-in that nobody needed leaves by itself."""
+"""A stand-in that is not needed within this time exits."""
 
 Load = Callable[[], Awaitable[None]]
-"""Makes ready what an agent that nobody waits for loads after its first look."""
+"""Loads in advance what an agent otherwise loads after its first round."""
 
 
 async def agents_turn(
     turn: Turn, hands: Hands, policy: Policy, bind: Callable[[], socket.socket], load: Load
 ) -> socket.socket:
-    """Begin at once, or in the place of the stand-in when all is loaded.  The API's socket.
+    """Take the agent lock, and return the API's socket.  Loads first if a stand-in is running.
 
-    Raises PortTaken: another agent of this node, or another program, is here.
+    Raises PortTaken if another agent of this node, or another program, is in the way.
     """
     if turn.take():
         return bind()
@@ -59,9 +59,9 @@ async def agents_turn(
 async def stand_ins_turn(
     turn: Turn, hands: Hands, policy: Policy, bind: Callable[[], socket.socket], load: Load
 ) -> socket.socket | None:
-    """Begin when the agent ends.  The API's socket; None: it did not, and nobody is needed.
+    """Wait until the agent ends, and return the API's socket.  None if no stand-in is needed.
 
-    Agents of versions that know no turn have only the port.
+    An agent of a version without the lock shows only by its port.
     """
     if not turn.stand_in():
         return None
@@ -79,7 +79,7 @@ async def stand_ins_turn(
 
 
 async def _bound(bind: Callable[[], socket.socket], within_s: float) -> socket.socket:
-    """As soon as the port is free.  Raises PortTaken."""
+    """Bind as soon as the port is free.  Raises PortTaken after `within_s`."""
     until_s = asyncio.get_running_loop().time() + within_s
     while True:
         try:
@@ -91,7 +91,7 @@ async def _bound(bind: Callable[[], socket.socket], within_s: float) -> socket.s
 
 
 async def until_quick(hands: Hands, policy: Policy) -> None:
-    """Connect everything, and wait until this machine has time for a change of agents."""
+    """Open all connections, and wait until this machine is fast enough for a change of agents."""
     while (why := await _in_the_way(hands, policy)) is not None:
         _log.warning("restart delayed", why=why)
         tell_systemd(f"STATUS={why}")
@@ -99,7 +99,7 @@ async def until_quick(hands: Hands, policy: Policy) -> None:
 
 
 async def _in_the_way(hands: Hands, policy: Policy) -> str | None:
-    """Why a primary here could lose its permission meanwhile; None: it could not."""
+    """Return why a change of agents could cost the primary its permission now, or None."""
     if hands.fence is None or hands.postgres is None:
         return None
     began_s = hands.clock.now_s()

@@ -1,4 +1,4 @@
-"""The steward, put together: its duties, and the real hands that they use."""
+"""Builds and runs the steward with its list of duties."""
 
 import asyncio
 import contextlib
@@ -59,8 +59,8 @@ async def _serve(config: "Config", node: str) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, own.cancel)
     clock = SystemClock()
-    # The agent beside it reads the certificate, and says what is wrong with it: what it takes to
-    # read one is an eighth of this process.
+    # Skip the certificate check:
+    # the agent does it, and its library would be an eighth of this process's memory.
     store = open_store(config, node, hasty_context)
     duties, copies = duties_of(config, node, store), staging_of(config, node, store)
     if copies is not None:
@@ -78,7 +78,7 @@ async def _serve(config: "Config", node: str) -> None:
 
 
 def duties_of(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
-    """All that this node can do.  Without a key for the storage it does all else."""
+    """Build this node's duties.  Without a key for the storage, only the backups are left out."""
     try:
         backups = _of_backups(config, node)
     except FlightmodeError as failure:
@@ -103,7 +103,7 @@ def _of_consumers(config: "Config", node: str, store: Store) -> tuple[Duty, ...]
 
 
 def staging_of(config: "Config", node: str, store: Store) -> KeepStaging | None:
-    """The copy for staging on this machine; None: it has no PostgreSQL."""
+    """Build the keeper of this node's staging copy.  None on a node without PostgreSQL."""
     if config.nodes[node].kind is not NodeKind.DATABASE:
         return None
     server, room = postgres_config(config, node), locations_of(config, node).staging_dir

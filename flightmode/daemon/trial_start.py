@@ -1,7 +1,9 @@
-"""Whether PostgreSQL would run here with what flightmode.toml says: `python -m` this file, NODE.
+"""Starts an empty PostgreSQL with the configured settings, as a trial.
 
-It starts one with an empty database, beside the data and with the rights of the agent, and removes
-it.  Run before a server that others made is stopped: what only a start can tell is known by then.
+Run with `python -m`, and NODE.
+
+It runs beside the data directory with the agent's rights, and is removed afterwards.  An adoption
+runs it before it stops the old server, to find the errors that only a real start shows.
 """
 
 import asyncio
@@ -18,11 +20,14 @@ from flightmode.postgres.system import commands, files
 from flightmode.postgres.system.run import run
 
 _MEMORY = ("huge_pages", "min_dynamic_shared_memory")
-"""The server of now holds it; whether there is enough was judged before."""
+"""Left out of the trial: the running server holds that memory, and its size was checked before."""
 
 
 async def rehearse(config: PostgresConfig) -> None:
-    """Raises PostgresError, with what PostgreSQL says; OSError: there is no room for it."""
+    """Run the trial.
+
+    Raises PostgresError with PostgreSQL's message, or OSError if the disk is full.
+    """
     parameters = tuple(each for each in config.parameters if each[0] not in _MEMORY)
     scratch = Scratch(config, config.data_dir.with_name(f"{config.data_dir.name}.rehearsal"))
     await scratch.make_room()
