@@ -1,4 +1,4 @@
-"""The runbook, which is installed with the program."""
+"""`flightmode explain`: finds pages in the runbook, which is installed with the program."""
 
 import re
 from importlib import import_module
@@ -15,13 +15,13 @@ _MORE_ERRORS: Final = (
     "flightmode.agent.planned_stop",
     "flightmode.preflight.shortfalls",
 )
-"""They are not in `flightmode.errors`, and known once these are loaded."""
+"""Modules that define errors outside `flightmode.errors`, and must be imported to find them."""
 
 
 def page(name: str) -> str:
-    """The page of that name, in Markdown; without one, what the error's class says.
+    """Return a runbook page as Markdown, or else the description of the error with that code.
 
-    Raises RequestWrong: there is neither.
+    Raises RequestWrong if there is neither.
     """
     pages = {
         each.name.removesuffix(".md"): each for each in (files("flightmode") / "runbook").iterdir()
@@ -42,7 +42,8 @@ def page(name: str) -> str:
 
 
 def spelled_out(text: str) -> str:
-    """Terminals hide where a link leads: the command for that page, or its name in docs/."""
+    """Replace each link with its `explain` command or its path in docs/.
+    Terminals hide link targets."""
     return _LINK.sub(_named, text)
 
 

@@ -8,12 +8,12 @@ from flightmode.operations.local.formatting import duration
 
 
 def refuse_while_alive(status: dict[str, Any]) -> None:
-    """Raises NotNeeded."""
+    """Raise NotNeeded if the leader is alive, or a standby will take over by itself."""
     state = status["state"]
     if state is None:
         raise NotNeeded("there is no cluster yet: nothing to fail over", hint="flightmode status")
     leader = next(each for each in status["nodes"] if each["name"] == state["leader"])
-    # One that holds every commit takes over by itself in a moment, but for a pause.
+    # A standby with every commit takes over by itself in a moment, except during a pause.
     by_itself = state["mode"] == "sync" and state["paused_until_wall_s"] is None
     if status["writes"] is not None and (leader["heard"] or by_itself):
         ago = (
@@ -34,9 +34,9 @@ def refuse_while_alive(status: dict[str, Any]) -> None:
 
 
 def has_most(status: dict[str, Any]) -> str:
-    """Of the database nodes but the leader: one that holds every commit, else by timeline and WAL.
+    """Return the best node to promote: one in the sync set, or else by timeline and WAL position.
 
-    Where each stands was said a moment ago.  Raises RequestWrong.
+    The positions are the last published ones.  Raises RequestWrong.
     """
     nodes = [each for each in _others(status) if each["position"] is not None]
     if not nodes:
@@ -59,7 +59,7 @@ def _bytes(position: str) -> int:
 
 
 def what_is_lost(status: dict[str, Any], target: str) -> str:
-    """One in sync has everything: the leader acknowledges nothing that this one lacks."""
+    """Describe what a failover to `target` loses.  A node in the sync set loses nothing."""
     if status["store_reachable"] and target in status["state"]["sync"]:
         return f"{target} has every acknowledged commit: nothing is lost."
     return (

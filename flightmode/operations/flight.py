@@ -1,4 +1,4 @@
-"""Before, during and after the time in which the owner is out of reach."""
+"""`flightmode preflight`, `fly` and `land`: before, during and after the owner's absence."""
 
 import asyncio
 import re
@@ -20,11 +20,11 @@ from flightmode.preflight.flight_facts import ASKED, Answers, Expected, facts_fr
 
 _SILENT: Final = re.compile(r"for ([0-9.]+) s")
 _SWITCH_S: Final = 0.3
-"""Detaching, one swap in etcd, and the promotion: docs/guarantees.md has the measurement."""
+"""The time for the detach, one swap in etcd and the promotion.  See docs/guarantees.md."""
 
 
 async def preflight(here: ClusterDir, until_wall_s: float) -> tuple[Check, ...]:
-    """GO or NO-GO, line by line.  Raises NodeUnreachable: no node answers at all."""
+    """Run the GO/NO-GO checks.  Raises NodeUnreachable if no node answers."""
     async with by_operator(here, here.tls(None, None)) as cluster:
         status: dict[str, Any] = (await cluster.best("/status", freshness)).body
         said = await asyncio.gather(*(_answer(cluster, path) for path in ASKED))
@@ -37,14 +37,20 @@ async def preflight(here: ClusterDir, until_wall_s: float) -> tuple[Check, ...]:
 
 
 def _of_apps(here: ClusterDir) -> dict[str, float]:
-    """Only the directory that has made them knows when they end."""
+    """Return when each application's certificate expires.
+
+    Only the operator's directory knows that.
+    """
     apps = here.path.absolute().parent / "apps"
     paths = {name: apps / name / "tls" / "client.crt" for name in here.config.provision.apps}
     return {name: ends_wall_s(path) for name, path in paths.items() if path.exists()}
 
 
 def _addresses(here: ClusterDir, person: str) -> Sequence[str]:
-    """Nothing where they can't be read: the weekly mail judges them on a node, which has them."""
+    """Return a person's addresses, or none if they can't be read here.
+
+    The weekly report checks them on a node.
+    """
     try:
         return addresses_of(here, person)
     except (FlightmodeError, PermissionError):
@@ -52,7 +58,7 @@ def _addresses(here: ClusterDir, person: str) -> Sequence[str]:
 
 
 async def _answer(cluster: Cluster, path: str) -> Any:
-    """None: nobody can say; the checks turn that into a NO-GO."""
+    """Fetch one path.  Returns None if no node can answer, which the checks turn into a NO-GO."""
     try:
         return (await cluster.best(path)).body
     except FlightmodeError:
@@ -60,7 +66,7 @@ async def _answer(cluster: Cluster, path: str) -> Any:
 
 
 async def fly(here: ClusterDir, until_wall_s: float) -> dict[str, Any]:
-    """The owner is out of reach from now on: alarms go to the deputy first."""
+    """Start a flight: from now on, alarms go to the deputy first."""
     async with by_operator(here, here.tls(None, None)) as cluster:
         flight: dict[str, Any] = (await cluster.post("/fly", {"until_wall_s": until_wall_s})).body
     return flight
@@ -80,7 +86,7 @@ class Landing:
 
     @property
     def stopped_s(self) -> float:
-        """How long customers could not save anything: failovers, and outages that were told.
+        """How long customers could not write, from failovers and from outages that raised an alert.
 
         A failover within an outage counts once.
         """
@@ -98,9 +104,9 @@ class Landing:
 
 
 async def land(here: ClusterDir) -> Landing:
-    """The owner is back.  Raises RequestUnknown: nobody was flying.
+    """End the flight, and return its report.  Raises RequestUnknown if nobody was flying.
 
-    The flight ends last: whoever got no report types it again.
+    The flight is ended last, so that a command that fails earlier can be repeated.
     """
     async with by_operator(here, here.tls(None, None)) as cluster:
         history: list[dict[str, Any]] = (await cluster.best("/history?count=200")).body
@@ -120,23 +126,25 @@ async def land(here: ClusterDir) -> Landing:
 
 
 def silence_s(reason: str) -> float:
-    """How long a primary was silent before another node took over, as that node said it.
+    """Estimate how long a failover stopped writes, from the silence that its reason mentions.
 
-    Where it says nothing the old one was asked, or had ended: that takes a fraction of a second.
+    If it mentions none, the old primary handed over or exited, which takes under a second.
     """
     said = _SILENT.search(reason)
     return _SWITCH_S + (float(said[1]) if said else 0.0)
 
 
 def _ended_s(alert: dict[str, Any]) -> float | None:
-    """When it was so last: it is cleared a while later.  A node of an older version tells only that
-    moment.  None: it is still so."""
+    """Return when the alert's problem was last seen, or None if it still exists.
+
+    An alert is cleared a while after that.  An older node reports only the time of clearing.
+    """
     cleared_s: float | None = alert["cleared_wall_s"]
     return None if cleared_s is None else float(alert.get("seen_wall_s", cleared_s))
 
 
 def _covered_s(spans: Sequence[tuple[float, float]]) -> float:
-    """The time that at least one of them covers."""
+    """Return the total time that the spans cover, counting overlaps once."""
     total, end_s = 0.0, float("-inf")
     for began_s, ended_s in sorted(spans):
         total += max(ended_s - max(began_s, end_s), 0.0)

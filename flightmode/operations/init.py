@@ -1,4 +1,4 @@
-"""The directory of a new cluster: its flightmode.toml, certificates and passwords."""
+"""Creates the directory of a new cluster: its flightmode.toml, certificates and passwords."""
 
 import asyncio
 import os
@@ -34,10 +34,10 @@ class Made:
     """A cluster's directory."""
 
     path: Path
-    """Of its flightmode.toml."""
+    """The path of its flightmode.toml."""
     config: Config
     notes: tuple[str, ...] = ()
-    """What to know of the PostgreSQL that is taken over."""
+    """Notes about the adopted PostgreSQL."""
 
 
 def make_cluster(
@@ -49,12 +49,11 @@ def make_cluster(
     login: tuple[str, int, Path | None],
     report: Report,
 ) -> Made:
-    """Never overwrites anything.
+    """Create a cluster's directory.  Never overwrites anything.
 
-    `machines`: the database nodes and the witness, each NAME=HOST.
-    `adopt`: the data directory to take over, [HOST:]PATH.
-    `login`: the user, port and key of SSH.
-    Raises RequestWrong, ConfigInvalid, AlreadyThere, PlaceUnusable, NotAdoptable and its like.
+    `machines` are the database nodes and the witness, each NAME=HOST.  `adopt` is the data
+    directory to adopt, [HOST:]PATH.  `login` is the SSH user, port and key.  Raises RequestWrong,
+    ConfigInvalid, AlreadyThere, PlaceUnusable, NotAdoptable and related errors.
     """
     nodes, ssh = _nodes(*machines), Login(*login, directory / "known_hosts")
     found = _adopted(adopt, ssh, report)
@@ -65,7 +64,7 @@ def make_cluster(
 
 
 def renew_cluster(directory: Path) -> Made:
-    """New certificates from the authority in there.  Raises ConfigMissing, PlaceUnusable."""
+    """Issue new certificates from the directory's CA.  Raises ConfigMissing, PlaceUnusable."""
     config = place(directory / _TOML).config
     _issue(directory, config, renew=True)
     return Made(directory / _TOML, config)
@@ -91,7 +90,7 @@ def _nodes(databases: list[str], witness: str) -> dict[str, dict[str, Any]]:
 
 
 def _login_given(login: Login) -> dict[str, Any]:
-    """What of it differs from what is usual."""
+    """Return the SSH settings that differ from the defaults."""
     usual = Login(SSH_USER, SSH_PORT, None, login.known_hosts)
     given = {
         "ssh_user": login.user if login.user != usual.user else None,
@@ -102,7 +101,7 @@ def _login_given(login: Login) -> dict[str, Any]:
 
 
 def _adopted(adopt: str | None, login: Login, report: Report) -> dict[str, Any]:
-    """What is known of the server that is taken over; nothing: there is none."""
+    """Inspect the server to adopt.  Returns an empty dict if there is none."""
     if adopt is None:
         return {}
     host, colon, path = adopt.rpartition(":")
@@ -116,7 +115,7 @@ def _adopted(adopt: str | None, login: Login, report: Report) -> dict[str, Any]:
 def _settings(
     found: Mapping[str, Any], nodes: Mapping[str, Any], login: Login
 ) -> dict[str, dict[str, Any]]:
-    """What flightmode.toml has to say, so that the server is taken over and found as before."""
+    """Return the settings that adopt the server, and keep it reachable as before."""
     given = {"provision": _login_given(login)}
     if not found:
         return given
@@ -136,7 +135,7 @@ def _settings(
 
 
 def _brought(directory: Path, found: Mapping[str, Any]) -> None:
-    """What is no setting, and every database node needs."""
+    """Save the adopted server's client CAs and environment, which every database node needs."""
     with _writing(directory):
         if found.get("clients_ca"):
             write_public(directory / CLIENTS, found["clients_ca"])
@@ -164,7 +163,7 @@ def _begin(
     try:
         config = parse(text)
     except ConfigInvalid as wrong:
-        # The lines are those of a file that is not written.
+        # Drop the line numbers, because the file was never written.
         problems = tuple(re.sub(r" \(line \d+\)", "", each) for each in wrong.problems)
         raise ConfigInvalid("the command line", problems, hint="flightmode init --help") from None
     with _writing(directory):
@@ -175,7 +174,7 @@ def _begin(
 
 @contextmanager
 def _writing(directory: Path) -> Iterator[None]:
-    """Raises PlaceUnusable for whatever the operating system refuses there."""
+    """Turn any OSError into PlaceUnusable."""
     try:
         yield
     except OSError as wrong:
@@ -185,7 +184,8 @@ def _writing(directory: Path) -> Iterator[None]:
 
 
 def _certificates(directory: Path, config: Config, *, renew: bool) -> None:
-    """The authority is made once; it issues those of nodes, applications' hosts and operator."""
+    """Create the CA if needed, and issue the certificates of nodes,
+    applications and the operator."""
     home = directory / "ca"
     if renew or (home / "ca.key").exists():
         authority = Authority.load(home)
@@ -203,7 +203,7 @@ def _certificates(directory: Path, config: Config, *, renew: bool) -> None:
 
 
 def _share(directory: Path, config: Config) -> None:
-    """The same file and the same passwords for every node."""
+    """Copy flightmode.toml and the passwords into each node's directory."""
     shared = directory / "secrets"
     make_secrets(shared)
     for name in config.nodes:
@@ -213,7 +213,7 @@ def _share(directory: Path, config: Config) -> None:
 
 
 def as_told(found: Adoptable) -> dict[str, Any]:
-    """The same in JSON, as `init --adopt` reads it from another machine."""
+    """Convert an inspection to the JSON that `init --adopt` reads from another machine."""
     return {
         "data_dir": str(found.data_dir),
         "postgres_major": found.data.pg_major,

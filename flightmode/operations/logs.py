@@ -1,4 +1,4 @@
-"""Find the logs of a node, and read their last lines."""
+"""Finds the logs of a node, and reads their last lines."""
 
 import os
 import shutil
@@ -15,7 +15,10 @@ from flightmode.provision.units import PROGRAM
 
 
 def _is_elsewhere(here: ClusterDir, asked: str) -> bool:
-    """Each machine has its logs in the same place; but for several nodes on one machine."""
+    """Whether that node's logs are on another machine.
+
+    All machines use the same path for logs, unless several nodes share one machine.
+    """
     mine, state_dir = here.here(), here.locations(asked).state_dir
     if mine in (None, asked):
         return mine is None and not state_dir.exists()
@@ -23,7 +26,7 @@ def _is_elsewhere(here: ClusterDir, asked: str) -> bool:
 
 
 def refuse_elsewhere(here: ClusterDir, asked: str, what: str) -> None:
-    """Raises RequestWrong: that node has its logs on another machine."""
+    """Raise RequestWrong if that node's logs are on another machine."""
     if _is_elsewhere(here, asked):
         login = login_at(here.config, here.config.nodes[asked].host)
         text = f"the logs of {asked} are on its own machine, not on this one"
@@ -32,7 +35,7 @@ def refuse_elsewhere(here: ClusterDir, asked: str, what: str) -> None:
 
 
 def log_file(here: ClusterDir, node: str, what: str) -> Path | None:
-    """Where that is written; None: to journald, as by systemd's units."""
+    """Return the log's file, or None if it goes to journald, as under systemd."""
     locations = here.locations(node)
     if what == "postgres":
         return locations.postgres_log
@@ -53,10 +56,13 @@ def tail(path: Path, count: int) -> list[str]:
 
 
 def following(path: Path, count: int) -> Iterator[str]:
-    """The last lines, and all that come, also after a rotation of the file.  Raises FileMissing."""
+    """Yield the last lines and then all new ones, also across a log rotation.
+
+    Raises FileMissing.
+    """
     tail(path, 1)
     argv = ["tail", "-n", str(count), f"--pid={os.getpid()}", "-F", "--", str(path)]
-    # Who reads this may go first, as `head` does.
+    # The reader may exit first, as `head` does.
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, errors="replace") as ran:
         assert ran.stdout is not None
@@ -68,7 +74,7 @@ def following(path: Path, count: int) -> Iterator[str]:
 
 
 def journald(unit: str, lines: int, *, follow: bool, json: bool) -> None:
-    """Becomes journalctl.  Raises ProgramMissing."""
+    """Replace this process with journalctl.  Raises ProgramMissing."""
     argv = ["journalctl", "--no-pager", f"--unit={unit}", f"--lines={lines}"]
     argv += ["--follow"] if follow else []
     argv += ["--output=json"] if json else []

@@ -1,4 +1,4 @@
-"""Who gets alerts: written into flightmode.toml, with their addresses beside it."""
+"""Manages the people who get alerts: their entries in flightmode.toml, and their addresses."""
 
 import asyncio
 import re
@@ -58,9 +58,9 @@ def add_person(here: ClusterDir, key: str, person: Person, addresses: Sequence[s
 
 
 def handed_over(here: ClusterDir, key: str) -> tuple[Path, str]:
-    """A new certificate for that deputy's browser: its file, and the password that opens it.
+    """Issue a browser certificate for a deputy, and return its file and its password.
 
-    Raises FileMissing: the cluster's authorities are not here.
+    Raises FileMissing if the cluster's CAs are not here.
     """
     home = here.path.absolute().parent
     given = hand_over(home, key)
@@ -71,7 +71,7 @@ def handed_over(here: ClusterDir, key: str) -> tuple[Path, str]:
 
 
 def half_page(here: ClusterDir, name: str, path: Path, password: str) -> str:
-    """What a deputy needs who is no expert."""
+    """Return the short instructions for a deputy who is no expert."""
     nodes = here.config.nodes
     witness = min(nodes, key=lambda name: nodes[name].kind != "witness")
     url = f"{api_url(here.config, witness)}/desk"
@@ -79,7 +79,7 @@ def half_page(here: ClusterDir, name: str, path: Path, password: str) -> str:
 
 
 def remove_person(here: ClusterDir, key: str) -> None:
-    """Nobody calls them any more.  Raises RequestWrong: there is no such person."""
+    """Remove a person and their addresses.  Raises RequestWrong if there is no such person."""
     if key not in here.config.people:
         names = ", ".join(here.config.people) or "nobody"
         raise RequestWrong(f"there is no {key!r} in [people]; it lists {names}")
@@ -88,15 +88,15 @@ def remove_person(here: ClusterDir, key: str) -> None:
 
 
 def addresses_of(here: ClusterDir, key: str) -> Sequence[str]:
-    """As they were typed; nothing, where this machine does not have them."""
+    """Return a person's addresses as written, or none if this machine doesn't have them."""
     path = here.path.absolute().parent / "secrets" / people_secret(key)
     return private_text(path).splitlines() if path.exists() else ()
 
 
 async def greet(cluster: str, addresses: Sequence[str]) -> Sequence[str]:
-    """One quiet message to each address, from this machine; the labels of those that took it.
+    """Send a quiet test message to each address from this machine, and return their labels.
 
-    Raises NotDelivered: one did not.
+    Raises NotDelivered if one fails.
     """
     reached = []
     for address in addresses:
@@ -113,9 +113,9 @@ async def greet(cluster: str, addresses: Sequence[str]) -> Sequence[str]:
 async def reach_all(
     cluster: Cluster, wait_s: float, heard: Callable[[str], None]
 ) -> list[dict[str, Any]]:
-    """Send a test alert, and say who has answered within that time.
+    """Send a test alert, and return who acknowledged it within `wait_s`.
 
-    Raises RequestWrong: nobody gets alerts.
+    Raises RequestWrong if no people are configured.
     """
     began = (await cluster.best("/alerts")).body
     if not began["people"]:
@@ -138,7 +138,7 @@ async def reach_all(
 
 
 def labels_of(here: ClusterDir, key: str) -> list[str]:
-    """Their addresses without what is secret in them."""
+    """Return a person's addresses without their secret parts."""
     labels = []
     for address in addresses_of(here, key):
         try:

@@ -1,4 +1,4 @@
-"""How a cluster stands: what its agents see, and what its stewards do."""
+"""`flightmode status`: combines what the agents see with what the stewards report."""
 
 import asyncio
 from contextlib import suppress
@@ -12,10 +12,10 @@ from flightmode.operations.local.node_addresses import Glance
 
 
 async def status_of(here: Glance, cluster: Cluster) -> dict[str, Any]:
-    """What the best informed node says.  Raises NodeUnreachable and its like.
+    """Return the best informed node's status.  Raises NodeUnreachable and related errors.
 
-    With `backups`, if flightmode.toml wants some and somebody can tell of them.  With `mute`, if it
-    names people: the nodes from which no alert would reach them.
+    Adds `backups` if they are configured and a node reports them.  If people are configured, adds
+    `mute`: the nodes that could not alert them.
     """
     answers, _ = await cluster.all("/status")
     seen: dict[str, Any] = min(answers, key=freshness).body
@@ -30,7 +30,10 @@ async def status_of(here: Glance, cluster: Cluster) -> dict[str, Any]:
 
 
 async def _is_mute(cluster: Cluster, node: str) -> bool:
-    """Of a node that does not answer, the findings tell.  An older version does not say it."""
+    """Whether the node reports that it can't send alerts.
+
+    False for an older version, and for a node that doesn't answer, which the findings report.
+    """
     try:
         return (await cluster.get(node, "/health")).body.get("speaks") is False
     except FlightmodeError:

@@ -1,4 +1,4 @@
-"""Let another node lead: the request, and what it would cost besides a pause."""
+"""`flightmode switchover`: builds the request, and lists what it costs besides a short pause."""
 
 from typing import Any, Final
 
@@ -7,15 +7,15 @@ from flightmode.operations.clients.api import Answer, Cluster
 from flightmode.operations.clients.requests import Asking, freshness
 
 USUAL_S: Final = 60
-"""How long a switchover may take before writes stop, if nobody says otherwise."""
+"""The default time limit for the part of a switchover before writes stop."""
 
 
 async def switchover_to(
     cluster: Cluster, target: str | None, wait_s: float
 ) -> tuple[Asking, str | None]:
-    """The request, and who will probably lead.  `target` None: the node in sync.
+    """Return the request and the likely new leader.  The default target is the standby in sync.
 
-    Raises RequestRefused: the leader is silent.
+    Raises RequestRefused if the leader is silent.
     """
     seen: dict[str, Any] = (await cluster.best("/status", freshness)).body
     refuse_while_silent(seen)
@@ -30,13 +30,13 @@ async def switchover_to(
 
     body: dict[str, object] = {} if target is None else {"to": target}
     if wait_s > USUAL_S:
-        # Only then: a node of an older version does not know it.
+        # Send it only if needed, because an older node doesn't know this field.
         body["within_s"] = wait_s
     return Asking("/switchover", body, wait_s, done), target or in_sync
 
 
 def refuse_while_silent(status: dict[str, Any]) -> None:
-    """Raises RequestRefused: nobody would answer, for only the leader can hand over."""
+    """Raise RequestRefused if the leader is silent, because only the leader can hand over."""
     state = status["state"]
     if state is None or not status["store_reachable"] or status["node"] == state["leader"]:
         return
@@ -47,11 +47,11 @@ def refuse_while_silent(status: dict[str, Any]) -> None:
 
 
 async def costs_of(cluster: Cluster, target: str | None) -> list[str]:
-    """What a switchover to that node would cost that is not a row: a sentence for each."""
+    """List the logical slots and unlogged tables that a switchover to that node would lose."""
     try:
         found: dict[str, Any] = (await cluster.best("/consumers", _age)).body
     except InterfaceError:
-        # Nodes of an older version do not know.
+        # Older nodes lack this endpoint.
         return []
     there = "the next primary" if target is None else target
     costs = [

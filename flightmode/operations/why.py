@@ -1,4 +1,4 @@
-"""The decisions of all nodes in time order, and whether a replay gives the same results."""
+"""`flightmode why` and `replay`: lists the nodes' decisions, and replays a journal."""
 
 import os
 from collections import deque
@@ -19,9 +19,10 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 async def last_decisions(
     here: ClusterDir, tls: Path | None, node: str | None, count: int, *, every: bool
 ) -> tuple[list[dict[str, Any]], list[FlightmodeError]]:
-    """The last ones, oldest first, and why others can't be told; `every`: also the routine.
+    """Return the last decisions, oldest first, and the errors of nodes that didn't answer.
 
-    On a node, and without `node`, from its own journal; else as the nodes tell them.
+    `every` includes routine decisions.  On a node, and without `node`, they come from the local
+    journal.  Otherwise they come from the nodes' APIs.
     """
     local = here.here() if node is None else None
     journal = None if local is None else here.locations(local).state_dir / "journal.jsonl"
@@ -39,7 +40,7 @@ async def last_decisions(
 async def told_by_nodes(
     here: ClusterDir, tls: tuple[Path, str], only: str | None, count: int
 ) -> tuple[list[dict[str, Any]], list[FlightmodeError]]:
-    """By all nodes, or by one, oldest first; and why others told nothing."""
+    """Fetch decisions from all nodes or `only` one, oldest first, with the errors of the others."""
     async with by_operator(here, tls, only) as cluster:
         answers, missing = await cluster.all(f"/why?count={count}")
     tales = [{"node": each.node, **tale} for each in answers for tale in each.body]
@@ -48,16 +49,16 @@ async def told_by_nodes(
 
 
 def recorded(journal: Path, node: str) -> Iterator[dict[str, Any]]:
-    """A journal, oldest first.  Raises RecordUnreadable."""
+    """Yield the decisions of a journal, oldest first.  Raises RecordUnreadable."""
     for _, each in records(journal):
         yield {"node": node, **asdict(told(each.view.wall_s, each.decision, each.errors))}
 
 
 def that_matter(tales: Iterable[dict[str, Any]], count: int) -> list[dict[str, Any]]:
-    """The last ones that did something, or with which a node came into another situation.
+    """Return the last decisions that did something, or that changed a node's rule.
 
-    If there is none, the very last one: it says how things stand.  Nearly each of them
-    also writes the node's state to etcd: that is left out, unless it failed.
+    If there are none, returns the very last, which shows the current state.  Nearly every decision
+    also publishes the node's state to etcd.  That action is left out unless it failed.
     """
     kept: deque[dict[str, Any]] = deque(maxlen=count)
     rules: dict[str, str] = {}
@@ -73,7 +74,7 @@ def that_matter(tales: Iterable[dict[str, Any]], count: int) -> list[dict[str, A
 
 
 def decided_otherwise(journal: Path) -> tuple[int, list[dict[str, Any]]]:
-    """How many decisions the journal has, and those that this version would make differently.
+    """Return the number of decisions in the journal, and those that this version makes differently.
 
     Raises FileMissing, RecordUnreadable.
     """

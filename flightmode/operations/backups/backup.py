@@ -1,4 +1,4 @@
-"""Show the backups of a cluster, make a backup now, or rehearse a restore."""
+"""Lists a cluster's backups, and requests a backup or a rehearsal."""
 
 import asyncio
 import time
@@ -19,7 +19,7 @@ _POLL_S = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Pace:
-    """How time passes for a command that waits."""
+    """The clock and the sleep function of a command that waits."""
 
     now_s: Callable[[], float]
     pause: Callable[[float], Awaitable[None]]
@@ -29,14 +29,14 @@ _REAL = Pace(time.monotonic, asyncio.sleep)
 
 
 def check_configured(here: "ClusterDir") -> None:
-    """Raises NoBackups."""
+    """Raise NoBackups if flightmode.toml configures no backups."""
     if here.config.backup.kind is None:
         text = f"{here.path} does not say where to store backups: set kind in [backup]"
         raise NoBackups(text, hint=f"sensible-editor {here.path}")
 
 
 async def backups_of(cluster: Cluster) -> dict[str, Any]:
-    """What GET /backups answers.  Raises NodeUnreachable and its like."""
+    """Return the answer of GET /backups.  Raises NodeUnreachable and related errors."""
     answer: dict[str, Any] = (await cluster.best("/backups")).body
     return answer
 
@@ -46,7 +46,7 @@ async def back_up(
 ) -> dict[str, Any]:
     """Ask the leader's steward for a backup, and wait until it has ended.
 
-    Raises ArchiveError: it has failed; RequestUnfinished: it has not ended, or can't begin.
+    Raises ArchiveError if it failed, and RequestUnfinished if it didn't end or can't begin.
     """
     mine: str = (await cluster.post("/backups", {"full": full})).body["id"]
     asked, told = {mine}, False
@@ -71,9 +71,9 @@ async def back_up(
 async def rehearse(
     cluster: Cluster, *, wait_s: float, report: Report, pace: Pace = _REAL
 ) -> dict[str, Any]:
-    """Have a standby restore the newest moment and look through it; wait until it has.
+    """Ask a standby to restore and verify the backups, and wait until it has.
 
-    Raises ArchiveError: the backups could not be restored; RequestUnfinished.
+    Raises ArchiveError if the restore failed, or RequestUnfinished.
     """
     asked: set[str] = {(await cluster.post("/backups/rehearsal", {})).body["id"]}
     report(
@@ -92,14 +92,17 @@ async def rehearse(
 
 
 def _newest(found: dict[str, Any], duty: str) -> set[str]:
-    """Somebody's later request replaces ours, and its end is then the end of ours."""
+    """Return the ID of the duty's newest request.
+
+    It replaces ours, so its outcome counts as ours.
+    """
     return {found.get(duty, {}).get("asked")} - {None}
 
 
 async def _until(
     cluster: Cluster, wait_s: float, report: Report, pace: Pace
 ) -> AsyncIterator[tuple[dict[str, Any], Watch]]:
-    """How the backups stand, again and again; a node that leads no longer is waited for."""
+    """Poll the state of the backups until `wait_s` is over.  Unreachable nodes are retried."""
     until_s, watch = pace.now_s() + wait_s, Watch(report)
     while pace.now_s() < until_s:
         try:

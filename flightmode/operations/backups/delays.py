@@ -1,7 +1,7 @@
-"""Why a backup or a rehearsal has not started, when to report that, and when to give up.
+"""Finds out why a backup or a rehearsal has not started, when to say so, and when to give up.
 
-All of it is read from answers of GET /backups.  A node of an earlier version says less, and nothing
-is concluded from what it leaves out.
+It only reads the answers of GET /backups.
+An older node sends fewer fields, and a missing field proves nothing.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -27,17 +27,17 @@ class Obstacle:
     """Something that a request waits for."""
 
     key: str
-    """The same for as long as it is the same obstacle."""
+    """Identifies the obstacle across polls."""
     text: str
     hint: str
     tell_s: float = 0.0
-    """How long it lasts before the person hears of it."""
+    """How long it must last before it is reported."""
     ends: bool = True
-    """Whether waiting is pointless once it has lasted a minute."""
+    """Whether the command gives up once it has lasted a minute."""
 
 
 def of_backup(found: Mapping[str, Any]) -> Iterator[Obstacle]:
-    """What a request for a backup waits for."""
+    """Yield what a requested backup is waiting for."""
     yield from _silence(found.get("backup_duty"), "backups on the primary's machine")
     if found.get("hindrance") is not None:
         yield _storage(found["hindrance"], found)
@@ -46,7 +46,10 @@ def of_backup(found: Mapping[str, Any]) -> Iterator[Obstacle]:
 
 
 def of_rehearsal(found: Mapping[str, Any]) -> Iterator[Obstacle]:
-    """The same for a rehearsal.  One that can begin finds a problem of the storage by itself."""
+    """Yield what a requested rehearsal is waiting for.
+
+    Once it starts, it reports storage errors itself.
+    """
     yield from _silence(found.get("rehearsal_duty"), "rehearsals on a standby's machine")
     if any(each["ended_wall_s"] < (found["newest_wall_s"] or 0) for each in found["backups"]):
         return
@@ -58,25 +61,31 @@ def of_rehearsal(found: Mapping[str, Any]) -> Iterator[Obstacle]:
 
 
 def of_silence(failure: FlightmodeError) -> Iterator[Obstacle]:
-    """No node has answered."""
+    """Yield the obstacle that no node answers."""
     yield Obstacle("nobody", failure.message, failure.hint_text)
 
 
 def _silence(duty: Mapping[str, Any] | None, work: str) -> Iterator[Obstacle]:
-    """Each sign of life makes it a new obstacle, so no two clocks are compared."""
+    """Yield the obstacle of a silent steward.
+
+    Each sign of life changes its key, which restarts its timer, so no two clocks are compared.
+    """
     if duty is not None:
         key = f"{work} {duty['sign_of_life']}"
         yield Obstacle(key, f"no steward runs {work}", _STEWARD, _SILENT_S)
 
 
 def _storage(problem: str, found: Mapping[str, Any]) -> Obstacle:
-    """A backup that runs may still come to its end."""
+    """Build the obstacle of a storage problem.
+
+    It doesn't end the wait while a backup is running.
+    """
     text = f"the backups have a problem: {problem}"
     return Obstacle("storage", text, _STORAGE, ends=found["running"] is None)
 
 
 class Watch:
-    """Tells of each obstacle once, and ends the waiting when one stays."""
+    """Reports each obstacle once, and ends the wait if one persists."""
 
     def __init__(self, report: Report) -> None:
         self._report = report
@@ -84,7 +93,7 @@ class Watch:
         self._told = set[str]()
 
     def look(self, obstacles: Iterable[Obstacle], now_s: float) -> None:
-        """With all that there are now.  Raises RequestUnfinished."""
+        """Process the current obstacles.  Raises RequestUnfinished if one has lasted too long."""
         there = {each.key: each for each in obstacles}
         self._since_s = {key: self._since_s.get(key, now_s) for key in there}
         self._told &= there.keys()

@@ -1,7 +1,7 @@
-"""A commit after the moment of a restore, for a node that can't make one itself.
+"""Asks the primary for a commit after a restore's target time, from a node that can't write.
 
-Recovery to a moment ends at the first commit after it.  Only that commit proves that no earlier one
-is missing, so the end of the stored WAL is never taken for the moment.
+Point-in-time recovery ends at the first commit after the target.  Only that commit proves that no
+earlier one is missing, so the end of the stored WAL never counts as reaching the target.
 """
 
 import asyncio
@@ -33,7 +33,8 @@ async def have_marked(store: Store, cluster: str, within_s: float) -> None:
         except StoreError as silence:
             why = f"etcd does not answer: {silence.message}"
         else:
-            # Another restore may have replaced the wish.  Its commit is later, and serves as well.
+            # Another restore may have replaced the request.
+            # Its commit is later, so it serves as well.
             wish = codec.load_at(EndMarkerRequest, taken, key)
             stored = codec.load_at(WalReport, taken, keys.report(cluster, ARCHIVE_DUTY))
             if wish is not None and stored is not None and stored.wish == wish.id:

@@ -1,4 +1,4 @@
-"""A moment that a person names, in that person's time zone."""
+"""Parses the times that the operator types, in the operator's time zone."""
 
 import os
 import re
@@ -21,15 +21,17 @@ _ASKED: Final = 200
 
 
 def ahead(text: str) -> float:
-    """A moment that is still to come, in unix time: "3d", "12h" or a date.  Raises MomentUnclear,
-    RequestWrong."""
+    """Parse a future time ("3d", "12h" or a date) into Unix time.
+
+    Raises MomentUnclear, RequestWrong.
+    """
     return moment_ahead(text, time.time(), my_zone())
 
 
 async def before_change(here: "ClusterDir", text: str) -> float | None:
-    """When another node last became the primary, if that is what the text says; else None.
+    """If the text means "before the last failover", return that failover's time.  Otherwise None.
 
-    Raises MomentUnclear: there was no such change; NodeUnreachable: no node can tell.
+    Raises MomentUnclear if there was no such change, or NodeUnreachable.
     """
     if _BEFORE_CHANGE.fullmatch(text.strip()) is None:
         return None
@@ -38,8 +40,10 @@ async def before_change(here: "ClusterDir", text: str) -> float | None:
 
 
 def last_change(history: Sequence[Mapping[str, Any]]) -> float:
-    """Of an answer of GET /history.  The first term and a restore in place are no change of
-    primary.  Raises MomentUnclear."""
+    """Return when the primary last changed, from the answer of GET /history.  Raises MomentUnclear.
+
+    The first term and an in-place restore don't count.
+    """
     changes = [each for each in history if each["previous"] not in (None, each["leader"])]
     if not changes:
         raise MomentUnclear("no other node has become the primary yet")
@@ -47,12 +51,12 @@ def last_change(history: Sequence[Mapping[str, Any]]) -> float:
 
 
 def written(wall_s: float) -> str:
-    """The moment as another machine reads it, whatever its time zone is."""
+    """Format a time in UTC, so that a machine in any time zone reads it correctly."""
     return datetime.fromtimestamp(wall_s, UTC).isoformat()
 
 
 def my_zone() -> tzinfo:
-    """The time zone of whoever runs this: TZ, else the machine's (tzset(3), localtime(5))."""
+    """Return the operator's time zone: TZ, or else the machine's (tzset(3), localtime(5))."""
     named = os.environ.get("TZ", "").removeprefix(":")
     if named:
         try:

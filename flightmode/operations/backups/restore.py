@@ -1,4 +1,4 @@
-"""Restore the data of an earlier moment, beside the running cluster."""
+"""Restores the data of an earlier moment, beside the running cluster."""
 
 import asyncio
 import time
@@ -28,15 +28,15 @@ class Taken:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """What a person wants back."""
+    """What the operator wants to restore."""
 
     wall_s: float | None
     """None: the newest moment."""
     tables: tuple[str, ...] = ()
-    """None: everything, to look into."""
+    """If empty, everything is restored into a server that stays for inspection."""
     database: str | None = None
     into: str | None = None
-    """A schema for the rows of the tables; None: each comes back as it was."""
+    """A schema that gets the tables' rows.  None: each table is restored as it was."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,18 +48,19 @@ class Restoring:
 
     archive: Archive
     server: Archiving
-    """This node's own."""
+    """This node's own server."""
     scratch: Scratch
     report: Report
     stored_s: float = _STORED_S
     """How long it waits until the last changes are stored."""
     mark: Callable[[float], Awaitable[None]] | None = None
-    """`marking.have_marked`, within so many seconds; None: there is no cluster to ask."""
+    """Asks the primary for an end marker, with a timeout.  None if there is no cluster to ask."""
 
     async def bring_back(self, wanted: Wanted) -> list[Taken]:
-        """Bring that moment up in a server of its own, and take the tables out of it.
+        """Restore that moment in a temporary server, and copy the wanted tables into the cluster.
 
-        With tables it is deleted at the end; else it stays, and answers.  Raises RequestWrong.
+        With tables, the server is deleted afterwards.  Without, it keeps running.
+        Raises RequestWrong.
         """
         if wanted.tables and not await _is_primary(self.server):
             text = (
@@ -77,7 +78,7 @@ class Restoring:
             await self.scratch.remove()
 
     async def from_nothing(self, wall_s: float | None) -> None:
-        """Make the database of this node, which has none.  Its agent begins the cluster with it.
+        """Restore into this node's empty data directory, from which its agent starts a new cluster.
 
         Raises DataInTheWay.
         """
@@ -87,7 +88,7 @@ class Restoring:
         await self.scratch.remove()
 
     async def bring_up(self, wall_s: float | None) -> None:
-        """When it fails, or is cut off, nothing of it stays on the disk."""
+        """Restore and start the temporary server.  A failure or a cancellation deletes it again."""
         backups = (await self.archive.contents()).backups
         backup = fitting(on_timeline(await self.archive.history(), backups), wall_s)
         if backup is None:
@@ -97,7 +98,7 @@ class Restoring:
             self.report("archiving the latest changes")
             await self._stored(await self._last_segments(backup), wall_s)
         try:
-            # First: what an earlier restore has left may take the room that this one needs.
+            # Clean up before checking the space, which an earlier restore may still occupy.
             await self.scratch.make_room()
             self.scratch.check_room(backup.database_bytes)
             await self.scratch.with_room(self._fill(wall_s, backup, is_marked=is_primary))
@@ -116,7 +117,7 @@ class Restoring:
         except MomentUnreachable as short:
             if is_marked or self.mark is None:
                 raise
-            # Only now: most moments have a later commit in the storage, and need no primary.
+            # Ask the primary only now: for most moments, the storage already has a later commit.
             self.report(
                 "no later commit is archived yet: asking the primary to archive its latest changes"
             )
@@ -129,9 +130,12 @@ class Restoring:
             await self.scratch.start()
 
     async def _last_segments(self, backup: Backup) -> set[str]:
-        """End the segment of now, and name it with those that may be stored after it.
+        """Finish the current segment.
 
-        Recovery ends at the first missing one, and without a moment it takes that for the end.
+        Return its name, and those of earlier ones that may upload later.
+
+        Recovery stops at the first missing segment,
+        and without a target time it takes that for the end.
         """
         names = {await self.server.finish_segment()}
         if (written := await self.server.written()) is None:
@@ -143,10 +147,11 @@ class Restoring:
         return names | {each.name for each in beside if each.exists()}
 
     async def _stored(self, segments: set[str], wall_s: float | None) -> None:
-        """Wait for the steward.
+        """Wait until the steward has archived these segments.
 
-        An earlier moment may need less, and a storage that is full can still be read: whether
-        that moment is reached, recovery tells.  Raises ArchiveUnreachable.
+        On a timeout, raises ArchiveUnreachable only if there is no target time.  An earlier moment
+        may not need them, and a full storage can still be read.
+        Recovery then shows whether it is reached.
         """
         until_s = time.monotonic() + self.stored_s
         while segments := segments - await self._stored_beside(segments):
@@ -159,7 +164,7 @@ class Restoring:
             await asyncio.sleep(_POLL_S)
 
     async def _stored_beside(self, segments: set[str]) -> set[str]:
-        """The names in the folders that these belong into."""
+        """Return the stored names in the folders of these segments."""
         folders = {each[:16] for each in segments}
         return {name for folder in folders for name in await self.archive.segments(folder)}
 

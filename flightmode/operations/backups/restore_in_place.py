@@ -1,15 +1,15 @@
-"""Restore the whole cluster to an earlier moment (S11).
+"""Restores the whole cluster to an earlier moment (S11).
 
-The data of that moment are brought up beside the primary, which serves meanwhile.  Then there is a
-pause, and in it:
+The old data is first restored beside the primary, which keeps serving.  Then, during a pause:
 
 1. PostgreSQL is stopped.
-2. One swap begins a new term with this node alone, and passes over all others: whoever holds the
-   history of before is not promotable any more, and comes back by a copy, never by streaming.
-3. The two data directories change places at once.
+2. One swap begins a new term with this node alone, and marks all others as passed over.  A node
+   with the old history can't be promoted any more, and rejoins by a clone, never by streaming.
+3. The two data directories are exchanged atomically.
 
-Cut off before 2 the cluster goes on as it was, by a failover if need be.  Cut off after it, this
-node serves whatever is in its data directory, and nobody else can: never two histories.
+After an interruption before step 2, the cluster continues unchanged, by a failover if needed.
+After step 2, only this node can serve, with whatever its data directory holds.  So there are never
+two histories.
 """
 
 import asyncio
@@ -36,13 +36,14 @@ from flightmode.store.port import Compare, Put, Store
 T = TypeVar("T")
 
 PAUSE_S: Final = 90.0
-"""Longer than all of it takes.  Whoever cuts it off has writes stand still for so long at most."""
+"""Longer than the whole exchange takes.
+After an interruption, writes stop for at most this long."""
 _ETCD_S: Final = 20.0
 _POLL_S: Final = 0.1
 
 
 class Asks(Protocol):
-    """What is asked of the cluster, as a person would."""
+    """The requests that the restore sends to the cluster's API."""
 
     async def pause(self, for_s: float) -> None: ...
 
@@ -54,7 +55,7 @@ class Asks(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """The state in etcd, which this node leads, and the one swap that a person makes there."""
+    """Reads the cluster's state in etcd, and makes the swap that begins the restored term."""
 
     me: str
     cluster: str
@@ -62,7 +63,7 @@ class Terms:
     store: Store
 
     async def now(self) -> tuple[ClusterState, int]:
-        """The state, and its revision.  Raises StoreError, RequestWrong."""
+        """Return the state and its revision.  Raises StoreError, RequestWrong."""
         key = keys.state(self.cluster)
         entry = (await self.store.read(key)).entries.get(key)
         if entry is None:
@@ -70,7 +71,8 @@ class Terms:
         return codec.load(ClusterState, entry.value), entry.mod_revision
 
     async def check(self, term: int) -> tuple[ClusterState, int]:
-        """The same, in a pause in which this node leads that term.  Raises RequestRefused."""
+        """Like `now`, but raises RequestRefused unless this node leads `term` and the cluster is
+        paused."""
         state, revision = await self.now()
         if (state.term, state.leader) != (term, self.me) or state.pause is None:
             text = f"{state.leader} now leads term {state.term}: nothing was changed, try again"
@@ -78,10 +80,10 @@ class Terms:
         return state, revision
 
     async def begin(self, after: int, wall_s: float) -> int:
-        """The term after that one, with the data of that moment.
+        """Begin the term after `after` for the data restored to `wall_s`, and return its number.
 
-        The leader renews all the while, so a swap may lose: it is tried again.  Raises
-        RequestUnfinished: etcd does not say what came of it.
+        The leader keeps renewing, so a swap may lose, and is then retried.  Raises
+        RequestUnfinished if etcd doesn't report the outcome.
         """
         until_s = time.monotonic() + _ETCD_S
         anew: ClusterState | None = None
@@ -97,7 +99,7 @@ class Terms:
                 if (await self.store.commit((compare,), puts)).succeeded:
                     return anew.term
             except StoreUnknown:
-                # Carried out or not: the next read tells, for each renewal ends the doubt.
+                # The next read shows whether it was written, because each renewal ends the doubt.
                 await asyncio.sleep(_POLL_S)
         raise RequestUnfinished("etcd does not answer: PostgreSQL restarts with its data unchanged")
 
@@ -110,17 +112,17 @@ class Terms:
 
 @dataclass(frozen=True, slots=True)
 class GoingBack:
-    """Run on the machine of the primary.  Raises what `Restoring` does, besides what it says."""
+    """An in-place restore, run on the primary's machine.  Also raises what `Restoring` raises."""
 
     terms: Terms
     restoring: Restoring
     asks: Asks
     stop: Callable[[int], Awaitable[None]]
-    """Ends this node's PostgreSQL, which leads that term."""
+    """Stops this node's PostgreSQL, which leads the given term."""
     report: Report
 
     async def check(self) -> ClusterState:
-        """Before anything is done.  Raises RequestWrong, DataInTheWay."""
+        """Check that the restore can begin.  Raises RequestWrong, DataInTheWay."""
         self.restoring.scratch.check_can_replace()
         state, _ = await self.terms.now()
         if state.leader != self.terms.me:
@@ -131,7 +133,7 @@ class GoingBack:
         return state
 
     async def go(self, wall_s: float) -> Path:
-        """Where the data of before are kept on this machine."""
+        """Run the restore, and return the path where the old data is kept on this machine."""
         began = await self.check()
         scratch = self.restoring.scratch
         try:
@@ -145,7 +147,10 @@ class GoingBack:
         return kept
 
     async def _check_timeline(self) -> None:
-        """Two histories of one number could not be told apart.  Raises MomentUnreachable."""
+        """Raise MomentUnreachable unless the restored timeline is the newest.
+
+        Two histories with one timeline ID could not be told apart.
+        """
         ours = await self.restoring.server.written()
         restored = await self.restoring.scratch.written()
         if ours is None or restored.history.timeline <= ours.history.timeline:
@@ -155,7 +160,10 @@ class GoingBack:
             raise MomentUnreachable(text, hint="flightmode status")
 
     async def _replace(self, before: int, wall_s: float) -> tuple[Path, int]:
-        """In the term `before`; where the data of before are, and the term that begins."""
+        """Exchange the data during a pause in term `before`.
+
+        Return the old data's path and the new term.
+        """
         self.report("restarting PostgreSQL with the restored data")
         await self.asks.pause(PAUSE_S)
         try:
@@ -172,9 +180,9 @@ class GoingBack:
 
 
 def whole_at(wall_s: float | None, tables: Sequence[str] | None) -> float:
-    """The moment to which the whole cluster goes back.
+    """Validate the options of `--in-place`, and return the target time.
 
-    Raises RequestWrong: nobody named one, or only some tables are meant.
+    Raises RequestWrong if there is no time, or if tables are named.
     """
     if tables:
         text = f"--in-place restores the whole cluster: omit it to restore only {tables[0]}"
@@ -188,7 +196,7 @@ def whole_at(wall_s: float | None, tables: Sequence[str] | None) -> float:
 def begun_anew(
     state: ClusterState, databases: tuple[str, ...], wall_s: float, now_s: float
 ) -> ClusterState:
-    """The next term, of the same leader, in which nobody else holds anything of use."""
+    """Build the next term: the same leader, alone, with all other nodes passed over."""
     at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(wall_s))
     others = {*state.passed_over, *state.sync, *databases} - {state.leader}
     return replace(
@@ -207,7 +215,7 @@ def begun_anew(
 
 
 async def to_its_end(work: Coroutine[Any, Any, T], report: Report) -> T:
-    """Also when Ctrl-C is typed: it takes seconds, and half of it helps nobody."""
+    """Finish `work` even after Ctrl-C.  It takes seconds, and must not stop halfway."""
     task, me = asyncio.create_task(work), asyncio.current_task()
     assert me is not None
     while True:

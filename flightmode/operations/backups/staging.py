@@ -1,4 +1,4 @@
-"""A copy of production for trying things out, which can't touch production."""
+"""`flightmode staging`: creates, lists and deletes isolated copies of production."""
 
 import asyncio
 import json
@@ -41,42 +41,43 @@ _ASK_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """What a person wants."""
+    """The options of `staging up`."""
 
     until_wall_s: float
-    """It is deleted then."""
+    """When the copy is deleted."""
     wall_s: float | None = None
-    """The moment; None: the newest one."""
+    """The moment to restore.  None means the newest."""
     scrub: str | None = None
-    """SQL that makes the data harmless, before anybody sees them."""
+    """SQL that removes sensitive data before anybody can connect."""
     database: str | None = None
-    """Where to scrub, if there are several."""
+    """The database to scrub, if there are several."""
     port: int | None = None
     proxy_port: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Copying:
-    """The copy on this machine."""
+    """Creates and deletes the staging copy on this machine."""
 
     host: str
     port: int
-    """Where copies listen, if a person names no port."""
+    """The copy's default port."""
     proxy_port: int
-    """Where their proxies do."""
+    """The default port of its proxy."""
     proxy: Callable[[Ready, int, int], Mapping[str, str]]
-    """The files of the proxy of a copy, by the ports of both."""
+    """Returns the files of the copy's proxy, given the ports of the copy and the proxy."""
     restoring: Callable[[], Restoring]
-    """Into the place of the copy.  Raises FileMissing: a key of the storage is not here."""
+    """Builds a restore into the copy's directory.
+    Raises FileMissing if a storage key is missing."""
     copy: Staging
     book: Book
     report: Report
 
     async def up(self, order: Order) -> dict[str, Any]:
-        """Restore, look through all of it, scrub, and only then let people in.
+        """Restore, verify and scrub the data, and only then admit clients.
 
-        When any of it fails nothing is left.  Raises RequestWrong, RequestOpen, NoRoomForCopy,
-        MomentUnreachable, ArchiveError, PostgresError.
+        If one of these steps fails, nothing is left.  Raises RequestWrong, RequestOpen,
+        NoRoomForCopy, MomentUnreachable, ArchiveError, PostgresError.
         """
         port, proxy_port = order.port or self.port, order.proxy_port or self.proxy_port
         if port == proxy_port:
@@ -118,7 +119,7 @@ class Copying:
             self.report("scrubbing the data")
             scrubbed = self.copy.scrub(order.scrub, order.database)
             await self.copy.scratch.with_room(scrubbed)
-        # An authority of its own, whose key nobody keeps.
+        # The copy gets its own CA, whose key is discarded.
         leaf = Authority.create("staging").issue_node("staging", [self.host])
         files = {"ca.crt": leaf.authority, "server.crt": leaf.certificate, "server.key": leaf.key}
         ready = await self.copy.make_ready(port, files)
@@ -127,9 +128,9 @@ class Copying:
         return ready
 
     async def _opened(self, port: int) -> None:
-        """The steward runs it: so it gives way to the cluster, and ends in time.
+        """Wait until the port accepts connections.  Raises RequestUnfinished.
 
-        Raises RequestUnfinished.
+        The steward starts the copy, so that it yields to the cluster and expires on time.
         """
         until_s = time.monotonic() + _OPENS_S
         while True:
@@ -147,7 +148,7 @@ class Copying:
                 return
 
     async def down(self) -> bool:
-        """Whether there was one.  Raises RequestOpen."""
+        """Delete the copy, and return whether there was one.  Raises RequestOpen."""
         async with self.book.locked(_LOCK_S):
             if self.book.read() is None:
                 return False
@@ -156,7 +157,11 @@ class Copying:
 
 
 def _url(host: str, port: int, password: str, database: str, owner: str) -> str:
-    """`channel_binding`: the server proves that it knows the password, so nobody stands between."""
+    """Build a connection URL.
+
+    `channel_binding` makes the server prove that it knows the password,
+    which rules out a man in the middle.
+    """
     where = f"[{host}]" if ":" in host else host
     who = f"{quote(os.fsencode(owner), safe='')}:{quote(password, safe='')}"
     path = quote(os.fsencode(database), safe="")
@@ -164,11 +169,14 @@ def _url(host: str, port: int, password: str, database: str, owner: str) -> str:
 
 
 Here = Callable[[str], Copying]
-"""The copy of that node, whose files are on this machine."""
+"""Returns the `Copying` of a node whose files are on this machine."""
 
 
 async def up(here: ClusterDir, name: str, order: Order, hands: Here, words: Sequence[str]) -> Any:
-    """Make the copy on that node, from wherever this runs.  `words`: the same, for its machine."""
+    """Create the copy on that node, locally or over SSH.
+
+    `words` is `order` as command-line options.
+    """
     check_machine(here, name)
     if is_here(here, name):
         return await hands(name).up(order)
@@ -176,7 +184,7 @@ async def up(here: ClusterDir, name: str, order: Order, hands: Here, words: Sequ
 
 
 async def down(here: ClusterDir, name: str, hands: Here) -> bool:
-    """Delete the copy on that node.  Whether there was one."""
+    """Delete the copy on that node, and return whether there was one."""
     check_machine(here, name)
     if is_here(here, name):
         return await hands(name).down()
@@ -186,7 +194,7 @@ async def down(here: ClusterDir, name: str, hands: Here) -> bool:
 async def listed(
     here: ClusterDir, on: str | None, hands: Here
 ) -> Mapping[str, dict[str, Any] | FlightmodeError | None]:
-    """The copy of each node, or of that one; None: it has none; an error: nobody can say."""
+    """Return each node's copy, None if it has none, or the error if it can't be asked."""
     names = machines(here)
     if on is not None:
         check_machine(here, on)
@@ -208,13 +216,13 @@ async def _one(here: ClusterDir, name: str, hands: Here) -> dict[str, Any] | Fli
 
 
 def machines(here: ClusterDir) -> list[str]:
-    """Where a copy can be."""
+    """Return the nodes that can hold a copy."""
     nodes = here.config.nodes.items()
     return [name for name, each in nodes if each.kind is NodeKind.DATABASE]
 
 
 def check_machine(here: ClusterDir, name: str) -> None:
-    """Raises RequestWrong."""
+    """Raise RequestWrong if that node can't hold a copy."""
     if name not in machines(here):
         text = f"a copy needs PostgreSQL, and {name!r} has none: use {' or '.join(machines(here))}"
         raise RequestWrong(text, hint="flightmode staging up --help")
@@ -229,7 +237,7 @@ def is_here(here: ClusterDir, name: str) -> bool:
 async def _there(
     here: ClusterDir, name: str, words: Sequence[str], stdin: str, within_s: float
 ) -> dict[str, Any]:
-    """The same verb on that machine, by SSH.  Raises whatever it says there."""
+    """Run `flightmode staging` on that machine over SSH, and raise the error that it reports."""
     link = await SshHost.connect(name, here.config.nodes[name].host, login_of(here))
     try:
         command = shlex.join([PROGRAM, "staging", *words, "--on", name, "--json"])
@@ -247,7 +255,10 @@ async def _there(
 
 
 def typed(order: Order) -> list[str]:
-    """The same order for the machine that makes the copy; it reads the SQL from its input."""
+    """Convert an order to command-line options.
+
+    The remote command reads the SQL from its input.
+    """
     words = ["--for", written(order.until_wall_s)]
     words += [] if order.wall_s is None else ["--at", written(order.wall_s)]
     words += [] if order.scrub is None else ["--scrub", "-"]

@@ -1,4 +1,4 @@
-"""Refuse risky commands while the owner is out of reach, unless a person overrides this."""
+"""Refuses risky commands while the owner is out of reach, unless the operator overrides this."""
 
 from typing import Final
 
@@ -11,10 +11,10 @@ _SILENT: Final = "etcd, which stores the flight, does not answer"
 
 
 async def nobody_flies(here: ClusterDir, *, during_flight: bool, is_new: bool = False) -> None:
-    """Before something risky.  `is_new`: there is no database yet that this could harm.
+    """Raise RequestWrong if the owner is flying, or if that can't be checked.
 
-    Raises RequestWrong: the owner is away, and nobody could help; or nobody can say whether they
-    are.  In a cluster without people nobody waits for alarms: there, silence stops nothing.
+    A failed check is ignored if no people are configured, or if there is no database yet that could
+    be harmed (`is_new`).
     """
     if during_flight:
         return
@@ -41,5 +41,8 @@ async def nobody_flies(here: ClusterDir, *, during_flight: bool, is_new: bool = 
 
 
 def _knows(answer: Answer) -> bool:
-    """A node of an older version does not say it."""
+    """Whether the node knows if there is a flight.
+
+    An older version lacks the field, and counts as yes.
+    """
     return bool(answer.body.get("flight_known", True))

@@ -17,16 +17,16 @@ from flightmode.provision.service_check import read, script
 from flightmode.store.etcd_members import EtcdHealth
 
 QUIET_S = 2.0
-"""How long the cluster has to be whole without a break before the next machine's turn: a standby
-that has just begun to restart is in the sync set for a moment still."""
+"""How long the cluster must stay healthy before the next machine's turn.  A standby that has just
+begun to restart stays in the sync set for a moment."""
 _POLL_S = 0.5
 _ASK_WITHIN_S = 30.0
 
 
 def lacks(status: dict[str, Any], lost: Collection[str] = ()) -> tuple[str, ...]:
-    """What a cluster of that status lacks, in words; nothing: its nodes are whole.
+    """List what the cluster lacks, according to its status.  Empty if its nodes are healthy.
 
-    `lost`: nodes that nobody waits for.
+    The nodes in `lost` are ignored.
     """
     if status["writes"] is None:
         return (str(status["route"]),)
@@ -44,11 +44,11 @@ def lacks(status: dict[str, Any], lost: Collection[str] = ()) -> tuple[str, ...]
 
 
 Lacking = Callable[[dict[str, Any]], tuple[str, ...]]
-"""What a cluster of that status lacks, in words."""
+"""A function that lists what a cluster lacks, from its status."""
 
 
 async def status_of(here: ClusterDir) -> dict[str, Any]:
-    """As the node that knows best has it.  Raises NodeUnreachable and its like."""
+    """Return the status from the best informed node.  Raises NodeUnreachable and related errors."""
     async with by_operator(here, here.tls(None, None)) as cluster:
         status: dict[str, Any] = (await cluster.best("/status", freshness)).body
     return status
@@ -57,7 +57,7 @@ async def status_of(here: ClusterDir) -> dict[str, Any]:
 async def wait_until_healthy(
     here: ClusterDir, wait_s: float, lacking: Lacking = lacks
 ) -> dict[str, Any]:
-    """Wait until its nodes are whole, or as `lacking` has it.  Raises RequestUnfinished."""
+    """Wait until `lacking` finds nothing, and return the status.  Raises RequestUnfinished."""
     found: dict[str, Any] = {}
 
     async def look() -> tuple[str, ...]:
@@ -69,12 +69,15 @@ async def wait_until_healthy(
 
 
 async def wait_until_agent_answers(here: ClusterDir, name: str, wait_s: float) -> None:
-    """Until that node's agent answers for itself: what others have heard of it is older than its
-    restart, and systemd knows only that a process is there.  Raises RequestUnfinished."""
+    """Wait until that node's own agent answers.  Raises RequestUnfinished.
+
+    What other nodes report may be from before its restart,
+    and systemd only knows that a process exists.
+    """
     async with by_operator(here, here.tls(None, None), name) as cluster:
 
         async def look() -> tuple[str, ...]:
-            # Any answer: that it knows of no state is for others to judge.
+            # Any answer will do.  Other checks judge the cluster's state.
             await cluster.get(name, "/status")
             return ()
 
@@ -106,7 +109,7 @@ async def wait_until_serving(here: ClusterDir, hosts: Sequence[Wanted], wait_s: 
 
 
 async def etcd_is_well(here: ClusterDir, nodes: Sequence[str], wait_s: float) -> bool:
-    """Whether all members of these nodes are, at the end of that time at the latest."""
+    """Whether the etcd members of these nodes become healthy within `wait_s`."""
     try:
         await _until(here, partial(_ailing, here, nodes), wait_s)
     except RequestUnfinished:
@@ -115,7 +118,7 @@ async def etcd_is_well(here: ClusterDir, nodes: Sequence[str], wait_s: float) ->
 
 
 async def quiet(here: ClusterDir, wait_s: float, lacking: Lacking = lacks) -> dict[str, Any]:
-    """Wait until the nodes have been whole for a while, or as `lacking` has it.
+    """Wait until `lacking` has found nothing for `QUIET_S`, and return the status.
 
     Raises RequestUnfinished.
     """
@@ -128,7 +131,7 @@ async def quiet(here: ClusterDir, wait_s: float, lacking: Lacking = lacks) -> di
             status = await status_of(here)
             is_so = not lacking(status)
         except FlightmodeError:
-            # The next look tells, or that there was none in time.
+            # Count it as unhealthy.  The wait below then succeeds or reports the error.
             is_so = False
         if not is_so:
             left_s = max(wait_s - (time.monotonic() - began_s), 0.0)
@@ -138,9 +141,9 @@ async def quiet(here: ClusterDir, wait_s: float, lacking: Lacking = lacks) -> di
 
 
 async def as_found(here: ClusterDir, wait_s: float) -> dict[str, Any] | None:
-    """The status, as soon as there is one that names who takes writes; else the last one.
+    """Return the status as soon as it names a primary, or else the last one after `wait_s`.
 
-    None: nobody said anything in that time.
+    Returns None if no node answered the last request.
     """
     found: dict[str, Any] | None = None
     until_s = time.monotonic() + wait_s
@@ -155,7 +158,7 @@ async def as_found(here: ClusterDir, wait_s: float) -> dict[str, Any] | None:
 
 
 async def _ailing(here: ClusterDir, nodes: Sequence[str]) -> tuple[str, ...]:
-    """Which members of etcd are not well, in words, of those of these nodes."""
+    """List the problems of these nodes' etcd members."""
     if not nodes:
         return ()
     async with etcd_through(here, nodes) as store:
@@ -177,7 +180,7 @@ async def _ailing(here: ClusterDir, nodes: Sequence[str]) -> tuple[str, ...]:
 async def _until(
     here: ClusterDir, look: Callable[[], Awaitable[tuple[str, ...]]], wait_s: float
 ) -> None:
-    """Until nothing is lacking.  Raises RequestUnfinished with what still is."""
+    """Poll until `look` finds nothing lacking.  Raises RequestUnfinished with what still is."""
     until_s = time.monotonic() + wait_s
     while True:
         try:

@@ -1,7 +1,7 @@
-"""Check that each node in flightmode.toml is still the same machine.
+"""Checks that each node in flightmode.toml is still the same machine.
 
-Two machines with one name could both take themselves for the primary of a term: a node's address is
-changed by `flightmode node replace`, and never by an edit of the file.
+Two machines with one name could both act as the primary of a term.  So only
+`flightmode node replace` may change a node's address, never an edit of the file.
 """
 
 import asyncio
@@ -17,20 +17,19 @@ from flightmode.remote.port import Remote
 from flightmode.store.etcd_members import EtcdHealth, EtcdMember
 
 _ASK_WITHIN_S = 20.0
-"""Longest to reach a host and to be answered by its etcd: most of it is ssh's."""
+"""The time limit for reaching a host and its etcd.  SSH takes most of it."""
 _AGREE_WITHIN_S = 3.0
-"""A member may lag behind a change of the members that has just been made."""
+"""How long a member may lag behind a recent membership change."""
 _POLL_S = 0.5
 
 
 async def nobody_has_moved(here: ClusterDir, lost: Collection[str] = ()) -> Sequence[EtcdMember]:
-    """Before anything is changed; etcd's members as it knows them.
+    """Check flightmode.toml against etcd's members before any change, and return the members.
 
-    Nothing: no etcd answers.  Then there is no cluster to be harmed, or nobody to tell of it.
-    `lost`: nodes that etcd may go on without.
+    The list is empty if no etcd answers: then there is no cluster, or none that can be asked.
+    `lost` are the nodes that etcd may run without.
 
-    Raises RequestWrong: a node of that name is at another address, or has another name; or etcd
-    goes on without it.
+    Raises RequestWrong if a node has another address or name in etcd, or etcd runs without it.
     """
     until_s = time.monotonic() + _ASK_WITHIN_S
     agreed_s: float | None = None
@@ -60,8 +59,7 @@ async def nobody_has_moved(here: ClusterDir, lost: Collection[str] = ()) -> Sequ
 
 
 def refuse_moved(found: Mapping[str, str], known: Sequence[EtcdMember]) -> None:
-    """`found`: nodes that are another machine than by etcd's list, with how.  Raises RequestWrong,
-    if there are any."""
+    """Raise RequestWrong if `found` is not empty.  It maps each moved node to what differs."""
     if not found:
         return
     name = next((each for each in found if number_of(known, each) is not None), None)
@@ -87,9 +85,9 @@ _EMPTY = f"[ -e {ETCD_DATA}/member ] || echo empty"
 async def nobody_has_forgotten(
     here: ClusterDir, known: Sequence[EtcdMember], remotes: Mapping[str, Remote]
 ) -> None:
-    """Before anything is changed: a member of etcd whose data are gone does not start again.
+    """Raise HostUnfit if a machine in `remotes` was a member of etcd and has lost its data.
 
-    `remotes`: machines to look at.  Raises HostUnfit: one of them is bare, and was a node before.
+    Such a member can't start again, so this is checked before any change.
     """
     served = {each.name for each in known if each.client_urls}
     for name in served & remotes.keys():
@@ -104,7 +102,7 @@ async def nobody_has_forgotten(
 
 
 async def _members(here: ClusterDir, until_s: float) -> Sequence[EtcdMember]:
-    """etcd's list, by whichever host answers first; nothing is in it where none does."""
+    """Return etcd's members from the first host that answers.  Empty if none does."""
     asking = [asyncio.create_task(_of(here, name)) for name in here.config.nodes]
     try:
         for answer in asyncio.as_completed(asking, timeout=max(until_s - time.monotonic(), 0.1)):
@@ -121,11 +119,13 @@ async def _members(here: ClusterDir, until_s: float) -> Sequence[EtcdMember]:
 
 
 async def _of(here: ClusterDir, name: str) -> Sequence[EtcdMember]:
-    """What this host's member says.  Never raises FlightmodeError: who wants the host itself tells
-    what is wrong with it."""
+    """Return the member list from this host's etcd, or an empty list on any FlightmodeError.
+
+    Steps that need the host report its errors themselves.
+    """
     try:
         async with etcd_through(here, [name]) as store:
-            # Asked once: a host without etcd refuses at once, and a list would be asked for again.
+            # Check health first: it fails at once on a host without etcd, while `list` would retry.
             (health,) = (await store.members.health()).values()
             return await store.members.list() if isinstance(health, EtcdHealth) else ()
     except FlightmodeError:

@@ -4,21 +4,21 @@ from typing import Any, Final
 
 
 def silent_leader(status: dict[str, Any]) -> str | None:
-    """Who leads, as the cluster has it, and gives no sign of life; None: it does, or nobody leads.
+    """Return the leader's name if it gives no sign of life.  Otherwise return None.
 
-    While it was alone, and in a pause, nobody takes its place, however long that lasts.
+    In mode solo or during a pause, no node replaces it, however long that lasts.
     """
     writes: str | None = status["writes"]
     if writes in (None, status["node"]):
         return None
     heard = any(each["name"] == writes and each["heard"] for each in status["nodes"])
-    # Without its agent a primary may go on: then a standby that streams from it can tell.
+    # A primary may keep running without its agent.  A standby that streams from it shows that.
     followed = any(name != writes for name in status["reads"])
     return None if heard or followed else writes
 
 
 def concerns(status: dict[str, Any]) -> list[str]:
-    """What keeps the cluster from being green, by name; nothing: all is well."""
+    """List what keeps the cluster from being green.  Empty if it is green."""
     stewards = _of_backups(status["backups"]) if "backups" in status else []
     stewards += [f"the steward of {node} could not alert anyone" for node in status.get("mute", ())]
     if "findings" in status:
@@ -40,7 +40,7 @@ def concerns(status: dict[str, Any]) -> list[str]:
 
 
 _LATE_S: Final = 600.0
-"""Ten times what it takes to store a change by default."""
+"""Ten times the default interval at which changes are archived."""
 
 
 def _of_backups(found: dict[str, Any]) -> list[str]:

@@ -35,9 +35,9 @@ class Cluster:
         login: Callable[[str], str] = str,
         doubt: Callable[[], object] = lambda: None,
     ) -> None:
-        """`login`: what a person types after `ssh` to get to that host.
+        """`login` returns the `ssh` arguments for a host, for use in hints.
 
-        `doubt`: called when no node answers; it raises if that is the certificate's fault.
+        `doubt` is called when no node answers, and raises if the certificate is the cause.
         """
         self._nodes = {name: each for name, each in nodes.items() if only in (None, name)}
         self._login, self._doubt = login, doubt
@@ -57,22 +57,21 @@ class Cluster:
             line.close()
 
     async def get(self, node: str, path: str) -> Answer:
-        """Ask one node.  Raises NodeUnreachable; an error that it answers is not raised."""
+        """Ask one node.  Raises NodeUnreachable.  An error response is returned, not raised."""
         return await self._ask("GET", node, path, None)
 
     async def best(self, path: str, better: Callable[[Answer], float] = lambda _: 0.0) -> Answer:
-        """Ask all nodes at once and take the answer of 200 with the least `better`.
+        """Ask all nodes at once, and return the 200 answer with the lowest `better`.
 
-        Raises the error that a node answered if all of those that did answered one, else
-        NodeUnreachable.
+        If no node answers 200, raises the error that a node returned, or else NodeUnreachable.
         """
         good, _ = await self.all(path)
         return min(good, key=better)
 
     async def all(self, path: str) -> tuple[list[Answer], dict[str, FlightmodeError]]:
-        """Ask all nodes at once: the answers of 200, and for each other node what went wrong.
+        """Ask all nodes at once.  Return the 200 answers, and the error of each other node.
 
-        Raises as `best` does: there is at least one answer.
+        Raises like `best`, so there is always at least one answer.
         """
         replies = await asyncio.gather(*(self._reply(node, path) for node in self._nodes))
         silent = {node: each for node, each in replies if isinstance(each, FlightmodeError)}
@@ -90,10 +89,10 @@ class Cluster:
             return node, failure
 
     async def post(self, path: str, body: object) -> Answer:
-        """Ask the nodes in turn until one takes it.
+        """Send a request to one node after the other, until one accepts it.
 
-        Goes on to the next node only when nothing was sent to the one before, or when that one
-        cannot say; never after an unknown outcome.  Raises the error that a node answered.
+        It moves on only if nothing was sent, or the node's agent has no current view (FM510).  It
+        never moves on after an unknown outcome.  Raises the error that a node returned.
         """
         failures: list[FlightmodeError] = []
         for node in self._nodes:
@@ -143,7 +142,7 @@ class Cluster:
 
 
 def error_in(answer: Answer) -> FlightmodeError:
-    """The error that a node answered."""
+    """Convert a node's error response into an exception."""
     told = answer.body.get("error") if isinstance(answer.body, dict) else None
     if not isinstance(told, dict):
         return WrongAnswer(f"{answer.node} answers {answer.status}: {str(answer.body)[:200]}")

@@ -1,7 +1,6 @@
-"""One request after another to one node, over a connection that is kept.
+"""A small HTTPS client: one request at a time to one node, over a persistent connection.
 
-Why not aiohttp, as for etcd: a person waits for `flightmode status`, and most of that time was its
-import.
+It replaces aiohttp here, because importing that would take most of the time of `flightmode status`.
 """
 
 import asyncio
@@ -17,12 +16,12 @@ _PIECE_BYTES = 65536
 
 
 class NotSent(OSError):
-    """There was no connection: a port that refuses, or a host that is off."""
+    """No connection was made: the port refused it, or the host is off."""
 
 
 @dataclass(slots=True)
 class Line:
-    """To one node.  Used by one request at a time."""
+    """A connection to one node, for one request at a time."""
 
     host: str
     port: int
@@ -33,9 +32,9 @@ class Line:
     async def ask(
         self, method: str, target: str, body: bytes, *, connect_s: float
     ) -> tuple[int, bytes]:
-        """The status and what was answered; the caller limits the time for all of it.
+        """Send a request, and return the status and the body.  The caller sets the overall timeout.
 
-        Raises NotSent; OSError or ValueError for whatever else goes wrong.
+        Raises NotSent, or OSError or ValueError for any other failure.
         """
         whole = False
         try:
@@ -55,7 +54,7 @@ class Line:
     async def _connected(
         self, connect_s: float
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """The connection of before, unless the node has closed it.  Raises NotSent."""
+        """Return the open connection, or a new one if the node has closed it.  Raises NotSent."""
         if self._streams is not None:
             reader, writer = self._streams
             if not (reader.at_eof() or writer.is_closing()):

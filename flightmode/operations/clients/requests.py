@@ -1,4 +1,4 @@
-"""Asking the cluster for something, and waiting until it has been carried out."""
+"""Sends a request to the cluster, and waits until it has been carried out."""
 
 import asyncio
 import ssl
@@ -39,9 +39,11 @@ class Asking:
 
 
 def by_operator(place: Reach, tls: tuple[Path, str], only: str | None = None) -> Cluster:
-    """The nodes' APIs with a person's certificate.  Raises FileMissing, CertificateInvalid.
+    """Build the API client with the operator's certificate.
 
-    Where nobody answers because the certificate has expired, what asks them raises that.
+    Raises FileMissing, CertificateInvalid.
+
+    If no node answers because the certificate has expired, the client's calls say so.
     """
     with renewable(place.path):
         context = hasty_context(*tls)
@@ -49,7 +51,7 @@ def by_operator(place: Reach, tls: tuple[Path, str], only: str | None = None) ->
 
 
 def context_of(place: Reach, tls: tuple[Path, str]) -> ssl.SSLContext:
-    """As that person.  Raises FileMissing, FileUnsafe, CertificateInvalid."""
+    """Build the operator's TLS context.  Raises FileMissing, FileUnsafe, CertificateInvalid."""
     with renewable(place.path):
         return client_context(*tls)
 
@@ -77,9 +79,9 @@ async def carry(cluster: Cluster, wish: Asking, report: Report = ignore) -> dict
 
 
 async def all_of(asked: Iterable[Awaitable[None]]) -> None:
-    """Wait for each of them: a node that is down keeps no other one from what was asked for.
+    """Await all requests, so that one node that is down doesn't stop the others.
 
-    Raises the first failure, which tells the others too.
+    Raises the first failure, with the messages of the others added.
     """
     ended = await asyncio.gather(*asked, return_exceptions=True)
     failures = [each for each in ended if each is not None]
@@ -94,7 +96,7 @@ async def all_of(asked: Iterable[Awaitable[None]]) -> None:
 async def _until(
     until_s: float, look: Callable[[], Awaitable[dict[str, Any] | None]]
 ) -> dict[str, Any] | None:
-    """What `look` finds, or None when the time is over."""
+    """Poll `look` until it returns a result.  Returns None at `until_s`."""
     while time.monotonic() < until_s:
         found = await look()
         if found is not None:
@@ -104,7 +106,7 @@ async def _until(
 
 
 async def _ended(cluster: Cluster, request_id: str, followed: "Followed") -> dict[str, Any] | None:
-    """How the request ended; None: it is open, or nobody can say now."""
+    """Return the request's outcome.  None if it is still open, or no node can say now."""
     try:
         followed.look((await cluster.best("/status", freshness)).body)
         outcome: dict[str, Any] = (await cluster.best(f"/requests/{request_id}")).body
@@ -134,9 +136,9 @@ async def _settle(cluster: Cluster, wish: Asking, until_s: float, followed: "Fol
 
 
 def freshness(answer: Answer) -> float:
-    """Least for the node that knows best: one that reaches etcd, then the leader, then the newest.
+    """Rank an answer, lowest first: nodes that reach etcd, then the leader, then the newest.
 
-    The leader's own words tell what happens, unless its agent hangs: others know better then.
+    The leader knows best what is happening, unless its agent hangs.
     """
     status = answer.body
     state = status["state"] or {}
@@ -156,13 +158,13 @@ class Followed:
 
     @property
     def told(self) -> str:
-        """What was under way at the last look, as an end of a sentence."""
+        """The last reported activity, as text to append to a message."""
         return f". Now: {self._why}" if self._why else ""
 
     def look(self, status: dict[str, Any]) -> None:
         self._why = status["why"] or self._why
         node, rule = status["node"], status["rule"]
-        # By node: while the leader is silent, the others are heard in turns.
+        # Track it per node: while the leader is silent, the other nodes answer in turns.
         if rule is None or self._rules.get(node) == rule:
             return
         self._rules[node] = rule

@@ -1,4 +1,4 @@
-"""Links to the machines of flightmode.toml, and to etcd through them."""
+"""Opens SSH connections to the machines of flightmode.toml, and reaches etcd through them."""
 
 import asyncio
 import time
@@ -17,7 +17,7 @@ _ETCD_DEADLINE_S = 5.0
 
 
 def login_of(here: ClusterDir) -> Login:
-    """How flightmode.toml says to reach its machines."""
+    """Return the SSH login that flightmode.toml configures."""
     settings = here.config.provision
     known = here.path.absolute().parent / "known_hosts"
     return Login(settings.ssh_user, settings.ssh_port, settings.ssh_key, known)
@@ -27,7 +27,7 @@ def login_of(here: ClusterDir) -> Login:
 async def remotes_of(
     here: ClusterDir, hosts: Sequence[Wanted]
 ) -> AsyncIterator[Mapping[str, Remote]]:
-    """A link to each host; the first contact pins its key beside flightmode.toml."""
+    """Connect to each host.  The first contact pins its key beside flightmode.toml."""
     login = login_of(here)
     async with AsyncExitStack() as stack:
         links = await asyncio.gather(
@@ -46,8 +46,11 @@ async def remotes_of(
 
 
 def _installed_anew(here: ClusterDir, name: str, found: HostKeyChanged) -> HostKeyChanged:
-    """A node whose disk was emptied has forgotten what it voted in etcd, and must not come back as
-    the member that it was."""
+    """Build the error for a node whose host key changed.
+
+    If its disk was wiped, it has forgotten its votes in etcd,
+    and must not rejoin as the same member.
+    """
     text = (
         f"{found.message}. If its machine was reinstalled, replace the node. If there is no "
         f"cluster yet, forget the key: `{found.hint_text}`"
@@ -57,14 +60,14 @@ def _installed_anew(here: ClusterDir, name: str, found: HostKeyChanged) -> HostK
 
 @asynccontextmanager
 async def etcd_through(here: ClusterDir, through: Sequence[str]) -> AsyncIterator[EtcdStore]:
-    """etcd, by way of these nodes' machines, as far as they answer: firewalls let nobody else in.
+    """Connect to etcd through those of these nodes that answer.  Firewalls block direct access.
 
-    Raises HostUnreachable, HostRefused, HostKeyChanged: none of them does.
+    Raises HostUnreachable, HostRefused or HostKeyChanged if none answers.
     """
     login = login_of(here)
     async with AsyncExitStack() as stack:
         urls: list[str] = []
-        # At once: one that is off costs its whole time.
+        # Connect in parallel, because a host that is off costs a whole timeout.
         links = await asyncio.gather(
             *(SshHost.connect(name, here.config.nodes[name].host, login) for name in through),
             return_exceptions=True,

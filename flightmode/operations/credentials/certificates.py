@@ -1,4 +1,4 @@
-"""Reissue every certificate, and install them on a running cluster."""
+"""Reissues every certificate, and installs them on a running cluster."""
 
 import asyncio
 import shlex
@@ -40,14 +40,15 @@ async def renew_certificates(
     without: Collection[str] = (),
     access: Access = NETWORK,
 ) -> int | None:
-    """How many steps it took.  May be repeated after any failure: old and new certificates are
-    valid at the same time.
+    """Renew all certificates, and return the number of steps.
 
-    None: ours was no longer valid, or that of a node, which nobody could ask then.  So all machines
-    get theirs at once, and `provision` has reported what that took.
+    May be repeated after any failure, because old and new certificates are both valid.
 
-    `without`: nodes that were lost with the directory.  The other machines only learn to trust the
-    new authority.
+    Returns None if the operator's or a node's certificate had expired.  The nodes can't be asked
+    then, so all machines are updated at once, and `provision` has reported the steps.
+
+    `without` are nodes that were lost with the directory.  The other machines then only start to
+    trust the new CA.
 
     Raises BundleMissing, NodeUnnamed, RequestWrong, RequestRefused, RequestUnfinished, StepFailed.
     """
@@ -73,14 +74,16 @@ async def renew_certificates(
 
 
 async def _have_ended(here: ClusterDir) -> bool:
-    """Whether a node shows one that is over.  Ours may be new by now: an earlier run was cut off,
-    or `init --renew` was typed."""
+    """Whether a node presents an expired certificate.
+
+    The operator's may already be new, after an interrupted run or `init --renew`.
+    """
     looks = (asyncio.to_thread(_shows_one_that_is_over, each) for each in here.contacts.values())
     return any(await asyncio.gather(*looks))
 
 
 def _shows_one_that_is_over(node: Contact) -> bool:
-    """One that does not answer shows none."""
+    """Whether the node presents an expired certificate.  False if it doesn't answer."""
     try:
         shown = ssl.get_server_certificate((node.host, node.port), timeout=_SHOWS_WITHIN_S)
     except OSError:
@@ -91,7 +94,7 @@ def _shows_one_that_is_over(node: Contact) -> bool:
 async def _replace_authority(
     here: ClusterDir, access: Access, *, wait_s: float, report: Report
 ) -> None:
-    """As authority.py has it, with all machines."""
+    """Replace the lost CA on all machines: first trust both CAs, then install new certificates."""
     before = authority_before(here.path)
     await learn_to_trust(here, access, lost=(), wait_s=wait_s, report=report)
     leave_out(here.path, ())
@@ -107,7 +110,7 @@ async def _replace_authority(
 async def _go_on_without(
     here: ClusterDir, names: Collection[str], access: Access, *, wait_s: float, report: Report
 ) -> int:
-    """As far as it takes for `node replace` to bring other machines for these nodes."""
+    """Make the other machines trust the new CA, so that `node replace` can replace these nodes."""
     lost = sorted({here.known(name) for name in names})
     if not authority_before(here.path).exists():
         text = (
@@ -117,7 +120,7 @@ async def _go_on_without(
         hint = f"flightmode node replace {lost[0]} --config {typed(here.path)}"
         raise RequestWrong(text, hint=hint)
     steps = await learn_to_trust(here, access, lost=lost, wait_s=wait_s, report=report)
-    # The operator has spoken as a node until now.
+    # Until now the operator has used a node's certificate.
     issue(here)
     leave_out(here.path, lost)
     tell_what_is_left(here, report)
@@ -127,13 +130,16 @@ async def _go_on_without(
 async def _renew_at_once(
     here: ClusterDir, access: Access, *, wait_s: float, report: Report
 ) -> None:
-    """Who does not answer is left out: one dead machine must not keep the others from theirs."""
+    """Install new certificates on all machines that answer.
+
+    A dead one must not block the others.
+    """
     issue(here)
     nodes, away = await nodes_that_answer(access, here)
     tell_later(away, report)
     apps = await apps_that_answer(access, here, report=report)
     try:
-        # Without valid certificates nobody could say whether the owner flies: it is not asked.
+        # This skips the check for a flight, which needs valid certificates.
         await access.provision(here, [*nodes, *apps], extra={}, wait_s=wait_s, report=report)
     except FlightmodeError as failure:
         if failure.hint_text == failure.hint:
@@ -142,7 +148,7 @@ async def _renew_at_once(
 
 
 def issue(here: ClusterDir) -> None:
-    """New keys and certificates in the operator's directory.  Raises BundleMissing."""
+    """Issue new keys and certificates in the operator's directory.  Raises BundleMissing."""
     home = here.path.absolute().parent
     if not (home / "ca" / "ca.key").exists():
         raise BundleMissing(f"{home}/ca/ca.key is missing: certificates can't be issued without it")

@@ -1,8 +1,8 @@
-"""New passwords for Flightmode's own roles, on a running cluster.
+"""Renews the passwords of Flightmode's own roles on a running cluster.
 
-PostgreSQL knows one password for a role, and whoever is connected stays connected.  So all nodes
-get the new files first, and only then the roles change, within a second.  Whoever has to connect
-anew in between tries again, and a node that becomes the primary then has the new ones already.
+A role has one password, and open connections stay.  So all nodes get the new files first, and then
+the roles change within a second.  A connection attempt in between is retried, and a node that
+becomes the primary then already has the new passwords.
 """
 
 import asyncio
@@ -29,10 +29,10 @@ from flightmode.remote.port import Remote
 async def renew_passwords(
     here: ClusterDir, access: Access, *, wait_s: float, report: Report
 ) -> tuple[str, ...]:
-    """Whose are new.  May be repeated after any failure: then there are newer ones.
+    """Renew the passwords, and return the roles.  May be repeated after a failure, with newer ones.
 
-    Raises RequestWrong: the cluster is not healthy; HostUnreachable and its like, before anything
-    has changed; StepFailed, RequestRefused, RequestUnfinished.
+    Raises RequestWrong if the cluster is not healthy, and HostUnreachable or related errors before
+    any change.  Later it raises StepFailed, RequestRefused, RequestUnfinished.
     """
     nothing_is_unfinished(here)
     await access.nobody_has_moved(here)
@@ -44,7 +44,7 @@ async def renew_passwords(
         moves = await asyncio.gather(
             *(drafted(_secrets(host, fresh), remotes[host.name]) for host in hosts)
         )
-        # Before the nodes have them: what is cut off here is carried on by whatever comes next.
+        # Save them here first, so that after an interruption the next command installs them.
         await asyncio.to_thread(_keep, here, fresh)
         report("installing the new passwords on all nodes")
         renaming = zip(hosts, moves, strict=True)
@@ -56,7 +56,7 @@ async def renew_passwords(
 
 
 async def _primary(here: ClusterDir, access: Access) -> str:
-    """Raises RequestWrong."""
+    """Return the primary.  Raises RequestWrong if the cluster is not healthy."""
     status = await access.status(here)
     lacking = lacks(status)
     if lacking:
@@ -66,7 +66,7 @@ async def _primary(here: ClusterDir, access: Access) -> str:
 
 
 def _secrets(host: Wanted, fresh: Mapping[str, str]) -> list[File]:
-    """The host's files of these passwords, with the new ones in them."""
+    """Return the host's password files with the new passwords."""
     places = {f"{ETC}/secrets/{name}": text.encode() for name, text in fresh.items()}
     return [replace(file, content=places[file.path]) for file in host.files if file.path in places]
 
@@ -86,7 +86,7 @@ async def _rename(name: str, remote: Remote, move: str) -> None:
 
 
 def _primary_last(here: ClusterDir, primary: str) -> list[str]:
-    """Its roles change then, and the others know the new passwords already."""
+    """Order the database nodes with the primary last, because its reload changes the roles."""
     nodes = here.config.nodes.items()
     databases = [name for name, each in nodes if each.kind is NodeKind.DATABASE]
     return sorted(databases, key=lambda name: name == primary)

@@ -1,7 +1,7 @@
-"""A new operator's directory for a cluster whose own was lost, made by root on one of its nodes.
+"""Rebuilds a lost operator's directory, as root on one of the cluster's nodes.
 
-The key of the authority was in it and nowhere else.  So another authority comes in its place, and
-`flightmode certs renew` brings its certificates to all machines; both are trusted meanwhile.
+The CA's key was only in that directory.  So a new CA replaces it, and `flightmode certs renew`
+installs its certificates on all machines.  Both CAs are trusted meanwhile.
 """
 
 import os
@@ -28,11 +28,11 @@ _TOML = "flightmode.toml"
 
 
 def regain(here: ClusterDir, node: str, directory: Path) -> ClusterDir:
-    """Make it from what this machine has, which is `node`; nothing there is changed.
+    """Build the directory from the files of this machine, which is `node`, without changing them.
 
-    It speaks with the node's own certificate until `certs renew` has issued one.  Raises
-    RequestWrong: it is a witness; AlreadyThere, PlaceUnusable, FileMissing, FileUnsafe,
-    CertificateInvalid.
+    The operator uses the node's certificate until `certs renew` has issued one.  Raises
+    RequestWrong on a witness, and AlreadyThere, PlaceUnusable, FileMissing,
+    FileUnsafe, CertificateInvalid.
     """
     if here.config.nodes[node].kind is NodeKind.WITNESS:
         text = f"{node} is the witness, which has no backup keys: use a database node"
@@ -66,7 +66,7 @@ def regain(here: ClusterDir, node: str, directory: Path) -> ClusterDir:
 
 
 def _authority(here: ClusterDir, tls_dir: Path, home: Path) -> None:
-    """Another name than the one before it has: some verifiers find the signer by its name."""
+    """Create the new CA under a new name, because some verifiers find the issuer by its name."""
     made = Authority.create(f"{here.config.cluster.name} {time.strftime('%Y-%m-%d %H:%M')}")
     before = (tls_dir / "ca.crt").read_bytes()
     Authority(made.certificate, made.key, before).save(home)
@@ -75,7 +75,7 @@ def _authority(here: ClusterDir, tls_dir: Path, home: Path) -> None:
 
 
 def _of_clients(tls_dir: Path, directory: Path) -> None:
-    """The authority that an adopted server's clients have.  The lost one must not stay with it."""
+    """Save the CAs of an adopted server's clients, without the lost CA."""
     both = tls_dir / CLIENTS
     if not both.exists():
         return
@@ -88,6 +88,6 @@ def _of_clients(tls_dir: Path, directory: Path) -> None:
 
 
 def _speak_as_the_node(tls_dir: Path, operator: Path) -> None:
-    """Nobody else's certificate is trusted yet."""
+    """Give the operator the node's certificate, because none from the new CA is trusted yet."""
     write_private(operator / "client.key", (tls_dir / "node.key").read_bytes())
     write_public(operator / "client.crt", (tls_dir / "node.crt").read_bytes())

@@ -1,4 +1,4 @@
-"""The cluster that an operation is about: flightmode.toml, and where its files are."""
+"""The cluster's directory: the parsed flightmode.toml, and the files beside it."""
 
 import os
 import socket
@@ -17,13 +17,13 @@ __all__ = ["DEFAULT_CONFIG", "ClusterDir", "place", "text_of"]
 
 @dataclass(frozen=True, slots=True)
 class ClusterDir:
-    """The cluster that a command is about, and where its file is."""
+    """A cluster's configuration, and the path of its file."""
 
     config: Config
     path: Path
 
     def node(self, named: str | None) -> str:
-        """The node that was named, or that this machine is.  Raises NodeUnnamed."""
+        """Return the named node, or else the node that this machine is.  Raises NodeUnnamed."""
         if named is not None:
             return self.known(named)
         found = self.here()
@@ -34,7 +34,7 @@ class ClusterDir:
         raise NodeUnnamed(text)
 
     def known(self, name: str) -> str:
-        """The name, if there is such a node.  Raises NodeUnnamed."""
+        """Return the name if there is such a node.  Raises NodeUnnamed."""
         return known(name, self.config.nodes)
 
     @property
@@ -56,7 +56,10 @@ class ClusterDir:
         return (config.nodes.get(machine) or config.provision.apps[machine]).host
 
     def here(self) -> str | None:
-        """The node that this machine is, by its addresses or its name; None: none or several."""
+        """Return the node that this machine is, by address or host name.
+
+        None if none or several match.
+        """
         mine = _own_addresses()
         fits = [name for name, each in self.config.nodes.items() if each.host.lower() in mine]
         if len(fits) == 1:
@@ -69,14 +72,14 @@ class ClusterDir:
         return locations_of(self.config, node)
 
     def tls(self, given: Path | None, node: str | None) -> tuple[Path, str]:
-        """The directory and the stem of the certificate by which a person speaks.
+        """Return the directory and the file stem of the operator's certificate.
 
-        As given; else as flightmode.toml says; else `operator/` beside it, as `init` makes it.
-        Raises FileMissing: one of these is there, and closed to whoever runs this.
+        It looks in `given`, or else in the directory from flightmode.toml and then in `operator/`,
+        which `init` creates.  Raises FileMissing if such a directory exists but is not accessible.
         """
         said = {self.locations(name).tls_dir for name in self.config.nodes}
         if len(said) > 1:
-            # Which node this machine is takes a while to find out.
+            # Only look up this machine's node if it matters, because that is slow.
             said = {self.locations(node or self.here() or next(iter(self.config.nodes))).tls_dir}
         return certificate_in(given, next(iter(said)), self.path)
 
@@ -86,13 +89,13 @@ class ClusterDir:
         return contacts_of(self.config)
 
     def login(self, host: str) -> str:
-        """What a person types after `ssh` to get there."""
+        """Return the `ssh` arguments for that host."""
         return login_at(self.config, host)
 
 
 def _own_addresses() -> set[str]:
-    """The addresses and names of this machine, without loopback: all nodes have that."""
-    # Imported here: most of those who ask about a cluster need it not.
+    """Return this machine's addresses and names, without loopback, which every machine has."""
+    # Imported here, because most commands don't need it.
     import psutil
 
     addresses = {

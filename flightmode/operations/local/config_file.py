@@ -1,4 +1,4 @@
-"""The file flightmode.toml itself, and the certificates beside it."""
+"""Reads flightmode.toml, and finds the operator's certificate beside it."""
 
 import os
 from collections.abc import Mapping
@@ -12,22 +12,22 @@ DEFAULT_CONFIG: Final = Path("/etc/flightmode/flightmode.toml")
 
 
 def known(name: str, nodes: Mapping[str, object]) -> str:
-    """The name, if there is such a node.  Raises NodeUnnamed."""
+    """Return the name if there is such a node.  Raises NodeUnnamed."""
     if name in nodes:
         return name
     raise NodeUnnamed(f"there is no node {name!r}; choose from: {', '.join(nodes)}")
 
 
 def certificate_in(given: Path | None, said: Path, toml: Path) -> tuple[Path, str]:
-    """The directory and the stem of the certificate by which a person speaks.
+    """Return the directory and the file stem of the operator's certificate.
 
-    As given; else as flightmode.toml says; else `operator/` beside it, as `init` makes it.
-    Raises FileMissing: one of these is there, and closed to whoever runs this.
+    It looks in `given`, or else in the directory from flightmode.toml and then in `operator/`,
+    which `init` creates.  Raises FileMissing if such a directory exists but is not accessible.
     """
     places = [given] if given is not None else [said, toml.parent / "operator"]
     for directory in places:
         for stem in ("client", "node"):
-            if os.path.exists(directory / f"{stem}.crt"):  # False also where we may not look
+            if os.path.exists(directory / f"{stem}.crt"):  # Also False if access is denied.
                 return directory, stem
     for directory in places:
         if os.path.isdir(directory) and not os.access(directory, os.X_OK, effective_ids=True):
@@ -37,7 +37,7 @@ def certificate_in(given: Path | None, said: Path, toml: Path) -> tuple[Path, st
 
 
 def text_of(path: Path) -> str:
-    """What the file holds.  Raises ConfigMissing."""
+    """Read the file's text.  Raises ConfigMissing."""
     try:
         return decoded(path.read_bytes())
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""Format sizes, durations and times for people."""
+"""Formats sizes, durations and times for people."""
 
 import time
 
@@ -36,6 +36,6 @@ def size(count: float) -> str:
 
 
 def cost_of(stored: int, price: float) -> str:
-    """`price`: of a gigabyte a month, as providers count it; 0: not known."""
+    """Describe the backups' size and cost.  `price` is per gigabyte and month, or 0 if unknown."""
     cost = f": {stored / 1e9 * price:.2f} a month" if price else ""
     return f"backups and WAL use {size(stored)} of storage{cost}"

@@ -1,7 +1,7 @@
-"""How to reach a cluster's nodes, read from flightmode.toml without judging the rest of it.
+"""Reads the nodes' addresses from flightmode.toml, without validating the rest.
 
-Why: whoever looks at a cluster waits for that, and all settings take longer to load than the nodes
-to answer.  And a look works while somebody edits the file.
+Loading all settings takes longer than the nodes need to answer, and the operator is waiting.  It
+also keeps `status` working while somebody edits the file.
 """
 
 import os
@@ -21,21 +21,24 @@ class Reach(Protocol):
 
     @property
     def path(self) -> Path:
-        """Of flightmode.toml."""
+        """The path of flightmode.toml."""
 
     @property
     def contacts(self) -> Mapping[str, Contact]:
-        """By the nodes' names."""
+        """The API address of each node, by name."""
 
     def login(self, host: str) -> str:
-        """What a person types after `ssh` to get there."""
+        """Return the `ssh` arguments for that host."""
 
 
 class Glance:
-    """The cluster of a flightmode.toml, as far as a look at it needs."""
+    """The parts of flightmode.toml that read-only commands need."""
 
     def __init__(self, path: Path) -> None:
-        """Raises ConfigMissing; and ConfigInvalid, where it does not say how to reach the nodes."""
+        """Read the file.
+
+        Raises ConfigMissing, or ConfigInvalid if it lacks the nodes' addresses.
+        """
         self.path = path
         try:
             data = tomllib.loads(text_of(path))
@@ -54,7 +57,7 @@ class Glance:
             self.calls_people = bool(whole.config.people)
 
     def _whole(self) -> Any:
-        """All that the file says.  Raises ConfigInvalid."""
+        """Parse and validate the whole file.  Raises ConfigInvalid."""
         from flightmode.operations.local.cluster_dir import place
 
         return place(self.path)
@@ -63,11 +66,11 @@ class Glance:
         return self._login(host)
 
     def known(self, name: str) -> str:
-        """The name, if there is such a node.  Raises NodeUnnamed."""
+        """Return the name if there is such a node.  Raises NodeUnnamed."""
         return known(name, self.contacts)
 
     def tls(self, given: Path | None, node: str | None) -> tuple[Path, str]:
-        """As `ClusterDir.tls`."""
+        """Return the directory and the file stem of the operator's certificate."""
         if given is None and self._tls is None:
             found: tuple[Path, str] = self._whole().tls(None, node)
             return found
@@ -75,7 +78,7 @@ class Glance:
 
 
 def _contact(node: Mapping[str, Any]) -> Contact:
-    """Raises LookupError, TypeError."""
+    """Parse a node's API address.  Raises LookupError, TypeError."""
     host, port = node["host"], node.get("api_port", API_PORT)
     if not isinstance(host, str) or not isinstance(port, int):
         raise TypeError(node)
@@ -83,7 +86,7 @@ def _contact(node: Mapping[str, Any]) -> Contact:
 
 
 def _login(provision: Mapping[str, Any], base: Path) -> Callable[[str], str]:
-    """Raises TypeError."""
+    """Return a function that gives the `ssh` arguments for a host.  Raises TypeError."""
     user, port = provision.get("ssh_user", SSH_USER), provision.get("ssh_port", SSH_PORT)
     key = base / provision["ssh_key"] if "ssh_key" in provision else None
     return lambda host: ssh_login(host, user, port, key)

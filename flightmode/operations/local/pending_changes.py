@@ -1,8 +1,8 @@
 """Records of unfinished node replacements, kept beside flightmode.toml.
 
-`leaving/NAME.toml`: another machine comes in the place of NAME; the file as it was before.
-`leaving/NAME.anew`: the machine of NAME comes anew; the number of the etcd member that goes.
-`leaving/NAME.lost`: NAME is lost, and all other machines trust the authority that `regain` made.
+`leaving/NAME.toml`: NAME is being replaced by another machine.  It holds the previous file.
+`leaving/NAME.anew`: NAME is being reinstalled.  It holds the ID of the old etcd member.
+`leaving/NAME.lost`: NAME is lost, and all other machines trust the CA that `regain` created.
 """
 
 from collections.abc import Collection, Sequence
@@ -16,38 +16,41 @@ _ROOM = "leaving"
 
 
 def replace_record(path: Path, name: str) -> Path:
-    """Where the flightmode.toml that still knew the node is kept; `path`: the one of now."""
+    """Return the path of the saved flightmode.toml that still has the node.
+
+    `path` is the current one.
+    """
     return path.parent / _ROOM / f"{name}.toml"
 
 
 def reinstall_record(path: Path, name: str) -> Path:
-    """Where it is written that the machine of that node comes anew."""
+    """Return the path of the record that this node is being reinstalled."""
     return path.parent / _ROOM / f"{name}.anew"
 
 
 def write_down(record: Path, text: str) -> None:
-    """Whole and on the disk, or not at all, whatever happens meanwhile."""
+    """Write a record atomically and durably."""
     record.parent.mkdir(mode=0o700, exist_ok=True)
     write_private(record, text)
 
 
 def being_replaced(path: Path) -> list[Path]:
-    """The records of all nodes in whose place others come."""
+    """Return the records of all nodes that are being replaced."""
     return sorted((path.parent / _ROOM).glob("*.toml"))
 
 
 def being_reinstalled(path: Path) -> list[Path]:
-    """The records of all nodes whose machines come anew."""
+    """Return the records of all nodes that are being reinstalled."""
     return sorted((path.parent / _ROOM).glob("*.anew"))
 
 
 def authority_before(path: Path) -> Path:
-    """There while another authority takes the place of one that was lost."""
+    """Return the path of the lost CA's certificate.  It exists while a new CA replaces that one."""
     return path.parent / "ca" / BEFORE
 
 
 def left_out(path: Path) -> list[str]:
-    """The lost nodes without which the other machines have learned to trust the new authority."""
+    """Return the lost nodes that were skipped when the others began to trust the new CA."""
     return sorted(each.stem for each in (path.parent / _ROOM).glob("*.lost"))
 
 
@@ -60,13 +63,16 @@ def leave_out(path: Path, names: Collection[str]) -> None:
 
 
 def is_replaced(path: Path, name: str) -> None:
-    """Another machine has come for that node, and trusts what the others do."""
+    """Record that a lost node was replaced by a machine that trusts the new CA."""
     _lost_record(path, name).unlink(missing_ok=True)
 
 
 def excused(path: Path, *going: str) -> tuple[Path, ...]:
-    """What may be unfinished while these nodes are replaced: the change of the authority, if it
-    waits for one of them.  A newcomer has a certificate that all other machines trust by then."""
+    """Return the records that may stay unfinished while these nodes are replaced.
+
+    That is the change of the CA, if it waits for one of them.  All other machines already trust the
+    new node's certificate.
+    """
     return (authority_before(path),) if {*going} & {*left_out(path)} else ()
 
 
@@ -75,7 +81,7 @@ def _lost_record(path: Path, name: str) -> Path:
 
 
 def nothing_is_unfinished(here: ClusterDir, but: Sequence[Path] = ()) -> None:
-    """Raises RequestWrong: something was cut off, and is none of the records `but`."""
+    """Raise RequestWrong if there is a record of an interrupted operation that is not in `but`."""
     begun = [*being_replaced(here.path), *being_reinstalled(here.path)]
     names = ", ".join(each.stem for each in begun if each not in but)
     if names:

@@ -12,14 +12,14 @@ class Decided:
     """A node that carries out a request has taken its next decision."""
 
     passed_s: float
-    """Since the request was made."""
+    """The time since the request was made."""
     node: str
     why: str
 
 
 @dataclass(frozen=True, slots=True)
 class Caution:
-    """Something that a person should see also when a program reads the result."""
+    """A message that the operator should see even if a program reads the output."""
 
     text: str
 
@@ -40,4 +40,4 @@ Report = Callable[[News], None]
 
 
 def ignore(_: News) -> None:
-    """The report of a caller that only wants the result."""
+    """A `Report` that discards all progress."""

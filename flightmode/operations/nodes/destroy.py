@@ -1,4 +1,4 @@
-"""Remove Flightmode from its machines.  The data directories stay."""
+"""Removes Flightmode from its machines.  The data directories stay."""
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -36,7 +36,7 @@ class Destroyed:
     kept: Mapping[str, Sequence[str]]
     """For each host the directories that stay."""
     left_out: Sequence[Wanted]
-    """Machines that still have everything."""
+    """The machines that were skipped, and still have Flightmode."""
 
 
 async def take_down(
@@ -47,10 +47,11 @@ async def take_down(
     directory_is_lost: bool = False,
     report: Report,
 ) -> Destroyed:
-    """On all machines but `without`.  Raises HostUnreachable and names all that do not answer.
+    """Remove Flightmode from all machines except those in `without`.
 
-    Raises HostUnfit: a machine is of another cluster than this directory, which may have the same
-    name and addresses.  `directory_is_lost`: that can't be proven, and a person says it is right.
+    Raises HostUnreachable, naming all that don't answer.  Raises HostUnfit if a machine belongs to
+    another cluster, which may have the same name and addresses.  `directory_is_lost` skips that
+    check, on the operator's word.
     """
     config, toml = here.config, here.path.absolute()
     names = [*config.nodes, *config.provision.apps]
@@ -69,7 +70,7 @@ async def take_down(
             await _are_of(here, hosts, remotes)
         await carry_out(plans, remotes, Release(""), heard)
     for record in (*being_replaced(toml), *being_reinstalled(toml)):
-        # There is no cluster any more in which it could go on.
+        # The cluster is gone, so the replacement can never be finished.
         report(
             f"{record.stem} was being replaced: if its old machine still runs, it was left "
             "untouched"
@@ -80,7 +81,7 @@ async def take_down(
 
 
 async def _are_of(here: ClusterDir, hosts: Sequence[Wanted], remotes: Mapping[str, Remote]) -> None:
-    """Raises HostUnfit: a machine trusts an authority, and not the one of this directory."""
+    """Raise HostUnfit if a machine trusts another CA than the one in this directory."""
     theirs = await asyncio.gather(*(remotes[each.name].run(_AUTHORITY_THERE) for each in hosts))
     strange = [
         f"{each.name} ({each.host}) {ANOTHER_S}"
@@ -97,7 +98,7 @@ async def _are_of(here: ClusterDir, hosts: Sequence[Wanted], remotes: Mapping[st
 async def _all_of(
     here: ClusterDir, hosts: Sequence[Wanted], access: Access, without: Sequence[str]
 ) -> AsyncIterator[Mapping[str, Remote]]:
-    """A link to each.  Raises HostUnreachable with all that do not answer."""
+    """Connect to each host.  Raises HostUnreachable, naming all that don't answer."""
     links: dict[str, Remote] = {}
     silent: dict[str, str] = {}
     async with AsyncExitStack() as stack:
@@ -109,7 +110,7 @@ async def _all_of(
         if silent:
             text = "\n  ".join(("nothing was done:", *silent.values()))
             if not links:
-                # Rather this machine's network, or its key, than the death of all of them.
+                # This machine's network or key is a likelier cause than the death of all hosts.
                 raise HostUnreachable(text, hint=f"ssh {login_at(here.config, hosts[0].host)}")
             left_out = " ".join(f"--without {name}" for name in (*without, *silent))
             hint = f"flightmode destroy {left_out} --config {typed(here.path)}"

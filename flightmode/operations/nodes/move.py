@@ -1,4 +1,4 @@
-"""Move the whole cluster to other machines while it serves."""
+"""Moves the whole cluster to other machines while it serves."""
 
 from typing import Any
 
@@ -15,11 +15,13 @@ from flightmode.provision.rollout.move_order import next_exchange
 async def move_to(
     here: ClusterDir, text: str, name: str, access: Access, *, wait_s: float, report: Report
 ) -> None:
-    """Until flightmode.toml is `text`, as the file `name` had it when it was begun: whatever
-    becomes of that file meanwhile was never looked at.  Raises ConfigInvalid, RequestWrong, and
-    what an exchange documents.
+    """Replace machines until flightmode.toml equals `text`.
+
+    `text` is the content of the file `name` at the start.  Later edits of that file were never
+    checked, and are ignored.  Raises ConfigInvalid, RequestWrong,
+    and what a node replacement raises.
     """
-    # It will stand in the place of flightmode.toml: its relative paths count from there.
+    # It will replace flightmode.toml, so its relative paths start there.
     target = parse(text, base=here.path.absolute().parent, name=name)
     if target.cluster.name != here.config.cluster.name:
         wrong = f"{name} belongs to another cluster, {target.cluster.name}"
@@ -33,7 +35,7 @@ async def move_to(
 async def _exchange_all(
     moving: Replacing, target: Config, access: Access, *, wait_s: float, report: Report
 ) -> None:
-    """Until the nodes are those of `target`."""
+    """Replace one node at a time until the nodes are those of `target`."""
     await moving.finish()
     apps = {n: app for n, app in target.provision.apps.items() if n not in _apps(moving)}
     if apps:

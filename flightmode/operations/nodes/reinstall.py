@@ -1,11 +1,10 @@
-"""Reinstall a node: a bare machine with the same name, at the address in flightmode.toml.
+"""Reinstalls a node: a bare machine with the same name, at the address in flightmode.toml.
 
-That it has begun is written down (unfinished.py), with the member of etcd that goes: from then on
-only `flightmode node finish`, or the same command, goes on.
+The start is recorded in `leaving/`, with the ID of the old etcd member.  From then on, only
+`flightmode node finish` or the same command continues.
 
-Another node may be lost at the same time, and is in nobody's way.  Either etcd still counts on it:
-then the node comes without it, and it hears of that later.  Or a person has made etcd go on without
-it: then it is replaced next.
+A second node may be lost at the same time.  If it is still a member of etcd, the reinstall runs
+without it, and it is updated later.  If the operator has removed it from etcd, it is replaced next.
 """
 
 import asyncio
@@ -55,13 +54,13 @@ _NONE = "none"
 async def begin_reinstall(
     here: ClusterDir, name: str, access: Access, *, force: bool, wait_s: float, report: Report
 ) -> None:
-    """Begin it, or go on with it, and bring it to its end.
+    """Begin or resume a reinstall, and finish it.
 
-    Nothing is changed before it is known that the machine fits, and that it has begun is written
-    down: until then the host key of the machine before it stays pinned.
+    Nothing changes until the machine has passed its checks and the start is recorded.  Until then,
+    the old machine's host key stays pinned.
 
-    Raises RequestWrong, CertificateInvalid, HostUnfit, HostUnreachable, and what `provision`
-    documents.
+    Raises RequestWrong, CertificateInvalid, HostUnfit, HostUnreachable,
+    and what `provision` raises.
     """
     record = reinstall_record(here.path, name)
     status = None if record.exists() else await access.status(here)
@@ -74,7 +73,7 @@ async def begin_reinstall(
             known = await listed(members)
         if status is not None:
             can_be_spared(status, known, here, name)
-            # What comes copies from the primary, whose machine has to be told of it.
+            # The new node clones from the primary, so the primary's machine must be updated too.
             there.append(str(status["writes"]))
         others = [each for each in here.config.nodes if each in there and number_of(known, each)]
         await fits(access, here, name, others)
@@ -86,9 +85,9 @@ async def begin_reinstall(
 
 @contextmanager
 def _another_key(here: ClusterDir, name: str) -> Iterator[None]:
-    """Whatever key the machine shows is pinned; when this fails, the one of before it again.
+    """Accept the machine's new host key, and restore the old one if the block fails.
 
-    Without it a later `provision` would take the new machine for the old one.
+    Otherwise a later `provision` would mistake the new machine for the old one.
     """
     login = login_of(here)
     known = login.known_hosts
@@ -104,7 +103,7 @@ def _another_key(here: ClusterDir, name: str) -> Iterator[None]:
 async def finish_reinstall(
     here: ClusterDir, name: str, access: Access, *, wait_s: float, report: Report
 ) -> None:
-    """Bring what was begun to its end.  May be repeated after any failure."""
+    """Finish a reinstall that has begun.  May be repeated after any failure."""
     record = reinstall_record(here.path, here.known(name))
     said = record.read_text().strip()
     gone = None if said == _NONE else int(said, 16)
@@ -113,7 +112,7 @@ async def finish_reinstall(
     apps = await apps_that_answer(access, here, report=report)
     async with access.etcd(here, there) as members:
         if gone is not None and gone == number_of(await listed(members), name):
-            # It may have taken over since it was asked for.
+            # Check again: the node may have become the primary since the command began.
             may_be_replaced(await access.status(here), name, force=True)
         member = await announce(members, here.config, name, gone=gone, held=held)
         known = await listed(members)
@@ -130,7 +129,7 @@ async def finish_reinstall(
 
 
 def tell_of_lost(here: ClusterDir, lost: Collection[str], report: Report) -> None:
-    """What a person types next."""
+    """Report the commands that replace the nodes that are still lost."""
     for name in sorted(lost):
         next_ = f"flightmode node replace {name} --config {typed(here.path)}"
         report(Caution(f"{name} is still lost. Once it has a new machine: {next_}"))
@@ -138,14 +137,19 @@ def tell_of_lost(here: ClusterDir, lost: Collection[str], report: Report) -> Non
 
 
 async def held_by(access: Access, here: ClusterDir, name: str) -> int | None:
-    """The member of etcd whose data the machine has by now.  Raises HostUnreachable."""
+    """Return the ID of the etcd member whose data the machine has, if any.
+
+    Raises HostUnreachable.
+    """
     async with access.remotes(here, [host_of(here, name)]) as remotes:
         return held_in((await remotes[name].run(HELD)).out)
 
 
 async def apps_that_answer(access: Access, here: ClusterDir, *, report: Report) -> list[str]:
-    """The machines of applications.  One that is off keeps no database from coming: it is told
-    later."""
+    """Return the application machines that answer.
+
+    One that is off is skipped, and updated later.
+    """
     there, away = await _that_answer(access, here, [*here.config.provision.apps])
     tell_later(away, report)
     return there
@@ -154,9 +158,9 @@ async def apps_that_answer(access: Access, here: ClusterDir, *, report: Report) 
 async def nodes_that_answer(
     access: Access, here: ClusterDir, but: str | None = None
 ) -> "_Answering":
-    """The machines of all nodes but that one, as `_that_answer` has them.
+    """Return which nodes' machines answer, except `but`, and the errors of the others.
 
-    Raises HostUnreachable, HostRefused, HostKeyChanged: none of them answers.
+    Raises HostUnreachable, HostRefused or HostKeyChanged if none answers.
     """
     others = [each for each in here.config.nodes if each != but]
     there, away = await _that_answer(access, here, others)
@@ -166,7 +170,7 @@ async def nodes_that_answer(
 
 
 _Answering = tuple[list[str], Mapping[str, FlightmodeError]]
-"""Whose machine answers; and why the others do not."""
+"""The machines that answer, and the errors of the others."""
 
 
 async def _that_answer(access: Access, here: ClusterDir, names: Sequence[str]) -> _Answering:
@@ -177,23 +181,23 @@ async def _that_answer(access: Access, here: ClusterDir, names: Sequence[str]) -
         except (HostUnreachable, HostRefused, HostKeyChanged) as away:
             return away
 
-    # At once: one that is off costs its whole time.
+    # Connect in parallel, because a host that is off costs a whole timeout.
     found = dict(zip(names, await asyncio.gather(*map(look, names)), strict=True))
     away = {name: failure for name, failure in found.items() if failure is not None}
     return [name for name in names if name not in away], away
 
 
 def tell_later(away: Mapping[str, FlightmodeError], report: Report) -> None:
-    """Which machines were left out, and why."""
+    """Report which machines were skipped, and why."""
     for name, failure in away.items():
         report(f"skipped {name}; update it later with `flightmode provision`: {failure.message}")
 
 
 async def fits(access: Access, here: ClusterDir, name: str, others: Sequence[str]) -> None:
-    """Look at the machine, and at those that are to be told of it.
+    """Check the new machine, and the machines that must be updated for it.
 
-    Also whether its etcd can join: the old member is struck off before that starts.  Raises
-    HostUnfit, HostUnreachable.
+    Also checks that its etcd version can join, because the old member is removed before the new one
+    starts.  Raises HostUnfit, HostUnreachable.
     """
     hosts = [host_of(here, each) for each in (name, *others)]
     async with access.remotes(here, hosts) as remotes:
@@ -209,7 +213,7 @@ async def fits(access: Access, here: ClusterDir, name: str, others: Sequence[str
 async def cleared(
     access: Access, here: ClusterDir, newcomers: Mapping[str, int], *, report: Report
 ) -> None:
-    """Nothing of an earlier life is in the way of these members of etcd."""
+    """Clear away old state that would keep these new etcd members from starting."""
     hosts = [host_of(here, name) for name in newcomers]
     plans = [clearing(name, member) for name, member in newcomers.items()]
     async with access.remotes(here, hosts) as remotes:
@@ -219,12 +223,12 @@ async def cleared(
 def can_be_spared(
     status: dict[str, Any], known: Sequence[EtcdMember], here: ClusterDir, name: str
 ) -> None:
-    """Raises RequestWrong: without that member etcd would decide nothing, or another node is not
-    the machine that it was."""
+    """Raise RequestWrong if etcd would lose its quorum without that member,
+    or another node has moved."""
     theirs = moved(known, here.config)
     if {each.name for each in known if each.name} <= here.config.nodes.keys():
-        # It may come to another address.  Where etcd has a node that the file has not, an edit has
-        # put another one in its place: as a new member it would be one too many.
+        # This node may change its address.  But if etcd has a node that the file lacks, an edit has
+        # renamed it, and the new member would be one too many.
         theirs = {each: how for each, how in theirs.items() if each != name}
     refuse_moved(theirs, known)
     silent = [n["name"] for n in status["nodes"] if not n["heard"] and n["name"] != name]
@@ -236,7 +240,8 @@ def can_be_spared(
 
 
 def may_be_replaced(status: dict[str, Any], name: str, *, force: bool) -> None:
-    """Raises RequestWrong: that would take something away from a cluster that is well, or not."""
+    """Raise RequestWrong if the node is the primary or still responds,
+    or no primary can be cloned."""
     silent = [node["name"] for node in status["nodes"] if not node["heard"]]
     if not status["store_reachable"] and len(silent) > 1:
         text = (
@@ -263,5 +268,5 @@ def may_be_replaced(status: dict[str, Any], name: str, *, force: bool) -> None:
 
 
 def host_of(here: ClusterDir, name: str) -> Wanted:
-    """What is to be on the machine of that node or application."""
+    """Return the desired state of that node's or application's machine."""
     return wanted(here.config, name, bundle_of(here.config, here.path.absolute(), name))

@@ -1,7 +1,7 @@
-"""Replace one machine with another while the cluster keeps serving.
+"""Replaces one machine with another while the cluster keeps serving.
 
-What was begun is written down beside flightmode.toml (unfinished.py), so that a command that was
-cut off goes on where it stopped.
+The start is recorded in `leaving/` beside flightmode.toml,
+so that an interrupted command can resume.
 """
 
 import asyncio
@@ -77,7 +77,7 @@ _POLL_S = 0.2
 
 
 class Replacing:
-    """Exchanges of nodes of one cluster, one after the other."""
+    """Replaces the nodes of one cluster, one at a time."""
 
     def __init__(
         self, path: Path, *, wait_s: float, report: Report, access: Access = NETWORK
@@ -86,24 +86,24 @@ class Replacing:
 
     @property
     def here(self) -> ClusterDir:
-        """As flightmode.toml says now: an exchange changes it."""
+        """The current flightmode.toml, read again because a replacement changes it."""
         return place(self._path)
 
     def rewrite(self, change: Callable[[str], str]) -> None:
-        """flightmode.toml, changed."""
+        """Apply `change` to the text of flightmode.toml."""
         replace_text(self._path, change(text_of(self._path)))
 
     async def exchange(self, exchange: Exchange) -> None:
-        """Begin it, and bring it to its end.
+        """Begin a replacement, and finish it.
 
-        Nothing is changed before it is known that the new machine fits.  Who was to come in the
-        exchange that is open may go itself, for it may be lost too: then both go.  Raises
-        RequestWrong, ConfigInvalid, and what `provision` documents.
+        Nothing changes until the new machine has passed its checks.  The incoming node of an
+        unfinished replacement may itself be replaced, since it may be lost too.  Then both leave.
+        Raises RequestWrong, ConfigInvalid, and what `provision` raises.
         """
         here = self.here
         begun = self._going(here)
         self._may_begin(here, exchange, begun)
-        if not begun:  # else etcd knows either of the two by now
+        if not begun:  # Otherwise etcd may know either the old or the new node.
             await self._access.nobody_has_moved(here, lost=here.config.nodes)
         text = text_of(self._path)
         new_text = with_node_exchanged(text, exchange.out, exchange.name, exchange.settings)
@@ -126,7 +126,7 @@ class Replacing:
         await self.finish()
 
     async def finish(self) -> None:
-        """Bring what was begun to its end.  May be repeated after any failure."""
+        """Finish every replacement that has begun.  May be repeated after any failure."""
         here = self.here
         for record in being_reinstalled(self._path):
             if record.stem in here.config.nodes:
@@ -134,12 +134,12 @@ class Replacing:
                     here, record.stem, self._access, wait_s=self._wait_s, report=self._report
                 )
             else:
-                # Another one comes in its place after all.
+                # Another node replaces it after all.
                 record.unlink()
         gone = self._going(here)
         for record in being_replaced(self._path):
             if record.stem not in gone:
-                # flightmode.toml is written after the record, and all else after both.
+                # The record is written before flightmode.toml, so nothing else has changed yet.
                 await self._is_not_an_old_file(record.stem, gone)
                 record.unlink()
                 self._tell(f"{record.stem} stays: its replacement had not started")
@@ -147,8 +147,7 @@ class Replacing:
             await self._finish(here, gone)
 
     async def reinstall(self, name: str, *, force: bool) -> None:
-        """The machine of that node comes anew, at the same address.  Raises what `begin_reinstall`
-        and `finish` do."""
+        """Reinstall that node at the same address.  Raises like `begin_reinstall` and `finish`."""
         here = self.here
         if self._is_coming(name):
             return await self._anew(name)
@@ -160,14 +159,14 @@ class Replacing:
         )
 
     async def _anew(self, name: str) -> None:
-        """The newcomer of the exchange that is open was installed anew: whatever key it shows is
-        taken, and the exchange goes on."""
+        """Resume a replacement whose incoming machine was reinstalled,
+        and accept its new host key."""
         login = login_of(self.here)
         forget_key(login.known_hosts, self.here.config.nodes[name].host, login.port)
         await self.finish()
 
     def _is_coming(self, name: str) -> bool:
-        """Whether it is the newcomer of the exchange that is open."""
+        """Whether it is the incoming node of the unfinished replacement."""
         here = self.here
         gone = self._going(here)
         return (
@@ -176,15 +175,17 @@ class Replacing:
         )
 
     def _going(self, here: ClusterDir) -> list[str]:
-        """Who makes room in the exchange that is open.  Two, where who came in the place of the
-        first was lost before it was there."""
+        """Return the outgoing nodes of the unfinished replacement.
+
+        There are two if the first one's successor was lost before it had joined.
+        """
         return [
             each.stem for each in being_replaced(self._path) if each.stem not in here.config.nodes
         ]
 
     def _may_begin(self, here: ClusterDir, exchange: Exchange, begun: list[str]) -> None:
-        """Raises RequestWrong: another one is open, and not for the node that is to go now; or who
-        comes is not another machine."""
+        """Raise RequestWrong if an unrelated replacement is unfinished,
+        or the new name or address is taken."""
         out = exchange.out
         mine = (replace_record(self._path, out), reinstall_record(self._path, out))
         theirs = [replace_record(self._path, name) for name in begun]
@@ -209,7 +210,8 @@ class Replacing:
                 raise RequestWrong(text, hint="flightmode node replace --help")
 
     async def _is_not_an_old_file(self, stays: str, gone: list[str]) -> None:
-        """Raises RequestWrong: somebody has put the flightmode.toml of before in its place."""
+        """Raise RequestWrong if somebody has put back the flightmode.toml from before the
+        replacement."""
         told = ""
         for place_then in (self.here, *(self._before(name) for name in gone)):
             try:
@@ -237,7 +239,7 @@ class Replacing:
             except HostUnfit:
                 if name not in apps:
                     raise
-                # `provision` tells of it, or brings what it lacks.
+                # For an application machine, the later `provision` fixes or reports this.
         for name in gone:
             await self._not_counted_on(name)
             await self._take_off(old, name)
@@ -250,26 +252,27 @@ class Replacing:
         )
         for name in gone:
             is_replaced(self._path, name)
-            # In this order: without what is in its directory nobody could go on.
+            # Delete the record first: a resumed run would need the node's directory.
             replace_record(self._path, name).unlink()
             shutil.rmtree(self._path.parent / "nodes" / name, ignore_errors=True)
         tell_of_lost(here, lost, self._report)
 
     def _before(self, gone: str) -> ClusterDir:
-        """The cluster before that exchange; its paths count from where the file was."""
+        """Return the configuration from before that replacement,
+        with paths relative to flightmode.toml."""
         record, base = replace_record(self._path, gone), self._path.absolute().parent
         return ClusterDir(parse(record.read_text(), base=base, name=str(record)), self._path)
 
     def _with_all(self, here: ClusterDir, gone: list[str]) -> ClusterDir:
-        """The cluster with all who make room, and without who comes."""
+        """Return the configuration with all outgoing nodes, and without the incoming ones."""
         befores = [self._before(name).config for name in gone]
         nodes = {name: node for each in befores for name, node in each.nodes.items()}
         return ClusterDir(befores[0].model_copy(update={"nodes": nodes}), here.path)
 
     def _issue(self, new: ClusterDir, name: str) -> None:
-        """Its certificate and secrets, where `init` puts those of the others.
+        """Write the new node's certificate and secrets where `init` puts those of the others.
 
-        Anew each time: what a run before has left there may be for another address.
+        Always reissues, because an earlier run may have used another address.
         """
         home = self._path.absolute().parent
         mine = home / "nodes" / name
@@ -278,7 +281,7 @@ class Replacing:
         shutil.copytree(home / "secrets", mine / "secrets", dirs_exist_ok=True)
 
     def _certified(self, new: ClusterDir) -> None:
-        """In the end each machine gets its certificate: no time to learn that one is not good.
+        """Check all machines' certificates now, so that the last step doesn't fail on one.
 
         Raises BundleMissing, CertificateInvalid.
         """
@@ -289,7 +292,7 @@ class Replacing:
         end_soon(new.config, toml, names)
 
     async def _serving(self, without: set[str]) -> dict[str, Any]:
-        """The status, if all others are well, but for those that etcd goes on without.
+        """Return the status if all nodes are healthy, except `without` and those that left etcd.
 
         Raises RequestWrong.
         """
@@ -307,7 +310,7 @@ class Replacing:
         return status
 
     async def _switch_over(self, here: ClusterDir, primary: str) -> None:
-        """Let another one lead.  Raises RequestRefused, RequestUnfinished."""
+        """Switch over to another node.  Raises RequestRefused, RequestUnfinished."""
 
         def led_by_another(status: dict[str, Any]) -> bool:
             return status["writes"] not in (None, primary)
@@ -319,10 +322,12 @@ class Replacing:
             raise RequestRefused(f"{primary} is the primary again", hint="flightmode why")
 
     async def _led_by_another(self, old: ClusterDir, gone: list[str]) -> None:
-        """Who goes may have taken over since it handed over: whoever goes by the new file does
-        not know it, and would neither follow it nor take over from it.
+        """Switch over if an outgoing node is the primary.
 
-        Raises RequestRefused: nobody can take over from it.
+        Raises RequestRefused if none can take over.
+
+        It may have taken over again since its handover.  Nodes with the new file don't know it, and
+        would neither follow it nor take over from it.
         """
         status = await self._until(lambda status: status["writes"] is not None, "a primary", old)
         primary = str(status["writes"])
@@ -339,10 +344,11 @@ class Replacing:
             raise RequestRefused(text, hint=hint) from None
 
     async def _tells(self, here: ClusterDir, name: str, stayers: list[str]) -> None:
-        """One of those that stay hears of the change: its agent or proxy goes by the new file."""
+        """Give the new flightmode.toml to one remaining machine,
+        and wait until the nodes are healthy."""
         host = host_of(here, name)
         if authority_before(self._path).exists():
-            # A new certificate restarts etcd: that waits until the newcomer has its vote.
+            # A new certificate restarts etcd, so it must wait until the new member has its vote.
             host = trusting(host)
         async with self._access.remotes(here, [host]) as remotes:
             plans = await plan_all(here.config, [host], remotes, None)
@@ -355,16 +361,16 @@ class Replacing:
         await self._until(well, f"{', '.join(stayers)} to be healthy again")
         node = here.config.nodes.get(name)
         if node is not None and node.kind is NodeKind.DATABASE:
-            # Its rules of access name the nodes.
+            # Its pg_hba.conf lists the nodes.
             await self._access.ask(here, Asking("/reload", {"node": name}, self._wait_s))
 
     async def _etcd_follows(
         self, here: ClusterDir, old: ClusterDir
     ) -> tuple[Mapping[str, int], Sequence[EtcdMember]]:
-        """Who comes, with its number; and all members then.  Before the others close their
-        firewalls to who goes: it may lead etcd.
+        """Update etcd's membership.  Return the new members' IDs by name, and all members.
 
-        Raises HostUnreachable, HostRefused: who comes is lost before it was there.
+        This must happen before the firewalls close to the outgoing node, which may lead etcd.
+        Raises HostUnreachable or HostRefused if the incoming machine is lost.
         """
         held = {
             name: await self._held(here, name)
@@ -379,7 +385,7 @@ class Replacing:
             return newcomers, await listed(members)
 
     async def _held(self, here: ClusterDir, name: str) -> int | None:
-        """The member of etcd whose data the newcomer has by now."""
+        """Return the ID of the etcd member whose data the incoming machine has, if any."""
         try:
             return await held_by(self._access, here, name)
         except HostUnreachable as away:
@@ -390,15 +396,13 @@ class Replacing:
             raise HostUnreachable(text, hint="flightmode node replace --help") from None
 
     async def _not_counted_on(self, gone: str) -> None:
-        """Until commits wait for another one, or for nobody where there is no other.
-
-        The machine may go then, and no client waits for it.
-        """
+        """Wait until commits no longer wait for the outgoing node,
+        so that its removal delays no client."""
 
         def spared(status: dict[str, Any]) -> bool:
             others = [n for n in status["nodes"] if n["streaming"] and n["name"] != gone]
             sync = status["state"]["sync"]
-            # Where no other follows yet, nothing is gained by waiting.
+            # If no other standby is streaming yet, waiting gains nothing.
             return status["writes"] not in (None, gone) and (
                 not others or (bool(sync) and gone not in sync)
             )
@@ -406,21 +410,21 @@ class Replacing:
         await self._until(spared, f"commits to stop waiting for {gone}")
 
     async def _take_off(self, old: ClusterDir, name: str) -> None:
-        """Nothing of ours runs there any more; its data stay, under another name."""
+        """Remove Flightmode from the outgoing machine.  Its data stays, under another name."""
         host = host_of(old, name)
         plan = removal(host)
         try:
             async with self._access.remotes(old, [host]) as remotes:
                 await carry_out([plan], remotes, NOTHING_NEW, self._report)
         except (HostUnreachable, HostRefused, HostKeyChanged, StepFailed) as away:
-            # A dead machine, half a dead one (its disk can only be read), or another one by now:
-            # etcd has struck it off, and the others' firewalls are closed to it.
+            # The machine is dead, has a read-only disk, or was replaced.  That is harmless: etcd
+            # has removed it, and the other firewalls are closed to it.
             self._tell(f"could not remove Flightmode from {name}: {away.message}")
 
     async def _until(
         self, holds: Callable[[dict[str, Any]], bool], what: str, asked: ClusterDir | None = None
     ) -> dict[str, Any]:
-        """The status of which it holds.  Raises RequestUnfinished."""
+        """Poll until the status satisfies `holds`, and return it.  Raises RequestUnfinished."""
         until_s, last = time.monotonic() + self._wait_s, "no node has answered"
         while time.monotonic() < until_s:
             try:
@@ -439,7 +443,7 @@ class Replacing:
 
 
 def replace_text(path: Path, text: str) -> None:
-    """The whole new file or the whole old one, whatever happens meanwhile; its mode stays."""
+    """Replace a file's text atomically, and keep its mode."""
     beside = path.with_name(f"{path.name}.new")
     with beside.open("w") as file:
         file.write(text)
@@ -450,7 +454,7 @@ def replace_text(path: Path, text: str) -> None:
 
 
 def exchange_of(here: ClusterDir, gone: str, text: str, kind: NodeKind) -> Exchange:
-    """`text`: the new machine, NAME=HOST.  Raises RequestWrong."""
+    """Build a replacement from `text`, the new machine as NAME=HOST.  Raises RequestWrong."""
     name, equals, host = text.partition("=")
     if not (equals and name and host):
         raise RequestWrong(f"{text!r} is not NAME=HOST", hint="flightmode node --help")
@@ -464,16 +468,16 @@ def exchange_of(here: ClusterDir, gone: str, text: str, kind: NodeKind) -> Excha
 
 
 def _alike(here: ClusterDir, gone: str, kind: NodeKind) -> NodeSettings:
-    """A node whose ports the new one gets: clients look for PostgreSQL at the port that they know.
+    """Return the node whose ports the new one inherits: the outgoing one, or another of that kind.
 
-    The one that goes, or another one of that kind.
+    Clients expect PostgreSQL on the port that they know.
     """
     nodes = here.config.nodes
     return next((n for n in (nodes[gone], *nodes.values()) if n.kind is kind), nodes[gone])
 
 
 def third_database(here: ClusterDir, text: str) -> Exchange:
-    """The new machine, NAME=HOST, comes in the witness's place.  Raises RequestWrong."""
+    """Plan to replace the witness with a database node, NAME=HOST.  Raises RequestWrong."""
     witness = _witness(here)
     nothing_is_unfinished(here, () if witness is None else excused(here.path, witness))
     if witness is None:
@@ -483,7 +487,7 @@ def third_database(here: ClusterDir, text: str) -> Exchange:
 
 
 def witness_for(here: ClusterDir, gone: str, text: str) -> Exchange:
-    """The new machine, NAME=HOST, comes as witness for a database node.  Raises RequestWrong."""
+    """Plan to replace a database node with a witness, NAME=HOST.  Raises RequestWrong."""
     nothing_is_unfinished(here, excused(here.path, gone))
     if _witness(here) is not None:
         text = "there are only two database nodes: with one, no standby could take over"
