@@ -1,7 +1,8 @@
-"""The agent's HTTPS API: what the node sees, and how people ask the cluster for something.
+"""The agent's HTTPS API: shows what the node sees, and accepts people's requests.
 
-Nothing here changes the cluster: a wish becomes a record in the store, and the node it
-concerns decides.  So an answer of 202 means "written down", and the outcome is asked for.
+Nothing here changes the cluster directly.  A request becomes a record in the store, and the node
+that it concerns decides.  So 202 means "recorded", and the client asks for the outcome later.
 
-This file imports nothing: an agent that restarts has its first look before it brings up its API.
+This file imports nothing, so that a restarting agent makes its first decision before it loads its
+API.
 """

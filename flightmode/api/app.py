@@ -1,6 +1,6 @@
-"""The table of endpoints, and what each of them answers.
+"""The ASGI application, with a handler for each endpoint.
 
-The OpenAPI description is made from the same table.
+The routes and the OpenAPI description come from the same table, `endpoints.py`.
 """
 
 import uuid
@@ -80,9 +80,9 @@ def make_app(
     records: Records | None = None,
     beside: Beside | None = None,
 ) -> Starlette:
-    """The ASGI application of one node.  `records`: for proxies; without it they ask others.
+    """Build one node's ASGI application.
 
-    `beside`: this machine's steward.
+    Without `records`, proxies must ask another node.  `beside` reads the local steward's files.
     """
     sources = of_alerts.Sources(store, cluster, beside)
     handlers, kept = _Handlers(face, store, cluster, access, sources), Kept(face)
@@ -313,7 +313,7 @@ class _Handlers:
         by_deputy = caller in self.access.deputies
         if by_deputy and (state is None or state.leader == body.node):
             raise NotAllowed("a deputy may restart a standby, not the primary")
-        # It may lead by the time that it reads this, as after a switchover a moment ago.
+        # Pass the limit on: the node may be the leader by the time it reads the request.
         return await self._ask(kind, body.node, caller, standby_only=by_deputy)
 
     async def _ask(
@@ -344,7 +344,7 @@ class _Handlers:
         return view
 
     def _fresh_view(self) -> View:
-        """The last look with the time of now."""
+        """Return the last view, advanced to now.  Raises AgentUnseen if it is too old."""
         view, now_s = self._any_view(), self.face.now_s()
         age_s = now_s - view.now_s
         if age_s > STALL_S:
@@ -363,7 +363,7 @@ def _yes_or_no(yes: bool, answer: BaseModel) -> Response:
 
 
 def _lag_bytes(view: View) -> int | None:
-    """Behind the leader's last published position, in replay: what a reader would notice."""
+    """Return how far replay is behind the leader's last published position."""
     state = view.store.state
     leader = None if state is None else view.store.member(state.leader)
     if leader is None or not leader.position:

@@ -26,21 +26,21 @@ class Endpoint:
     verdict: bool = False
     """200 is yes and 503 is no, both with the same body."""
     reads: bool = False
-    """Although it is a POST, as it is in etcd's gateway."""
+    """Whether it only reads, although it is a POST as in etcd's gateway."""
     signed: bool = False
-    """Its address is the permission: a steward has signed it."""
+    """Whether a steward's signature in the URL authorizes it."""
 
     hears: bool = False
-    """A proxy tells something, and nothing in the cluster changes."""
+    """Whether it takes a proxy's report, which changes nothing in the cluster."""
 
     @property
     def changes(self) -> bool:
-        """It needs a certificate that may, or the token."""
+        """Whether it needs an authorized certificate or the token."""
         return self.method == "POST" and not (self.reads or self.signed or self.hears)
 
     @property
     def kept(self) -> bool:
-        """Its answer is the same for everybody who asks between two looks of the agent."""
+        """Whether its response can be cached until the agent's next observation."""
         return self.method == "GET" and "{" not in self.path
 
 

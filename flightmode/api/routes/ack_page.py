@@ -1,6 +1,6 @@
-"""The page behind a signed link of an alert: one alarm, and one button.
+"""The page behind an alert's signed link: one alarm, and a button to acknowledge it.
 
-Opening it changes nothing: programs that look through mail open every link.
+Opening it changes nothing, because mail scanners open every link.
 """
 
 import html
@@ -28,7 +28,10 @@ _HEADERS = {
 
 @dataclass(frozen=True, slots=True)
 class Linked:
-    """`secret`: what the stewards sign with; None: they send no links."""
+    """Handles the signed links.
+
+    `secret` is the stewards' signing key, or None if they send no links.
+    """
 
     face: AgentFace
     sources: Sources
@@ -46,7 +49,7 @@ class Linked:
         return _page(alert, alert.signal.cause, _BUTTON)
 
     async def follow(self, request: Request) -> HTMLResponse:
-        """The button was pressed."""
+        """Acknowledge the alarm, because the button was pressed."""
         found = await self._alert(request)
         if found is None:
             return _no_such()
@@ -56,7 +59,7 @@ class Linked:
         return _page(alert, "Thank you: nobody else is called.")
 
     async def _alert(self, request: Request) -> tuple[Alert, str] | None:
-        """The alarm that the link is for, and whose link it is."""
+        """Return the link's alarm and its person, or None if the link is invalid or outdated."""
         given = request.path_params["link"]
         link = None if self.secret is None else opened(self.secret, given, self.face.wall_s())
         if link is None:

@@ -165,29 +165,29 @@ class ReadingsAnswer(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """What was found of alerts and flights."""
+    """The alert book and the flight, as read from their source."""
 
     book: Book | None
-    """None: no steward looks for alerts."""
+    """None if no steward checks for alerts."""
     flight: Flight | None = None
-    """The last one."""
+    """The latest flight."""
     flight_known: bool = True
 
 
 @dataclass(frozen=True, slots=True)
 class Sources:
-    """Where the alert book is: in etcd and, for when that is silent, beside this node's steward."""
+    """Reads the alert book from etcd, or from this node's steward if etcd doesn't answer."""
 
     store: Store
     cluster: str
     beside: Beside | None = None
 
     async def book(self) -> Book | None:
-        """None: no steward looks for alerts.  Raises StoreUnknown: nobody can say."""
+        """Return the book, or None if no steward checks for alerts.  Raises StoreUnknown."""
         return (await self.taken()).book
 
     async def taken(self) -> Taken:
-        """The same, and the last flight.  Without etcd the steward's copy has only the book."""
+        """Return the book and the latest flight.  Without etcd, only the book is known."""
         try:
             taken = await self.store.read(keys.steward(self.cluster))
         except StoreError:
@@ -200,7 +200,7 @@ class Sources:
 
 
 async def alerts_of(sources: Sources, people: tuple[str, ...]) -> Alerts:
-    """The book, as the steward that has the duty wrote it.  Raises StoreUnknown."""
+    """Build the answer of GET /alerts.  Raises StoreUnknown."""
     taken = await sources.taken()
     book, flight = taken.book, taken.flight
     proofs = (proof(book or Book(), each) for each in people)
@@ -223,7 +223,7 @@ async def alerts_of(sources: Sources, people: tuple[str, ...]) -> Alerts:
 
 
 async def readings_of(store: Store, cluster: str) -> ReadingsAnswer:
-    """Raises StoreUnknown."""
+    """Build the answer of GET /readings.  Raises StoreUnknown."""
     taken = await store.read(keys.steward(cluster))
     below = keys.readings(cluster)
     found = [_read(Readings, taken, key) for key in sorted(taken.entries) if key.startswith(below)]
@@ -242,7 +242,7 @@ async def readings_of(store: Store, cluster: str) -> ReadingsAnswer:
 
 
 async def acknowledge(sources: Sources, wish: Acknowledge, caller: str, wall_s: float) -> Written:
-    """Raises RequestUnknown: there is no such alert; StoreUnknown."""
+    """Acknowledge an alert.  Raises RequestUnknown if there is no such alert, or StoreUnknown."""
     found = (await sources.book() or Book()).find(wish.alert)
     if found is None:
         text = f"there is no alert {wish.alert!r}"
@@ -252,9 +252,9 @@ async def acknowledge(sources: Sources, wish: Acknowledge, caller: str, wall_s: 
 
 
 async def write_acknowledgement(sources: Sources, alert: Alert, by: str, wall_s: float) -> None:
-    """Where the steward that sends the messages finds it.  Raises StoreUnknown, RequestOpen.
+    """Store an acknowledgement for the sending steward.  Raises StoreUnknown, RequestOpen.
 
-    Whoever answers has seen the alert, though this clock may be behind that of its steward.
+    Its time is never before the alert began, because this clock may be behind the steward's.
     """
     answer = Acknowledgement(alert.id, by, max(wall_s, alert.began_wall_s))
     key = keys.wish(sources.cluster, DUTY)
@@ -273,7 +273,7 @@ async def write_acknowledgement(sources: Sources, alert: Alert, by: str, wall_s:
 
 
 async def ask_for_test(store: Store, cluster: str, wall_s: float) -> Written:
-    """Everybody gets an alarm that only has to be acknowledged.  Raises StoreUnknown."""
+    """Request a test alarm for everybody.  Raises StoreUnknown."""
     test = ReachTest(uuid.uuid4().hex[:8], wall_s)
     await _write(store, cluster, TEST, test)
     return Written(id=test.id)
@@ -282,9 +282,9 @@ async def ask_for_test(store: Store, cluster: str, wall_s: float) -> Written:
 async def take_off(
     store: Store, cluster: str, body: FlyBody, caller: str, wall_s: float
 ) -> FlightStatus:
-    """The owner is out of reach from now on, or for longer.  Raises StoreUnknown."""
+    """Start or extend a flight.  Raises StoreUnknown."""
     before = await _flight(store, cluster)
-    # The report at the landing tells of all that has happened since the first take-off.
+    # Keep the first take-off, so that the landing report covers the whole flight.
     began_s = before.began_wall_s if before is not None and before.flying(wall_s) else wall_s
     flight = Flight(began_s, body.until_wall_s, caller)
     await _write(store, cluster, FLIGHT, flight)
@@ -292,7 +292,7 @@ async def take_off(
 
 
 async def land(store: Store, cluster: str, wall_s: float) -> FlightStatus:
-    """The owner is back.  Raises RequestUnknown: nobody flies; StoreUnknown."""
+    """End the flight.  Raises RequestUnknown if nobody is flying, or StoreUnknown."""
     flight = await _flight(store, cluster)
     if flight is None or flight.landed_wall_s is not None:
         raise RequestUnknown("nobody is flying", hint="flightmode fly --help")
@@ -302,7 +302,7 @@ async def land(store: Store, cluster: str, wall_s: float) -> FlightStatus:
 
 
 async def _flight(store: Store, cluster: str) -> Flight | None:
-    """The last one, also when it is over."""
+    """Return the latest flight, even if it is over."""
     key = keys.wish(cluster, FLIGHT)
     return _read(Flight, await store.read(key), key)
 

@@ -1,4 +1,4 @@
-"""The requests that people made, with their names: a bounded list for the landing report."""
+"""The audit log of people's requests: a bounded list for the landing report."""
 
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -21,7 +21,8 @@ _KEPT: Final = 200
 _TRIES: Final = 5
 _PAUSE_S: Final = 3600.0
 _BETWEEN_S: Final = 6 * 3600.0
-"""From the begin of a deputy's pause to that of the next: at most one hour in any six."""
+"""The time from the start of one deputy's pause to the next,
+so at most one hour in six is paused."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +52,7 @@ class DeedStatus(Answer):
 
 
 async def noted(store: Store, cluster: str, request: Request, wall_s: float) -> None:
-    """Add it.  What was asked for is under way by now, so a failure is only logged."""
+    """Add a request to the log.  It is already under way, so a failure is only logged."""
     node = "" if request.node is None else f" {request.node}"
     deed, key = Deed(request.asked_by, f"{request.kind}{node}", wall_s), keys.deeds(cluster)
     try:
@@ -73,7 +74,7 @@ async def noted(store: Store, cluster: str, request: Request, wall_s: float) -> 
 
 
 async def deeds_of(store: Store, cluster: str) -> tuple[DeedStatus, ...]:
-    """Oldest first.  Raises StoreUnknown."""
+    """Return the log, oldest first.  Raises StoreUnknown."""
     return tuple(
         DeedStatus(who=each.who, what=each.what, wall_s=each.wall_s)
         for each in await _known(store, cluster)
@@ -89,14 +90,14 @@ async def _known(store: Store, cluster: str) -> tuple[Deed, ...]:
 
 @dataclass(frozen=True, slots=True)
 class PauseLimit:
-    """While failovers are paused nobody takes over: deputies together may cause only so much."""
+    """Limits the pauses of all deputies together, because no standby takes over during a pause."""
 
     deputies: Collection[str]
     owner: str
-    """Whom they can call for more."""
+    """The person to call for a longer pause."""
 
     async def check(self, store: Store, cluster: str, for_s: float, wall_s: float) -> None:
-        """Before a deputy's pause.  Raises NotAllowed, StoreUnknown."""
+        """Check that a deputy may pause now.  Raises NotAllowed, StoreUnknown."""
         if for_s > _PAUSE_S:
             raise NotAllowed("a deputy may pause for at most an hour")
         for each in reversed(await _known(store, cluster)):

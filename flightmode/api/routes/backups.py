@@ -109,7 +109,7 @@ class Backups(Answer):
 
 
 async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
-    """What the reports say.  Raises StoreUnknown."""
+    """Build the answer of GET /backups from the stewards' reports.  Raises StoreUnknown."""
     taken = await store.read(keys.steward(cluster))
     stored = codec.load_at(WalReport, taken, keys.report(cluster, ARCHIVE_DUTY))
     kept = codec.load_at(BackupReport, taken, keys.report(cluster, BACKUP_DUTY))
@@ -164,7 +164,7 @@ def _status(backup: Backup) -> BackupStatus:
 async def ask_for_backup(
     store: Store, cluster: str, wish: BackupWish, caller: str
 ) -> BackupAccepted:
-    """A later request replaces an earlier one.  Raises StoreUnknown."""
+    """Request a backup, replacing any earlier request.  Raises StoreUnknown."""
     kind = BackupKind.FULL if wish.full else BackupKind.INCREMENTAL
     asked = BackupRequest(uuid.uuid4().hex, kind, caller)
     await store.commit((), (Put(keys.wish(cluster, BACKUP_DUTY), codec.dump(asked)),))
@@ -172,7 +172,7 @@ async def ask_for_backup(
 
 
 async def ask_for_rehearsal(store: Store, cluster: str, caller: str) -> BackupAccepted:
-    """A later request replaces an earlier one.  Raises StoreUnknown."""
+    """Request a rehearsal, replacing any earlier request.  Raises StoreUnknown."""
     asked = RehearsalRequest(uuid.uuid4().hex, caller)
     await store.commit((), (Put(keys.wish(cluster, REHEARSAL_DUTY), codec.dump(asked)),))
     return BackupAccepted(id=asked.id)

@@ -32,7 +32,7 @@ async def read(request: "Request", kind: type[Kind]) -> Kind:
 
 
 class Body(BaseModel):
-    """What is sent: nothing that is not known, nothing guessed."""
+    """A request body.  Unknown fields and wrong types are rejected."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 

@@ -40,7 +40,7 @@ class ConsumersAnswer(Answer):
 
 
 async def consumers_of(store: Store, cluster: str, leader: str, wall_s: float) -> ConsumersAnswer:
-    """What the nodes said last.  Raises StoreUnknown."""
+    """Build the answer of GET /consumers from the nodes' last reports.  Raises StoreUnknown."""
     below = keys.all_slots(cluster)
     taken = (await store.read(below)).entries.items()
     read = (codec.load_known(Consumers, entry.value) for _, entry in taken)

@@ -1,7 +1,7 @@
-"""Every metric that a node exposes, in one table; docs/reference/metrics.md is made from it.
+"""Every metric that a node exposes, in one table.  docs/reference/metrics.md is made from it.
 
-Values are taken from the agent's last look when somebody asks; nothing is counted in
-between, so a scrape costs nothing but the text.
+Values come from the agent's last observation at the time of the scrape.  Nothing is counted in
+between, so a scrape costs only the formatting.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -33,9 +33,10 @@ class Gauge:
     values: Values
     labels: tuple[str, ...] = ()
     of_database: bool = False
-    """A witness has none: a value for what is not there would be an alarm for ever."""
+    """Whether a witness omits it.
+    A value for something that doesn't exist would be a permanent alarm."""
     is_verdict: bool = False
-    """0 while nobody knows: the agent has not looked for long."""
+    """Whether it drops to 0 when the agent's last observation is too old."""
 
 
 def _one(value: float) -> tuple[Sample, ...]:
@@ -83,8 +84,10 @@ def _fence_left(view: View) -> Iterable[Sample]:
 
 
 def _silence(view: View) -> Iterable[Sample]:
-    """Who was gone before this agent began is so still.  A node that was removed leaves its record
-    in etcd."""
+    """Yield each member's silence, including those that were gone before this agent started.
+
+    Skips removed nodes, whose records stay in etcd.
+    """
     began_s = view.store.first_read_s
     for seen in view.store.members:
         since_s = max(seen.changed_s, -1.0 if began_s is None else began_s)
@@ -107,7 +110,7 @@ def _certificates(view: View) -> Iterable[Sample]:
 
 
 def _findings(view: View) -> Iterable[Sample]:
-    """Two of a kind and a node are one."""
+    """Yield one sample for each distinct code, level and node."""
     kinds = ((e.code, e.level.value, e.node or "") for e in findings_at(view, view.now_s))
     return ((labels, 1.0) for labels in dict.fromkeys(kinds))
 
@@ -255,19 +258,20 @@ class _AgentCollector(Collector):
 
 
 class Metrics:
-    """A registry of its own: nothing of the process or of other libraries mixes in."""
+    """Renders the metrics from a private registry,
+    without those of the process or other libraries."""
 
     def __init__(self, face: AgentFace) -> None:
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(_AgentCollector(face))
 
     def text(self) -> bytes:
-        """In Prometheus' text format 0.0.4."""
+        """Render the metrics in Prometheus' text format 0.0.4."""
         return generate_latest(self._registry)
 
 
 def reference() -> str:
-    """docs/reference/metrics.md."""
+    """Render docs/reference/metrics.md."""
     rows = [(gauge.name, ", ".join(gauge.labels), gauge.help) for gauge in GAUGES]
     rows += [(LOOP_AGE, "", LOOP_AGE_HELP), (DROPPED, "", DROPPED_HELP)]
     rows += [(PROBLEM, "code", PROBLEM_HELP)]

@@ -22,7 +22,7 @@ class ForProxies:
     """One method for each endpoint that `reads`."""
 
     found: Records | None
-    """None: here is no etcd to ask."""
+    """None if this node has no etcd to ask."""
     cluster: str
     access: Access
 
@@ -55,7 +55,7 @@ class ForProxies:
 
 
 async def _first_line(request: Request) -> Json:
-    """The object that it begins with; more may follow for as long as the answer lasts."""
+    """Parse the body's first JSON line.  A watch keeps sending more while the response lasts."""
     data = b""
     async for chunk in request.stream():
         data += chunk

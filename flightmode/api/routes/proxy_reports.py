@@ -1,7 +1,6 @@
 """Reports from proxies about waiting or refused clients.  Only alerts depend on them.
 
-It is kept in memory for a moment, and never reaches etcd: an application's machine may be
-anybody's one day.
+They stay in memory briefly and never reach etcd, because an application machine may be compromised.
 """
 
 from collections.abc import Callable
@@ -20,7 +19,7 @@ from flightmode.model.printable import printable
 
 PATH: Final = "/clients"
 _FRESH_S: Final = 30.0
-"""A proxy repeats it every ten seconds for as long as it is so."""
+"""A proxy repeats its report every ten seconds while the problem lasts."""
 _MOST: Final = 100
 
 
@@ -54,7 +53,7 @@ class ClientsAnswer(Answer):
 
 @dataclass(frozen=True, slots=True)
 class Clients:
-    """Both methods of one address."""
+    """Handles GET and POST of /clients."""
 
     access: Access
     now_s: Callable[[], float]

@@ -17,12 +17,12 @@ PATIENCE_S: Final[dict[RequestKind, float]] = {
     RequestKind.RELOAD: 60.0,
     RequestKind.REINIT: 86400.0,
 }
-"""After so long an unfinished request expires and is ended by the leader."""
+"""After this time, an unfinished request expires and the leader ends it."""
 
 FOR_EVERYBODY: Final = frozenset(
     {RequestKind.SWITCHOVER, RequestKind.FAILOVER, RequestKind.PAUSE, RequestKind.RESUME}
 )
-"""Of these only one may be open, whichever node it names."""
+"""Only one request of each of these kinds may be open, whichever node it names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,10 +35,10 @@ class Standing:
 
 
 async def write_down(store: Store, cluster: str, request: Request, wall_s: float) -> None:
-    """Put the request where its node finds it.
+    """Record a request in the store.
 
-    Raises RequestOpen while another one of the kind is open, StoreUnknown when it is not known
-    whether it was written: then look for its id before asking again.
+    Raises RequestOpen while another of its kind is open.  After StoreUnknown, look for its ID
+    before sending it again.
     """
     key = keys.request(cluster, request.kind, request.node)
     snapshot = await store.read(keys.requests(cluster))
@@ -59,11 +59,12 @@ def _open_text(request: Request) -> str:
 
 
 async def standing_of(store: Store, cluster: str, request_id: str) -> Standing:
-    """How a request stands.  Raises RequestUnknown when it is neither open nor the last that ended.
+    """Look up a request.  Raises RequestUnknown if it is neither open nor the last that ended.
 
     Only the last outcome of each kind and node is kept.
     """
-    snapshot = await store.read(keys.prefix(cluster))  # of one instant: it is here or there
+    # One read, so that it can't miss a request that is just ending.
+    snapshot = await store.read(keys.prefix(cluster))
     for key, entry in snapshot.entries.items():
         if key.startswith(keys.events(cluster)):
             outcome = codec.load_known(Outcome, entry.value)
@@ -78,7 +79,7 @@ async def standing_of(store: Store, cluster: str, request_id: str) -> Standing:
 
 
 def _requests(snapshot: Snapshot) -> list[tuple[str, Request]]:
-    """Those that this version can read."""
+    """Return the requests that this version can read."""
     found = (
         (key, codec.load_known(Request, entry.value))
         for key, entry in sorted(snapshot.entries.items())

@@ -133,7 +133,7 @@ class ClusterStatus(Answer):
 
 
 def status_of(view: View, decision: Decision | None, now_s: float) -> ClusterStatus:
-    """From the last look; pure."""
+    """Build the status from the agent's last observation.  Pure."""
     current = at(view, now_s)
     state, way = view.store.state, route(current)
     facts = facts_of(current, way)
@@ -180,7 +180,10 @@ def status_of(view: View, decision: Decision | None, now_s: float) -> ClusterSta
 
 
 def without_names(status: ClusterStatus) -> ClusterStatus:
-    """For whoever shows no certificate: warnings and findings may name roles and databases."""
+    """Hide warnings and findings from a client without credentials.
+
+    They may name roles and databases.
+    """
     nodes = tuple(
         each.model_copy(update={"warnings": _counted(each.warnings)}) for each in status.nodes
     )
@@ -281,7 +284,8 @@ def _role(member: Member, state: ClusterState | None, *, heard: bool) -> str:
 
 
 _OF_ITS_RECORD = ("FM663", "FM664", "FM665", "FM666")
-"""What a node of an older version warns of by itself, and what now follows from its record."""
+"""Findings that an older node reports as its own warnings,
+and that are now derived from its record."""
 
 
 def _warnings(member: Member, findings: tuple[Finding, ...]) -> tuple[str, ...]:
@@ -290,12 +294,18 @@ def _warnings(member: Member, findings: tuple[Finding, ...]) -> tuple[str, ...]:
 
 
 def _silent_s(view: View, seen: MemberSeen) -> float | None:
-    """None: it has not changed since before this agent's first look."""
+    """Return how long the member has been silent.
+
+    None if it has not written since this agent started.
+    """
     return None if seen.changed_s < 0 else round(max(view.now_s - seen.changed_s, 0.0), 3)
 
 
 def _lag_bytes(view: View, member: Member) -> int | None:
-    """Both positions are as last published, about a second old: a standby may seem ahead."""
+    """Return the lag between the published positions.
+
+    They are about a second old, so a standby may seem ahead.
+    """
     state = view.store.state
     leader = None if state is None else view.store.member(state.leader)
     if leader is None or leader.run is not Run.PRIMARY or member.name == leader.name:

@@ -1,9 +1,8 @@
-"""Admission control before the TLS handshake: the port may be open to everyone.
+"""Admission control before the TLS handshake, because the port may be open to everyone.
 
-A handshake costs a processor more than an answer does.  Machines of the cluster come in at once.
-Of others there are only so many, from each address and in all, and their handshakes begin one after
-the other.  Where there are too many, the one that has been silent for longest makes room, so that a
-crowd that asks nothing keeps nobody out.
+A handshake costs more CPU than a response.  The cluster's machines are admitted at once.  Other
+clients are limited per address and in total, and their handshakes start one at a time.  At the
+limit, the oldest idle connection is closed, so that a crowd of idle clients locks nobody out.
 """
 
 import asyncio
@@ -22,15 +21,15 @@ _log = structlog.get_logger("api.door")
 
 FROM_ONE_ADDRESS: Final = 32
 IN_ALL: Final = 128
-"""Connections of strangers."""
+"""The limit for connections from unknown addresses."""
 HANDSHAKE_S: Final = 3.0
-"""Longest that a handshake may take."""
+"""The time limit of a handshake."""
 SILENT_S: Final = 0.5
-"""Who has said nothing for so long makes room for others.  Less would have a crowd push each other
-out before anybody is answered."""
+"""A connection that is idle for this long may be closed for a new one.  With less, a crowd would
+evict each other before any gets an answer."""
 BETWEEN_HANDSHAKES_S: Final = 0.01
 BETWEEN_ANSWERS_S: Final = 0.02
-"""To strangers of one address."""
+"""The pause between responses to one unknown address."""
 _AGAIN_S: Final = 0.1
 """After an error of accept(2): there may be no descriptor left for a moment."""
 
@@ -42,7 +41,7 @@ class Speaker(Protocol):
 
     @property
     def silent_since_s(self) -> float | None:
-        """By the loop's time; None: something was asked that is not answered yet."""
+        """Since when the connection is idle, on the loop's clock.  None while a request is open."""
 
     def hang_up(self) -> None:
         """End the connection at once."""
@@ -55,13 +54,13 @@ class Guest:
     address: str
     is_known: bool
     greeting: asyncio.Task[None] | None = None
-    """Until its handshake is over."""
+    """The task that runs the TLS handshake, until it is done."""
     greeted_s: float | None = None
-    """When that began, by the loop's time; None: it waits for its turn."""
+    """When the handshake began, on the loop's clock.  None while it waits for its turn."""
     speaker: Speaker | None = None
 
     def is_silent(self, now_s: float) -> bool:
-        """Whether it has had time to say something, and has not."""
+        """Whether it has been idle for longer than `SILENT_S`."""
         since_s = self.greeted_s if self.speaker is None else self.speaker.silent_since_s
         return since_s is not None and now_s - since_s > SILENT_S
 
@@ -73,7 +72,10 @@ class Guest:
 
 
 class _Turns:
-    """One after the other, with a pause in between; who does not wait any more takes no turn."""
+    """Lets callers through one at a time, with a pause between them.
+
+    A cancelled one uses no turn.
+    """
 
     def __init__(self, pause_s: float) -> None:
         self._pause_s, self._next_s = pause_s, 0.0
@@ -89,19 +91,22 @@ class _Turns:
 
 @dataclass
 class Door:
-    """`known`: addresses of the cluster's machines.  `admits`: networks that may come besides them;
-    none: everybody may."""
+    """Admits or refuses connections.
+
+    `known` are the addresses of the cluster's machines.  `admits` are the other allowed networks.
+    If it is empty, all are allowed.
+    """
 
     known: frozenset[str] = frozenset()
     admits: tuple[Network, ...] = ()
     guests: dict[Guest, None] = field(default_factory=dict)
-    """Strangers, in the order in which they came."""
+    """The connections from unknown addresses, oldest first."""
     _greetings: _Turns = field(default_factory=lambda: _Turns(BETWEEN_HANDSHAKES_S))
     _answers: dict[str, _Turns] = field(default_factory=dict)
 
     @classmethod
     def of(cls, known: Iterable[str], admits: Iterable[str] = ()) -> "Door":
-        """From addresses and networks as text; a name among them is nobody that is known."""
+        """Build it from addresses and networks as text.  Host names in `known` are ignored."""
         addresses = frozenset(filter(None, map(_normal, known)))
         return cls(addresses, tuple(ip_network(each, strict=False) for each in admits))
 
@@ -111,7 +116,10 @@ class Door:
         tls: ssl.SSLContext,
         make: Callable[[Guest], asyncio.Protocol],
     ) -> None:
-        """Until cancelled.  `make`: the protocol that speaks with a guest; it calls `left`."""
+        """Accept connections until cancelled.
+
+        `make` builds each one's protocol, which must call `left`.
+        """
         loop = asyncio.get_running_loop()
         while True:
             try:
@@ -131,14 +139,14 @@ class Door:
             guest.greeting.add_done_callback(partial(_close_unless_served, guest, link))
 
     def may_come(self, guest: Guest) -> bool:
-        """Whether its address is one that is let in."""
+        """Whether the connection's address is allowed."""
         if guest.is_known or not self.admits:
             return True
         address = ip_address(guest.address)
         return address.is_loopback or any(address in network for network in self.admits)
 
     def has_room(self, guest: Guest) -> bool:
-        """Whether there is, or somebody has made it."""
+        """Whether the connection fits within the limits, after closing another one if necessary."""
         if guest.is_known:
             return True
         mine = [each for each in self.guests if each.address == guest.address]
@@ -146,7 +154,7 @@ class Door:
             return self._sends_away(_silent(mine))
         if len(self.guests) < IN_ALL:
             return True
-        # Whoever has the most connections gives one up, also one on which it has asked something.
+        # Without an idle one, the address with the most connections loses one, even a busy one.
         ((address, count),) = Counter(each.address for each in self.guests).most_common(1)
         most = [each for each in self.guests if each.address == address]
         return self._sends_away(_silent(self.guests) or (most if count > 1 else []))
@@ -173,26 +181,27 @@ class Door:
                 lambda: make(guest), link, ssl=tls, ssl_handshake_timeout=HANDSHAKE_S
             )
         except OSError:
-            # It went away, or does not speak TLS as we do: not worth a line, anybody can do it.
+            # The client left, or the handshake failed.  Not logged, because anybody can cause this.
             self.left(guest)
         except asyncio.CancelledError:
             self.left(guest)
             raise
 
     async def wait_for_answer(self, guest: Guest) -> None:
-        """Until it is this stranger's turn to be answered."""
+        """Wait for this connection's turn, if its address is unknown."""
         if not guest.is_known:
             await self._answers.setdefault(guest.address, _Turns(BETWEEN_ANSWERS_S)).wait()
 
     def left(self, guest: Guest) -> None:
-        """It is gone, or on its way.  May be repeated."""
+        """Forget a connection that is closed or closing.  May be repeated."""
         self.guests.pop(guest, None)
         if all(each.address != guest.address for each in self.guests):
             self._answers.pop(guest.address, None)
 
 
 def _close_unless_served(guest: Guest, link: socket.socket, _: asyncio.Task[None]) -> None:
-    """Also for one that was sent away before its greeting had begun."""
+    """Close the socket unless its handshake succeeded,
+    even if the task was cancelled before it ran."""
     guest.greeting = None
     if guest.speaker is None:
         link.close()
@@ -204,7 +213,7 @@ def _silent(guests: Iterable[Guest]) -> list[Guest]:
 
 
 def _normal(address: str) -> str | None:
-    """As the kernel tells an address of IPv4 that came by IPv6; None: it is a name."""
+    """Normalize an IP address, and unwrap IPv4-mapped IPv6.  Returns None for a host name."""
     try:
         found = ip_address(address.partition("%")[0])
     except ValueError:

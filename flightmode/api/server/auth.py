@@ -1,7 +1,7 @@
 """Access control: a change needs a node's or the operator's certificate, or the token.
 
-A browser shows its owner's certificate for any page that asks it to, without asking first only for
-the requests that a form can make.  So those are refused.
+A browser presents its owner's certificate for requests from any page.  Only requests that a form
+could make skip the CORS preflight, so those are refused.
 """
 
 import hmac
@@ -16,24 +16,25 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """What opens the verbs that change something."""
+    """Checks the credentials of requests."""
 
     token: str | None
     """From the secrets directory; None: certificates only."""
     names: frozenset[str]
-    """On certificates that may: those of an application's hosts are the cluster's too."""
+    """The certificate names that may make changes.
+    Application machines also have cluster certificates."""
     deputies: frozenset[str] = frozenset()
-    """On certificates that may do a few things."""
+    """The certificate names of deputies, who may make a few changes."""
     owner: str = "the owner"
     """Whom a deputy calls for everything else."""
 
     def caller(self, request: "Request", *, deputy: bool = False) -> str:
-        """Who asks, in words.  `deputy`: a deputy may ask for this too.
+        """Authorize a change, and return the caller's name.  `deputy` also allows deputies.
 
-        Raises NotAllowed; RequestWrong: the `Content-Type` is not that of JSON.
+        Raises NotAllowed, or RequestWrong if the `Content-Type` is not JSON.
 
-        A certificate has been verified against the cluster's authority by the TLS layer, which
-        puts its name into the ASGI scope (ASGI's TLS extension); no header can pretend to it.
+        The TLS layer has verified the certificate against the cluster's CA, and has put its name
+        into the ASGI scope (ASGI's TLS extension).  No header can fake it.
         """
         name = _name_of(request)
         if name in self.names or (deputy and name in self.deputies):
@@ -49,21 +50,23 @@ class Access:
         raise NotAllowed(text)
 
     def reader(self, request: "Request") -> None:
-        """What names people, or says which machine lacks updates, is not for strangers.
+        """Raise NotAllowed without credentials.
 
-        Raises NotAllowed.
+        For answers that name people, or unpatched machines.
         """
         if not self.is_ours(request):
             raise NotAllowed("this needs a cluster certificate or the token")
 
     def proxy(self, request: "Request") -> str | None:
-        """The name on the certificate that is shown; None: none is, or that of a deputy."""
+        """Return the name on the client's certificate.  None without one, or for a deputy's."""
         name = _name_of(request)
         return None if name in self.deputies else name
 
     def is_ours(self, request: "Request") -> bool:
-        """Whether it shows a certificate of the cluster, which that of an application's host is
-        too, or the token: who does may read names of roles and databases."""
+        """Whether the client has the token or any cluster certificate, including an application's.
+
+        Such a client may read the names of roles and databases.
+        """
         header = request.headers.get("authorization", "")
         return _name_of(request) is not None or self._knows_token(header)
 
@@ -78,7 +81,7 @@ _OF_FORMS: Final = ("application/x-www-form-urlencoded", "multipart/form-data", 
 
 
 def _is_no_page_s(request: "Request") -> None:
-    """Raises NotAllowed, RequestWrong: a page of somebody else may have made the browser ask."""
+    """Raise NotAllowed or RequestWrong for a request that another site's page could have caused."""
     headers = request.headers
     origin = headers.get("origin")
     if origin not in (None, f"https://{headers.get('host')}"):
@@ -91,6 +94,6 @@ def _is_no_page_s(request: "Request") -> None:
 
 
 def _name_of(request: "Request") -> str | None:
-    """On the certificate that was shown; None: none was."""
+    """Return the name on the client's certificate, or None without one."""
     name = request.scope.get("extensions", {}).get("tls", {}).get("client_cert_name")
     return None if name is None else str(name)

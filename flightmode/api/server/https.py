@@ -1,4 +1,4 @@
-"""The application behind HTTPS."""
+"""Serves the application over HTTPS with uvicorn."""
 
 import asyncio
 import socket
@@ -26,7 +26,7 @@ class ApiServer:
         tls: ssl.SSLContext,
         door: Door | None = None,
     ) -> None:
-        """`door`: who may come, and how many; by default everybody, and nobody is known."""
+        """`door` limits the connections.  The default admits all addresses, and knows none."""
         self._config = uvicorn.Config(
             app,
             http=PeerProtocol,
@@ -44,7 +44,10 @@ class ApiServer:
         self._receiving: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
-        """Serve.  Connections that are open at the end have a second; the port is free at once."""
+        """Serve until stopped.
+
+        Open connections then get one second, but the port is freed at once.
+        """
         serving = asyncio.ensure_future(self._server.serve(sockets=[]))
         self._receiving = asyncio.create_task(
             self._door.receive(self._listening, self._tls, self._meet)
@@ -73,7 +76,7 @@ class ApiServer:
 
 
 class _QuietServer(uvicorn.Server):
-    """Signals belong to the agent, and the door listens."""
+    """A uvicorn server that installs no signal handlers."""
 
     @contextmanager
     def capture_signals(self) -> Iterator[None]:
@@ -111,7 +114,7 @@ class PeerProtocol(H11Protocol):
 
 
 class _WithPeer:
-    """The application, told who is at the other end of this connection."""
+    """Wraps the application, and adds the client certificate's name to each request."""
 
     def __init__(self, app: Any, name: str | None, door: Door, guest: Guest) -> None:
         self._app, self._name, self._door, self._guest = app, name, door, guest
@@ -124,7 +127,8 @@ class _WithPeer:
 
 
 def common_name(peer: dict[str, Any] | None) -> str | None:
-    """Of a certificate as ssl.getpeercert() gives it; None: none was shown."""
+    """Return the common name from the result of ssl.getpeercert(),
+    or None without a certificate."""
     if not peer:
         return None
     for relative in peer.get("subject", ()):

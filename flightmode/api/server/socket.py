@@ -6,7 +6,7 @@ from flightmode.errors import PortTaken
 
 
 def bind(host: str, port: int) -> socket.socket:
-    """A socket that listens there.  Raises PortTaken."""
+    """Return a listening socket.  Raises PortTaken."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listening = socket.socket(family, socket.SOCK_STREAM)
     try:

@@ -19,9 +19,9 @@ class Told:
     why: str
     problem: str | None
     did: tuple[str, ...]
-    """What was to be done, in order; what failed ends with its error."""
+    """The actions in order.  A failed one ends with its error."""
     routine: bool = False
-    """It went well, and was only one more sign of life."""
+    """Whether it succeeded, and only gave another sign of life."""
 
 
 def told(wall_s: float, decision: Decision, errors: Sequence[str | None] = ()) -> Told:
@@ -37,7 +37,7 @@ def told(wall_s: float, decision: Decision, errors: Sequence[str | None] = ()) -
 
 
 def remember(tales: deque[Told], tale: Told) -> None:
-    """Add it; in a row of routine the latest is enough, so that hours fit and not minutes."""
+    """Append a decision.  Of consecutive routine ones only the last is kept, so that hours fit."""
     if tales and tale.routine and tales[-1].routine and tales[-1].rule == tale.rule:
         tales.pop()
     tales.append(tale)
@@ -48,21 +48,21 @@ class AgentFace(Protocol):
 
     @property
     def view(self) -> View | None:
-        """The last moment it looked at; None: it has not looked yet."""
+        """The last observation, or None before the first."""
 
     @property
     def decision(self) -> Decision | None:
-        """What it decided then."""
+        """The decision for that observation."""
 
     def now_s(self) -> float:
         """CLOCK_BOOTTIME, as in `View.now_s`: their difference says whether the loop lives."""
 
     def wall_s(self) -> float:
-        """Unix time."""
+        """Return the Unix time."""
 
     @property
     def dropped(self) -> int:
         """Records of its journal that could not be written."""
 
     def told(self, count: int) -> Sequence[Told]:
-        """The last `count` decisions of weight, oldest first."""
+        """Return the last `count` notable decisions, oldest first."""

@@ -13,22 +13,25 @@ from flightmode.model.view import View
 Handler = Callable[[Request], Awaitable[Response]]
 
 KEPT_S: Final = 0.2
-"""An answer tells how old the look is: of one that stands still it is made again after so long."""
+"""The longest lifetime of a response.
+It states the observation's age, which grows if the agent stalls."""
 _MOST: Final = 64
-"""Different questions whose answers are kept."""
+"""How many different responses are cached."""
 
 
 @dataclass(slots=True)
 class Kept:
-    """The answers to what was asked since the last look."""
+    """Caches the responses since the agent's last observation."""
 
     face: AgentFace
     _view: View | None = None
     _answers: dict[tuple[str, str, bool], tuple[float, Response]] = field(default_factory=dict)
 
     def once(self, handler: Handler, shows_all: Callable[[Request], bool]) -> Handler:
-        """The handler, asked once for all who ask the same.  `shows_all`: whether this one sees
-        more than strangers do."""
+        """Wrap a handler with the cache.
+
+        `shows_all` says whether a request may see more than strangers.
+        """
 
         async def answer(request: Request) -> Response:
             if self._view is not self.face.view or len(self._answers) > _MOST:

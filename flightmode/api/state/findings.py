@@ -7,16 +7,16 @@ from flightmode.model.view import View
 from flightmode.preflight import Facts, Finding, lacking
 
 STALL_S = 3.0
-"""A loop that has not looked for longer is not believed: it looks every half second."""
+"""An older observation is not trusted.  The loop observes at least every half second."""
 
 
 def at(view: View, now_s: float) -> View:
-    """The same look at that moment: a permission that has ended since has ended."""
+    """Return the view with its clocks advanced to `now_s`, so that an expired permission shows."""
     return replace(view, now_s=now_s, wall_s=view.wall_s + now_s - view.now_s)
 
 
 def facts_of(view: View, way: Route) -> Facts:
-    """The facts that the list is judged by; `way`: the route as of the same moment."""
+    """Collect the facts for the findings.  `way` is the route at the same moment."""
     return Facts(
         node=view.me.name,
         now_s=view.now_s,
@@ -32,6 +32,6 @@ def facts_of(view: View, way: Route) -> Facts:
 
 
 def findings_at(view: View, now_s: float) -> tuple[Finding, ...]:
-    """What is lacking at that moment; nothing: the cluster is green."""
+    """Return the findings at that moment.  Empty if the cluster is green."""
     current = at(view, now_s)
     return lacking(facts_of(current, route(current)))

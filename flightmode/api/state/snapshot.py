@@ -14,7 +14,7 @@ from flightmode.model.decision import Decision
 from flightmode.model.view import View
 
 TALES: Final = 200
-"""How many decisions of weight are kept for whoever asks why."""
+"""How many notable decisions are kept for GET /why."""
 
 _LENGTH: Final = struct.Struct("!I")
 
@@ -28,17 +28,20 @@ class Picture:
     dropped: int
     """Records of its journal that could not be written."""
     tales: tuple[Told, ...]
-    """Decisions of weight since the picture before."""
+    """The notable decisions since the previous snapshot."""
 
 
 def frame(value: object) -> bytes:
-    """For the other end of the link, which is a process of the same version and our own child."""
+    """Encode a message for the API process.
+
+    Pickle is safe here: it is our child, of the same version.
+    """
     data = pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
     return _LENGTH.pack(len(data)) + data
 
 
 async def next_frame(reader: asyncio.StreamReader) -> Any:
-    """What was sent next.  Raises EOFError: the agent has ended."""
+    """Read the next message.  Raises EOFError if the agent has ended."""
     try:
         (length,) = _LENGTH.unpack(await reader.readexactly(_LENGTH.size))
         return pickle.loads(await reader.readexactly(length))
@@ -47,7 +50,7 @@ async def next_frame(reader: asyncio.StreamReader) -> Any:
 
 
 class Mirror:
-    """An `AgentFace`: whoever asks gets what the agent said last, without a word to the agent."""
+    """An `AgentFace` that answers from the last snapshot, without contacting the agent."""
 
     def __init__(self) -> None:
         self.view: View | None = None
@@ -56,7 +59,7 @@ class Mirror:
         self._tales: deque[Told] = deque(maxlen=TALES)
 
     def take(self, picture: Picture) -> None:
-        """The agent has looked again."""
+        """Apply a new snapshot."""
         self.view, self.decision = picture.view, picture.decision
         self.dropped = picture.dropped
         for tale in picture.tales:

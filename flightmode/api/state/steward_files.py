@@ -1,6 +1,6 @@
-"""What the steward on this machine knows, for when etcd does not answer.
+"""Reads and writes the local steward's files, for when etcd doesn't answer.
 
-Then it has the alert book in a file, and looks for what people answer in another one.
+The steward then keeps the alert book in one file, and reads acknowledgements from another.
 """
 
 import time
@@ -16,7 +16,7 @@ from flightmode.pki.files import make_directory, write_private
 from flightmode.store import codec
 
 _LOOKED_S: Final = 60.0
-"""It looks every five seconds, and several addresses may let it wait meanwhile."""
+"""The steward runs every five seconds, but may wait for several addresses in between."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,14 +26,14 @@ class Beside:
     room: Path
 
     def book(self) -> Book | None:
-        """None: it has none that can be read."""
+        """Return the steward's copy of the book, or None if it has no readable one."""
         try:
             return codec.load(Book, (self.room / COPY).read_bytes())
         except (OSError, FlightmodeError):
             return None
 
     def copy(self, node: str) -> OfflineBook | None:
-        """The same for the steward of another node.  `node`: this one."""
+        """Return the book in the form that other nodes' stewards fetch.  `node` is this node."""
         try:
             written_s = (self.room / COPY).stat().st_mtime
         except OSError:
@@ -42,7 +42,7 @@ class Beside:
         return None if book is None else OfflineBook(node, written_s, book)
 
     def speaks(self) -> bool:
-        """Whether it could alert people: it has looked lately, and its messages leave."""
+        """Whether the steward could alert people: it has run recently, and can deliver messages."""
         try:
             looked_s = (self.room / LOOKS).stat().st_mtime
         except OSError:
@@ -50,7 +50,7 @@ class Beside:
         return abs(time.time() - looked_s) < _LOOKED_S
 
     def leave(self, answer: Acknowledgement) -> None:
-        """The steward takes it at its next look."""
+        """Save an acknowledgement for the steward's next round."""
         make_directory(self.room)
         path = self.room / ANSWER
         try:
