@@ -1,6 +1,6 @@
-"""A repository kept in memory: for tests of whoever uses one.  Implements `port.Archive`.
+"""An in-memory implementation of `port.Archive`, for tests.
 
-One `MemoryRepository` is the storage; each node reaches it through a `MemoryArchive`.
+One `MemoryRepository` is the storage, and each node reaches it through a `MemoryArchive`.
 """
 
 import asyncio
@@ -36,22 +36,22 @@ class _Copy:
 
 @dataclass(slots=True)
 class MemoryRepository:
-    """What all nodes share."""
+    """The storage that all nodes share."""
 
     owner: str | None = None
     """The system identifier of the cluster that it belongs to."""
     answers: bool = True
-    """False: the storage is away."""
+    """False simulates an outage of the storage."""
     cut_short: int = 0
-    """How many of the next backups are not completed."""
+    """How many of the next backups are interrupted."""
     spreads_s: list[float | None] = field(default_factory=list)
-    """Of each backup that was begun, how long its checkpoint might take."""
+    """The `spread_s` of each backup that was started."""
     stored: dict[str, tuple[bytes, float]] = field(default_factory=dict)
     copies: list[_Copy] = field(default_factory=list)
 
 
 class MemoryArchive:
-    """The way of one node to a `MemoryRepository`."""
+    """One node's client of a `MemoryRepository`."""
 
     def __init__(
         self,
@@ -128,7 +128,7 @@ class MemoryArchive:
         }
         at = self._position()
         size = sum(map(len, files.values()))
-        # The first one has nothing to build on.
+        # The first backup is always a full one.
         kind = kind if shared.copies else BackupKind.FULL
         label = f"{len(shared.copies)}-{now_s:.3f}"
         backup = Backup(label, kind, now_s, now_s, at, at, size, size)

@@ -1,10 +1,9 @@
-"""The store's promises kept in memory: for the simulator, and for tests of a single process.
+"""An in-memory implementation of the store, for the simulator and for tests in one process.
 
-One `MemoryCluster` is the store; each client of it is a `MemoryStore`.  There is
-no clock and no chance in it: the same calls in the same order give the same
-revisions and the same events.  Revisions count as etcd's do: an empty store is
-at 1, each transaction that changes something adds one, and all of its keys get
-that revision.
+One `MemoryCluster` is the store, and each client is a `MemoryStore`.  It has no clock and no
+randomness: the same calls in the same order give the same revisions and events.  Revisions count as
+in etcd: an empty store is at 1, each transaction that changes something adds one, and all of its
+keys get that revision.
 """
 
 import asyncio
@@ -22,11 +21,12 @@ class MemoryCluster:
         self.compacted = 0
         self._entries: dict[str, Entry] = {}
         self._order: list[str] | None = None
-        """The keys in the order in which they are told; None: to be sorted anew."""
+        """The sorted keys.  None if they must be sorted again."""
         self._taken: dict[str, Snapshot] = {}
-        """What was read of this very revision: many read the same, and nobody writes in it."""
+        """The cached snapshots of the current revision, by prefix.
+        Readers share and never modify them."""
         self._changes: list[tuple[Change, ...]] = []
-        """Those of each revision."""
+        """The changes of each revision."""
         self._listeners: dict[asyncio.Event, None] = {}  # a dict: woken in a fixed order
 
     def snapshot(self, prefix: str) -> Snapshot:
@@ -40,7 +40,7 @@ class MemoryCluster:
         return taken
 
     def commit(self, compares: tuple[Compare, ...], ops: tuple[Op, ...]) -> Txn:
-        """All or nothing, at once."""
+        """Apply all operations atomically if all comparisons hold."""
         check_txn(compares, ops)
         if not all(self._holds(compare) for compare in compares):
             return Txn(False, self.revision)
@@ -87,7 +87,7 @@ class MemoryCluster:
         return tuple(each for each in wanted if each)
 
     def _first(self, revision: int) -> int:
-        """Where the changes of that revision are, or of the first one that is known."""
+        """Return the index of that revision's changes, or of the oldest that are kept."""
         return max(0, revision - 1 - self.revision + len(self._changes))
 
     def listen(self, event: asyncio.Event) -> None:
@@ -109,7 +109,10 @@ class MemoryStore:
     def __init__(
         self, cluster: MemoryCluster, news: Callable[[], asyncio.Event] = asyncio.Event
     ) -> None:
-        """`news`: makes what a watch waits for; one that is set later has its news travel."""
+        """`news` creates the event that a watch waits for.
+
+        An event that fires late simulates latency.
+        """
         self._cluster = cluster
         self._news = news
         self._closed = False
@@ -140,7 +143,7 @@ class MemoryStore:
                 if not changes:
                     await news.wait()
                     continue
-                # One revision a turn: while the consumer is busy, a compaction may pass it by.
+                # Yield one revision at a time: a compaction may overtake a busy consumer.
                 from_revision = changes[0][0].mod_revision + 1
                 yield changes[0]
         finally:
