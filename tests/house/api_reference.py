@@ -10,7 +10,7 @@ from flightmode.api.routes.bodies import ErrorAnswer
 
 
 def reference() -> str:
-    """The page."""
+    """Render the page."""
     parts = [
         "# The API of a node",
         "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->",
@@ -36,7 +36,7 @@ def reference() -> str:
 
 
 def _shared() -> set[tuple[int, str]]:
-    """Refusals that several endpoints have, one for each code."""
+    """Return the error responses that several endpoints share, one for each status code."""
     often = Counter((code, text) for one in ENDPOINTS for code, text in one.answers.items())
     best: dict[int, tuple[int, str]] = {}
     for (code, text), _ in often.most_common():
@@ -64,7 +64,7 @@ def _endpoint(one: Endpoint) -> str:
 
 
 def _models() -> list[type[BaseModel]]:
-    """Every body, and what is inside of them, each once."""
+    """Return every body model, including nested ones, each once."""
     found: dict[str, type[BaseModel]] = {}
 
     def take(model: type[BaseModel] | None) -> None:
