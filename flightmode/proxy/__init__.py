@@ -1,6 +1,5 @@
-"""The middleware beside an application: a pool that always knows the primary, and holds clients
-through a failover.
+"""The proxy beside an application: a pool that knows the primary, and holds clients in a failover.
 
-The data path is Rust (`rust/proxy`, as `flightmode._native`) in threads of its own; this room
-tells it what flightmode.toml says, and who is primary by what the store says.
+The data path is Rust (`rust/proxy`, as `flightmode._native`) and runs in its own threads.  This
+package gives it the settings from flightmode.toml, and the primary from the store.
 """

@@ -1,6 +1,6 @@
 """Reports clients that get no server to the nodes, which then alert people.
 
-Only while some of them wait or are turned away.  A proxy whose clients are served is silent.
+A proxy only reports while clients wait or are refused.  Otherwise it is silent.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ _log = structlog.get_logger("proxy.complaining")
 
 _EVERY_S: Final = 10.0
 _WINDOW: Final = 6
-"""How many looks make the last minute."""
+"""The number of samples in one minute."""
 _WAITS_S: Final = 1.0
 _WITHIN_S: Final = 3.0
 _LONGEST: Final = 300
@@ -26,7 +26,7 @@ _LONGEST: Final = 300
 
 @dataclass(frozen=True, slots=True)
 class Complaint:
-    """As `POST /clients` of a node takes it."""
+    """The body of a node's `POST /clients`."""
 
     turned_away: int
     waits_s: float
@@ -35,10 +35,10 @@ class Complaint:
 
 
 def complaint(before: Mapping[str, Any], now: Mapping[str, Any]) -> Complaint | None:
-    """From two looks at the data path's counts; None: there is nothing to complain of.
+    """Compare two samples of the data path's counters, and return a report if clients suffer.
 
-    Who shows a wrong password, or is no client at all, is not turned away by us.  While an operator
-    pauses or drains the proxy its clients wait because they are to.
+    Wrong passwords and non-clients don't count as refused.  Neither do clients that wait because
+    the operator has paused or drained the proxy.
     """
     pools: Sequence[Mapping[str, Any]] = now["pools"]
     if now["draining"] or any(each["paused"] for each in pools):
@@ -53,7 +53,8 @@ def complaint(before: Mapping[str, Any], now: Mapping[str, Any]) -> Complaint | 
 
 
 def _turned_away(seen: Mapping[str, Any]) -> int:
-    """Who waited in vain, and who found no room (class 53 of SQLSTATEs)."""
+    """Count the clients whose hold expired,
+    and the logins refused at a limit (SQLSTATE class 53)."""
     refused: Mapping[str, int] = seen["logins"]["refused"]
     no_room = sum(count for sqlstate, count in refused.items() if sqlstate.startswith("53"))
     return no_room + int(seen["holds"]["expired"])
@@ -64,7 +65,7 @@ def _transactions(seen: Mapping[str, Any]) -> int:
 
 
 async def complain(stats: Callable[[], str], tell: Callable[[Complaint], Awaitable[None]]) -> None:
-    """Until cancelled.  Whatever goes wrong here costs no client anything."""
+    """Sample and report until cancelled.  Errors are only logged, so that no client is affected."""
     looks: deque[Mapping[str, Any]] = deque(maxlen=_WINDOW + 1)
     while True:
         try:
@@ -78,7 +79,7 @@ async def complain(stats: Callable[[], str], tell: Callable[[Complaint], Awaitab
 
 
 async def told(urls: Sequence[str], tls: ssl.SSLContext, found: Complaint) -> bool:
-    """Whether one of these nodes has heard it: the first that answers is enough."""
+    """Send the report to the first node that accepts it, and return whether one did."""
     timeout = aiohttp.ClientTimeout(total=_WITHIN_S)
     connector = aiohttp.TCPConnector(ssl=tls)
     async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:

@@ -1,7 +1,8 @@
 """Watches the store, and passes each change of the cluster's state to the data path.
 
-A watch wakes, a linearizable read tells: as in the agent.  While the store does not answer, the
-data path keeps what it was told last; a server that is gone is noticed on its own socket.
+As in the agent, a watch only wakes the loop, and a linearizable read gives the state.  While the
+store doesn't answer, the data path keeps the last topology.  It notices a dead server on that
+server's own socket.
 """
 
 import asyncio
@@ -22,22 +23,24 @@ from flightmode.store.tracker import Tracker
 _log = structlog.get_logger("proxy.watching")
 
 LOOK_EVERY_S = 1.0
-"""Without a wake-up: a silent leader is noticed by time alone."""
+"""The read interval without a wake-up.  Only the passing of time reveals a silent leader."""
 _LATE_S = 0.25
-"""A watch hears of each renewal.  One that is so late has lost its node, or the leader is gone."""
+"""A watch sees each renewal.
+If one is this late, the watch has lost its node or the leader is gone."""
 _HASTE_S = 15.0
-"""For so long after that a new leader is looked for …"""
+"""How long the watcher then polls quickly for a new leader."""
 _HASTY_S = 0.1
-"""… so often: a watch that hangs on a lost host would not tell of it."""
+"""The quick polling interval.
+A watch that hangs on a lost host would not report the new leader."""
 _RELISTEN_S = 0.2
 
 
 @dataclass
 class Watcher:
-    """Reads the store whenever something changed, and tells the data path.
+    """Reads the store after each change, and passes the topology to the data path.
 
-    `connect`: makes a client of the store, which remembers nothing.  `now_s`: CLOCK_BOOTTIME in
-    seconds.
+    `connect` makes a new client of the store, without any state.
+    `now_s` returns CLOCK_BOOTTIME in seconds.
     """
 
     connect: Callable[[], Store]
@@ -46,12 +49,12 @@ class Watcher:
     now_s: Callable[[], float]
     tell: Callable[[News], None]
     news: News | None = None
-    """What was told last."""
+    """The topology that was passed on last."""
     store: Store = field(init=False)
     _caught_up_s: dict[str, float] = field(default_factory=dict)
     _woken: asyncio.Event = field(default_factory=asyncio.Event)
     _heard_s: float = field(init=False)
-    """When the watch last told of anything."""
+    """When the watch last delivered an event."""
     _answered_s: float = field(init=False)
     """When the store last answered a read."""
     _renewed: tuple[Callable[[], Store], Policy] | None = None
@@ -68,7 +71,7 @@ class Watcher:
         return Tracker(store, self.cluster, self.now_s, self.policy.renew_every_s)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Watch the store until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._listen())
             while True:
@@ -82,7 +85,7 @@ class Watcher:
                     continue
 
     async def close(self) -> None:
-        """Release what leads to the store.  May be repeated."""
+        """Close the clients of the store.  May be repeated."""
         await self._forget_newcomer()
         await self.store.close()
 
@@ -93,12 +96,14 @@ class Watcher:
         return _HASTY_S if late_s < _HASTE_S else LOOK_EVERY_S
 
     def wake(self) -> None:
-        """Look again at once."""
+        """Read the store again at once."""
         self._woken.set()
 
     def renew(self, connect: Callable[[], Store], policy: Policy) -> None:
-        """Look again at once, and from then on by this way to the same cluster, and by this policy.
-        The store of before is closed then; what was learnt from it stays."""
+        """Switch to a new client of the same cluster and to a new policy, and read at once.
+
+        The old client is closed, but what was read through it is kept.
+        """
         self._renewed = (connect, policy)
         self.wake()
 
@@ -113,7 +118,7 @@ class Watcher:
         await before.close()
 
     async def look(self) -> None:
-        """One read of the store, and what follows from it.  Never raises for the store."""
+        """Read the store once, and pass the topology on.  A store error is never raised."""
         reached = self._tracker.view.reachable
         view = await self._read()
         if view.reachable != reached:
@@ -135,7 +140,8 @@ class Watcher:
         return self._tracker.view
 
     async def _finds_another(self) -> bool:
-        """Whether the store answers who remembers nothing, if it has not answered us for long."""
+        """After a long silence of the store,
+        check whether a new client finds a live cluster there."""
         if self.now_s() - self._answered_s < AFTER_S:
             return False
         if self._newcomer is None:
@@ -149,7 +155,7 @@ class Watcher:
             self._newcomer = None
 
     async def _begin_anew(self) -> None:
-        """From now on we know what the newcomer knows, and nothing else."""
+        """Discard the old cluster's state, and continue with the new client."""
         newcomer, self._newcomer = self._newcomer, None
         assert newcomer is not None
         _log.warning("the cluster was recreated: discarding the state of the old cluster")

@@ -1,6 +1,6 @@
-"""Which of the data path's events are logged: whoever can reach the port can cause any number.
+"""Limits how many of the data path's events are logged.  Pure: the caller passes the time.
 
-Pure: the time is given.
+Anybody who can reach the port can cause any number of events.
 """
 
 from collections import Counter
@@ -10,20 +10,20 @@ from typing import Any, Final
 from flightmode.model.printable import printable
 
 PER_MINUTE: Final = 10
-"""How many lines of one kind; the others are counted, and the count is told once a minute."""
+"""The limit for lines of one kind.  The rest are counted, and the count is logged once a minute."""
 _MINUTE_S: Final = 60.0
 _LENGTH: Final = 200
-"""Of a text: a client chooses the name that it asks for."""
+"""The longest logged text.  A client can choose any name to ask for."""
 _BY_STRANGERS: Final = frozenset(
     {"login_refused", "pool_wait", "server_refused", "limit_of_time", "dropped"}
 )
 
 Line = tuple[str, dict[str, Any]]
-"""What a line of the log says: its event, and the rest."""
+"""A log line: its event, and its other fields."""
 
 
 class Telling:
-    """Bounded, whatever comes."""
+    """Limits the log lines of each kind that clients can cause."""
 
     def __init__(self) -> None:
         self._since_s = float("-inf")
@@ -31,7 +31,7 @@ class Telling:
         self._left_out: Counter[str] = Counter()
 
     def lines(self, kind: str, event: Mapping[str, Any], now_s: float) -> Iterator[Line]:
-        """What to log of this event: one line, or nothing."""
+        """Yield any due summaries, and this event's line unless it is over the limit."""
         yield from self.due(now_s)
         if kind in _BY_STRANGERS and self._told[kind] >= PER_MINUTE:
             self._left_out[kind] += event.get("count", 1)
@@ -40,7 +40,7 @@ class Telling:
         yield kind.replace("_", " "), {name: _short(value) for name, value in event.items()}
 
     def due(self, now_s: float) -> Iterator[Line]:
-        """How many were left out, when their minute is over."""
+        """Yield the counts of suppressed lines once their minute is over."""
         if now_s - self._since_s < _MINUTE_S:
             return
         for kind, count in self._left_out.items():

@@ -1,4 +1,4 @@
-"""What the proxy exposes for Prometheus, made from the data path's own counts when asked."""
+"""The proxy's Prometheus metrics, built from the data path's counters at each scrape."""
 
 import json
 from collections.abc import Callable, Iterator, Mapping
@@ -41,7 +41,7 @@ _TIMED = {
 
 
 class ProxyCollector(Collector):
-    """Asks for the counts at each scrape; `stats` answers in JSON, `ends` by certificate."""
+    """Collects at each scrape.  `stats` returns JSON, and `ends` each certificate's expiry."""
 
     def __init__(self, stats: Callable[[], str], ends: Callable[[], Mapping[str, float]]) -> None:
         self._stats, self._ends = stats, ends
@@ -151,7 +151,7 @@ _ONE_POOL: dict[str, Any] = {
         | {total: 0.0 for _, _, total in _TIMED.values()}
     ],
 }
-"""As the data path tells it of a proxy with one pool: each metric is there once."""
+"""Sample statistics of a proxy with one pool, in which each metric appears once."""
 
 
 def reference() -> str:

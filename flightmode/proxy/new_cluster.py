@@ -1,8 +1,8 @@
-"""A proxy may outlive its cluster: all nodes are lost, and another cluster begins with a backup.
+"""Detects that the cluster was recreated from a backup while the proxy kept running.
 
-The new store counts from one again.  To whoever remembers the store of before, all that it says is
-an answer from the past, so this proxy would never hear of the new primary.  While the store does
-not answer, it is therefore also asked as by somebody who has just come.
+The new store's revisions start at one again.  A client that remembers the old store rejects all its
+answers as stale, and would never learn the new primary.  So while the store doesn't answer, the
+proxy also asks it through a new client.
 """
 
 from collections.abc import Callable
@@ -16,21 +16,21 @@ from flightmode.store.port import Store
 from flightmode.store.tracker import Tracker
 
 AFTER_S: Final = 10.0
-"""How long without an answer until a proxy asks itself whether its memory is the reason."""
+"""How long the store must be silent before the proxy tries a new client."""
 
 
 @dataclass
 class Newcomer:
-    """Somebody who remembers nothing of the store."""
+    """A client of the store without any memory of earlier revisions."""
 
     store: Store
     tracker: Tracker
 
     async def finds_cluster(self, policy: Policy, now_s: Callable[[], float]) -> bool:
-        """Whether there is one that lives, with a primary that takes writes.
+        """Whether the store has a live cluster with a primary that accepts writes.
 
-        Every node writes each second, so the store of such a cluster has moved since the last time
-        that this was asked.  Never raises for the store.
+        Every node writes each second, so a live cluster's revision has grown since the last call.
+        A store error is never raised.
         """
         before = self.tracker.revision
         view = await self.tracker.read()

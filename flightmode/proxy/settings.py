@@ -1,4 +1,4 @@
-"""flightmode.toml -> the settings of the data path (`rust/proxy/src/config.rs`).  Pure."""
+"""Converts flightmode.toml to the settings of the data path (`rust/proxy/src/config.rs`).  Pure."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,11 +10,11 @@ from flightmode.model.member import NodeKind
 Settings = dict[str, object]
 
 SERVER_CONNECT_S = 1.0
-"""A server that takes longer to answer is tried again, with more time: as long as the client is
-held."""
+"""The first connect timeout.
+A slower server is retried with more time while the client is held."""
 
 _OF_ALL = ("pool_mode", "pool_size", "min_pool_size", "reserve", "max_db_connections")
-"""What a pool takes from `[proxy]` when it does not say it itself."""
+"""The keys that a pool inherits from `[proxy]` unless it sets them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,10 +31,10 @@ class Places:
 def settings_of(
     config: Config, *, users_file: Path, ca: Path, admin_socket: Path, salt_file: Path | None = None
 ) -> Settings:
-    """The whole of it.
+    """Build all settings of the data path.
 
-    `users_file`: who may come in.  `ca`: who signed the servers' certificates.  `salt_file`: a
-    secret that all proxies have, so that strangers are asked alike by each.
+    `users_file` lists the users.  `ca` has signed the servers' certificates.  `salt_file` is a
+    secret that all proxies share, so that each gives an unknown user the same salt.
     """
     proxy = config.proxy
     return {
@@ -95,7 +95,7 @@ def _listen(proxy: Proxy) -> list[Settings]:
 def _client_tls(proxy: Proxy) -> Settings:
     if proxy.tls_cert is None:
         return {"mode": "disable"}
-    # Which connections may do without is the business of the rules, as in pg_hba.conf.
+    # The access rules decide which connections may do without TLS, as in pg_hba.conf.
     return {
         "mode": "allow",
         "cert": str(proxy.tls_cert),

@@ -1,7 +1,7 @@
-"""The process of a copy's proxy: `python -m flightmode.proxy.staging_main SETTINGS`.
+"""The process of a staging copy's proxy: `python -m flightmode.proxy.staging_main SETTINGS`.
 
-The steward starts it beside a copy for staging.  It ends with the steward, and when its settings
-are gone: they lie in the copy's directory.
+The steward starts it.  It ends with the steward,
+or when its settings file is deleted with the copy.
 """
 
 import ctypes
@@ -18,7 +18,7 @@ _LOOKS_EVERY_S: Final = 0.5
 
 
 def main() -> None:
-    """Serve until then."""
+    """Serve until the settings file is gone."""
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     path = Path(sys.argv[1])
     settings = path.read_text()

@@ -1,6 +1,6 @@
 """The settings of a staging copy's proxy: those of production, with the copy as server.  Pure.
 
-Its files are in the copy's directory, and go with it.
+Its files are in the copy's directory, and are deleted with it.
 """
 
 from pathlib import Path
@@ -13,11 +13,11 @@ from flightmode.proxy.settings import Settings, settings_of
 
 USERS: Final = "proxy-users"
 COPY: Final = "copy"
-"""The only server it knows."""
+"""The name of its only server."""
 
 
 def settings_beside(config: Config, host: str, port: int, at: int, room: Path) -> Settings:
-    """`port`: where the copy listens; `at`: where its proxy does."""
+    """Build the settings.  The copy listens on `port`, and its proxy on `at`."""
     proxy = config.proxy
     ours = {
         "host": host,
@@ -29,7 +29,7 @@ def settings_beside(config: Config, host: str, port: int, at: int, room: Path) -
         "tls_key": room / "server.key",
         "tls_client_ca": None,
         "auth_query": None,
-        # Each database has its own name here, too; and production's passwords are none.
+        # Also offer each database under its real name, and drop production's passwords.
         "databases": {"*": ProxyPool()}
         | {
             name: pool.model_copy(update={"secret_file": None})
@@ -48,8 +48,7 @@ def settings_beside(config: Config, host: str, port: int, at: int, room: Path) -
 
 
 def _rules(config: Config) -> list[Settings]:
-    """Whoever may come to the cluster's database: encrypted, and with a password
-    (`postgres.staging.admitted`)."""
+    """Admit the same clients as the cluster does, but always with TLS and a password."""
     return [
         {
             "type": "host" if each.method == "reject" else "hostssl",
@@ -64,7 +63,7 @@ def _rules(config: Config) -> list[Settings]:
 
 
 def users_text(secrets: dict[str, str]) -> str:
-    """The list of users as the data path reads it: names, with passwords or SCRAM secrets."""
+    """Render the data path's user list: names with passwords or SCRAM secrets."""
     lines = (f"{_quoted(name)} {_quoted(secret)}\n" for name, secret in secrets.items())
     return "".join(lines)
 

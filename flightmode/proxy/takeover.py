@@ -1,24 +1,24 @@
-"""A proxy hands over to another process: an upgrade that drops no client.
+"""The protocol by which a proxy hands its clients to a new process, without dropping any.
 
-A Unix socket beside the console's leads to the proxy that runs.  Who connects gets copies of the
-listening sockets, says when it is ready, and then gets each client with what is known of it,
-when it is between two transactions.  Messages (SOCK_SEQPACKET, so each arrives as it was sent):
+The running proxy listens on a Unix socket.  A successor (the heir) connects, gets copies of the
+listening sockets, and says when it is ready.  It then gets each client with its session state,
+between two transactions.  The messages (SOCK_SEQPACKET, so each arrives in one piece):
 
-    L  the sockets that listen, as descriptors          to the heir
-    P  paused by an operator: nobody takes over         to the heir, instead of L or Y
-    G  go: the heir serves                              from the heir
-    Y  yours: nobody is let in here any more            to the heir
-    m  a part of a client, e its end with the socket    to the heir
-    A  adopted, R refused: it stays where it was        from the heir, for each client
-    C  a cancel whose client is not the heir's          from the heir
-    D  done: nobody is left                             to the heir
+    L  the listening sockets, as descriptors             to the heir
+    P  paused by an operator: no takeover                to the heir, instead of L or Y
+    G  go: the heir is serving                           from the heir
+    Y  yours: the old proxy accepts no more clients      to the heir
+    m  part of a client's state; e the last, and socket  to the heir
+    A  adopted; R refused, so the client stays           from the heir, for each client
+    C  a cancel request for a client that it lacks       from the heir
+    D  done: no client is left                           to the heir
 
-A client is served by one process at a time: the heir begins after its `A`, and what it did not
-answer goes on where it was.  What is known of a client proves it to its servers, so only the
-same user (or root) is talked to.
+Only one process serves a client at a time.  The heir starts after it has sent `A`, and a client
+without an answer stays where it was.  A client's state includes its credentials for the servers,
+so the peer must be the same user or root.
 
-A PAUSE is not handed over: the heir would let clients at a database that is to be left alone, and
-a RESUME there would not reach who waits here.
+A paused proxy refuses the takeover.  The heir would admit clients to a database that must be left
+alone, and a RESUME there would not reach the clients that wait here.
 """
 
 import contextlib
@@ -38,17 +38,17 @@ from flightmode.errors import TakeOverFailed
 _log = structlog.get_logger("proxy.takeover")
 
 PART_BYTES = 60_000
-"""Below what a Unix socket takes in one piece everywhere."""
+"""The size of one message, small enough for any Unix socket."""
 ANSWER_WITHIN_S = 10.0
 READY_WITHIN_S = 120.0
-"""The heir first learns who is primary."""
+"""The heir must first find the primary."""
 _RESUME = 'psql "host=/run/flightmode/console port=6432 user=anybody dbname=flightmode" -c RESUME'
 _POLL_S = 0.05
 _MOST_SOCKETS = 128
 
 
 class DataPath(Protocol):
-    """What is asked of `_native.Proxy`."""
+    """The part of `_native.Proxy` that a takeover uses."""
 
     def sockets(self) -> list[int]: ...
     def is_paused(self) -> bool: ...
@@ -61,12 +61,12 @@ class DataPath(Protocol):
 
 
 def path_of(run_dir: Path) -> Path:
-    """Where the proxy of this host is found by the one that takes over."""
+    """Return the path of the socket on which the running proxy offers a takeover."""
     return run_dir / "proxy-takeover.sock"
 
 
 def listen(run_dir: Path) -> socket.socket:
-    """For heirs.  Raises OSError."""
+    """Listen for heirs.  Raises OSError."""
     path = path_of(run_dir)
     path.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -81,14 +81,14 @@ def listen(run_dir: Path) -> socket.socket:
 
 
 def peer_of(link: socket.socket) -> tuple[int, int]:
-    """The process and the user at the other end."""
+    """Return the pid and the uid of the peer."""
     packed = link.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
     pid, uid, _ = struct.unpack("3i", packed)
     return pid, uid
 
 
 def is_trusted(link: socket.socket) -> bool:
-    """Whether it may have what proves clients to their servers."""
+    """Whether the peer is root or our own user, and so may have the clients' credentials."""
     return peer_of(link)[1] in (0, os.geteuid())
 
 
@@ -97,28 +97,31 @@ def is_trusted(link: socket.socket) -> bool:
 
 @dataclass
 class Giver:
-    """One heir, as the proxy that runs sees it.  Blocks: for a thread of its own."""
+    """The old proxy's side of one takeover.  It blocks, so it needs its own thread."""
 
     link: socket.socket
     data_path: DataPath
     answer_within_s: float = ANSWER_WITHIN_S
-    """For each client; who takes longer is taken for gone."""
+    """The timeout for each client.  An heir that takes longer counts as gone."""
     inherits: Callable[[], bool] = lambda: False
-    """Whether clients may still come from the proxy that was here before this one.  They go on to
-    the heir: if we ended, that one would take its heir for dead, and serve again."""
+    """Whether clients may still arrive from the previous proxy.  We must stay to pass them on: if
+    we ended, that proxy would think its heir dead, and serve again."""
     given: int = 0
     unanswered: tuple[int, bytes] | None = None
-    """A client that was sent, and nobody has said who has it."""
+    """A client that was sent, and that the heir has neither adopted nor refused yet."""
 
     def offer(self) -> bool:
-        """Show the sockets; whether the heir is ready to serve.  Nothing has changed if not."""
+        """Send the listening sockets, and return whether the heir is ready.
+
+        If not, nothing changed.
+        """
         sockets = self.data_path.sockets()
         try:
             self.link.settimeout(READY_WITHIN_S)
             if self._is_paused():
                 return False
             socket.send_fds(self.link, [b"L"], sockets)
-            # It took its time: somebody may have said PAUSE meanwhile.
+            # Check again: somebody may have run PAUSE while the heir was starting.
             return self.link.recv(1) == b"G" and not self._is_paused()
         except OSError as wrong:
             _log.warning("lost the new proxy before it took over", why=str(wrong))
@@ -128,7 +131,7 @@ class Giver:
                 os.close(number)
 
     def _is_paused(self) -> bool:
-        """Then the heir has been told so."""
+        """Whether a database is paused.  If so, tells the heir."""
         if not self.data_path.is_paused():
             return False
         _log.warning("a database is paused: no new proxy can take over until RESUME")
@@ -136,18 +139,17 @@ class Giver:
         return True
 
     def give(self) -> bool:
-        """Hand every client over, until none is left.  False: the heir has gone, and `keep` is
-        to be called."""
+        """Hand over every client.  Returns False if the heir is gone: then call `keep`."""
         self.link.settimeout(self.answer_within_s)
         try:
             self.data_path.give_away()
             self.link.send(b"Y")
             is_over = False
             while not is_over:
-                # Asked before the queue is emptied: what is in it then is the last.
+                # Check this before emptying the queue, so that no client can arrive afterwards.
                 is_over = not self.inherits() and self.data_path.is_given_away()
                 while parcel := self.data_path.parcel(_POLL_S):
-                    # One that comes back has to leave by itself.
+                    # A refused client stays here until it disconnects.
                     is_over = self._give_one(parcel) and is_over
                     self._heed()
                 self._heed()
@@ -158,7 +160,7 @@ class Giver:
         return True
 
     def _give_one(self, parcel: tuple[int, bytes]) -> bool:
-        """Whether the heir has it; else it is back."""
+        """Send one client, and return whether the heir adopted it.  If not, serve it again."""
         self.unanswered = parcel
         is_adopted = self._send(*parcel)
         self.unanswered = None
@@ -170,7 +172,7 @@ class Giver:
         return is_adopted
 
     def keep(self, settings: str) -> None:
-        """Listen again, and serve who is here and who was on the way."""
+        """Listen again, and serve the remaining clients and those that were in transit."""
         self._part()
         self.data_path.keep(settings)
         back = self.unanswered or self.data_path.parcel(0)
@@ -179,10 +181,12 @@ class Giver:
             back = self.data_path.parcel(0)
 
     def _part(self) -> None:
-        """End the link, and settle whose the last client is: an heir that only slept may live on.
+        """Shut the link down, and settle who has the last client.
 
-        What it said before the end counts.  After the end it can say nothing, and it serves nobody
-        whom it could not call adopted (unix(7): a send to who has shut down fails).
+        A stalled heir may still be alive.
+
+        An answer that it sent before the shutdown counts.  Afterwards its sends fail (unix(7)), and
+        it serves no client for which it could not send `A`.
         """
         with contextlib.suppress(OSError):
             self.link.shutdown(socket.SHUT_RDWR)
@@ -203,7 +207,7 @@ class Giver:
             return b""
 
     def _send(self, number: int, state: bytes) -> bool:
-        """Whether the heir has it.  Raises OSError: it has not."""
+        """Send one client, and return whether the heir adopted it.  After OSError it has not."""
         parts = [state[at : at + PART_BYTES] for at in range(0, len(state), PART_BYTES)]
         for part in parts[:-1]:
             self.link.send(b"m" + part)
@@ -217,7 +221,7 @@ class Giver:
             self._cancel(answer)
 
     def _heed(self) -> None:
-        """Cancels that came for clients of ours."""
+        """Carry out the cancel requests that the heir has forwarded."""
         self.link.setblocking(False)
         try:
             while True:
@@ -240,15 +244,15 @@ class Giver:
 
 @dataclass
 class Heir:
-    """The proxy that runs, as the one that takes its place sees it."""
+    """The new proxy's side of a takeover."""
 
     link: socket.socket
     sockets: list[int]
-    """Descriptors that listen."""
+    """The descriptors of the listening sockets."""
 
     @classmethod
     def find(cls, run_dir: Path) -> "Heir | None":
-        """None: nobody runs here.  Raises TakeOverFailed."""
+        """Connect to the running proxy.  Returns None if there is none.  Raises TakeOverFailed."""
         link = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         link.settimeout(ANSWER_WITHIN_S)
         try:
@@ -273,7 +277,10 @@ class Heir:
         return cls(link, sockets)
 
     def begin(self) -> None:
-        """We serve.  Returns when the other lets nobody in any more.  Raises TakeOverFailed."""
+        """Say that we serve, and wait until the old proxy stops accepting.
+
+        Raises TakeOverFailed.
+        """
         try:
             self.link.send(b"G")
             answer = self.link.recv(16)
@@ -285,8 +292,11 @@ class Heir:
             raise TakeOverFailed("the old proxy did not hand over")
 
     def adopt_all(self, data_path: DataPath, check: Callable[[bytes], None]) -> int:
-        """Serve each client that comes, until the other has none left.  Blocks: for a thread of
-        its own.  How many came.  `check` raises ValueError for what is no client."""
+        """Adopt clients until the old proxy has none left, and return their number.
+
+        It blocks, so it needs its own thread.
+        `check` raises ValueError for an invalid client state.
+        """
         self.link.settimeout(None)
         count, state = 0, b""
         with self.link:
@@ -298,7 +308,7 @@ class Heir:
                 state += message[1:]
                 match message[:1]:
                     case b"e" if not numbers:
-                        # No descriptor is left here for it.
+                        # This process has no free descriptor for the client.
                         _log.warning("a client stays with the old proxy", why="too many open files")
                         self.link.send(b"R")
                         state = b""
@@ -320,7 +330,7 @@ class Heir:
             _log.warning("a client stays with the old proxy", why=str(wrong))
             self.link.send(b"R")
             return False
-        # The other forgets it now, so it is served from now on and not before.
+        # Serve the client only after sending `A`, which makes the old proxy forget it.
         try:
             self.link.send(b"A")
         except OSError:
@@ -330,9 +340,9 @@ class Heir:
         return True
 
     def cancel(self, client: int, secret: list[int]) -> None:
-        """A cancel for nobody here: it may be for a client that has not come yet."""
+        """Forward a cancel request for an unknown client, which may still be with the old proxy."""
         told = json.dumps({"client": client, "secret": secret})
-        # The other has gone with its last client: then there is nothing to cancel.
+        # If the old proxy has exited with its last client, there is nothing to cancel.
         with contextlib.suppress(OSError):
             self.link.send(b"C" + told.encode())
 
@@ -346,12 +356,12 @@ def _paused() -> TakeOverFailed:
 
 
 def is_service() -> bool:
-    """Whether systemd has started this proxy, and starts another when all of it has ended."""
+    """Whether systemd started this proxy, and so restarts it once all its processes have ended."""
     return bool(os.environ.get("NOTIFY_SOCKET"))
 
 
 def tell_systemd(news: str) -> None:
-    """Lines as sd_notify(3) has them; nothing without systemd."""
+    """Send sd_notify(3) lines.  Does nothing without systemd."""
     address = os.environ.get("NOTIFY_SOCKET")
     if not address:
         return

@@ -13,7 +13,7 @@ from flightmode.model.view import StoreView
 
 @dataclass(frozen=True, slots=True)
 class Outlook:
-    """The store as somebody sees it who is no node: see `decide.route.Outlook`."""
+    """The store as seen from outside the cluster.  See `decide.route.Outlook`."""
 
     now_s: float
     policy: Policy
@@ -33,37 +33,37 @@ class Following:
 
 @dataclass(frozen=True, slots=True)
 class News:
-    """One piece of news, in the shape that `rust/proxy/src/config.rs` reads."""
+    """One topology update, in the form that `rust/proxy/src/config.rs` reads."""
 
     term: int
     revision: int
-    """The store's; orders the news of one term."""
+    """The store's revision, which orders the updates within a term."""
     primary: str | None
     standbys: tuple[Following, ...]
     reason: str = field(compare=False)
-    """For people: why nobody takes writes, or why this node does."""
+    """For the log: why this node is the primary, or why there is none."""
     parting: bool = False
-    """The primary is about to be stopped on purpose: nothing is to be begun there."""
+    """Whether the primary is about to be stopped on purpose, so no transaction may start there."""
     life: int = 0
-    """How often the cluster has begun anew, as this proxy has seen it: then its terms and
-    revisions count from one again."""
+    """How often this proxy has seen the cluster recreated.
+    Terms and revisions restart each time."""
 
     @property
     def serving(self) -> str | None:
-        """Who a client that writes goes to now."""
+        """The node that writing clients go to now, if any."""
         return None if self.parting else self.primary
 
     def as_json(self) -> dict[str, object]:
-        """Without the reason, which is not the data path's business."""
+        """Return the fields for the data path, without `reason`."""
         told = asdict(self)
         del told["reason"]
         return told
 
 
 def news_of(outlook: Outlook, revision: int, caught_up_s: Mapping[str, float]) -> News | None:
-    """What to tell; None: nothing is known yet.
+    """Build the topology, or return None if the state is not known yet.
 
-    `revision`: of the read that `outlook.store` is.  `caught_up_s`: see `catch_up`.
+    `revision` is that of the read in `outlook.store`.  `caught_up_s` comes from `catch_up`.
     """
     state = outlook.store.state
     if state is None:
@@ -94,10 +94,10 @@ def news_of(outlook: Outlook, revision: int, caught_up_s: Mapping[str, float]) -
 
 
 def _parts(outlook: Outlook, leader: str) -> bool:
-    """Whether it is about to be stopped.
+    """Whether the leader is about to be stopped.
 
-    Who has said so and nothing since is not: its agent has died in between, and its Postgres may
-    go on.
+    A stale announcement doesn't count:
+    the agent has died since, and its PostgreSQL may keep running.
     """
     since_s = outlook.now_s - outlook.policy.member_fresh_s
     return any(
@@ -107,10 +107,10 @@ def _parts(outlook: Outlook, leader: str) -> bool:
 
 
 def catch_up(before: Mapping[str, float], outlook: Outlook) -> dict[str, float]:
-    """When each standby last had everything that its primary had, on the own clock.
+    """Return when each standby last had all of its primary's WAL, on this process's clock.
 
-    A standby that does not stream keeps its last moment: its data age from then on, although
-    nobody may have written since, for that can't be known.
+    A standby that doesn't stream keeps its last time.  Its data counts as ageing from then on,
+    because nobody can tell whether anything was written since.
     """
     state = outlook.store.state
     if state is None:
@@ -129,7 +129,7 @@ def _standbys(outlook: Outlook) -> dict[str, Member]:
     found: dict[str, Member] = {}
     for seen in outlook.store.members:
         member = seen.member
-        # As of the last answer: while etcd is away nobody can say anything, and all serve on.
+        # Judge freshness at the last read: without etcd no node can publish, but all keep serving.
         fresh = outlook.store.read_s - seen.changed_s <= policy.member_fresh_s
         if (
             member.name in policy.databases
