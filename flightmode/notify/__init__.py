@@ -1,5 +1,5 @@
-"""Messages to people's phones and mailboxes, and the answers that come back.
+"""Sends messages to people's phones and mailboxes, and collects their acknowledgements.
 
-ntfy, Telegram and Pushover have buttons: a person acknowledges an alarm there, and we ask for the
-answer, so that no port of ours has to be open.  Every other address goes through Apprise.
+ntfy, Telegram and Pushover have buttons to acknowledge an alarm.  We poll for the answer, so no
+port of ours has to be open.  Every other address goes through Apprise.
 """

@@ -1,4 +1,4 @@
-"""From the address that a person typed to its channel; written as Apprise has them."""
+"""Parses a person's address, in Apprise's URL syntax, into a channel."""
 
 from urllib.parse import parse_qs, unquote, urlsplit
 
@@ -12,16 +12,16 @@ from flightmode.notify.telegram import Telegram
 _NTFY = "ntfy.sh"
 
 HEARTBEAT_SECRET = "heartbeat-url"
-"""The file of the secrets directory with the address of a dead-man's switch."""
+"""The file in the secrets directory with the URL of a dead man's switch."""
 
 
 def people_secret(person: str) -> str:
-    """The file of the secrets directory with that person's addresses, one a line."""
+    """Return the name of the secrets file with that person's addresses, one per line."""
     return f"people-{person}"
 
 
 def channel(address: str) -> Channel:
-    """Raises AddressWrong: something is missing in it."""
+    """Build the channel for an address.  Raises AddressWrong if a part is missing."""
     url = urlsplit(address.strip())
     parts = [unquote(each) for each in url.path.split("/") if each]
     match url.scheme:
@@ -45,7 +45,10 @@ def channel(address: str) -> Channel:
 
 
 def _ntfy(scheme: str, host: str, parts: list[str], token: str) -> Ntfy:
-    """`ntfy://topic` is on ntfy.sh; with a path the first part is the server."""
+    """Build an ntfy channel.
+
+    `ntfy://topic` is on ntfy.sh, and `ntfy://server/topic` on that server.
+    """
     if not parts:
         return Ntfy(f"https://{_NTFY}", _needed(host, f"{scheme}://", "a topic"), token)
     user, _, server = host.rpartition("@")
@@ -60,6 +63,6 @@ def _needed(part: str, address: str, what: str) -> str:
 
 
 def _shown(address: str) -> str:
-    """Without what may be a token."""
+    """Shorten an address for messages, so that it shows no token."""
     scheme, colon, _ = address.partition("://")
     return f"{scheme}{colon}…" if colon else scheme[:12]

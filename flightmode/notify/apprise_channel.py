@@ -1,7 +1,7 @@
-"""All other addresses: mail, Slack, SMS gateways and a hundred more, through Apprise.
+"""The channel for all other addresses: mail, Slack, SMS gateways and more, through Apprise.
 
-In a process of its own: it ends at its deadline whatever a provider's library does, and the steward
-stays small.  The address comes by standard input, for it holds tokens.
+Apprise runs in its own process.  So it ends at its deadline whatever a provider's library does, and
+the steward stays small.  The address goes through standard input, because it contains tokens.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ class Others:
         return ()
 
     async def hush(self, receipt: str) -> None:
-        """Its messages ring once."""
+        """Do nothing: these messages ring only once."""
 
     async def close(self) -> None:
-        """It keeps nothing open."""
+        """Do nothing: no connection stays open."""

@@ -1,12 +1,12 @@
-"""One message through Apprise, as a program: `python -m flightmode.notify.apprised`."""
+"""Sends one message through Apprise: `python -m flightmode.notify.apprised`."""
 
 import json
 import sys
 
 
 def main() -> int:
-    """0: the provider took it; 1: not; 2: the address is none that Apprise knows."""
-    # Here, and not above: it takes a tenth of a second and 20 MB, which nobody else should pay.
+    """Send the message.  Returns 0 if it was accepted, 1 if not, and 2 for an unknown address."""
+    # Imported here, because it costs 0.1 s and 20 MB.
     import apprise
 
     told = json.load(sys.stdin)

@@ -1,6 +1,6 @@
-"""ntfy: a topic on ntfy.sh or a server of one's own.
+"""The ntfy channel: a topic on ntfy.sh or on a private server.
 
-An alarm has a button that publishes its id to a second topic, which we read.
+An alarm has a button that publishes its ID to a second topic, which we poll.
 
 Source: the manual of ntfy: publish as JSON, action buttons, and polling for messages.
 """
@@ -68,7 +68,7 @@ class Ntfy:
         return bool(self._token)
 
     async def token_ends_wall_s(self) -> float | None:
-        """When the server takes its token no longer; None: never.  Raises NotDelivered."""
+        """Return when the token expires, or None if it never does.  Raises NotDelivered."""
         account = await self._web.json("GET", "/v1/account")
         for each in account.get("tokens") or ():
             if isinstance(each, dict) and each.get("token") == self._token:
@@ -77,7 +77,7 @@ class Ntfy:
         raise NotDelivered(f"{self.label} does not say when its token expires")
 
     async def hush(self, receipt: str) -> None:
-        """Its messages ring once."""
+        """Do nothing: these messages ring only once."""
 
     async def close(self) -> None:
         await self._web.close()

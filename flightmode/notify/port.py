@@ -1,4 +1,4 @@
-"""What a channel promises."""
+"""The interface of a notification channel."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -15,11 +15,11 @@ class Note:
     title: str
     body: str
     loud: bool = False
-    """It should wake somebody."""
+    """Whether it should wake the person."""
     question: str = ""
-    """The id that an acknowledgement names; empty: there is nothing to acknowledge."""
+    """The ID to acknowledge.  Empty if the message needs no acknowledgement."""
     link: str = ""
-    """Where it can be acknowledged with a browser, for channels without a button."""
+    """A URL that acknowledges it in a browser, for channels without a button."""
 
 
 class Channel(Protocol):
@@ -27,22 +27,23 @@ class Channel(Protocol):
 
     @property
     def label(self) -> str:
-        """What it is, without any token: for logs and for people."""
+        """A description without any token, for logs and for people."""
 
     async def send(self, note: Note) -> str:
-        """Deliver it, and return the receipt that `answers` needs; empty: it needs none.
+        """Deliver a note, and return the receipt that `answers` needs (empty if it needs none).
 
-        Raises NotDelivered.  May be repeated: then the person gets it twice.
+        Raises NotDelivered.  A repeated call delivers the note twice.
         """
 
     async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
-        """The ids that were acknowledged, of those pairs of an id and its receipt.
+        """Return the IDs that were acknowledged, among these pairs of ID and receipt.
 
-        An id may be returned again and again.  Raises NotDelivered.  Without buttons: nothing.
+        An ID may be returned repeatedly.  A channel without buttons returns none.
+        Raises NotDelivered.
         """
 
     async def hush(self, receipt: str) -> None:
         """Stop the message of that receipt from ringing.  Raises NotDelivered.  May be repeated."""
 
     async def close(self) -> None:
-        """Give its connections back."""
+        """Close the channel's connections."""

@@ -43,7 +43,10 @@ class Pushover:
         return str(answer.get("receipt") or "")
 
     async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
-        """A receipt that Pushover has forgotten hides no answer to another one."""
+        """Return the acknowledged IDs.
+
+        A receipt that Pushover has forgotten doesn't hide the others.
+        """
         found, failures = [], list[NotDelivered]()
         for question, receipt in receipts:
             if not receipt:

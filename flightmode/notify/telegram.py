@@ -1,7 +1,7 @@
-"""Telegram: a bot of one's own, and the chat with it.
+"""The Telegram channel: the user's own bot, and a chat with it.
 
-An alarm has a button under it; Telegram keeps the press until we ask for it.  Source: Telegram Bot
-API, `sendMessage`, `getUpdates`, `answerCallbackQuery`.
+An alarm has a button, and Telegram keeps each press until we fetch it.  Source: Telegram Bot API,
+`sendMessage`, `getUpdates`, `answerCallbackQuery`.
 """
 
 import contextlib
@@ -18,12 +18,12 @@ SERVER: Final = "https://api.telegram.org"
 _LONGEST: Final = 4096
 _PAGES: Final = 10
 _KEPT: Final = 200
-"""Presses of people whom nobody has asked anything stay in the inbox."""
+"""The inbox's limit.  Presses from chats without an open question are never taken out."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Press:
-    """Somebody has pressed a button."""
+    """One press of a button."""
 
     id: str
     chat: str
@@ -32,10 +32,10 @@ class _Press:
 
 @dataclass(slots=True)
 class _Inbox:
-    """What a bot was told.  Telegram tells it once, and two people may have the same bot."""
+    """A bot's button presses.  Telegram delivers each only once, and two people may share a bot."""
 
     next: int = 0
-    """Asking from here on tells Telegram that everything before was taken care of."""
+    """The next update's ID.  Asking with this offset confirms all earlier updates."""
     presses: list[_Press] = field(default_factory=list)
 
     def take(self, update: dict[str, Any]) -> None:
@@ -49,7 +49,7 @@ class _Inbox:
 
 @cache
 def _inbox_of(bot: str) -> _Inbox:
-    """One for all channels of this process."""
+    """Return the bot's inbox, which all channels of this process share."""
     return _Inbox()
 
 
@@ -79,7 +79,10 @@ class Telegram:
         return ""
 
     async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
-        """The next call confirms what this one returned: by then the caller has written it down."""
+        """Return the acknowledged IDs.
+
+        Only the next call confirms them to Telegram, after the caller has saved them.
+        """
         asked = {question for question, _ in receipts}
         if not asked:
             return ()
@@ -95,7 +98,7 @@ class Telegram:
             for update in updates:
                 self._inbox.take(update)
             if any(each.chat == self._chat for each in self._inbox.presses):
-                # The rest, and the confirmation of these, with the next call.
+                # The next call fetches the rest, and confirms these.
                 break
         mine = [each for each in self._inbox.presses if each.chat == self._chat]
         self._inbox.presses = [each for each in self._inbox.presses if each.chat != self._chat]
@@ -105,7 +108,7 @@ class Telegram:
         return [each.question for each in answers]
 
     async def _thank(self, press: _Press) -> None:
-        """The button stops turning; that it does not is no reason to lose the answer."""
+        """Stop the button's spinner.  A failure is ignored, so that the answer is not lost."""
         with contextlib.suppress(NotDelivered):
             said = {"callback_query_id": press.id, "text": "Thank you. Nobody else will be called."}
             await self._call("answerCallbackQuery", said)
@@ -117,7 +120,7 @@ class Telegram:
         return answer.get("result")
 
     async def hush(self, receipt: str) -> None:
-        """Its messages ring once."""
+        """Do nothing: these messages ring only once."""
 
     async def close(self) -> None:
         await self._web.close()

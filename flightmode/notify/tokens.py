@@ -1,7 +1,7 @@
-"""The keys and tokens for third-party services, and when each of them expires.
+"""Finds out when the keys and tokens for third-party services expire.
 
-Ours never end: the API's token and the passwords of PostgreSQL.  Telegram's and Pushover's don't
-either.  What ntfy gives may, and ntfy tells it; of all others only the owner can know.
+Our API token and PostgreSQL's passwords never expire, and neither do the tokens of Telegram and
+Pushover.  An ntfy token may, and ntfy reports when.  For all others, only the owner can know.
 """
 
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -21,9 +21,9 @@ _NEVER = "never"
 
 
 async def tokens_of(config: "Config", addresses: Mapping[str, Sequence[str]]) -> tuple[Token, ...]:
-    """All that may end, as far as is known here.
+    """Return the tokens that may expire, as far as this machine knows.
 
-    `addresses`: of each person, as they were typed; nothing, where this machine does not have them.
+    `addresses` has each person's addresses, or none if this machine lacks them.
     """
     found = [_written("the key of the backup storage", config.backup.key_ends)]
     if config.backup.kind is Kind.S3 and not config.backup.key_ends:
@@ -38,7 +38,7 @@ async def tokens_of(config: "Config", addresses: Mapping[str, Sequence[str]]) ->
 
 
 def _written(what: str, ends: str) -> Token | None:
-    """As its owner says it: it is over when that day begins."""
+    """Build a token from its configured expiry date.  It expires at the start of that day."""
     if not ends:
         return None
     if ends == _NEVER:
@@ -47,12 +47,12 @@ def _written(what: str, ends: str) -> Token | None:
 
 
 async def _asked(what: str, person: str, addresses: Sequence[str]) -> AsyncIterator[Token]:
-    """As its service says it."""
+    """Ask each ntfy server when its token expires."""
     for address in addresses:
         try:
             one = channel(address)
         except AddressWrong:
-            # `people test` tells of that.
+            # `people test` reports invalid addresses.
             continue
         try:
             if isinstance(one, Ntfy) and one.has_token:

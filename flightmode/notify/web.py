@@ -1,4 +1,4 @@
-"""One HTTP call to a provider: a deadline, and errors that say what to do."""
+"""HTTP calls to a notification provider, with a deadline and helpful errors."""
 
 import json
 from collections.abc import Mapping
@@ -12,7 +12,7 @@ WITHIN_S: Final = 10.0
 _LONGEST_WAIT_S: Final = 600.0
 _MOST_BYTES: Final = 1 << 20
 _PASSING: Final = frozenset((408, 425, 429))
-"""Of the refusals, those that a later try may not meet."""
+"""The 4xx codes that may be gone at a later attempt."""
 
 
 class Web:
@@ -36,7 +36,10 @@ class Web:
             self._session = None
 
     async def ask(self, method: str, path: str, **options: Any) -> bytes:
-        """The body of the answer, if its status is below 300.  Raises NotDelivered."""
+        """Make a request, and return its body.
+
+        Raises NotDelivered unless the status is below 300.
+        """
         if self._session is None:
             timeout = aiohttp.ClientTimeout(total=WITHIN_S)
             self._session = aiohttp.ClientSession(headers=self._headers, timeout=timeout)
@@ -51,7 +54,7 @@ class Web:
             raise NotDelivered(f"{self.label} can't be reached: {reason}") from None
 
     async def json(self, method: str, path: str, **options: Any) -> dict[str, Any]:
-        """The same, for an answer that is a JSON object."""
+        """Like `ask`, for an answer that is a JSON object."""
         body = await self.ask(method, path, **options)
         try:
             value = json.loads(body)
@@ -69,7 +72,7 @@ class Web:
 
 
 async def _whole(reply: aiohttp.ClientResponse) -> bytes:
-    """Up to the limit.  One read gives only what has arrived, and ntfy sends line by line."""
+    """Read the body up to the limit.  One read is not enough, because ntfy sends line by line."""
     body = bytearray()
     async for piece in reply.content.iter_any():
         body += piece
@@ -79,7 +82,10 @@ async def _whole(reply: aiohttp.ClientResponse) -> bytes:
 
 
 def _seconds(text: str | None) -> float:
-    """Retry-After in seconds; a date in it counts as no wait: the next try comes soon enough."""
+    """Parse Retry-After in seconds.
+
+    A date counts as no wait: the next attempt comes soon enough.
+    """
     return float(text) if text is not None and text.strip().isdigit() else 0.0
 
 
