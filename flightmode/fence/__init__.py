@@ -1,1 +1,1 @@
-"""The hand that speaks to the fence, the process that is the parent of Postgres (rust/fence)."""
+"""The client of the fence, the process that is PostgreSQL's parent (rust/fence)."""

@@ -1,8 +1,8 @@
-"""Speaks to the fence over its Unix socket: one JSON object a packet (rust/fence/src/protocol.rs).
+"""Talks to the fence over its Unix socket, one JSON object per packet (rust/fence/src/protocol.rs).
 
-Every call is a connection of its own.  A Unix connection costs microseconds, and so a
-time-out leaves nothing behind to resynchronise: the fence does not carry out what a
-caller has given up, and a restarted agent (or fence) needs no ceremony.
+Every call opens its own connection, which costs microseconds.  So a timeout leaves nothing to
+resynchronize, the fence doesn't carry out a call that was abandoned, and a restarted agent or fence
+needs no handshake.
 """
 
 import asyncio
@@ -29,13 +29,13 @@ _PACKET_MAX: Final = 64 * 1024
 
 
 class FenceClient:
-    """A fence at the other end of `path`."""
+    """The client of the fence that listens at `path`."""
 
     def __init__(self, path: Path, *, timeout_s: float = CALL_S) -> None:
         self.path = path
         self._timeout_s = timeout_s
         self._heartbeats_to: tuple[str, ...] = ()
-        """As the fence said at the last look; () also while it does not answer."""
+        """The fence's heartbeat targets at the last status.  Empty while it doesn't answer."""
 
     async def start(self, request: StartRequest) -> int:
         command = request.command
@@ -85,7 +85,7 @@ class FenceClient:
             return _report(said)
 
     async def send_heartbeats(self, to: tuple[str, ...]) -> None:
-        # A fence that was started anew has forgotten it, and the next look shows that.
+        # A restarted fence has forgotten its targets, which the next status shows.
         if to != self._heartbeats_to:
             await self._call("heartbeat", to=to)
 
@@ -146,7 +146,10 @@ class FenceClient:
 
 @contextmanager
 def _understood() -> Iterator[None]:
-    """A fence of another version may say more or less than we know of."""
+    """Turn a parse error into FenceUnreachable.
+
+    A fence of another version may send other fields.
+    """
     try:
         yield
     except (KeyError, TypeError, ValueError) as error:

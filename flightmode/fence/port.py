@@ -1,14 +1,14 @@
-"""What a fence promises: it is the parent of Postgres and stops it when its permission ends.
+"""The interface to the fence, which is PostgreSQL's parent and stops it when its permission ends.
 
-Intuition: whoever may be replaced must not go on.  The others wait until the permission of
-a silent leader is over, so something has to end Postgres at that instant even when the
-agent is dead, hung or cut off.  That something is not the agent.
+A primary that may be replaced must not keep running.  The other nodes wait until a silent leader's
+permission is over.  So something must stop PostgreSQL at that instant even if the agent is dead,
+hung or cut off, and that can't be the agent itself.
 
-Two implementations, one contract suite (tests/contract/test_fence.py): `client.py` speaks
-to the real one, `memory.py` is one for the simulator.
+`client.py` talks to the real fence, and the simulator has an in-memory one.  One contract suite
+tests both (tests/contract/test_fence.py).
 
-Errors (flightmode/errors): FenceUnreachable, nothing is known of the outcome, try again;
-FenceRefused, nothing was done, and `reason` says why.
+After FenceUnreachable the outcome is unknown, so try again.  After FenceRefused nothing was done,
+and `reason` says why.
 """
 
 from collections.abc import AsyncIterator
@@ -20,7 +20,7 @@ from flightmode.model.server import FenceView, Role
 
 
 class Command(Protocol):
-    """How to start the postmaster; what the Postgres hand's `configure` returns fits."""
+    """How to start the postmaster.  The result of `Postgres.configure` fits this protocol."""
 
     @property
     def argv(self) -> tuple[str, ...]:
@@ -28,11 +28,11 @@ class Command(Protocol):
 
     @property
     def environment(self) -> tuple[tuple[str, str], ...]:
-        """All of it: nothing is inherited."""
+        """The complete environment.  Nothing is inherited."""
 
     @property
     def uid(self) -> int:
-        """The fence starts processes of one user alone, and never as root."""
+        """The user to run as.  The fence accepts only one user, and never root."""
 
     @property
     def gid(self) -> int:
@@ -40,25 +40,26 @@ class Command(Protocol):
 
     @property
     def directory(self) -> Path:
-        """Where it works: the data directory."""
+        """The working directory, which is the data directory."""
 
     @property
     def log(self) -> Path:
-        """Where its output is appended; that user must be able to write it."""
+        """The file that output is appended to.  That user must be able to write it."""
 
 
 @dataclass(frozen=True, slots=True)
 class StartRequest:
-    """Start Postgres.
+    """A request to start PostgreSQL.
 
-    As a primary the permission for `term` MUST be granted BEFORE, or is by `deadline_s` (I1).
+    A primary's permission for `term` MUST be granted BEFORE the start,
+    or with it by `deadline_s` (I1).
     """
 
     command: Command
     role: Role
     term: int
     deadline_s: float | None
-    """A primary's permission; None: what was granted before (`extend`, `lift`) holds."""
+    """The end of a primary's permission.  None: the earlier grant (`extend`, `lift`) holds."""
     counted_s: float | None = None
     """As for `Fence.extend`."""
 
@@ -92,7 +93,7 @@ FenceEvent = Exited | TreeEmpty | Fenced
 
 @dataclass(frozen=True, slots=True)
 class FenceReport:
-    """Everything that a fence says of itself, for people; decisions need only `view`."""
+    """Everything that a fence reports, for people.  Decisions need only `view`."""
 
     view: FenceView
     node: str
@@ -100,7 +101,7 @@ class FenceReport:
     fence_pid: int
     fence_started_s: float
     pid: int | None
-    """The postmaster's."""
+    """The postmaster's pid."""
     started_s: float | None
     start_ticks: int | None
     """/proc/PID/stat field 22: with the pid, the postmaster's identity."""
@@ -115,10 +116,10 @@ class FenceReport:
     port_cut: bool
     watchdog_timeout_s: int | None
     missing: tuple[str, ...]
-    """What was asked for, or would be good, and could not be had."""
+    """The protections that were requested or recommended, but are not available."""
     last_exit: Exited | None
     subscribers: int
-    """How many listen to its events."""
+    """The number of subscribers to its events."""
     heartbeats_to: tuple[str, ...]
     heartbeats_sent: int
     heartbeats_failed: int
@@ -136,14 +137,13 @@ class Fence(Protocol):
         """
 
     async def extend(self, term: int, deadline_s: float, counted_s: float | None = None) -> None:
-        """Permission to run a primary until `deadline_s`, which may move either way.
+        """Permit a primary to run until `deadline_s`, which may move in either direction.
 
-        `counted_s`: when that began to count: the sending of the renewal or promise that allows it.
-        None: just now.
+        `counted_s` is when the renewal or promise that allows this was sent.  None means now.
 
-        Repeatable.  Refused: older_term; not_stopped (the last permission has ended and what ran
-        under it lives); past_deadline (nothing is in force and this one is over already);
-        stood_still (this machine may have, since `counted_s`: S1).
+        Repeatable.  Refused: older_term; not_stopped (the last permission has ended, and its
+        processes still live); past_deadline (no permission is in force, and this one is already
+        over); stood_still (this machine may have been frozen since `counted_s`: S1).
         """
 
     async def lift(self, term: int) -> None:
@@ -168,10 +168,10 @@ class Fence(Protocol):
         """SIGKILL for everything of Postgres, until nothing is left.  Repeatable, does not wait."""
 
     async def status(self) -> FenceView:
-        """What decisions need."""
+        """Return the state that decisions need."""
 
     async def report(self) -> FenceReport:
-        """Everything, for people."""
+        """Return the fence's full report, for people."""
 
     async def send_heartbeats(self, to: tuple[str, ...]) -> None:
         """Send the fence's own heartbeats to these numeric addresses ("10.0.0.2:8009") alone.
@@ -179,6 +179,7 @@ class Fence(Protocol):
         Refused: no_key (it was started without one), bad_request (not numeric)."""
 
     def events(self) -> AsyncIterator[FenceEvent]:
-        """What happens from now on.  What happened before is in `status`.
+        """Yield the events from now on.  `status` shows what happened before.
 
-        Raises FenceUnreachable when the fence goes away."""
+        Raises FenceUnreachable when the fence goes away.
+        """
