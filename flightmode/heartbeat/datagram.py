@@ -15,7 +15,7 @@ from flightmode.heartbeat.last_heard import Channel
 
 MAX_BYTES: Final = 1024
 KEY_MIN: Final = 16
-"""As the fence has it."""
+"""The shortest key.  The fence has the same limit."""
 _LIVES: Final = 8
 _PROCESSES: Final = {
     Channel.AGENT_UDP.value: Channel.AGENT_UDP,
@@ -31,12 +31,12 @@ class Beat:
     node: str
     channel: Channel
     started_s: float
-    """When the sending process began, by its clock: tells its lives apart."""
+    """When the sending process started, by its own clock.  It distinguishes restarts."""
     sequence: int
 
 
 def encode(beat: Beat, key: bytes) -> bytes:
-    """An agent's heartbeat."""
+    """Encode and sign an agent's heartbeat."""
     said = {
         "node": beat.node,
         "process": beat.channel.value,
@@ -47,7 +47,7 @@ def encode(beat: Beat, key: bytes) -> bytes:
 
 
 def decode(datagram: bytes, key: bytes) -> Beat | None:
-    """None: it is not signed with our key, or is no heartbeat."""
+    """Decode a heartbeat.  Returns None if it is malformed or not signed with our key."""
     said = verify(datagram, key)
     if said is None:
         return None
@@ -61,13 +61,13 @@ def decode(datagram: bytes, key: bytes) -> Beat | None:
 
 
 def sign(said: Mapping[str, object], key: bytes) -> bytes:
-    """An object as it travels."""
+    """Encode an object as JSON, and append its signature."""
     body = json.dumps(said, separators=(",", ":")).encode()
     return body + b"\n" + _tag(body, key)
 
 
 def verify(datagram: bytes, key: bytes) -> dict[str, Any] | None:
-    """The object; None: it is not signed with our key, or is none."""
+    """Decode a signed object.  Returns None if it is malformed or not signed with our key."""
     body, _, tag = datagram.rstrip(b"\n").partition(b"\n")
     if len(datagram) > MAX_BYTES or not hmac.compare_digest(_tag(body, key), tag):
         return None
@@ -83,12 +83,12 @@ def _tag(body: bytes, key: bytes) -> bytes:
 
 
 class Gate:
-    """Lets each heartbeat in once: what is recorded and sent again says nothing new.
+    """Accepts each heartbeat only once, so that a replayed one has no effect.
 
-    A process begins again at sequence 1 under another `started_s`, which is of the machine's
-    uptime and so does not grow over reboots: lives are told apart, not ordered.  A whole life
-    that was recorded before this node began to listen can be played to it once; that can hide
-    a loss until the ttl is over, and no more, because heartbeats only inform.
+    A restarted process begins again at sequence 1 with another `started_s`.  That is the machine's
+    uptime and doesn't grow across reboots, so runs can be told apart but not ordered.  A whole run
+    that was recorded before this node began to listen can be replayed once.  That can hide a loss
+    until the ttl is over and no longer, because heartbeats only inform.
     """
 
     def __init__(self, nodes: Collection[str]) -> None:
@@ -96,7 +96,7 @@ class Gate:
         self._lives: dict[tuple[str, str], OrderedDict[float, int]] = {}
 
     def admits(self, node: str, kind: str, started_s: float, sequence: int) -> bool:
-        """Whether it is new, and from a node that we know."""
+        """Whether the message is new, and from a known node."""
         if node not in self._nodes:
             return False
         lives = self._lives.setdefault((node, kind), OrderedDict())

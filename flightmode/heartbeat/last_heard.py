@@ -1,4 +1,4 @@
-"""What was heard, and whether we listened: bookkeeping, without a socket or a clock."""
+"""Records when each node was last heard, and whether we were listening.  No socket, no clock."""
 
 from collections.abc import Iterable
 from enum import Enum
@@ -7,11 +7,11 @@ from typing import Final
 from flightmode.model.heartbeat import Heard, Listening
 
 GAP_S: Final = 0.5
-"""Who was not served for so long has not listened meanwhile."""
+"""If the loop stalls for longer than this, the node counts as not having listened meanwhile."""
 
 
 class Channel(Enum):
-    """By which process and on which way a heartbeat came."""
+    """The process and the transport that a heartbeat came from."""
 
     AGENT_UDP = "agent udp"
     AGENT_TCP = "agent tcp"
@@ -19,17 +19,17 @@ class Channel(Enum):
 
 
 class Ears:
-    """One node's, for one life of its agent."""
+    """The heartbeats that one agent process has heard."""
 
     def __init__(self, nodes: Iterable[str]) -> None:
-        """`nodes`: whose heartbeats count."""
+        """Only heartbeats from `nodes` count."""
         self._heard = {node: Heard(node) for node in nodes}
         self._since_s: float | None = None
         self._attentive_since_s = 0.0
         self._tick_s = 0.0
 
     def tick(self, now_s: float) -> None:
-        """Called several times in `GAP_S` by the loop that also takes in what arrives."""
+        """Note that the receiving loop is running.  It calls this several times per `GAP_S`."""
         if self._since_s is None:
             self._since_s = self._attentive_since_s = now_s
         elif now_s - self._tick_s > GAP_S:
@@ -37,11 +37,11 @@ class Ears:
         self._tick_s = now_s
 
     def stopped(self) -> None:
-        """Nothing is taken in any more."""
+        """Note that the node no longer listens."""
         self._since_s = None
 
     def hear(self, node: str, channel: Channel, now_s: float) -> None:
-        """A heartbeat that was found genuine has arrived."""
+        """Record an authenticated heartbeat."""
         heard = self._heard.get(node)
         if heard is not None:
             udp_s, tcp_s, fence_s = heard.agent_udp_s, heard.agent_tcp_s, heard.fence_s
@@ -57,6 +57,6 @@ class Ears:
     def listening(self, now_s: float, deaf: str | None = None) -> Listening:
         attentive_since_s = self._attentive_since_s
         if self._since_s is not None and now_s - self._tick_s > GAP_S:
-            # The tick that would have noticed is late itself.
+            # The tick that would notice the gap is itself late.
             attentive_since_s = now_s
         return Listening(self._since_s, attentive_since_s, tuple(self._heard.values()), deaf)

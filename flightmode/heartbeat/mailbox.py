@@ -1,8 +1,8 @@
-"""What neighbours have sent: taken out ten times a second, and not when each word arrives.
+"""Receives heartbeats by polling the sockets ten times a second.
 
-An idle node would be woken forty times a second otherwise, and to wake costs it far more than to
-read.  Nothing is noticed later for it: the kernel notes when a datagram came, and what came over
-a connection counts as come when the mailbox was last empty.
+Otherwise an idle node would wake forty times a second, and waking costs far more than reading.
+Polling doesn't delay detection.  The kernel timestamps each datagram, and data on a connection
+counts as having arrived at the previous poll.
 """
 
 import socket
@@ -14,7 +14,7 @@ from typing import Final
 from flightmode.heartbeat.datagram import MAX_BYTES
 
 _AT_ONCE: Final = 1000
-"""Of a flood; the rest is for the next time."""
+"""The most datagrams per poll.  The rest of a flood waits for the next."""
 _SILENT_S: Final = 5.0
 _CONNECTIONS: Final = 32
 _STAMPED: Final = 35
@@ -22,16 +22,16 @@ _STAMPED: Final = 35
 _TIMESPEC: Final = struct.Struct("@ll")
 
 Take = Callable[[bytes, float], bool]
-"""One word, and when it came; whether it was one of ours."""
+"""Takes one message and its arrival time, and returns whether it was genuine."""
 
 
 class Mailbox:
-    """The port of a node, for UDP and TCP."""
+    """A node's heartbeat port, for UDP and TCP."""
 
     def __init__(
         self, address: tuple[str, int], datagram: Take, line: Take, now_s: Callable[[], float]
     ) -> None:
-        """Raises OSError: the port is taken, or the address is not this machine's."""
+        """Bind the port.  Raises OSError if it is taken, or the address is not this machine's."""
         family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         self._datagram, self._line, self._now_s = datagram, line, now_s
         self._emptied_s = now_s()
@@ -48,7 +48,7 @@ class Mailbox:
         self._tcp.setblocking(False)
 
     def empty(self) -> None:
-        """Take in all that has come.  Never waits."""
+        """Process everything that has arrived.  Never blocks."""
         began_s = self._now_s()
         for datagram, age_s in self._datagrams():
             self._datagram(datagram, began_s - age_s)
@@ -60,32 +60,36 @@ class Mailbox:
         self._emptied_s = began_s
 
     def send(self, datagram: bytes, address: tuple[str, int]) -> None:
-        """Or not: a neighbour that can't be reached is no news here, its silence is."""
+        """Send a datagram, and ignore errors.
+
+        Only a neighbour's silence shows that it is unreachable.
+        """
         try:
             self.udp.sendto(datagram, address)
         except OSError:
             return
 
     def close(self) -> None:
-        """The port is free at once."""
+        """Close all sockets, which frees the port at once."""
         for each in (self.udp, self._tcp, *(caller.link for caller in self._callers)):
             each.close()
         self._callers.clear()
 
     def _datagrams(self) -> Iterator[tuple[bytes, float]]:
-        """Each with its age."""
+        """Yield each waiting datagram with its age."""
         for _ in range(_AT_ONCE):
             try:
                 data, notes, _, _ = self.udp.recvmsg(MAX_BYTES + 1, socket.CMSG_SPACE(16))
             except BlockingIOError:
                 return
             except OSError:
-                # What a neighbour's host has answered to a datagram of ours.
+                # An ICMP error that a neighbour's host returned for one of our datagrams.
                 continue
             yield data, self._age_s(notes)
 
     def _age_s(self, notes: list[tuple[int, int, bytes]]) -> float:
-        """By the wall clock, which may jump in between: no more than since the last time."""
+        """Return a datagram's age, capped at the time since the last poll:
+        the wall clock may jump."""
         for _, kind, stamp in notes:
             if kind == _STAMPED and len(stamp) == _TIMESPEC.size:
                 seconds, nanoseconds = _TIMESPEC.unpack(stamp)
@@ -106,7 +110,10 @@ class Mailbox:
                 link.close()
 
     def _hear(self, caller: "_Caller", now_s: float) -> bool:
-        """False: it has left, says nothing for long, or something that is not signed."""
+        """Read from one connection.
+
+        Returns False if it is closed, long silent or sends unsigned data.
+        """
         try:
             data = caller.link.recv(8 * MAX_BYTES)
         except BlockingIOError:
@@ -120,13 +127,13 @@ class Mailbox:
 
 
 class _Caller:
-    """One connection, of a neighbour or of anybody."""
+    """One incoming connection, from a neighbour or from anybody."""
 
     def __init__(self, link: socket.socket, heard_s: float) -> None:
         self.link, self.heard_s, self.rest = link, heard_s, b""
 
     def lines(self, data: bytes) -> Iterator[bytes]:
-        """The heartbeats that are complete now: an object and its tag, a line each."""
+        """Yield the complete heartbeats.  Each has two lines: the object and its signature."""
         self.rest += data
         while self.rest.count(b"\n") >= 2:
             end = self.rest.index(b"\n", self.rest.index(b"\n") + 1)

@@ -1,7 +1,7 @@
-"""Heartbeats over UDP and TCP: sent five times a second to every other node.
+"""Sends heartbeats over UDP and TCP to every other node, five times a second.
 
-One port carries both.  On TCP the sender connects, and a connection that stands still is
-given up within a second: it must not deliver old news after a partition.
+One port carries both.  On TCP the sender connects.  A stalled connection is dropped within a
+second, so that it can't deliver old heartbeats after a partition.
 """
 
 import asyncio
@@ -37,12 +37,12 @@ Address = tuple[str, int]
 
 
 class NetworkPulse:
-    """The real one."""
+    """Implements `port.Pulse` over the network."""
 
     def __init__(
         self, me: Node, nodes: tuple[Node, ...], key: bytes, now_s: Callable[[], float]
     ) -> None:
-        """`key`: the cluster's; `now_s`: CLOCK_BOOTTIME in seconds."""
+        """`key` is the cluster's heartbeat key.  `now_s` returns CLOCK_BOOTTIME in seconds."""
         self._me = me
         self._peers = tuple(node for node in nodes if node.name != me.name)
         self._key = key
@@ -79,7 +79,8 @@ class NetworkPulse:
                 self._deaf = f"can't listen for heartbeats: {failure}"
                 _log.warning("no heartbeats", why=str(failure))
             except* Exception as failures:
-                # A bug in what only informs must not end the agent, whose renewals keep a primary.
+                # Heartbeats only inform, so a bug here must not end the agent,
+                # which renews the primary.
                 self._deaf = f"FM699: can't listen for heartbeats: {failures.exceptions[0]!r}"
                 _log.exception("heartbeats failed unexpectedly")
             finally:
@@ -87,7 +88,7 @@ class NetworkPulse:
             await asyncio.sleep(_OPEN_AGAIN_S)
 
     async def _once(self) -> None:
-        """Until cancelled, or the port is lost."""
+        """Listen and send until cancelled, or until the port fails."""
         where = (self._me.host, self._me.heartbeat_port)
         self._mailbox = Mailbox(where, self._take_datagram, self._take_line, self._now_s)
         try:
@@ -103,7 +104,7 @@ class NetworkPulse:
             self._mailbox = None
 
     async def _tick(self, mailbox: Mailbox) -> None:
-        """Hear, and every second time speak: in one go, since to be woken costs the most."""
+        """Receive at each tick, and send at every second one.  Sharing a tick saves wake-ups."""
         for turn in itertools.count():
             mailbox.empty()
             self._ears.tick(self._now_s())
@@ -114,7 +115,7 @@ class NetworkPulse:
     # ------------------------------------------------------------------ sending
 
     async def _resolve(self) -> None:
-        """Names become addresses beforehand: nobody waits for DNS in a bad moment."""
+        """Resolve the peers' names in advance, so that nothing waits for DNS during a failure."""
         while True:
             found: dict[str, Address] = dict(self._addresses)
             for peer in self._peers:
@@ -148,7 +149,7 @@ class NetworkPulse:
             await asyncio.sleep(_AGAIN_S)
 
     async def _speak(self, peer: str, address: Address) -> None:
-        """Over one connection, until it breaks or stands still."""
+        """Keep one connection to the peer until it breaks or stalls."""
         loop = asyncio.get_running_loop()
         async with asyncio.timeout(STUCK_S):
             _, link = await loop.create_connection(Speaking, *address)
@@ -162,11 +163,11 @@ class NetworkPulse:
     # ------------------------------------------------------------------ hearing
 
     def _take_line(self, line: bytes, heard_s: float) -> bool:
-        """Over TCP only heartbeats come."""
+        """Process a TCP message, which can only be a heartbeat."""
         return self._take(line, heard_s, _TCP)
 
     def _take_datagram(self, datagram: bytes, heard_s: float) -> bool:
-        """A heartbeat, or a word about a lease; of anybody."""
+        """Process a datagram from any sender: a heartbeat or a lease message."""
         if self._take(datagram, heard_s, _UDP):
             return True
         answer = None if self._leases is None else self._promises.take(datagram, self._leases)
@@ -176,7 +177,7 @@ class NetworkPulse:
         return answer is not None
 
     def _take(self, said: bytes, heard_s: float, channels: tuple[Channel, ...]) -> bool:
-        """False: it is no heartbeat of ours."""
+        """Record a heartbeat.  Returns False if it is not a genuine one."""
         beat = decode(said, self._key)
         if beat is None or beat.channel not in channels:
             return False

@@ -1,14 +1,13 @@
-"""What heartbeats promise: nothing but news.
+"""The interface to heartbeats, which only inform.
 
-A heartbeat that arrives says that its sender lived a moment ago.  One that does not arrive
-says nothing by itself: it may be the network, a firewall, or our own sleep.  Whoever decides
-by silence asks for more than this (decide/host_loss.py), and no safety rests on it (S3).
+A heartbeat shows that its sender lived a moment ago.  A missing one proves nothing by itself: the
+cause may be the network, a firewall, or a stall of this node.  Decisions by silence need more
+evidence (decide/host_loss.py), and safety never depends on it (S3).
 
-A peer lease is carried beside them and is more than news: its answer is taken only for a
-question of this life of ours that it names by a number nobody can guess, and counts from when
-that question was sent.
+Peer leases travel the same way, but do matter for safety.  An answer counts only if it has the
+random nonce of a question from this process, and it counts from when that question was sent.
 
-Two implementations: `network.py`, and the simulator's; both keep what they hear in `ears.Ears`.
+`network.py` and the simulator implement it.  Both record what they hear in `last_heard.Ears`.
 """
 
 from typing import Protocol
@@ -18,27 +17,30 @@ from flightmode.model.lease import Leased
 
 
 class Leases(Protocol):
-    """Who asks for, gives and takes promises (S6); heartbeats only carry them."""
+    """Requests, gives and accepts promises (S6).  Heartbeats only carry them."""
 
     def wish(self) -> tuple[int, tuple[str, ...]] | None:
-        """For which term a promise is wanted, and of which nodes; None: of none."""
+        """Return the term for which promises are wanted, and from which nodes.
+
+        None if none are.
+        """
 
     def asked(self, node: str, term: int) -> float | None:
-        """Give `node` a promise that counts from now; for how long.  None: no."""
+        """Give `node` a promise that counts from now, and return its duration.  None refuses it."""
 
     def granted(self, leased: Leased) -> None:
-        """A promise has come, in answer to our own asking."""
+        """Accept a promise that answers our own question."""
 
 
 class Pulse(Protocol):
-    """This node's heartbeats, and its ears for those of others."""
+    """Sends this node's heartbeats, and listens to those of the others."""
 
     @property
     def targets(self) -> tuple[str, ...]:
         """The numeric addresses that the fence is to send its own heartbeats to."""
 
     def listening(self) -> Listening:
-        """What was heard so far.  Never blocks, never raises."""
+        """Return what was heard so far.  Never blocks or raises."""
 
     async def run(self, leases: Leases) -> None:
-        """Send and listen until cancelled.  A sick network never raises."""
+        """Send and listen until cancelled.  Network errors are never raised."""

@@ -25,7 +25,7 @@ class Question:
     sequence: int
     term: int
     nonce: str
-    """Nobody can guess it, so an answer to another question is never taken for one to this."""
+    """A random value, so that an answer to another question is never accepted for this one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ class Promises:
         self._open: OrderedDict[str, tuple[str, int, float]] = OrderedDict()
 
     def questions(self, leases: Leases, now_s: float) -> dict[str, bytes]:
-        """What is to be sent to whom now."""
+        """Return the questions to send now, by recipient."""
         wish = leases.wish()
         if wish is None:
             return {}
@@ -66,7 +66,7 @@ class Promises:
         return sign({"process": _ASK, **asdict(question)}, self._key)
 
     def take(self, datagram: bytes, leases: Leases) -> tuple[str, bytes] | None:
-        """Take in whatever it is; an answer that is to be sent, and to whom."""
+        """Process a lease message.  If it needs an answer, return the recipient and the answer."""
         said = verify(datagram, self._key)
         if said is None:
             return None
@@ -81,7 +81,7 @@ class Promises:
         question = _question(said)
         if question is None or question.to != self._me:
             return None
-        # A recorded question must not hold us back from a claim.
+        # A replayed question must not hold us back from a claim.
         new = self._gate.admits(question.node, _ASK, question.started_s, question.sequence)
         for_s = leases.asked(question.node, question.term) if new else None
         if for_s is None:

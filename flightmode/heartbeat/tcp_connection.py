@@ -8,7 +8,7 @@ STUCK_S: Final = 1.0
 
 
 class Speaking(asyncio.Protocol):
-    """To a neighbour, until it breaks or stands still."""
+    """A connection to a neighbour, which lasts until it breaks or stalls."""
 
     def __init__(self) -> None:
         self.lost = asyncio.Event()
@@ -26,11 +26,11 @@ class Speaking(asyncio.Protocol):
         self.lost.set()
 
     def say(self, beat: bytes) -> None:
-        """Without waiting: a connection that stands still is given up by the kernel."""
+        """Send without waiting.  The kernel drops a stalled connection."""
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(beat)
 
     def drop(self) -> None:
-        """Not politely: that would wait for what can't be delivered."""
+        """Abort the connection.  A clean close would wait for undeliverable data."""
         if self._transport is not None:
             self._transport.abort()
