@@ -1,7 +1,7 @@
-"""The cluster's own certificates and passwords: made once, kept in files of mode 0600.
+"""The cluster's own certificates and passwords, generated once and kept in files of mode 0600.
 
-Every connection between our parts is TLS with both sides proving who they are.
-The authority that signs lives with the operator; a node holds its own key only.
+Every connection between our parts uses mutual TLS.  The CA's key stays with the operator, and a
+node holds only its own key.
 """
 
 from importlib import import_module
@@ -52,8 +52,8 @@ _FROM: Final = {
     "write_private": "files",
     "write_public": "files",
 }
-"""Which file has it.  Each is imported when it is needed: the library that reads certificates takes
-longer to load than many a command to run."""
+"""The module of each name.  Imports are lazy, because the certificate library takes longer to load
+than many commands take to run."""
 
 
 def __getattr__(name: str) -> Any:

@@ -1,8 +1,8 @@
-"""Certificates of the machines of applications, in the operator's directory.
+"""Issues the certificates of application machines, in the operator's directory.
 
-Whoever has a certificate of the cluster's own authority can write in etcd, and so decide who leads.
-Applications have an authority of their own, which the nodes' API trusts and etcd does not.  Those
-of a cluster that is older than this have certificates of the first kind until `admit_less`.
+Any certificate from the cluster's CA can write to etcd, and so decide who leads.  So applications
+have their own CA, which the nodes' API trusts and etcd doesn't.  In an older cluster, they keep
+certificates from the cluster's CA until `admit_less`.
 """
 
 import datetime
@@ -23,10 +23,11 @@ _RETIRED: Final = "retired.crl"
 
 
 def authority_of_apps(home: Path, before: bytes = b"") -> Authority:
-    """Made the first time, also in the place of one that was lost.  `home`: the operator's
-    directory.
+    """Load the applications' CA, and create it if it is missing.
 
-    Raises FileMissing: the authorities are not here.
+    `home` is the operator's directory.
+
+    Raises FileMissing if the cluster's CA is not here.
     """
     cluster, mine = Authority.load(home / "ca"), home / "ca" / "apps"
     if not (mine / "ca.key").exists():
@@ -36,7 +37,10 @@ def authority_of_apps(home: Path, before: bytes = b"") -> Authority:
 
 
 def public_part(home: Path) -> bytes | None:
-    """What nodes are to trust; None: there is no such authority yet, and nobody to make it."""
+    """Return the applications' CA certificates for the nodes.
+
+    None if there are none and no key to create them.
+    """
     if (home / "ca" / "ca.key").exists():
         return authority_of_apps(home).trusted
     known = home / "ca" / "apps" / "ca.crt"
@@ -44,7 +48,10 @@ def public_part(home: Path) -> bytes | None:
 
 
 def issue_app(home: Path, name: str) -> None:
-    """A new certificate, as good as the one before: who comes into etcd by it goes on doing so."""
+    """Renew an application's certificate.
+
+    If the old one had access to etcd, the new one has too.
+    """
     if reaches_etcd(home, name):
         Authority.load(home / "ca").issue_client(name).save(_place(home, name), _STEM)
     else:
@@ -52,7 +59,7 @@ def issue_app(home: Path, name: str) -> None:
 
 
 def admit_less(home: Path, name: str) -> None:
-    """A new certificate, with which nothing can be written in etcd; nor with the one before."""
+    """Issue a certificate without access to etcd, and revoke an old one that had it."""
     apps = authority_of_apps(home)
     if reaches_etcd(home, name):
         retire(home, read_certificate(_place(home, name) / f"{_STEM}.crt"))
@@ -60,7 +67,7 @@ def admit_less(home: Path, name: str) -> None:
 
 
 def save(apps: Authority, cluster: Authority, name: str, tls: Path) -> None:
-    """Issue one of `apps`, for a client of servers that are the cluster's."""
+    """Issue and save a client certificate from `apps`, with the cluster's CA to verify servers."""
     replace(apps.issue_client(name), authority=cluster.trusted).save(tls, _STEM)
     write_public(tls / APPS, apps.trusted)
 
@@ -74,14 +81,16 @@ def reaches_etcd(home: Path, name: str) -> bool:
 
 
 def retired(home: Path) -> bytes | None:
-    """The list of certificates that etcd refuses although its authority signed them, in DER; None:
-    there is none, as in every cluster that began with two authorities."""
+    """Return etcd's certificate revocation list in DER.
+
+    Returns None if there is none, as in every cluster that began with two CAs.
+    """
     path = home / "ca" / "apps" / _RETIRED
     return path.read_bytes() if path.exists() else None
 
 
 def retire(home: Path, certificate: x509.Certificate) -> None:
-    """Put it on that list."""
+    """Add a certificate to etcd's revocation list."""
     cluster, before, now = Authority.load(home / "ca"), retired(home), datetime.datetime.now(UTC)
     numbers = {certificate.serial_number}
     if before is not None:

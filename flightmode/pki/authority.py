@@ -26,10 +26,10 @@ from flightmode.pki.files import (
 )
 
 BEFORE: Final = "before.crt"
-"""Beside `ca.crt`, while one authority takes the place of another."""
+"""The old CA's certificate, kept beside `ca.crt` while a new CA replaces it."""
 CA_DAYS: Final = 3653
 LEAF_DAYS: Final = 825
-"""More than two years are refused by some verifiers; `flightmode init --renew` issues new ones."""
+"""Some verifiers refuse a longer validity.  `flightmode init --renew` issues new ones."""
 
 _BACKDATED: Final = datetime.timedelta(days=1)
 """So that a node whose clock is late can use its certificate at once."""
@@ -61,12 +61,12 @@ class Authority:
     certificate: x509.Certificate
     key: ec.EllipticCurvePrivateKey
     before: bytes = b""
-    """The certificate, in PEM, of the authority in whose place this one comes.  Both are trusted
-    until every machine has a certificate of this one."""
+    """The PEM certificate of the CA that this one replaces.  Both are trusted until every machine
+    has a certificate from this one."""
 
     @classmethod
     def create(cls, cluster: str) -> "Authority":
-        """A new authority, valid for ten years."""
+        """Create a CA that is valid for ten years."""
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _name(f"{_PREFIX}{cluster}")
         certificate = (
@@ -80,7 +80,7 @@ class Authority:
 
     @classmethod
     def load(cls, directory: Path) -> "Authority":
-        """From `ca.crt` and `ca.key`.  Raises FileMissing, FileUnsafe, CertificateInvalid."""
+        """Load `ca.crt` and `ca.key`.  Raises FileMissing, FileUnsafe, CertificateInvalid."""
         check_present(directory / "ca.crt")
         check_private(directory / "ca.key")
         try:
@@ -103,7 +103,7 @@ class Authority:
 
     @property
     def name(self) -> str:
-        """Of what it is the authority."""
+        """The CA's common name, without its prefix."""
         (attribute,) = self.certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
         return str(attribute.value).removeprefix(_PREFIX)
 
@@ -113,16 +113,16 @@ class Authority:
 
     @property
     def trusted(self) -> bytes:
-        """What everybody is to trust now."""
+        """The CA certificates that all machines must trust now."""
         return self.pem + self.before
 
     def issue_node(self, node: str, hosts: Iterable[str], days: float = LEAF_DAYS) -> Leaf:
-        """For a node: it serves at `hosts` (and locally), and is a client of the others."""
+        """Issue a node's certificate, as a server at `hosts` and on localhost, and as a client."""
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         return self._issue(node, dict.fromkeys((*hosts, node, *_LOCAL)), usages, days)
 
     def issue_client(self, name: str, days: float = LEAF_DAYS) -> Leaf:
-        """For a person: a client only."""
+        """Issue a certificate for a client only."""
         return self._issue(name, (), [ExtendedKeyUsageOID.CLIENT_AUTH], days)
 
     def _issue(

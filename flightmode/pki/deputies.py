@@ -1,6 +1,6 @@
-"""A deputy's certificate: for a browser, and good for the few things that a deputy may do.
+"""Issues a deputy's browser certificate, which allows only the few actions of a deputy.
 
-It comes from the authority of applications, which the nodes' API trusts and etcd does not.
+It comes from the applications' CA, which the nodes' API trusts and etcd doesn't.
 """
 
 import secrets
@@ -18,17 +18,17 @@ from flightmode.pki.applications import authority_of_apps
 from flightmode.pki.authority import Authority
 
 _PREFIX: Final = "deputy."
-"""No node and no application's host can have a name with a dot."""
+"""No node or application machine can have a dot in its name."""
 
 
 def name_of_deputy(person: str) -> str:
-    """What the certificate of that person says."""
+    """Return the common name on that person's certificate."""
     return f"{_PREFIX}{person}"
 
 
 @dataclass(frozen=True, slots=True)
 class Handover:
-    """What a deputy gets: a file, and by another way the word that opens it."""
+    """A deputy's certificate file, and its password, which must be sent separately."""
 
     content: bytes
     """PKCS #12, as browsers and phones import it."""
@@ -36,9 +36,9 @@ class Handover:
 
 
 def hand_over(home: Path, person: str) -> Handover:
-    """A new certificate for that deputy.  `home`: the operator's directory.
+    """Issue a certificate for that deputy.  `home` is the operator's directory.
 
-    Raises FileMissing, FileUnsafe: the authorities are not here.
+    Raises FileMissing or FileUnsafe if the CAs can't be loaded.
     """
     leaf = authority_of_apps(home).issue_client(name_of_deputy(person))
     certificate = x509.load_pem_x509_certificate(leaf.certificate)
@@ -46,7 +46,7 @@ def hand_over(home: Path, person: str) -> Handover:
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise CertificateInvalid("the key of this certificate is not an EC key")
     password = secrets.token_urlsafe(9)
-    # With the cluster's authority: a browser that knows it trusts the nodes.
+    # Include the cluster's CA, so that the browser can trust the nodes.
     known = [Authority.load(home / "ca").certificate]
     seal = serialization.BestAvailableEncryption(password.encode())
     name = f"Flightmode: {person}".encode()

@@ -10,19 +10,19 @@ from flightmode.errors import FileMissing, FileUnsafe, typed
 from flightmode.model.text_file import decoded
 
 APPS: Final = "apps.crt"
-"""Beside `ca.crt`: who signs certificates that etcd does not trust, see `applications`."""
+"""The file beside `ca.crt` with the applications' CA, which etcd doesn't trust."""
 
 CLIENTS: Final = "clients.crt"
-"""On database nodes: our authority, and that by which clients of an adopted server come."""
+"""The file on database nodes with our CA and the CA of an adopted server's clients."""
 
 
 def write_private(path: Path, content: bytes | str) -> None:
-    """Write with mode 0600, whole or not at all; a reader never sees a part."""
+    """Write a file atomically with mode 0600, so that a reader never sees a part of it."""
     _write(path, content, 0o600)
 
 
 def write_public(path: Path, content: bytes | str) -> None:
-    """Write with mode 0644, whole or not at all."""
+    """Write a file atomically with mode 0644."""
     _write(path, content, 0o644)
 
 
@@ -42,12 +42,12 @@ def _write(path: Path, content: bytes | str, mode: int) -> None:
 
 
 def make_directory(path: Path) -> None:
-    """A directory for private files: mode 0700 when it is new."""
+    """Create a directory for private files.  A new one gets mode 0700."""
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
 
 
 def private_text(path: Path) -> str:
-    """What a private file holds, without the line's end.  Raises FileMissing, FileUnsafe."""
+    """Read a private file, without surrounding whitespace.  Raises FileMissing, FileUnsafe."""
     check_private(path)
     try:
         return decoded(path.read_bytes()).strip()
@@ -57,9 +57,10 @@ def private_text(path: Path) -> str:
 
 
 def check_private(path: Path) -> None:
-    """Raise FileMissing or FileUnsafe unless only its owner, who is us or root, can read it.
+    """Raise FileMissing or FileUnsafe unless only the owner can read the file,
+    and that is us or root.
 
-    Root looks at the files of others too: those of an agent that runs as another user.
+    Root also accepts other users' files, such as those of an agent.
     """
     status = _status(path)
     if stat.S_IMODE(status.st_mode) & 0o077:

@@ -1,4 +1,4 @@
-"""Passwords and tokens: made by the machine, kept in files, never shown."""
+"""Generates passwords and tokens, and keeps them in files.  They are never shown."""
 
 import secrets
 from collections.abc import Iterable
@@ -15,7 +15,7 @@ _BYTES: Final = 24
 
 
 def make_secrets(directory: Path, names: Iterable[str] = SECRETS) -> tuple[str, ...]:
-    """Make those that are not there yet, and say which; what is there is never changed."""
+    """Create the missing secrets, and return their names.  Existing ones are never changed."""
     make_directory(directory)
     made = tuple(name for name in names if not (directory / name).exists())
     for name in made:
@@ -24,12 +24,15 @@ def make_secrets(directory: Path, names: Iterable[str] = SECRETS) -> tuple[str, 
 
 
 def new_secret() -> str:
-    """One that nobody has had before."""
+    """Generate a random secret."""
     return secrets.token_urlsafe(_BYTES)
 
 
 def read_secret(directory: Path, name: str) -> str:
-    """One of them.  Raises FileMissing (also when it holds no single word), FileUnsafe."""
+    """Read a secret.
+
+    Raises FileUnsafe, or FileMissing if it is missing or is not a single word.
+    """
     value = private_text(directory / name)
     if len(value.split()) != 1 or not value.isprintable():
         raise FileMissing(f"{directory / name} must contain exactly one word")

@@ -10,14 +10,14 @@ from typing import Final
 from flightmode.errors import CertificateInvalid
 
 RENEWAL: Final = "flightmode certs renew"
-"""Typed where `ca/` is: on the machine of whoever runs the cluster."""
+"""It must run on the operator's machine, where `ca/` is."""
 
 
 @contextmanager
 def renewable(toml: Path) -> Iterator[None]:
-    """Where a certificate turns out to be no good, the hint renews those of this very cluster.
+    """Add this cluster's `--config` to the hint of a CertificateInvalid error.
 
-    Only beside its authority: elsewhere, as on a node, nobody knows where that is.
+    Only if the CA is beside `toml`.  Elsewhere, as on a node, the right path is unknown.
     """
     try:
         yield

@@ -8,8 +8,11 @@ from flightmode.pki.files import APPS, check_present, check_private
 
 
 def server_context(directory: Path, stem: str = "node", *, client_required: bool) -> ssl.SSLContext:
-    """For a server.  Without `client_required` a client may show a certificate, and then it must
-    be ours, or of an application.  Raises FileMissing, FileUnsafe, CertificateInvalid."""
+    """Build a server's TLS context, which accepts the cluster's and the applications' certificates.
+
+    Without `client_required`, a client certificate is optional.
+    Raises FileMissing, FileUnsafe, CertificateInvalid.
+    """
     context = _context(ssl.PROTOCOL_TLS_SERVER, directory, stem)
     if (directory / APPS).exists():
         context.load_verify_locations(cafile=directory / APPS)
@@ -18,7 +21,7 @@ def server_context(directory: Path, stem: str = "node", *, client_required: bool
 
 
 def client_context(directory: Path, stem: str = "node") -> ssl.SSLContext:
-    """For a client that proves who it is, and checks the server's name.
+    """Build a client's TLS context, which presents a certificate and checks the server's name.
 
     Raises FileMissing, FileUnsafe, CertificateInvalid.
     """
@@ -26,8 +29,11 @@ def client_context(directory: Path, stem: str = "node") -> ssl.SSLContext:
 
 
 def hasty_context(directory: Path, stem: str = "node") -> ssl.SSLContext:
-    """The same, without a look into the certificate: whoever gets no answer takes that, by
-    `check_certificate`.  Raises FileMissing, FileUnsafe, CertificateInvalid."""
+    """Like `client_context`, but faster, because it doesn't validate our own certificate.
+
+    A caller that gets no answer should run `check_certificate`.
+    Raises FileMissing, FileUnsafe, CertificateInvalid.
+    """
     check_present(directory / f"{stem}.crt")
     check_present(directory / "ca.crt")
     check_private(directory / f"{stem}.key")

@@ -17,7 +17,7 @@ from flightmode.pki.files import check_present, check_private
 from flightmode.pki.renewal_hint import RENEWAL
 
 SOON_DAYS: Final = 30
-"""A certificate that ends within so many days is worth a warning."""
+"""A certificate that expires within this number of days causes a warning."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +26,7 @@ class Standing:
 
     name: str
     hosts: frozenset[str]
-    """The addresses and names that it may serve at, as clients write them; a client's: none."""
+    """The addresses and names that it is valid for.  Empty for a client's certificate."""
     expires_wall_s: float
     days_left: float
     authority_expires_wall_s: float
@@ -37,7 +37,7 @@ class Standing:
 
 
 def check_certificate(directory: Path, stem: str, *, wall_s: float | None = None) -> Standing:
-    """Look at `ca.crt`, `<stem>.crt`, `<stem>.key`.
+    """Validate `ca.crt`, `<stem>.crt` and `<stem>.key`.
 
     Raises FileMissing, FileUnsafe, CertificateInvalid, each naming the file.
     """
@@ -59,7 +59,7 @@ def check_certificate(directory: Path, stem: str, *, wall_s: float | None = None
 
 
 def _signer(certificate: x509.Certificate, path: Path, directory: Path) -> x509.Certificate:
-    """Who has signed it, of those in `ca.crt` and `apps.crt`."""
+    """Return the certificate's issuer from `ca.crt` or `apps.crt`."""
     apps = directory / APPS
     known = _certificates(directory / "ca.crt") + (_certificates(apps) if apps.exists() else [])
     for each in known:
@@ -70,7 +70,7 @@ def _signer(certificate: x509.Certificate, path: Path, directory: Path) -> x509.
 
 
 def is_the_cluster_s(directory: Path, stem: str) -> bool:
-    """Whether `<stem>.crt` is signed by who is in `ca.crt`, and etcd trusts it.
+    """Whether `<stem>.crt` is signed by a CA in `ca.crt`, so that etcd trusts it.
 
     Raises FileMissing, CertificateInvalid.
     """
@@ -87,18 +87,20 @@ def _is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) ->
 
 
 def ends_wall_s(path: Path) -> float:
-    """When a certificate in PEM ends, whether or not it has.  Raises FileMissing,
-    CertificateInvalid."""
+    """Return a PEM certificate's expiry, even if it is past.
+
+    Raises FileMissing, CertificateInvalid.
+    """
     return read_certificate(path).not_valid_after_utc.timestamp()
 
 
 def is_over(pem: bytes, wall_s: float) -> bool:
-    """Whether that certificate has ended by then."""
+    """Whether the certificate has expired at `wall_s`."""
     return x509.load_pem_x509_certificate(pem).not_valid_after_utc.timestamp() < wall_s
 
 
 def keys_of(pem: bytes) -> frozenset[bytes]:
-    """The public keys of the certificates in there; nothing: it is no text of certificates."""
+    """Return the public keys of the certificates in `pem`.  Empty if it is not valid PEM."""
     try:
         found = x509.load_pem_x509_certificates(pem)
     except ValueError:
@@ -110,7 +112,10 @@ def keys_of(pem: bytes) -> frozenset[bytes]:
 
 
 def besides(pem: bytes, ours: bytes) -> bytes:
-    """The certificates in `pem` that are not in `ours`.  Raises ValueError: one is no PEM."""
+    """Return the certificates in `pem` that are not in `ours`.
+
+    Raises ValueError for invalid PEM.
+    """
     known = x509.load_pem_x509_certificates(ours)
     others = (each for each in x509.load_pem_x509_certificates(pem) if each not in known)
     return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in others)
@@ -127,7 +132,7 @@ def _in_time(certificate: x509.Certificate, path: Path, now_s: float) -> None:
 
 
 def read_certificate(path: Path) -> x509.Certificate:
-    """The first in the file.  Raises FileMissing, CertificateInvalid."""
+    """Read the file's first certificate.  Raises FileMissing, CertificateInvalid."""
     return _certificates(path)[0]
 
 
