@@ -1,5 +1,6 @@
-"""A cluster on one machine, and real failures before your eyes.
+"""`flightmode demo`: a real cluster on one machine, with real failures.
 
-Three parts that know nothing of each other: a lab (hosts that can be cut off and switched off),
-a workload (clients that write down what they were told), a ledger (was anything of it lost).
+A lab provides hosts that can be cut off and switched off.  A workload runs clients that record each
+commit's outcome.  A ledger checks that no acknowledged commit was lost.  These three parts don't
+depend on each other.
 """

@@ -1,4 +1,4 @@
-"""Somebody drops a table, and it comes back: what no standby helps against."""
+"""The demo's dropped table, which only a backup can bring back."""
 
 import asyncio
 import json
@@ -23,7 +23,7 @@ _RESTORED_S: Final = 120.0
 
 @dataclass(frozen=True, slots=True)
 class Brought:
-    """How the table came back."""
+    """The result of the table's restore."""
 
     rows: int
     took_s: float
@@ -34,7 +34,10 @@ class Brought:
 
 
 async def drop_and_restore(cluster: DemoCluster, clock: Clock) -> Brought:
-    """On the cluster that serves its clients meanwhile.  Raises RehearsalFailed."""
+    """Drop a table and restore it, while the cluster serves its clients.
+
+    Raises RehearsalFailed.
+    """
     picture = await cluster.until(lambda p: p.whole, "a healthy cluster")
     leader = picture.state.leader
     await _backed_up(cluster, leader)
@@ -49,7 +52,7 @@ async def drop_and_restore(cluster: DemoCluster, clock: Clock) -> Brought:
 
 
 async def _backed_up(cluster: DemoCluster, leader: str) -> None:
-    """The first backup is made while the cluster is young, and failures may have cut it off."""
+    """Wait for the first backup, which the demo's failures may have interrupted."""
     until_s = time.monotonic() + _BACKED_UP_S
     while (await _flightmode(cluster, "status"))["backups"]["newest_wall_s"] is None:
         if time.monotonic() > until_s:
@@ -59,7 +62,7 @@ async def _backed_up(cluster: DemoCluster, leader: str) -> None:
 
 
 async def _flightmode(cluster: DemoCluster, *words: str) -> Any:
-    """What a person would type, and its answer."""
+    """Run a `flightmode` command, and return its JSON output."""
     toml = str(cluster.operator_toml())
     argv = [sys.executable, "-m", "flightmode.cli.main", *words, "--json", "--config", toml]
     return json.loads(await asyncio.to_thread(run, argv, within_s=_RESTORED_S))

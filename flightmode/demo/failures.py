@@ -1,4 +1,4 @@
-"""Failures on purpose, each followed until the cluster is whole again by itself."""
+"""The failures that the demo causes.  Each is followed until the cluster has healed by itself."""
 
 import asyncio
 import os
@@ -30,9 +30,9 @@ class Result:
     before: str
     after: str
     gap_s: float
-    """The longest time in which no client of all got a commit acknowledged."""
+    """The longest time in which no client got a commit acknowledged."""
     back_s: float
-    """From the fault, or the healing of it, until the old primary was a promotable standby."""
+    """The time from the fault, or from its end, until the old primary was a promotable standby."""
     acknowledged: int
     unknown: int
     rejected: int
@@ -50,7 +50,7 @@ class Writers(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """What a rehearsal plays on."""
+    """The cluster and the clients that a rehearsal runs against."""
 
     cluster: DemoCluster
     workload: Writers
@@ -70,13 +70,13 @@ class Rehearsal:
     fault: Fault
     heal: Fault | None = None
     fails_over: bool = True
-    """Another node has to lead afterwards; else the same one in the same term."""
+    """Whether another node must lead afterwards.  If not, leader and term must stay the same."""
     lasts_s: float = 0.0
     """How long the fault lasts before it is healed."""
 
 
 async def rehearse(rehearsal: Rehearsal, stage: Stage) -> Result:
-    """One failure from a whole cluster to a whole cluster.  Raises RehearsalFailed."""
+    """Run one failure, starting and ending with a healthy cluster.  Raises RehearsalFailed."""
     cluster, clock = stage.cluster, stage.clock
     start = await cluster.until(lambda p: p.whole, "a healthy cluster")
     await _acknowledged_after(stage, clock.now_s())
@@ -147,7 +147,7 @@ async def _acknowledged_after(stage: Stage, moment_s: float) -> None:
 
 
 async def switchover(stage: Stage, primary: str) -> str:
-    """Planned: the standby takes over, nobody loses more than a moment."""
+    """Request a planned switchover to the standby."""
     target = next(name for name in stage.cluster.policy.databases if name != primary)
     await ask_for_switchover(stage.cluster, target)
     return ""
@@ -160,7 +160,7 @@ async def kill_postmaster(stage: Stage, primary: str) -> str:
 
 
 async def power_loss(stage: Stage, primary: str) -> str:
-    """Everything of the host is gone in the same instant."""
+    """Kill everything on the primary's host at once."""
     await stage.cluster.lab.power_loss(primary)
     return ""
 
@@ -178,7 +178,7 @@ async def cut(stage: Stage, primary: str) -> str:
 
 
 async def heal(stage: Stage, primary: str) -> str:
-    """Only once the fence has stopped the old primary, which nobody could reach to tell it."""
+    """Reconnect the old primary, but only after its own fence has stopped it."""
     pid = stage.cluster.postmaster_or_none(primary)
     until_s = stage.clock.now_s() + _FENCED_S
     while pid is not None and alive(pid):
@@ -191,7 +191,7 @@ async def heal(stage: Stage, primary: str) -> str:
 
 
 async def hang(stage: Stage, primary: str) -> str:
-    """SIGSTOP for the postmaster: sessions that stand go on, nobody new gets in."""
+    """Send SIGSTOP to the postmaster.  Open sessions continue, but new logins hang."""
     os.kill(stage.cluster.postmaster(primary), signal.SIGSTOP)
     return ""
 
@@ -203,7 +203,7 @@ async def lose_standby(stage: Stage, primary: str) -> str:
 
 
 async def standby_on(stage: Stage, primary: str) -> str:
-    """It boots again."""
+    """Boot the standby's host again."""
     await stage.cluster.power_on(_standby_of(stage, primary))
     return ""
 
@@ -219,7 +219,7 @@ async def lose_witness(stage: Stage, primary: str) -> str:
 
 
 async def witness_on(stage: Stage, primary: str) -> str:
-    """It boots again."""
+    """Boot the witness again."""
     await stage.cluster.power_on(WITNESS)
     return ""
 
@@ -234,7 +234,7 @@ async def lose_etcd(stage: Stage, primary: str) -> str:
 
 
 async def etcd_on(stage: Stage, primary: str) -> str:
-    """They are started again, with the data they have."""
+    """Start all members of etcd again, with the data that they have."""
     for name in NODES:
         await stage.cluster.start_etcd(name)
     return ""
@@ -249,8 +249,11 @@ async def kill_agent(stage: Stage, primary: str) -> str:
 
 
 async def agent_on(stage: Stage, primary: str) -> str:
-    """It is started again, and has seen that the standby lives: until then it would start a
-    Postgres that dies again in its place, rather than hand over to who may be dead."""
+    """Start the agent again, and wait until it has seen a live standby.
+
+    Until then it would restart a dead PostgreSQL in place,
+    and not hand over to a node that may be dead.
+    """
     cluster, standby = stage.cluster, _standby_of(stage, primary)
     await cluster.start_agent(primary)
     await until_well(cluster, primary)

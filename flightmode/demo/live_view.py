@@ -1,4 +1,4 @@
-"""The live picture: who is primary, in which term, how far the others are, commits a second."""
+"""The demo's live display: the primary, its term, the other nodes' lag, and commits per second."""
 
 import asyncio
 from collections import deque
@@ -21,7 +21,7 @@ _LINES = 8
 
 
 def tell(console: Console, text: str) -> None:
-    """In one piece, however narrow the terminal is: people copy the commands and paths in it."""
+    """Print a line without wrapping it, because people copy the commands and paths in it."""
     console.print(text, highlight=False, soft_wrap=True)
 
 
@@ -32,7 +32,10 @@ class Rated(Protocol):
 
 
 class LivePicture:
-    """Draws until it is left; on something that is not a terminal it prints the sayings only."""
+    """Draws the live display until the context ends.
+
+    Without a terminal it only prints messages.
+    """
 
     def __init__(self, console: Console, clock: Clock) -> None:
         self._console = console
@@ -43,7 +46,7 @@ class LivePicture:
         self._task: asyncio.Task[None] | None = None
 
     def say(self, text: str) -> None:
-        """A line of the story."""
+        """Add a timestamped message."""
         line = f"{self._clock.now_s() - self._began_s:6.1f} s  {text}"
         self._said.append(line)
         if self._live is None:

@@ -75,7 +75,7 @@ def _errors(seen: list[Seen]) -> dict[str, list[str]]:
 
 
 def _none(count: int) -> str:
-    """What is promised never to happen."""
+    """Format a count that must be zero, in red if it is not."""
     return f"[red]{count}[/red]" if count else "0"
 
 

@@ -51,7 +51,7 @@ _TIMING = {"settle_s": 5.0}
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """How a person wants it."""
+    """The options of `flightmode demo`."""
 
     bin_dir: Path
     """Where PostgreSQL's programs are."""
@@ -60,11 +60,11 @@ class Wanted:
     keep: bool = False
     namespaces: bool = True
     typed: str = "flightmode"
-    """How this person calls Flightmode."""
+    """The command by which the user runs Flightmode, for hints."""
 
 
 def run(wanted: Wanted) -> int:
-    """Play it, and return its exit status.  Raises ProgramMissing."""
+    """Run the demo, and return its exit status.  Raises ProgramMissing."""
     _check_programs(wanted.bin_dir)
     console = Console() if sys.stdout.isatty() else Console(width=_PAPER)
     for each in sweep():
@@ -91,7 +91,7 @@ def newest_postgres() -> Path:
 
 
 def _check_programs(bin_dir: Path) -> None:
-    """Raises ProgramMissing, with the command that installs all of it."""
+    """Raise ProgramMissing, with the command that installs everything that is missing."""
     packages = {
         "postgresql": (bin_dir / "postgres").exists(),
         "etcd-server": shutil.which("etcd") is not None,
@@ -104,7 +104,7 @@ def _check_programs(bin_dir: Path) -> None:
 
 
 async def _interruptible(lab: Lab, console: Console, wanted: Wanted) -> int:
-    """Ctrl-C, SIGTERM and a closed terminal: everything is taken down on the way out."""
+    """Run the demo, and take everything down on Ctrl-C, SIGTERM or a closed terminal."""
     task = asyncio.current_task()
     assert task is not None
     loop = asyncio.get_running_loop()
@@ -116,14 +116,14 @@ async def _interruptible(lab: Lab, console: Console, wanted: Wanted) -> int:
         try:
             kept_promises = await in_time(wanted.longest_s, _demo(lab, console, wanted))
         finally:
-            # Also when it was interrupted or has failed: then it is looked into.
+            # Print this after an interruption or a failure too, when the user wants to investigate.
             if wanted.keep:
                 _tell_kept(console, lab, wanted.typed)
     return 0 if kept_promises else 1
 
 
 async def in_time(longest_s: float, playing: Awaitable[bool]) -> bool:
-    """What it says.  Raises RehearsalFailed when it takes longer."""
+    """Return the result of `playing`.  Raises RehearsalFailed after `longest_s`."""
     try:
         async with asyncio.timeout(longest_s) as bound:
             return await playing

@@ -1,4 +1,4 @@
-"""Asking a node as a person does: by its API, with the operator's certificate."""
+"""Calls a demo node's API with the operator's certificate."""
 
 import asyncio
 import time
@@ -21,7 +21,7 @@ def _session(cluster: DemoCluster) -> aiohttp.ClientSession:
 
 
 async def ask_for_switchover(cluster: DemoCluster, target: str) -> None:
-    """Returns when the wish is written down.  Raises RehearsalFailed when it is refused."""
+    """Request a switchover, without waiting for it.  Raises RehearsalFailed if it is refused."""
     url = f"{api_url(cluster.config, target)}/switchover"
     async with _session(cluster) as session, session.post(url, json={"to": target}) as answer:
         if answer.status != 202:
@@ -29,10 +29,9 @@ async def ask_for_switchover(cluster: DemoCluster, target: str) -> None:
 
 
 async def until_well(cluster: DemoCluster, node: str) -> None:
-    """Wait until a new agent has had its first look, and does its part.
+    """Wait until a new agent reports itself healthy.  Raises RehearsalFailed.
 
-    Before that, a Postgres that dies is one that it never saw run: it starts it again in its place.
-    Raises RehearsalFailed.
+    Before that, it has never seen its PostgreSQL run, and would restart a dead one in place.
     """
     url, until_s = f"{api_url(cluster.config, node)}/health", time.monotonic() + _WELL_S
     async with _session(cluster) as session:

@@ -40,7 +40,7 @@ _LAST_LINES = 12
 
 @dataclass(frozen=True, slots=True)
 class Picture:
-    """The cluster as its store tells it."""
+    """The cluster's state and members, as read from its store."""
 
     state: ClusterState
     members: dict[str, Member]
@@ -52,7 +52,7 @@ class Picture:
 
     @property
     def whole(self) -> bool:
-        """The leader serves, and the other one is a streaming, promotable standby of it."""
+        """Whether the leader serves, and the other node is its streaming, promotable standby."""
         leader, standby = self.members.get(self.state.leader), self.members.get(self.standby)
         return (
             self.state.mode is Mode.SYNC
@@ -105,20 +105,22 @@ class DemoCluster:
         )
 
     async def expect_new_etcd(self) -> None:
-        """All members have lost their data: to a client of the old ones, what the new ones say
-        would be an answer from the past."""
+        """Reconnect after all members have lost their data.
+
+        The old client would reject the new members' answers as stale.
+        """
         await self._store.close()
         self._store = self._new_store()
 
     # ---------------------------------------------------------------- files
 
     def make_room(self, name: str, room: str) -> None:
-        """An empty directory for the node's `etcd` or `state`, when it has lost that."""
+        """Recreate a node's lost `etcd` or `state` directory, empty."""
         (self.directory / name / room).mkdir(mode=0o700, exist_ok=True)
         give_away(self.directory / name / room)
 
     def operator_toml(self) -> Path:
-        """A flightmode.toml for commands of a person, with the operator's certificate."""
+        """Write a flightmode.toml that uses the operator's certificate, and return its path."""
         text = self._toml.read_text().replace('"{node}/tls"', '"operator"')
         path = self.directory / "operator.toml"
         path.write_text(text.replace('"{node}/secrets"', '"operator/secrets"'))
@@ -127,18 +129,19 @@ class DemoCluster:
     # ---------------------------------------------------------------- processes
 
     async def start(self) -> None:
-        """Everything on every host; returns when the cluster is whole."""
+        """Start all processes on all hosts, and wait until the cluster is healthy."""
         await asyncio.gather(*(self.start_host(name, first=False) for name in NODES))
         if APP in self.lab.hosts:
             await self.start_proxy()
-        # Three preferred agents would stall all other processes while they load.
+        # Raise the agents' priority only after they have loaded,
+        # or they would stall everything else.
         await self.until(lambda _: True, "the agents to begin", 3 * _SETTLE_S)
         for name in NODES:
             prefer(self.process(name, "agent").pid)
         await self.until(lambda picture: picture.whole, "the cluster to come up", 3 * _SETTLE_S)
 
     async def start_host(self, name: str, *, first: bool = True) -> None:
-        """What systemd would start at boot: etcd, the fence, the agent."""
+        """Start what systemd would start at boot: etcd, the fence, the agent and the steward."""
         await self.start_etcd(name)
         if name in DATABASES:
             await self.start_fence(name)
@@ -147,32 +150,32 @@ class DemoCluster:
             await self.start_steward(name)
 
     async def start_etcd(self, name: str) -> asyncio.subprocess.Process:
-        """The node's member of etcd alone, with the data it has."""
+        """Start only the node's etcd member, with the data that it has."""
         home, tls = self.directory / name, locations_of(self.config, name).tls_dir
         argv = [*self._as_user(), *etcd_argv(self.config, name, home / "etcd", tls)]
         argv.append(f"--initial-cluster={initial_cluster(self.config)}")
         return await self._spawn(name, "etcd", argv, first=True)
 
     async def start_fence(self, name: str) -> asyncio.subprocess.Process:
-        """The fence alone; it holds nothing until the agent asks it to."""
+        """Start only the fence.  It runs nothing until the agent asks."""
         return await self._spawn(name, "fence", self._flightmode("fence", name))
 
     async def start_agent(self, name: str, *, first: bool = True) -> asyncio.subprocess.Process:
-        """The agent alone, as after an upgrade of it.  `first`: it gets a processor first."""
+        """Start only the agent, as after its upgrade.  `first` gives it CPU priority."""
         argv = [*self._as_user(reads_all=True), *self._flightmode("agent", name)]
         return await self._spawn(name, "agent", argv, first=first)
 
     async def start_steward(self, name: str) -> asyncio.subprocess.Process:
-        """What makes backups, and calls people."""
+        """Start the steward, which takes backups and sends alerts."""
         argv = [*self._as_user(reads_all=True), *self._flightmode("steward", name)]
         return await self._spawn(name, "steward", argv)
 
     async def restart_agent(
         self, name: str, on_start: Callable[[int], None] = lambda pid: None
     ) -> asyncio.subprocess.Process:
-        """As a host does it for new settings: a stand-in does the agent's work meanwhile.
+        """Restart the agent as a real host does, with a stand-in doing its work meanwhile.
 
-        `on_start`: hears of each new process.  Raises RehearsalFailed.
+        `on_start` is called with each new pid.  Raises RehearsalFailed.
         """
         old = self.process(name, "agent")
         with Hearing(self.directory / name / "run" / "stand-in.sock") as systemd:
@@ -194,14 +197,17 @@ class DemoCluster:
         return new
 
     async def start_proxy(self, *, take_over: bool = False) -> asyncio.subprocess.Process:
-        """The proxy on the application's host, also in the place of the one that runs."""
+        """Start the proxy on the application's host.
+
+        With `take_over`, it replaces the running one.
+        """
         what = [sys.executable, "-m", "flightmode.cli.main", "proxy"]
         toml = ["--config", str(self.directory / "app.toml")]
         toml += ["--take-over"] if take_over else []
         return await self._spawn(APP, "proxy", [*self._as_user(reads_all=True), *what, *toml])
 
     async def power_on(self, name: str) -> None:
-        """The host is back: its cable, and what starts at boot."""
+        """Reconnect the host, and start what starts at boot."""
         await self.lab.power_on(name)
         await self.start_host(name)
 
@@ -242,7 +248,7 @@ class DemoCluster:
     # ---------------------------------------------------------------- what it says
 
     async def picture(self) -> Picture | None:
-        """The state and the members now; None when there is no state yet, or no answer."""
+        """Read the state and the members.  Returns None if there is no state yet, or no answer."""
         prefix = keys.prefix("demo")
         try:
             snapshot = await self._store.read(prefix)
@@ -261,7 +267,10 @@ class DemoCluster:
     async def until(
         self, holds: Callable[[Picture], bool], what: str, within_s: float = _SETTLE_S
     ) -> Picture:
-        """Wait until the picture is as wanted.  Raises RehearsalFailed with what it is instead."""
+        """Wait until `holds` accepts the state.
+
+        Raises RehearsalFailed, describing the last state.
+        """
         until_s = time.monotonic() + within_s
         picture: Picture | None = None
         while time.monotonic() < until_s:
@@ -276,7 +285,7 @@ class DemoCluster:
         raise failed
 
     def _last_words(self, name: str) -> str:
-        """The end of the node's logs, for whoever looks into a failure."""
+        """Return the end of the node's logs, to help with diagnosing a failure."""
         ends = []
         for log in (self.directory / name / "agent.log", self.directory / name / "etcd.log"):
             lines = log.read_text(errors="replace").splitlines() if log.exists() else []
@@ -284,12 +293,12 @@ class DemoCluster:
         return "\n".join(ends)
 
     async def make_database(self) -> None:
-        """The application's own database, made as a person would: locally, as the superuser."""
+        """Create the application's database as an operator would: locally, as the superuser."""
         picture = await self.until(lambda picture: picture.whole, "a healthy cluster")
         await self.as_superuser(picture.state.leader, "CREATE DATABASE ledger OWNER app")
 
     async def as_superuser(self, name: str, *statements: str) -> None:
-        """What a person types into psql on that node.  Raises RehearsalFailed."""
+        """Run statements with psql on that node, as the superuser.  Raises RehearsalFailed."""
         where = locations_of(self.config, name).socket_dir
         psql = [str(self.postgres_binary.with_name("psql")), f"--host={where}", "--no-psqlrc"]
         who = ["--username=postgres", "--dbname=postgres", "--set=ON_ERROR_STOP=1"]
@@ -318,7 +327,7 @@ class DemoCluster:
         return f"{where} dbname=ledger user=app password={self._app_password}"
 
     def proxied_url(self) -> str:
-        """The same as a URL, as programs are configured."""
+        """The proxy's connection string as a URL."""
         where = urlencode(
             {"host": str(self.directory / APP / "run"), "port": self.config.proxy.port}
         )
@@ -337,7 +346,7 @@ class DemoCluster:
         return pid
 
     def postmaster_or_none(self, name: str) -> int | None:
-        """The same, None when there is none any more, or its disk is dead and can't tell."""
+        """Like `postmaster`, but returns None if there is none or its disk is dead."""
         try:
             return self.postmaster(name)
         except OSError:
@@ -345,7 +354,7 @@ class DemoCluster:
 
     @property
     def etcd(self) -> EtcdMembers:
-        """The members of etcd, as a person with the operator's certificate manages them."""
+        """The membership calls of etcd, with the operator's certificate."""
         return self._store.members
 
     @property
@@ -366,12 +375,12 @@ class DemoCluster:
         await self.close()
 
     async def close(self) -> None:
-        """Let go of the store; the lab ends the processes."""
+        """Close the store's client.  The lab ends the processes."""
         await self._store.close()
 
 
 def _told(picture: Picture | None) -> str:
-    """What the cluster says of itself, for a message."""
+    """Describe the cluster's state for an error message."""
     if picture is None:
         return "etcd shows no state"
     state = picture.state

@@ -26,13 +26,13 @@ class Setup:
     timing: Mapping[str, float]
     """Settings of [timing] that differ from the defaults."""
     guards: Mapping[str, float]
-    """The same for [guards]."""
+    """Settings of [guards] that differ from the defaults."""
     parameters: Mapping[str, str]
     """Settings of PostgreSQL, besides ours."""
     tls: bool
-    """Only for PostgreSQL, which may be built without TLS.  All other parts always use it."""
+    """Whether PostgreSQL uses TLS.  It may be built without.  All other parts always use it."""
     backups: bool | str
-    """True: into a directory that all hosts share.  A text: the table [backup] itself."""
+    """True: back up into a directory that all hosts share.  A string: the table [backup] itself."""
     people: Mapping[str, str]
     """The address of each person who gets alerts."""
     alerts: Mapping[str, float | str]

@@ -1,4 +1,4 @@
-"""What a program tells systemd (sd_notify(3)), heard without one."""
+"""Receives a program's sd_notify(3) messages without systemd."""
 
 import asyncio
 import os
@@ -11,7 +11,7 @@ from flightmode.errors import RehearsalFailed
 
 
 class Hearing:
-    """A socket for NOTIFY_SOCKET, while it is entered."""
+    """A socket for NOTIFY_SOCKET, as a context manager."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -21,7 +21,7 @@ class Hearing:
     def __enter__(self) -> Self:
         self.path.unlink(missing_ok=True)
         self._socket.bind(str(self.path))
-        # Whoever speaks runs as another user; the directory is closed to strangers.
+        # The sender runs as another user.  The directory keeps everybody else out.
         os.chmod(self.path, 0o666)
         return self
 
@@ -35,7 +35,7 @@ class Hearing:
         self.path.unlink(missing_ok=True)
 
     async def hears(self, line: str, within_s: float) -> None:
-        """Until somebody says it.  Raises RehearsalFailed with what was said instead."""
+        """Wait for this line.  Raises RehearsalFailed, listing what was received instead."""
         said: list[str] = []
         try:
             async with asyncio.timeout(within_s):

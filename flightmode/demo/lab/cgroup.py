@@ -1,4 +1,4 @@
-"""One cgroup a host, so that one write ends everything on it in the same instant.
+"""One cgroup per host, so that one write kills everything on it at once.
 
 Source: kernel documentation, "Control Group v2", `cgroup.kill` (Linux 5.14).
 """
@@ -21,7 +21,7 @@ def mount_point() -> Path | None:
 
 
 class Cgroups:
-    """The cgroups of one run, one a host, below one of the run's own."""
+    """The cgroups of one run: one per host, below one for the run."""
 
     def __init__(self, run_id: str, hosts: tuple[str, ...]) -> None:
         mount = mount_point()
@@ -29,7 +29,10 @@ class Cgroups:
         self.hosts = hosts
 
     def make(self) -> None:
-        """Make them, or do without: then the lab finds a host's processes by its namespace."""
+        """Create the cgroups if possible.
+
+        Without them, the lab finds processes by their namespace.
+        """
         if self.root is None:
             return
         try:
@@ -54,7 +57,7 @@ class Cgroups:
             kill.write_text("1")
 
     def pids(self, directory: Path) -> list[int]:
-        """Who is still alive in a cgroup and below it; zombies are listed but do not count."""
+        """Return the live processes in a cgroup and below it, without zombies."""
         listed = (path.read_text().split() for path in directory.rglob("cgroup.procs"))
         return [int(pid) for pids in listed for pid in pids if alive(int(pid))]
 
@@ -70,7 +73,7 @@ class Cgroups:
 
 
 def remove_tree(root: Path) -> None:
-    """Remove a cgroup that nobody lives in any more, after those below it, the deepest first."""
+    """Remove an empty cgroup and those below it, the deepest first."""
     below = [path for path in root.rglob("*") if path.is_dir()]
     for directory in sorted(below, key=lambda path: -len(path.parts)):
         _remove_when_empty(directory)
@@ -78,7 +81,7 @@ def remove_tree(root: Path) -> None:
 
 
 def _remove_when_empty(directory: Path, *, within_s: float = 5.0) -> None:
-    """A process that is still on its way out keeps its cgroup for a moment longer."""
+    """Remove a cgroup, retrying while an exiting process still keeps it busy."""
     until_s = time.monotonic() + within_s
     while True:
         try:

@@ -1,4 +1,4 @@
-"""Carrying out the commands that build a lab: argv lists in, errors of ours out."""
+"""Runs the commands that build a lab, and turns their failures into our errors."""
 
 import asyncio
 import subprocess
@@ -10,9 +10,9 @@ LIMIT_S = 20.0
 
 
 def run(argv: Sequence[str], *, stdin: str = "", within_s: float = LIMIT_S) -> str:
-    """Run a short command to its end and return its output.
+    """Run a short command, and return its output.
 
-    Raises RehearsalFailed with the command and its own words when it does not exit with 0.
+    Raises RehearsalFailed with the command and its error output unless it exits with 0.
     """
     try:
         done = subprocess.run(
@@ -32,5 +32,5 @@ def run_all(commands: Iterable[Sequence[str]]) -> None:
 
 
 async def run_beside(argv: Sequence[str]) -> None:
-    """As `run`, while the event loop, and the clients in it, go on."""
+    """Like `run`, but in a thread, so that the event loop and its clients keep running."""
     await asyncio.to_thread(run, argv)

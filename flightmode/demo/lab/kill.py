@@ -1,4 +1,4 @@
-"""Ending processes that do not want to end, and knowing that they did."""
+"""Kills processes reliably, and verifies that they are gone."""
 
 import os
 import re
@@ -18,13 +18,14 @@ _SEGMENT = re.compile(r" (\d+) +(/dev/shm/PostgreSQL\.\d+)$", re.MULTILINE)
 
 
 def kill_until_none(find: Callable[[], Iterable[int]], *, within_s: float = 30.0) -> None:
-    """SIGKILL whatever `find` returns, again and again, until it returns nothing.
+    """Send SIGKILL to whatever `find` returns, until it returns nothing.
 
-    All are stopped before the first is killed, so that no parent sees its child die first and
-    does something about it.  Raises RehearsalFailed when some are left after `within_s`: one that
-    waits for a disk ends only when that has answered.
+    All are stopped before the first is killed, so that no parent can react to a child's death.
+    Raises RehearsalFailed if some are left after `within_s`: a process that waits for a disk only
+    ends once the disk answers.
 
-    `find` must name all processes of a PostgreSQL or none: their memory in /dev/shm is freed too.
+    `find` must return all processes of a PostgreSQL or none,
+    because their memory in /dev/shm is freed too.
     """
     deadline_s = time.monotonic() + within_s
     while pids := set(find()):
@@ -70,13 +71,14 @@ def remove(directory: Path) -> None:
     for path in directory.rglob("postmaster.pid"):
         lines = path.read_text().splitlines()
         if len(lines) > _MEMORY_LINE and (words := lines[_MEMORY_LINE].split()):
-            # One that ended well has freed it by itself.
+            # This fails harmlessly if the server stopped cleanly and freed the segment itself.
             subprocess.run(["ipcrm", "--shmem-id", words[-1]], capture_output=True)
     while directory.exists():
         try:
             shutil.rmtree(directory)
         except FileNotFoundError:
-            # Somebody else removes it, too: two runs that begin at once sweep after the same one.
+            # Another process is removing it too:
+            # two runs that start together sweep the same dead run.
             continue
 
 
@@ -98,7 +100,9 @@ def stat(pid: int) -> list[str]:
 
 
 def started_ticks(pid: int) -> int | None:
-    """When the process started, in clock ticks since boot (proc(5), field 22); None if gone.
+    """Return when the process started, in clock ticks since boot (proc(5), field 22).
+
+    None if gone.
 
     With it a pid names one process for ever: no clock that is set can change it.
     """

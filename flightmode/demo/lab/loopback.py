@@ -1,8 +1,7 @@
-"""Hosts as addresses of the loopback network, for those who are not root.
+"""Lab hosts as loopback addresses, for users without root.
 
-Each host has an address of 127.0.0.0/8, which Linux answers without being told to, and its own
-processes, known by a mark in their environment.  Power can be lost; cables cannot be cut, for
-there are none.
+Each host has an address in 127.0.0.0/8, which Linux serves without any setup.  Its processes are
+recognized by a mark in their environment.  This lab can simulate a power loss, but no partition.
 """
 
 import asyncio
@@ -90,7 +89,7 @@ class LoopbackLab:
 
 
 def no_cables() -> RehearsalFailed:
-    """The answer to every verb about cables."""
+    """Build the error for every attempt to cut or heal the network."""
     return RehearsalFailed("a lab on loopback has no cables to cut", hint="sudo flightmode demo")
 
 

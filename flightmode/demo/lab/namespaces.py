@@ -117,11 +117,11 @@ class Wiring:
 
 
 class NamespaceLab:
-    """A lab of real hosts, as far as the network and the power go (see the port, `lab.Lab`)."""
+    """A lab whose hosts have their own network and can lose power.  Implements `port.Lab`."""
 
     partitions = True
     kind = "namespaces"
-    """Of its record: who sweeps it when its process is killed (`sweep.py`)."""
+    """The kind in its run record, which tells `sweep.py` how to remove it."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._names = tuple(names)
@@ -222,9 +222,10 @@ def carry_out(wiring: Wiring) -> None:
 
 
 def refusal() -> str | None:
-    """What the kernel says when a switch without hosts is made; None when it makes one.
+    """Try to build a switch without hosts.  Return the kernel's error, or None on success.
 
-    Root of a container may not make namespaces, and a small kernel may lack bridges.
+    Root in a container may not be allowed to create namespaces,
+    and a small kernel may lack bridges.
     """
     record = Record.claim("namespaces")
     try:

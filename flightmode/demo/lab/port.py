@@ -1,7 +1,7 @@
-"""What a rehearsal needs of its hosts: to be started, cut off, and switched off.
+"""The interface to a lab: hosts that can be started, cut off and switched off.
 
-Two implementations: `namespaces.NamespaceLab` (root; a network namespace and a cgroup a host)
-and `loopback.LoopbackLab` (anybody; addresses 127.x.y.z, and no way to cut a cable).
+`namespaces.NamespaceLab` needs root, and gives each host a network namespace and a cgroup.
+`loopback.LoopbackLab` works for any user, with addresses 127.x.y.z, but has no partitions.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ class Lab(Protocol):
 
     @property
     def partitions(self) -> bool:
-        """Whether cables can be cut here; if not, the verbs about them raise."""
+        """Whether this lab supports partitions.  If not, the methods for them raise."""
         ...
 
     def prefix(self, host: str) -> list[str]:
@@ -52,7 +52,7 @@ class Lab(Protocol):
         ...
 
     async def cut(self, host: str) -> None:
-        """Drop all packets from and to `host`, both ways at one instant, without a word."""
+        """Silently drop all packets from and to `host`, in both directions at once."""
         ...
 
     async def heal(self, host: str) -> None:

@@ -1,8 +1,8 @@
-"""What a run made, written down before it is made, so that a later run can remove it.
+"""Records what a run creates before it is created, so that a later run can remove it.
 
-A run that is killed with SIGKILL cannot clean up.  Its record says who it was (pid and start
-time: a bare pid is soon somebody else's) and how its things are named; all names follow from the
-run's number, so that no record can make a sweep touch what is not ours.
+A run that is killed with SIGKILL can't clean up.  Its record has its pid and start time, because
+pids are reused, and its number.  All names derive from that number, so no record can make a sweep
+touch something that is not ours.
 """
 
 import json
@@ -28,7 +28,7 @@ def records_dir() -> Path:
 
 @dataclass(slots=True)
 class Record:
-    """One run of a lab, as its file tells it."""
+    """The record of one lab run."""
 
     number: int
     kind: str
@@ -48,7 +48,7 @@ class Record:
 
     @property
     def scratch(self) -> Path:
-        """The run's directory: on a real disk, where a fsync costs what it costs."""
+        """The run's directory.  It is on a real disk, so that fsync has its real cost."""
         return Path("/var/tmp") / f"flightmode-{self.run_id}-{os.geteuid()}"
 
     @property
@@ -74,7 +74,7 @@ class Record:
         raise RehearsalFailed(f"all {RUNS} numbers for runs are taken in {records_dir()}")
 
     def save(self) -> None:
-        """Write the file anew, in one step: a sweep never reads half of it."""
+        """Write the file atomically, so that a sweep never reads half of it."""
         whole = {
             "number": self.number,
             "kind": self.kind,
@@ -87,7 +87,7 @@ class Record:
         draft.replace(self.path)
 
     def erase(self) -> None:
-        """Forget the run, its directory first: a record outlives what it tells of."""
+        """Delete the run's directory, and then its record, which must outlive what it describes."""
         if self.scratch.exists():
             remove(self.scratch)
         self.path.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""Starting the programs of a host."""
+"""Starts the programs of a lab host."""
 
 import asyncio
 import os

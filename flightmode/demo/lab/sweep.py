@@ -1,8 +1,8 @@
-"""Removing what dead runs left behind; living runs and kept ones stay as they are.
+"""Removes what dead lab runs left behind.  Live runs and kept ones stay.
 
-A run of a kind that is not known here belongs to another program, which sweeps it itself.
+A run of an unknown kind belongs to another program, which sweeps it itself.
 
-`python -m flightmode.demo.lab.sweep` removes kept ones too: whoever types it means it.
+`python -m flightmode.demo.lab.sweep` also removes kept runs, because it is an explicit request.
 """
 
 import sys
@@ -46,7 +46,7 @@ def sweep(
 
 
 def remove_run(name: str) -> None:
-    """Remove the run of that name, kept or not.  Raises RequestWrong: this user has left none."""
+    """Remove the run of that name, kept or not.  Raises RequestWrong if this user has none."""
     if not sweep(kept_too=True, only=name):
         left = ", ".join(each.run_id for each in dead_runs(kept_too=True)) or "none"
         text = f"this user has left no demo {name} here; there are: {left}"

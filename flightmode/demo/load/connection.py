@@ -1,9 +1,9 @@
-"""One connection of a client, on which no wait is without an end.
+"""A client connection on which every wait has a deadline.
 
-psycopg answers the cancellation of a query by asking the server to cancel it, and waits for that.
-To a dead host that takes seconds, and on a COMMIT that waits for its standby it changes what
-happens.  So a deadline here shuts the socket, as the death of the client would: libpq sees the
-end of the stream, and the server goes on with what it was told.
+When a query is cancelled, psycopg asks the server to cancel it, and waits for that.  With a dead
+host this takes seconds, and for a COMMIT that waits for its standby it changes the outcome.  So a
+deadline here shuts the socket, as the client's death would.  libpq sees the end of the stream, and
+the server finishes what it was sent.
 """
 
 import asyncio

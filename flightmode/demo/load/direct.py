@@ -30,12 +30,13 @@ ACCOUNTS = 10
 CONNECT_DEADLINE_S = 1.0
 STATEMENT_DEADLINE_S = 5.0
 STALL_S = 0.25
-"""Without an acknowledgement for so long, all clients together ask whether the primary moved."""
+"""After this time without an acknowledgement, the clients check whether the primary has moved."""
 RETRY_S = 0.05
 """A client connects at most this often: twenty times a second."""
 LOGINS_AT_A_TIME = 3
-"""To one node, as psycopg_pool's three workers do.  A login costs this process milliseconds (TLS,
-SCRAM); sixteen that take turns all end with the last of them, so nobody writes before that."""
+"""Concurrent logins per node, like psycopg_pool's three workers.  A login costs this process
+milliseconds (TLS, SCRAM).  Sixteen interleaved ones would all finish last, and no client could
+write before that."""
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS ledger (client integer NOT NULL, sequence bigint NOT NULL);
@@ -75,7 +76,7 @@ class Workload:
         self._pause_s = pause_s
         self._clock = clock or SystemClock()
         self._finder = Finder(nodes, self._abandon_others)
-        # Apart for each node: logins that a dead one keeps waiting are in nobody's way.
+        # One limit per node, so that logins that hang on a dead node block no others.
         self._logins = {name: asyncio.Semaphore(LOGINS_AT_A_TIME) for name in nodes}
         self._links: dict[int, Link] = {}
         self._tasks: list[asyncio.Task[None]] = []
@@ -108,7 +109,7 @@ class Workload:
         trace: TracebackType | None,
     ) -> None:
         if kind is not None:
-            # Somebody wants out: nobody waits for an answer any more.
+            # The block is left with an exception, so don't wait for any answers.
             for link in self._links.values():
                 link.abort()
         try:
@@ -154,7 +155,7 @@ class Workload:
             await dropped(link)
 
     async def imbalance(self, *, within_s: float = 30.0) -> int:
-        """How much money there is too much; 0 when every transfer was done wholly or not."""
+        """Return the surplus of money in all accounts.  It is 0 if every transfer was atomic."""
         link = await self._primary_link(within_s)
         try:
             query = "SELECT coalesce(sum(balance - 1000), 0)::bigint FROM account"
@@ -251,7 +252,7 @@ class Workload:
             await asyncio.sleep(RETRY_S)
 
     def _abandon_others(self, node: str) -> None:
-        """A primary was found: whoever still waits for another node waits in vain."""
+        """Abort the connections to all other nodes, because this one is the primary."""
         for link in self._links.values():
             if link.node != node:
                 link.abort()

@@ -1,9 +1,9 @@
-"""Who takes writes now, asked of all nodes at once.
+"""Finds the primary by probing all nodes at once.
 
-libpq tries hosts one after the other, and a host without power costs it a whole time-out before
-it asks the next.  Here every node has a prober of its own, with a connection that stays open: a
-standby that is promoted answers "writable" on it within one probe, without a new login.  One
-finder serves all clients of a program, so that sixteen of them do not storm a server that starts.
+libpq tries hosts one after the other, and a dead host costs it a whole timeout.  Here every node
+has its own prober with an open connection, so a promoted standby shows as writable within one
+probe, without a new login.  All clients of a program share one finder, so that sixteen of them
+don't flood a starting server.
 """
 
 import asyncio
@@ -27,14 +27,17 @@ END
 
 
 class Finder:
-    """Looks for the primary while somebody misses it.
+    """Searches for the primary while a client needs it.
 
-    Of two nodes that both call themselves writable the one on the higher timeline is right: the
-    other one has not yet heard that it was replaced.
+    If two nodes are writable, the one on the higher timeline wins.  The other has not yet learned
+    that it was replaced.
     """
 
     def __init__(self, nodes: Mapping[str, str], on_found: Callable[[str], None]) -> None:
-        """`nodes`: name to conninfo.  `on_found` is told the node at each finding."""
+        """`nodes` maps names to conninfo.
+
+        `on_found` is called with the node each time one is found.
+        """
         self._nodes = dict(nodes)
         self._on_found = on_found
         self._missed = asyncio.Event()
@@ -51,7 +54,7 @@ class Finder:
         ]
 
     async def stop(self) -> None:
-        """End the probers and close their connections; whoever waits is cancelled."""
+        """End the probers, close their connections, and cancel all waiting calls."""
         for task in self._probers:
             task.cancel()
         await asyncio.gather(*self._probers, return_exceptions=True)
@@ -63,7 +66,7 @@ class Finder:
         self._missed.set()
 
     async def find(self) -> str:
-        """The node that takes writes, asked anew; waits until there is one."""
+        """Search again for the primary, and wait until there is one."""
         self.miss()
         future: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._waiting.append(future)

@@ -1,11 +1,11 @@
-"""Was anything lost?  What the clients were told, held against what the database has.
+"""Checks for lost commits, by comparing what the clients were told with what the database has.
 
-Each transaction writes one row that no other writes: (client, sequence).  Afterwards four things
-can be wrong, each of them a broken promise: a row that was acknowledged is missing, a row is
-there twice, a row is there that nobody wrote, or one whose transaction certainly failed.
-A transaction whose COMMIT got no answer may be there or not; both are right.
+Each transaction writes one unique row: (client, sequence).  Four things can then be wrong: an
+acknowledged row is missing, a row is there twice, a row is there that nobody wrote, or a row is
+there whose transaction certainly failed.
+A transaction whose COMMIT got no answer may be there or not.
 
-Pure: lists in, a verdict out.
+Pure.
 """
 
 from collections import Counter
@@ -48,7 +48,7 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The ledger's closing line."""
+    """The result of the ledger's check."""
 
     attempted: int
     acknowledged: int
@@ -75,7 +75,7 @@ class Verdict:
 
 
 def check(history: Iterable[Attempt], rows: Iterable[Row], *, imbalance: int = 0) -> Verdict:
-    """Hold what the clients were told against `rows`, all that the database has."""
+    """Compare what the clients were told with `rows`, which are all rows in the database."""
     told: dict[Outcome, set[Row]] = {outcome: set() for outcome in Outcome}
     for attempt in history:
         told[attempt.outcome].add(attempt.row)

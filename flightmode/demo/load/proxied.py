@@ -1,8 +1,8 @@
-"""An application behind the proxy: what its clients see while the database fails over.
+"""An application behind the proxy, which records what its clients see during a failover.
 
-Writers keep the same ledger as `workload.py`, on connections that they keep whatever happens:
-the proxy promises that.  Beside them are clients that are caught between transactions: some idle
-on an open connection, some always just coming in.  Those must notice nothing at all.
+Writers keep the same ledger as in `direct.py`, on connections that the proxy promises to keep open.
+Other clients are always between transactions: some idle on an open connection, some just
+connecting.  Those must notice nothing.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from flightmode.demo.load.find_primary import dropped
 from flightmode.demo.load.ledger import Attempt, Outcome, Row
 
 DEADLINE_S = 45.0
-"""Longer than the proxy holds anybody: that it lets go in time is its promise."""
+"""Longer than any hold, because the proxy promises to end a hold in time."""
 _IDLE_S = 0.4
 _NEW_EVERY_S = 0.15
 ROLLED_BACK = "40001"
@@ -42,16 +42,16 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """The errors of a stretch of time, sorted by what the proxy promises of them."""
+    """The errors of a period, grouped by what the proxy promises about them."""
 
     between: int
     """Seen by clients between transactions: idle, new, or waiting.  Promised: none."""
     rolled_back: int
-    """Of writers in mid-transaction: 40001, safe to try again."""
+    """Errors of writers in mid-transaction: 40001, safe to retry."""
     not_known: int
-    """Of writers whose COMMIT was under way: 08007."""
+    """Errors of writers whose COMMIT was under way: 08007."""
     others: tuple[str, ...]
-    """Of writers, anything else.  Promised: none."""
+    """Any other errors of writers.  Promised: none."""
 
     @property
     def as_promised(self) -> bool:
@@ -59,7 +59,7 @@ class Seen:
 
 
 def seen(faults: Iterable[Fault]) -> Seen:
-    """Sort them.  A writer that gets another error than the two must be counted as one too many."""
+    """Group the errors.  A writer's error other than 40001 or 08007 is a broken promise."""
     by_state = Counter(fault.sqlstate for fault in faults if fault.who == "writer")
     known = {ROLLED_BACK, NOT_KNOWN}
     return Seen(
@@ -75,7 +75,7 @@ def seen(faults: Iterable[Fault]) -> Seen:
 
 
 class Application:
-    """Clients behind a proxy, from `start` to `stop`; the same face as `Workload`."""
+    """Clients behind a proxy, from `start` to `stop`, with the same interface as `Workload`."""
 
     def __init__(
         self,
@@ -87,7 +87,7 @@ class Application:
         pause_s: float = 0.04,
         clock: Clock | None = None,
     ) -> None:
-        """`conninfo`: of the proxy."""
+        """`conninfo` is the proxy's connection string."""
         self._conninfo = conninfo
         self._writers, self._idle, self._newcomers = writers, idle, newcomers
         self._pause_s = pause_s
@@ -117,7 +117,7 @@ class Application:
         trace: TracebackType | None,
     ) -> None:
         if kind is not None:
-            # Somebody wants out: nobody waits for an answer any more.
+            # The block is left with an exception, so don't wait for any answers.
             for link in self._links:
                 link.abort()
         await self.stop()
@@ -157,7 +157,7 @@ class Application:
         return [Row(client, sequence) for client, sequence in found]
 
     async def imbalance(self) -> int:
-        """How much money there is too much; 0 when every transfer was done wholly or not."""
+        """Return the surplus of money in all accounts.  It is 0 if every transfer was atomic."""
         query = "SELECT coalesce(sum(balance - 1000), 0)::bigint FROM account"
         ((total,),) = cast("list[tuple[int]]", await self._ask(query))
         return total
@@ -188,7 +188,7 @@ class Application:
         await dropped(link)
 
     def _note(self, who: str, error: Exception) -> str:
-        """Write an error down; its SQLSTATE."""
+        """Record an error, and return its SQLSTATE."""
         state = (error.sqlstate or "") if isinstance(error, psycopg.Error) else ""
         self.faults.append(Fault(self._clock.now_s(), who, state, str(error).strip()))
         return state
@@ -247,7 +247,7 @@ class Application:
             self._note("writer", error)
 
     async def _stay(self) -> None:
-        """Connected all the time, asking something now and then."""
+        """Run a client that stays connected, and sends a query now and then."""
         link: Link | None = None
         while not self._stopping.is_set():
             link = link or await self._join("idle")
@@ -259,7 +259,7 @@ class Application:
             await self._leave(link)
 
     async def _come_and_go(self) -> None:
-        """A connection for each question, as programs without a pool do."""
+        """Run a client that connects for each query, as programs without a pool do."""
         while not self._stopping.is_set():
             link = await self._join("new")
             if link is not None:
@@ -275,7 +275,7 @@ class Application:
         return not link.closed
 
     async def _pause(self, length_s: float) -> None:
-        """For so long, or until the end."""
+        """Sleep for `length_s`, or until the application stops."""
         try:
             async with asyncio.timeout(length_s):
                 await self._stopping.wait()
