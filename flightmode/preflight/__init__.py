@@ -13,7 +13,7 @@ from flightmode.preflight.finding import Finding, Level
 __all__ = ["NEEDS", "Facts", "Finding", "Level", "headline", "lacking"]
 
 Need = Callable[[Facts], Iterator[Finding]]
-"""One thing that has to be so; what it yields is missing."""
+"""One check.  It yields a finding for each thing that is missing."""
 
 NEEDS: Final[tuple[Need, ...]] = (
     cluster.somebody_serves,
@@ -38,13 +38,16 @@ NEEDS: Final[tuple[Need, ...]] = (
 
 
 def lacking(facts: Facts) -> tuple[Finding, ...]:
-    """All that is missing, alarms first; nothing: the next single failure costs nothing."""
+    """Return all findings, alarms first.
+
+    Empty means that the next single failure costs nothing.
+    """
     found = [finding for need in NEEDS for finding in need(facts)]
     return tuple(sorted(found, key=lambda each: each.level is not Level.ALARM))
 
 
 def headline(facts: Facts, findings: tuple[Finding, ...]) -> str:
-    """How it is for the customers, now and when the next thing fails."""
+    """Describe in one sentence the effect on customers, now and at the next failure."""
     if facts.knows_nothing:
         return f"{facts.node} can't tell whether your customers are served: etcd does not answer"
     if facts.state is None:

@@ -9,11 +9,11 @@ from flightmode.preflight.facts import Facts
 from flightmode.preflight.finding import Finding
 
 _STEADY_S = 20.0
-"""A member of etcd that was not well counts again after so long without a relapse."""
+"""An etcd member that was unhealthy counts again after this time without a relapse."""
 
 
 def somebody_serves(facts: Facts) -> Iterator[Finding]:
-    """Writes are accepted, by a node that gives a sign of life."""
+    """Check that a node accepts writes, and gives signs of life."""
     if facts.knows_nothing:
         return
     if facts.state is None:
@@ -31,21 +31,21 @@ def somebody_serves(facts: Facts) -> Iterator[Finding]:
 
 
 def lost_leader(facts: Facts) -> str | None:
-    """Who leads, as the cluster has it, and gives no sign of life; None: it does, or nobody leads.
+    """Return the leader's name if it gives no sign of life.  Otherwise return None.
 
-    While it was alone, and in a pause, nobody takes its place, however long that lasts.
+    In mode solo or during a pause, no node replaces it, however long that lasts.
     """
     if facts.writes in (None, facts.node) or facts.heard(str(facts.writes)):
         return None
-    # Without its agent a primary may go on: then a standby that streams from it can tell.
+    # A primary may keep running without its agent.  A standby that streams from it shows that.
     followed = any(name != facts.writes for name in facts.reads)
     return None if followed else facts.writes
 
 
 def perhaps_serving(facts: Facts) -> bool:
-    """Whether a lost leader may have lost its agent only.
+    """Whether a silent leader may have lost only its agent.
 
-    PostgreSQL goes on without one while it is alone: nothing ends its permission.
+    In mode solo, PostgreSQL keeps running without one, because its permission has no end.
     """
     state, votes = facts.state, facts.votes_seen
     if state is None or state.mode is not Mode.SOLO or not facts.store.reachable:
@@ -54,7 +54,7 @@ def perhaps_serving(facts: Facts) -> bool:
 
 
 def _way_out(facts: Facts, lost: str) -> str:
-    """What becomes of a cluster whose leader is silent."""
+    """Describe what happens next in a cluster whose leader is silent."""
     state = facts.state
     assert state is not None
     alone = state.mode is Mode.SOLO
@@ -80,7 +80,7 @@ def _way_out(facts: Facts, lost: str) -> str:
 
 
 def a_standby_holds_every_commit(facts: Facts) -> Iterator[Finding]:
-    """Somebody may be promoted without loss."""
+    """Check that a standby can be promoted without loss."""
     state = facts.state
     if state is not None and state.mode is Mode.SOLO and lost_leader(facts) is None:
         text = f"no standby has every commit: if {state.leader} fails, none takes over"
@@ -88,7 +88,7 @@ def a_standby_holds_every_commit(facts: Facts) -> Iterator[Finding]:
 
 
 def failover_is_allowed(facts: Facts) -> Iterator[Finding]:
-    """No pause, and no loop of crashes."""
+    """Check that there is no pause and no crash loop."""
     state, policy = facts.state, facts.policy
     if state is None:
         return
@@ -108,7 +108,7 @@ def failover_is_allowed(facts: Facts) -> Iterator[Finding]:
 
 
 def etcd_has_votes_to_spare(facts: Facts) -> Iterator[Finding]:
-    """All members are well: the loss of any machine leaves a majority."""
+    """Check that all etcd members are healthy, so that losing any machine leaves a majority."""
     if facts.store.refuses_since_s is not None:
         text = "etcd answers but accepts no writes: no standby can take over until etcd recovers"
         yield lacks.EtcdSilent.found(text, facts.node)

@@ -12,18 +12,18 @@ from flightmode.model.view import StoreView
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """One moment."""
+    """One node's view of the cluster at one moment."""
 
     node: str
-    """Who sees it so."""
+    """The observing node."""
     now_s: float
     wall_s: float
     policy: Policy
     store: StoreView
     writes: str | None
-    """Who accepts writes, as `decide.route` has it; None: nobody."""
+    """The node that accepts writes according to `decide.route`, or None."""
     route: str
-    """Why so."""
+    """The reason for that route."""
     reads: tuple[str, ...] = ()
     """Standbys that stream, else the primary."""
     votes: Votes | None = None
@@ -36,12 +36,15 @@ class Facts:
 
     @property
     def knows_nothing(self) -> bool:
-        """etcd has not answered since this agent started: a cluster may be there, and serve."""
+        """Whether etcd has not answered since this agent started.
+
+        A cluster may still be serving.
+        """
         return self.store.read_s < 0
 
     @property
     def holders(self) -> tuple[str, ...]:
-        """Who would take over from the leader."""
+        """The standbys that could take over from the leader."""
         state = self.state
         return () if state is None or state.mode is not Mode.SYNC else state.sync
 
@@ -49,34 +52,37 @@ class Facts:
         return next((each for each in self.store.members if each.member.name == name), None)
 
     def silent_s(self, name: str) -> float | None:
-        """Since when it has not spoken; None: it did not since this node first looked."""
+        """Return how long the node has been silent.
+
+        None if it has not written since this agent started.
+        """
         seen = self.seen(name)
         return None if seen is None or seen.changed_s < 0 else max(self.now_s - seen.changed_s, 0.0)
 
     def heard(self, name: str) -> bool:
-        """Whether what it says is of now."""
+        """Whether the node's record is fresh."""
         silent_s = self.silent_s(name)
         return silent_s is not None and silent_s <= self.policy.member_fresh_s
 
     def speaking(self) -> Iterator[tuple[Node, Member]]:
-        """The nodes that are heard, in the order of the file, and what they say."""
+        """Yield each node that has a fresh record, with that record, in the order of the file."""
         for node in self.policy.nodes:
             seen = self.seen(node.name)
             if seen is not None and self.heard(node.name):
                 yield node, seen.member
 
     def databases(self) -> Iterator[Member]:
-        """What those of them say that have a database."""
+        """Yield the fresh records of the database nodes."""
         return (member for node, member in self.speaking() if node.kind is NodeKind.DATABASE)
 
     def pair(self) -> Iterator[tuple[Member, Member]]:
-        """The primary, with each standby that would take over from it; only who is heard."""
+        """Yield the primary with each standby that could take over, if both records are fresh."""
         state, heard = self.state, {member.name: member for member in self.databases()}
         if state is not None and state.leader in heard:
             yield from ((heard[state.leader], heard[n]) for n in self.holders if n in heard)
 
     @property
     def votes_seen(self) -> Votes | None:
-        """None: nobody has looked at etcd's members lately."""
+        """The health of etcd's members, or None if it was not checked recently."""
         votes = self.votes
         return None if votes is None or self.now_s - votes.seen_s > SEEN_FOR_S else votes

@@ -1,6 +1,6 @@
-"""GO or NO-GO: what has to hold before the owner is out of reach.  Pure.
+"""The GO/NO-GO checks that must pass before the owner is out of reach.  Pure.
 
-Each check says what it saw.  What could not be seen is a NO-GO with its reason, never a pass.
+Each check reports what it saw.  What could not be seen is a NO-GO with its reason, never a pass.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -19,42 +19,42 @@ ANSWERED_S: Final = 30 * DAY_S
 """A person who could be reached last month can probably be reached now."""
 _STEWARD: Final = "systemctl status flightmode-steward"
 _LATER: Final = "flightmode preflight"
-"""Where only time helps."""
+"""The remedy if only waiting helps."""
 HEADROOM: Final = 0.85
-"""Part of a smaller machine that the measured peak may take."""
+"""The fraction of a smaller machine that the measured peak may use."""
 _SAME: Final = 0.95
-"""Two machines of one kind differ by a little in what Linux says of them."""
+"""The tolerance for equal sizes.  Linux reports slightly different ones for equal machines."""
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """One line of the screen."""
+    """The result of one check, shown as one line."""
 
     name: str
     go: bool
     evidence: str
     remedy: str = ""
-    """The command that puts it right."""
+    """The command that fixes it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Dependency:
-    """A service of somebody else's, or the owner's own website."""
+    """A third-party service, or the owner's own website."""
 
     name: str
     answers: bool
     evidence: str
     certificate_ends_wall_s: float | None = None
     domain: str = ""
-    """Empty: its address has none that could end."""
+    """Empty if its URL has no domain that can expire."""
     domain_ends_wall_s: float | None = None
     domain_problem: str = "it has not been looked up yet"
-    """Why it can't be told when the domain ends; empty: it can, or there is none."""
+    """Why the domain's expiry is unknown.  Empty if it is known, or there is no domain."""
 
 
 @dataclass(frozen=True, slots=True)
 class Dependencies:
-    """What the steward that has the duty saw last."""
+    """The last report of the duty `dependencies`."""
 
     wall_s: float
     services: tuple[Dependency, ...]
@@ -62,18 +62,18 @@ class Dependencies:
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A key or token that opens somebody else's service, and may end."""
+    """A key or token for a third-party service, which may expire."""
 
     what: str
     ends_wall_s: float | None
-    """None: never, if there is no `problem`."""
+    """When it expires.  None means never, unless there is a `problem`."""
     problem: str = ""
-    """Why it can't be told when it ends; empty: it can."""
+    """Why its expiry is unknown.  Empty if it is known."""
 
 
 @dataclass(frozen=True, slots=True)
 class Backups:
-    """None of them: it has never happened."""
+    """The state of the backups.  A time of None means never."""
 
     newest_wall_s: float | None
     rehearsed_wall_s: float | None
@@ -83,7 +83,7 @@ class Backups:
 
 @dataclass(frozen=True, slots=True)
 class FlightFacts:
-    """Everything that was gathered; None: it could not be."""
+    """The input of the checks.  A field is None if it could not be collected."""
 
     wall_s: float
     until_wall_s: float
@@ -99,18 +99,19 @@ class FlightFacts:
     readings: Mapping[str, Readings]
     databases: Sequence[str]
     machines: Sequence[str]
-    """These, and the witness."""
+    """The database nodes and the witness."""
     certificates_end_wall_s: float | None
     answered: Mapping[str, float | None] | None
     """When each person last acknowledged a test."""
     dependencies: Sequence[Dependency]
     tokens: Sequence[Token] = ()
     failovers_seen: bool = True
-    """Whether it is known when the last one was."""
+    """Whether the time of the last failover is known."""
     certificates_unseen: Sequence[str] = ()
-    """Nodes that don't say when theirs ends."""
+    """The nodes that don't report their certificate's expiry."""
     app_certificates: Mapping[str, float] = field(default_factory=dict)
-    """Of the machines of applications: without it a proxy does not learn who leads."""
+    """When each application machine's certificate expires.
+    A proxy needs it to learn the leader."""
     unreached: Mapping[str, str] = field(default_factory=dict)
     """People whom the last message did not reach, and why."""
     deputies: Collection[str] = ()
@@ -130,7 +131,7 @@ def _healthy(facts: FlightFacts) -> Iterator[Check]:
 
 
 def _calm(facts: FlightFacts) -> Iterator[Check]:
-    """What failed over today may do so again tomorrow."""
+    """Check for failovers and alarms in the last day, because they may happen again."""
     last_s = facts.last_failover_wall_s
     if last_s is not None and facts.wall_s - last_s < CALM_S:
         since = ago(facts.wall_s - last_s)
@@ -174,7 +175,7 @@ def _standby_carries_the_peak(facts: FlightFacts) -> Iterator[Check]:
 
 
 def _carries(name: str, primary: Readings, other: str, standby: Readings) -> Check:
-    """A machine of the same size does as well as this one did, also in a minute of full load."""
+    """Check that a standby could carry the primary's peak.  One of the same size always can."""
     cores, memory = (
         primary.peak_cores / standby.cores,
         primary.peak_memory / standby.memory_size,
@@ -194,7 +195,7 @@ def _carries(name: str, primary: Readings, other: str, standby: Readings) -> Che
 
 
 def _lets_all_in(name: str, primary: Readings, other: str, standby: Readings) -> Iterator[Check]:
-    """A line only where it does not: all clients of the busiest minute, beside its own."""
+    """Yield a NO-GO unless the standby accepts the primary's peak clients plus its own."""
     clients, most = primary.peak_connections + standby.connections_now, standby.connections_max
     if not most:
         text = f"{other} has not reported how many connections its PostgreSQL accepts"
@@ -269,7 +270,7 @@ def _certificates_last(facts: FlightFacts) -> Iterator[Check]:
 
 
 def _tokens_last(facts: FlightFacts) -> Iterator[Check]:
-    """Where nothing needs one there is no line."""
+    """Check that each token outlasts the flight.  Without tokens there is no line."""
     for each in facts.tokens:
         remedy = "flightmode explain tokens"
         if each.problem:
@@ -342,7 +343,7 @@ def _dependencies_answer(facts: FlightFacts) -> Iterator[Check]:
 
 
 def _wrong_with(each: Dependency, facts: FlightFacts) -> tuple[str, str] | None:
-    """What, and what to type."""
+    """Return the service's first problem and the command for it, or None."""
     certificate_s, domain_s = each.certificate_ends_wall_s, each.domain_ends_wall_s
     if not each.answers:
         return f"{each.name}: {each.evidence}", "flightmode explain FM974"

@@ -1,4 +1,4 @@
-"""From what the nodes' APIs answer to the facts that a flight depends on.  Pure."""
+"""Converts the answers of the nodes' APIs into the facts for the flight checks.  Pure."""
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields
@@ -17,7 +17,7 @@ _AWAY: Final = frozenset(
     each.code
     for each in (lacks.NodeSilent, lacks.MachineDown, lacks.StandbyAstray, lacks.EtcdVoteMissing)
 )
-"""Only a warning, but no calm day."""
+"""Codes of absent nodes.  Even as mere warnings, they rule out a calm day."""
 
 Body = Mapping[str, Any]
 
@@ -28,7 +28,10 @@ ASKED: Final = ("/alerts", "/backups", "/readings", "/history?count=200")
 
 @dataclass(frozen=True, slots=True)
 class Answers:
-    """Bodies of the API; None: nobody could say, which the checks turn into a NO-GO."""
+    """The API's answers.
+
+    None means that no node could answer, which the checks turn into a NO-GO.
+    """
 
     status: Body
     alerts: Body | None
@@ -40,14 +43,14 @@ class Answers:
 
 @dataclass(frozen=True, slots=True)
 class Expected:
-    """What flightmode.toml says that there is."""
+    """What flightmode.toml configures."""
 
     people: Mapping[str, str]
-    """How each is called."""
+    """Each person's display name."""
     services: Sequence[str]
     tokens: Sequence[Token] = ()
     app_certificates: Mapping[str, float] = field(default_factory=dict)
-    """When that of each application's machine ends, as far as is known here."""
+    """When each application machine's certificate expires, as far as this machine knows."""
     deputies: Collection[str] = ()
     """Keys of `people`."""
 
@@ -55,7 +58,7 @@ class Expected:
 def facts_from(
     answers: Answers, expected: Expected, wall_s: float, until_wall_s: float
 ) -> FlightFacts:
-    """All that the checks need."""
+    """Collect the facts that the checks need."""
     status, alerts, found = answers.status, answers.alerts, answers.readings
     databases = [each["name"] for each in status["nodes"] if each["kind"] != "witness"]
     ends = {each["name"]: each["certificate_ends_wall_s"] for each in status["nodes"]}
@@ -85,7 +88,8 @@ def facts_from(
 
 
 def _last_failover_s(history: Sequence[Body]) -> float | None:
-    """Also one that a switchover has followed: the owner has put the primary back."""
+    """Return the time of the last failover,
+    even if a switchover has since moved the primary back."""
     times = (
         each["wall_s"]
         for each in history
@@ -95,7 +99,8 @@ def _last_failover_s(history: Sequence[Body]) -> float | None:
 
 
 def _alarms(alerts: Body, wall_s: float) -> Sequence[str]:
-    """Of now and of the last day, with the nodes that were away; a test alert is none."""
+    """List the alarms and absent nodes that are current or from the last day,
+    without test alerts."""
     return [
         f"{each['code']} {each['cause']}"
         for each in alerts["alerts"]
@@ -115,7 +120,7 @@ def _backups(found: Body) -> Backups:
 
 
 def _readings(nodes: Sequence[dict[str, Any]], wall_s: float) -> dict[str, Readings]:
-    """Only what is fresh: a steward that has stopped measures nothing."""
+    """Return only the fresh readings, because a stopped steward measures nothing."""
     return {
         each["node"]: Readings(
             **{
@@ -135,7 +140,7 @@ def _answered(people: Mapping[str, str], alerts: Body) -> dict[str, float | None
 
 
 def _unreached(people: Mapping[str, str], alerts: Body) -> dict[str, str]:
-    """A node of an older version does not say it."""
+    """Return why each unreached person was not reached.  An older node doesn't report this."""
     return {
         people.get(each["who"], each["who"]): each["unreached"]
         for each in alerts["people"]
@@ -146,7 +151,10 @@ def _unreached(people: Mapping[str, str], alerts: Body) -> dict[str, str]:
 def _dependencies(
     services: Sequence[str], found: Body | None, wall_s: float
 ) -> Sequence[Dependency]:
-    """Each of flightmode.toml: one that nobody has asked lately is no pass."""
+    """Return each configured service's state.
+
+    One that was not checked recently counts as failing.
+    """
     asked_s = None if found is None else found["dependencies_wall_s"]
     fresh = asked_s is not None and wall_s - asked_s < _DEPENDENCIES_FRESH_S
     told = found["dependencies"] if found is not None and fresh else ()
@@ -156,6 +164,6 @@ def _dependencies(
 
 
 def _known(kind: type[Any], found: dict[str, Any]) -> dict[str, Any]:
-    """Without what only a newer node says."""
+    """Drop the fields that only a newer version knows."""
     names = {each.name for each in fields(kind)}
     return {key: value for key, value in found.items() if key in names}

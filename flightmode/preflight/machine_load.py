@@ -35,14 +35,14 @@ class Readings:
     memory_size: int
     disk_size: int
     reboot: str = ""
-    """Why a reboot is needed; empty: it is not."""
+    """Why a reboot is needed.  Empty if none is."""
     updates: int = 0
     """Security updates that are not installed."""
     hours: tuple[Hour, ...] = ()
     unseen: str = ""
-    """Why nobody can say which updates there are; empty: somebody can."""
+    """Why the check for updates failed.  Empty if it succeeded."""
     connections_max: int = 0
-    """How many clients its PostgreSQL lets in; 0: it has none, or has not said it yet."""
+    """How many clients its PostgreSQL accepts.  0 without PostgreSQL, or if not yet reported."""
 
     @property
     def peak_cores(self) -> float:
@@ -58,7 +58,7 @@ class Readings:
 
     @property
     def connections_now(self) -> int:
-        """The most of this hour."""
+        """The peak number of connections in the current hour."""
         return self.hours[-1].connections if self.hours else 0
 
     @property
@@ -77,14 +77,16 @@ class Readings:
 
     @property
     def has_trend(self) -> bool:
-        """Whether it can be told how the disk fills."""
+        """Whether there is enough data to tell how fast the disk fills."""
         return self.hours_to_trend == 0
 
     def disk_full_wall_s(self) -> float | None:
-        """When the disk is full if it goes on like that; None: it does not, or there is no trend.
+        """Return when the disk will be full at this rate.
 
-        What began yesterday hardly shows in a week, and what comes once a night not in a day: so
-        the faster of both counts.
+        None if it doesn't fill, or has no trend yet.
+
+        It uses the faster of the daily and the weekly rate.  Growth that began yesterday hardly
+        shows in a week, and a nightly job doesn't show in a day's typical hours.
         """
         if not self.has_trend:
             return None
@@ -96,7 +98,8 @@ class Readings:
 
 
 def _usual_rise(hours: Sequence[Hour]) -> float:
-    """Bytes a second, by the middle half of the hours: an import, or a cleaning, is no trend."""
+    """Return bytes per second from the middle half of the hours,
+    which ignores imports and cleanups."""
     rises = sorted(
         (after.disk_used - before.disk_used) / (after.began_wall_s - before.began_wall_s)
         for before, after in pairwise(hours)
@@ -116,7 +119,7 @@ def _rise_of_line(hours: Sequence[Hour]) -> float:
 
 
 def with_hour(readings: Readings, now: Hour) -> Readings:
-    """The readings after one more look.  Looks within an hour become one row: the most of each."""
+    """Add a sample to the readings.  Samples within one hour merge into their maximum."""
     began_s = now.began_wall_s - now.began_wall_s % HOUR_S
     last = readings.hours[-1] if readings.hours else None
     if last is not None and last.began_wall_s == began_s:

@@ -18,7 +18,7 @@ _DAY_S = 86400.0
 
 
 def every_node_speaks(facts: Facts) -> Iterator[Finding]:
-    """Its agent is what would act."""
+    """Check that every node's agent is publishing, because the agent acts in a failover."""
     votes = facts.votes_seen
     for node in facts.policy.nodes:
         if facts.heard(node.name) or _speaks_into_an_outage(facts, node.name):
@@ -38,7 +38,7 @@ def every_node_speaks(facts: Facts) -> Iterator[Finding]:
 
 
 def _speaks_into_an_outage(facts: Facts, name: str) -> bool:
-    """While etcd is silent no record changes, that of the node that looks neither."""
+    """Whether an etcd outage explains the node's silence, because this node's record is as old."""
     if facts.knows_nothing:
         return True
     silent_s, own_s = facts.silent_s(name), facts.silent_s(facts.node)
@@ -52,7 +52,8 @@ def _part(member: Member) -> str:
 
 
 def nobody_complains(facts: Facts) -> Iterator[Finding]:
-    """What a node says against itself; it knows its own code and command."""
+    """Report the problems and warnings that the nodes publish,
+    with their own codes and remedies."""
     for seen in facts.store.members:
         member, heard = seen.member, facts.heard(seen.member.name)
         if facts.policy.node(member.name) is None:
@@ -72,7 +73,7 @@ def _told(member: Member, level: Level, text: str, said: str = "") -> Finding:
 
 
 def every_fence_answers(facts: Facts) -> Iterator[Finding]:
-    """Without its fence a node promotes nothing."""
+    """Check that every fence answers.  Without it, a node can't promote."""
     for member in facts.databases():
         if member.fence_level == NO_FENCE:
             text = (
@@ -83,7 +84,7 @@ def every_fence_answers(facts: Facts) -> Iterator[Finding]:
 
 
 def every_disk_has_room(facts: Facts) -> Iterator[Finding]:
-    """Long before it is full: then every INSERT fails."""
+    """Warn long before a disk is full, because then every INSERT fails."""
     for node, member in facts.speaking():
         own = 1.0 if member.readiness is None else member.readiness.room
         free = own if node.kind is NodeKind.WITNESS else min(own, member.disk_free)
@@ -99,7 +100,10 @@ def every_disk_has_room(facts: Facts) -> Iterator[Finding]:
 
 
 def certificates_last(facts: Facts) -> Iterator[Finding]:
-    """All were issued in one hour: when they are over, every new connection fails."""
+    """Warn before the certificates expire.
+
+    They all expire together, and new connections then fail.
+    """
     for _, member in facts.speaking():
         if member.certificate_ends_wall_s is None:
             continue
@@ -118,7 +122,8 @@ def nothing_waits_for_a_restart(facts: Facts) -> Iterator[Finding]:
 
 
 def clocks_agree(facts: Facts) -> Iterator[Finding]:
-    """As far as a record tells that is up to a second old."""
+    """Check that the nodes' clocks agree,
+    as far as records that are up to a second old can show."""
     for _, member in facts.speaking():
         silent_s = facts.silent_s(member.name)
         if member.wall_s is None or silent_s is None or member.name == facts.node:
@@ -131,19 +136,22 @@ def clocks_agree(facts: Facts) -> Iterator[Finding]:
 
 
 def everything_was_seen(facts: Facts) -> Iterator[Finding]:
-    """A fact that nobody has looked at is not taken for a good one."""
+    """Report the facts that nobody has checked, which never count as good."""
     if facts.votes_seen is None:
         text = f"{facts.node} has not checked the etcd members recently"
         yield lacks.Unseen.found(text, facts.node)
     for node, member in facts.speaking():
-        # Why there is nothing to be seen of a Postgres that is down, others tell.
+        # Other findings report a PostgreSQL that is down.
         looks = node.kind is NodeKind.WITNESS or member.run in (Run.PRIMARY, Run.STANDBY)
         if looks and member.readiness is None:
             yield _unseen(facts, member)
 
 
 def _unseen(facts: Facts, member: Member) -> Finding:
-    """An upgrade helps only where another version runs."""
+    """Build the finding for missing readiness.
+
+    It suggests an upgrade only if the versions differ.
+    """
     text = f"{member.name} has not reported whether it is ready for a failover: it just started, or"
     own = facts.seen(facts.node)
     if own is None or own.member.version == member.version:

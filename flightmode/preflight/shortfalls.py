@@ -1,7 +1,7 @@
-"""Everything that the next failover may lack, with one code for each.
+"""The kinds of findings, with one code for each.
 
-These are never raised: `flightmode status` tells them.  They are classes so that each has a place
-in the tree of errors, a command to type, and a line in docs/reference/errors.md.
+These are never raised: `flightmode status` shows them.  They are error classes so that each has a
+code, a hint, and a line in docs/reference/errors.md.
 """
 
 from typing import ClassVar
@@ -20,7 +20,7 @@ class Shortfall(AgentError):
 
     @classmethod
     def found(cls, what: str, node: str | None = None, remedy: str | None = None) -> Finding:
-        """The finding of this kind, in the words of the case."""
+        """Build a finding of this kind, with the description `what`."""
         return Finding(cls.level, cls.code, what, remedy or cls.hint, node)
 
 

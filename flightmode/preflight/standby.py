@@ -35,11 +35,11 @@ _WORK: Final[Mapping[str, str]] = {
     JobKind.PREPARE: "setting up its roles and slots",
     JobKind.SETTINGS: "applying its settings",
 }
-"""What a node is busy with, by the job that it tells."""
+"""The description of each kind of job."""
 
 
 def every_standby_follows(facts: Facts) -> Iterator[Finding]:
-    """It streams from the primary, and has nothing else to do."""
+    """Check that every standby streams from the primary, and is not busy with a job."""
     state = facts.state
     if state is None:
         return
@@ -57,12 +57,13 @@ def every_standby_follows(facts: Facts) -> Iterator[Finding]:
 
 
 def _busy(job: str) -> str:
-    """A node of another version may tell a job that is not known here."""
+    """Describe a job.  A node of another version may report an unknown one."""
     return f"busy {_WORK.get(job, f'with {job}')}"
 
 
 def little_is_left_to_replay(facts: Facts) -> Iterator[Finding]:
-    """All that was received is replayed before the first client comes in."""
+    """Check the replay lag, because a promotion replays all received WAL before it admits
+    clients."""
     for _, standby in facts.pair():
         behind = standby.position - standby.replayed
         if behind > _REPLAY_BYTES:
@@ -74,7 +75,7 @@ def little_is_left_to_replay(facts: Facts) -> Iterator[Finding]:
 
 
 def libraries_are_there(facts: Facts) -> Iterator[Finding]:
-    """A standby replays CREATE EXTENSION without ever loading what it needs."""
+    """Check for missing libraries.  A standby replays CREATE EXTENSION without loading them."""
     for member in facts.databases():
         if member.readiness is None:
             continue
@@ -95,7 +96,8 @@ def _package(library: str, major: int) -> str:
 
 
 def settings_are_the_same(facts: Facts) -> Iterator[Finding]:
-    """What was tuned, or allowed, on the primary goes with the primary."""
+    """Check that the standby has the primary's settings,
+    because a failover would lose the others."""
     for primary, standby in facts.pair():
         ours, theirs = _settings(primary), _settings(standby)
         if ours is None or theirs is None:
@@ -116,7 +118,7 @@ def _settings(member: Member) -> frozenset[str] | None:
 
 
 def there_is_room_for_the_clients(facts: Facts) -> Iterator[Finding]:
-    """After a failover the primary's clients come to the standby, which may have its own."""
+    """Check that the standby has connections for the primary's clients plus its own."""
     for primary, standby in facts.pair():
         ours, theirs = primary.readiness, standby.readiness
         if ours is None or theirs is None or theirs.connections_max == 0:
@@ -131,7 +133,8 @@ def there_is_room_for_the_clients(facts: Facts) -> Iterator[Finding]:
 
 
 def proxies_reach_the_standby(facts: Facts) -> Iterator[Finding]:
-    """A proxy keeps sessions on every standby: who has some on the primary alone is cut off."""
+    """Check that each proxy with sessions on the primary has some on the standby,
+    as it normally does."""
     for primary, standby in facts.pair():
         ours, theirs = primary.readiness, standby.readiness
         if ours is None or theirs is None:

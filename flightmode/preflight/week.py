@@ -10,17 +10,17 @@ from flightmode.preflight.flight import Check
 
 DAYS: Final = 7
 _KEPT: Final = DAYS + 1
-"""Seven whole ones, and the one that is not over."""
+"""Seven complete days, and today."""
 _SHOWN: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Reason:
-    """A line that said NO-GO."""
+    """A check that said NO-GO."""
 
     name: str
     evidence: str
-    """As it was said last."""
+    """Its latest evidence."""
     looks: int
 
 
@@ -36,7 +36,7 @@ class Day:
 
     @property
     def flyable(self) -> bool:
-        """It was GO most of the time: a machine that reboots costs nobody a journey."""
+        """Whether most checks said GO.  A short reboot would not have prevented a journey."""
         return 2 * self.go > self.looks
 
 
@@ -48,7 +48,7 @@ class Week:
 
 
 def with_look(week: Week, today: str, checks: Sequence[Check]) -> Week:
-    """The week after one more look."""
+    """Add one run of the checks to the week."""
     before = week.days[-1] if week.days and week.days[-1].date == today else Day(today)
     wrong = {each.name: each.evidence for each in checks if not each.go}
     counted = {each.name: each.looks for each in before.reasons}
@@ -62,7 +62,8 @@ def with_look(week: Week, today: str, checks: Sequence[Check]) -> Week:
 
 
 def told(week: Week, today: str) -> tuple[str, str] | None:
-    """A title and a text about the last whole days; None: there was none yet."""
+    """Return the title and text of a report on the last complete days,
+    or None if there are none."""
     days = [each for each in week.days if each.date < today][-DAYS:]
     if not days:
         return None
