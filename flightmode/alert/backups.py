@@ -4,7 +4,8 @@ from typing import Final
 
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.texts import duration
-from flightmode.errors import BackupsLate, BackupsUnsound
+from flightmode.backup.retention import damage_text
+from flightmode.errors import BackupsLate, BackupsUnsound, PagesDamaged
 from flightmode.model.archive import BackupReport, RehearsalReport, WalReport
 
 _NOTHING: Final = "Your customers notice nothing."
@@ -24,9 +25,20 @@ def backup_signals(
     `late_s`: how old the newest moment that can be restored may be.
     """
     return (
+        *_damaged(kept),
         *_late(stored, kept, late_s, wall_s),
         *_unsound(rehearsed, wall_s),
     )
+
+
+def _damaged(kept: BackupReport | None) -> tuple[Signal, ...]:
+    """Raise an alarm at once: damage does not heal, and a failing disk makes more of it."""
+    text = damage_text(kept)
+    if text is None:
+        return ()
+    customers = "Your customers may get errors when they read some of their data."
+    cause = f"{text[0].upper()}{text[1:]}."
+    return (Signal(PagesDamaged.code, "", Level.ALARM, customers, cause, PagesDamaged.hint),)
 
 
 def _late(

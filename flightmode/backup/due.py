@@ -8,10 +8,11 @@ from flightmode.model.archive import Backup, BackupKind, Gap
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """How often, as flightmode.toml has it."""
+    """How often backups are made and how many are kept, from flightmode.toml."""
 
     full_every_s: float
     every_s: float
+    keep_full: int
 
 
 def due(

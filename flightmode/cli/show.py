@@ -10,6 +10,7 @@ from rich.table import Table
 from rich.text import Text
 
 from flightmode.cli.terminal import err, out
+from flightmode.errors import PagesDamaged
 from flightmode.model.printable import all_printable
 from flightmode.operations.checks.not_green import concerns, silent_leader
 from flightmode.operations.local.formatting import duration, size, when
@@ -158,16 +159,21 @@ def _notes(status: dict[str, Any]) -> Iterable[Text]:
 
 def backups_view(found: dict[str, Any]) -> list[Text]:
     """How far back the cluster can go, and what is wrong with it."""
-    lines = []
+    # Released versions do not report damage.
+    lines, damage = [], found.get("damage")
     if found["newest_wall_s"] is not None:
         age_s = max(found["wall_s"] - found["newest_wall_s"], 0.0)
         lines.append(Text(f"backups: the latest restorable point is {duration(age_s)} old"))
+    elif damage is not None:
+        lines.append(Text("backups: none of them can be restored", style="bold red"))
     elif found["running"] is not None:
         lines.append(Text("backups: the first backup is running"))
     else:
         lines.append(Text("backups: there is none yet", style="yellow"))
     if found["problem"] is not None:
         lines.append(Text(f"backups: {found['problem']}", style="bold red"))
+    if damage is not None:
+        lines.append(Text(f"backups: {damage}. Next: {PagesDamaged.hint}", style="bold red"))
     return [*lines, *_lost(found["spans"]), *_rehearsal(found)]
 
 

@@ -75,7 +75,7 @@ class Backup(Section):
         default=4,
         ge=1,
         le=1000,
-        description="How many full backups are kept, along with everything that depends on them.",
+        description="How many good full backups are kept, with everything that depends on them.",
     )
     rehearse_every_days: float = seconds(
         7,

@@ -128,7 +128,8 @@ def _of_backups(config: "Config", node: str) -> tuple[Duty, ...]:
         release = retain_wal.ReleaseWal(server)
         return (Duty(retain_wal.NAME, Where.EVERYWHERE, 60.0, release.work),)
     archive = PgBackRest(archive_config(config, node))
-    plan = Plan(config.backup.full_every_days * 86400, config.backup.every_hours * 3600)
+    section = config.backup
+    plan = Plan(section.full_every_days * 86400, section.every_hours * 3600, section.keep_full)
     keep = archive_wal.KeepArchive(server, archive)
     back_up = base_backup.BackUp(server, archive, plan)
     hold = retain_wal.HoldWal(server)

@@ -116,3 +116,11 @@ class PersonUnreached(AlertOnly):
 
     code = "FM976"
     hint = "flightmode people test"
+
+
+class PagesDamaged(NotifyError):
+    """The newest backup found damaged pages in the database, so no older backup expires."""
+
+    code = "FM977"
+    exit_status = 1
+    hint = "flightmode explain FM977"

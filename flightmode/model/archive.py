@@ -73,6 +73,9 @@ class Backup:
     stored_bytes: int
     """What it added to the repository."""
     timeline: int = 1
+    damaged: bool = False
+    """Pages in it fail their checksums.  An incremental backup inherits this with each damaged
+    file that it does not copy again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +94,13 @@ class Contents:
 
     system_identifier: str | None
     """Of the cluster that they belong to; None: nothing was ever stored."""
-    backups: tuple[Backup, ...] = ()
+    complete: tuple[Backup, ...] = ()
+    """Includes the damaged ones."""
+
+    @property
+    def backups(self) -> tuple[Backup, ...]:
+        """The backups that a restore may use."""
+        return tuple(each for each in self.complete if not each.damaged)
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,6 +186,8 @@ class BackupReport:
     """What all of it took in the storage after the last backup, the WAL included."""
     hindrance: str | None = None
     """Why none can begin now: the storage does not say which backups it has."""
+    damaged: str | None = None
+    """The label of the newest backup, if it has damaged pages.  `backups` has only good ones."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -79,6 +79,7 @@ class Backups:
     rehearsed_wall_s: float | None
     problem: str | None = None
     rehearsal_problem: str | None = None
+    damage: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,6 +212,9 @@ def _lets_all_in(name: str, primary: Readings, other: str, standby: Readings) ->
 
 def _backups(facts: FlightFacts) -> Iterator[Check]:
     found = facts.backups
+    if found is not None and found.damage is not None:
+        yield Check("backup", False, found.damage, "flightmode explain FM977")
+        return
     if found is None or found.newest_wall_s is None:
         text = "there is no backup" if found is None or found.problem is None else found.problem
         yield Check("backup", False, text, "flightmode backup list")

@@ -116,6 +116,7 @@ def _backups(found: Body) -> Backups:
         found["rehearsed_wall_s"],
         found["problem"],
         found["rehearsal_problem"],
+        found.get("damage"),
     )
 
 

@@ -71,8 +71,8 @@ def back_up(config: ArchiveConfig, kind: BackupKind, spread_s: float | None) -> 
     return (*_LOWEST, *_command(config, *words, "backup"))
 
 
-def expire(config: ArchiveConfig) -> tuple[str, ...]:
-    return _command(config, "expire")
+def expire(config: ArchiveConfig, keep_full: int) -> tuple[str, ...]:
+    return _command(config, f"--repo1-retention-full={keep_full}", "expire")
 
 
 def restore(

@@ -132,8 +132,8 @@ class PgBackRest:
     async def back_up(self, kind: BackupKind, spread_s: float | None = None) -> None:
         await self._run(commands.back_up(self._config, kind, spread_s), None)
 
-    async def expire(self) -> None:
-        await self._run(commands.expire(self._config), _EXPIRE_S)
+    async def expire(self, keep_full: int) -> None:
+        await self._run(commands.expire(self._config, keep_full), _EXPIRE_S)
 
     async def size(self) -> int:
         version = await self._version()
@@ -183,8 +183,7 @@ def contents_of(told: list[dict[str, Any]]) -> Contents:
     servers = sorted(stanza["db"], key=lambda each: int(each["id"]))
     if not servers:
         return Contents(None)
-    complete = [each for each in stanza["backup"] if not each["error"]]
-    return Contents(str(servers[-1]["system-id"]), tuple(_backup(each) for each in complete))
+    return Contents(str(servers[-1]["system-id"]), tuple(map(_backup, stanza["backup"])))
 
 
 def _backup(told: dict[str, Any]) -> Backup:
@@ -199,4 +198,5 @@ def _backup(told: dict[str, Any]) -> Backup:
         database_bytes=int(told["info"]["size"]),
         stored_bytes=int(told["info"]["repository"]["delta"]),
         timeline=int(told["archive"]["start"][:8], 16),
+        damaged=bool(told["error"]),
     )

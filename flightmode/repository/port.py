@@ -66,8 +66,11 @@ class Archive(Protocol):
         Raises BackupCutShort if it is interrupted.  The next backup must then be a full one.
         """
 
-    async def expire(self) -> None:
-        """Remove the backups that are beyond the retention in flightmode.toml."""
+    async def expire(self, keep_full: int) -> None:
+        """Remove everything that is older than the newest `keep_full` full backups.
+
+        Damaged backups count too: `backup.retention.fulls_to_keep` allows for them.
+        """
 
     async def size(self) -> int:
         """Return the size of the stored backups and WAL, in bytes."""

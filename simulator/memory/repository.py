@@ -22,7 +22,6 @@ from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.timeline import History, parse
 
 HISTORY: Final = ".history"
-_KEEP_FULL: Final = 2
 _STORED: Final = re.compile(r"[0-9A-F]{24}|[0-9A-F]{8}\.history")
 
 
@@ -44,6 +43,8 @@ class MemoryRepository:
     """False simulates an outage of the storage."""
     cut_short: int = 0
     """How many of the next backups are interrupted."""
+    damaged: bool = False
+    """True: the database has a damaged page, and each new backup is flagged."""
     spreads_s: list[float | None] = field(default_factory=list)
     """The `spread_s` of each backup that was started."""
     stored: dict[str, tuple[bytes, float]] = field(default_factory=dict)
@@ -131,14 +132,14 @@ class MemoryArchive:
         # The first backup is always a full one.
         kind = kind if shared.copies else BackupKind.FULL
         label = f"{len(shared.copies)}-{now_s:.3f}"
-        backup = Backup(label, kind, now_s, now_s, at, at, size, size)
+        backup = Backup(label, kind, now_s, now_s, at, at, size, size, damaged=shared.damaged)
         shared.copies.append(_Copy(backup, files))
 
-    async def expire(self) -> None:
+    async def expire(self, keep_full: int) -> None:
         copies = self._reach().copies
         full = [at for at, each in enumerate(copies) if each.backup.kind is BackupKind.FULL]
-        if len(full) > _KEEP_FULL:
-            del copies[: full[-_KEEP_FULL]]
+        if len(full) > keep_full:
+            del copies[: full[-keep_full]]
 
     async def size(self) -> int:
         shared = self._reach()

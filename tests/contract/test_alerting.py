@@ -18,6 +18,7 @@ from flightmode.alert.signal import Level, Signal
 from flightmode.api.state.steward_files import Beside
 from flightmode.daemon.alert_duties import _LASTS_S
 from flightmode.errors import ReachTested
+from flightmode.model.archive import BACKUP_DUTY, BackupReport
 from flightmode.model.cluster import ClusterState, Mode
 from flightmode.notify.ntfy import Ntfy
 from flightmode.preflight.flight import Check
@@ -59,6 +60,7 @@ class Cluster:
     spoken: dict[str, OfflineBook] = field(default_factory=dict)
     readings: tuple[Readings, ...] = ()
     week: Week | None = None
+    backups: BackupReport | None = None
     complaints: list[dict[str, Any]] = field(default_factory=list)
     copies: dict[str, Path] = field(default_factory=dict)
     """The books of the stewards whose nodes answer."""
@@ -109,7 +111,8 @@ class Desk:
     async def report(self, kind: type[T], duty: str) -> T | None:
         if kind is Week:
             return self.cluster.week  # type: ignore[return-value]
-        found = self.cluster.spoken.get(duty, self.cluster.book)
+        others = self.cluster.backups if duty == BACKUP_DUTY else self.cluster.book
+        found = self.cluster.spoken.get(duty, others)
         return found if isinstance(found, kind) else None
 
     async def wish(self, kind: type[T], duty: str) -> T | None:
@@ -131,7 +134,7 @@ class Bed:
     owner: Ntfy
     copy: Path
 
-    def alerting(self, me: str = "wit") -> Alerting:
+    def alerting(self, me: str = "wit", late_s: float | None = None) -> Alerting:
         """A steward that has just started."""
         telling = Delivery(
             cluster="shop",
@@ -142,7 +145,7 @@ class Bed:
             digest_at=(8, 0),
         )
         nodes, one = ("ams", "fra", "wit"), self.cluster
-        return Alerting(me, nodes, one, telling, self.copy / f"{me}.json", one.wall_s)
+        return Alerting(me, nodes, one, telling, self.copy / f"{me}.json", one.wall_s, late_s)
 
     def titles(self) -> list[str]:
         return [each["title"] for each in self.phone.messages]
@@ -172,6 +175,15 @@ async def test_an_outage_reaches_the_phone_and_its_answer_comes_back(bed: Bed) -
     await bed.alerting().work(bed.cluster.scene())
     assert bed.cluster.book.alerts[0].acknowledged_by == "Jo"
     assert len(bed.titles()) == 1
+
+
+async def test_a_backup_with_damaged_pages_rings_the_phone_at_once(bed: Bed) -> None:
+    bed.cluster.backups = BackupReport("ams", bed.cluster.wall, damaged="20261226-192458F")
+    await bed.alerting(late_s=780).work(bed.cluster.scene())
+    (message,) = bed.phone.messages
+    assert "The database has damaged pages, so backup 20261226-192458F" in message["message"]
+    assert "Run: flightmode explain FM977" in message["message"]
+    assert "To acknowledge" in message["message"], "only an alarm asks for that"
 
 
 async def test_clients_that_a_proxy_does_not_serve_are_an_alarm_of_a_cluster_that_is_well(

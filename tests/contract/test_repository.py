@@ -220,7 +220,7 @@ async def test_a_backup_is_restored_into_an_empty_directory(scene: Scene) -> Non
     before = await scene.archive.size()
     await scene.archive.push(scene.primary.config.data_dir / "pg_wal" / await scene.switched())
     assert await scene.archive.size() > before > 0
-    await scene.archive.expire()
+    await scene.archive.expire(1)
     first, second = (await scene.archive.contents()).backups
     assert (first.kind, second.kind) == (BackupKind.FULL, BackupKind.INCREMENTAL)
     assert before_s - 1 <= first.ended_wall_s <= second.ended_wall_s <= time.time() + 1

@@ -6,6 +6,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from flightmode.api.routes.status import Answer
 from flightmode.backup.restorable import spans
+from flightmode.backup.retention import damage_text
 from flightmode.model.archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
@@ -104,6 +105,10 @@ class Backups(Answer):
         "configured."
     )
     hindrance: str | None = Field(description="Why no backup can start now.")
+    damage: str | None = Field(
+        description="Says that the newest backup found damaged pages in the database (FM977); "
+        "null: it found none. `backups` does not list damaged backups."
+    )
     backup_duty: DutyStatus
     rehearsal_duty: DutyStatus
 
@@ -116,9 +121,11 @@ async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
     tried = codec.load_at(RehearsalReport, taken, keys.report(cluster, REHEARSAL_DUTY))
     backups = () if kept is None else kept.backups
     hindrance = (stored.problem if stored else None) or (kept.hindrance if kept else None)
+    # The report of the WAL may be older than the loss of the last good backup.
+    none_left = kept is not None and not kept.backups
     return Backups(
         wall_s=wall_s,
-        newest_wall_s=None if stored is None else stored.newest_wall_s,
+        newest_wall_s=None if stored is None or none_left else stored.newest_wall_s,
         spans=tuple(
             SpanStatus(from_wall_s=each.from_wall_s, to_wall_s=each.to_wall_s)
             for each in (() if stored is None else spans(backups, stored))
@@ -134,6 +141,7 @@ async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
         rehearsal_wish=None if tried is None else tried.wish,
         heard_wall_s=None if stored is None else stored.wall_s,
         hindrance=hindrance,
+        damage=damage_text(kept),
         backup_duty=_duty(BackupRequest, taken, cluster, BACKUP_DUTY),
         rehearsal_duty=_duty(RehearsalRequest, taken, cluster, REHEARSAL_DUTY),
     )

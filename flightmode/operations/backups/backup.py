@@ -6,7 +6,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from flightmode.errors import ArchiveError, NoBackups, NodeUnreachable, RequestUnfinished
+from flightmode.errors import (
+    ArchiveError,
+    NoBackups,
+    NodeUnreachable,
+    PagesDamaged,
+    RequestUnfinished,
+)
 from flightmode.operations.backups.delays import Watch, of_backup, of_rehearsal, of_silence
 from flightmode.operations.clients.api import Cluster
 from flightmode.operations.local.progress import Report
@@ -46,7 +52,8 @@ async def back_up(
 ) -> dict[str, Any]:
     """Ask the leader's steward for a backup, and wait until it has ended.
 
-    Raises ArchiveError if it failed, and RequestUnfinished if it didn't end or can't begin.
+    Raises ArchiveError if it failed, PagesDamaged if it found damaged pages, and RequestUnfinished
+    if it didn't end or can't begin.
     """
     mine: str = (await cluster.post("/backups", {"full": full})).body["id"]
     asked, told = {mine}, False
@@ -55,6 +62,8 @@ async def back_up(
         if found["wish"] in asked:
             if found["problem"] is not None:
                 raise ArchiveError(f"the backup failed: {found['problem']}")
+            if found.get("damage") is not None:
+                raise PagesDamaged(found["damage"])
             if full and found["wish"] != mine and found["backups"][-1]["kind"] != "full":
                 text = "a newer request replaced this one, and did not make a full backup"
                 raise RequestUnfinished(text, hint="flightmode backup now --full")

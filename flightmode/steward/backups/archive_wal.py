@@ -101,9 +101,10 @@ class KeepArchive:
                 # etcd may be new, and the backups older than it.
                 backups = on_timeline(written.history, (await self._archive.contents()).backups)
                 kept = BackupReport(context.me, context.wall_s, backups)
-            if not kept.backups and kept.running is None:
-                # Nothing needs the WAL from before the first backup.
-                known = replace(known, until=at)
+            if not kept.backups and kept.running is None and kept.damaged is None:
+                # Nothing needs the WAL from before the first backup.  A damaged one does need its
+                # WAL: it may be the last copy of all the other pages.
+                known = replace(known, until=at, newest_wall_s=None)
             else:
                 known = await self._go_on(context, written, known, kept)
         except (ArchiveError, ProgramMissing) as failure:

@@ -7,14 +7,15 @@ import structlog
 
 from flightmode.backup.due import Plan, covered, due, spread
 from flightmode.backup.restorable import on_timeline
+from flightmode.backup.retention import damaged_label, fulls_to_keep
 from flightmode.errors import ArchiveError, BackupCutShort, ProgramMissing
 from flightmode.model.archive import (
     ARCHIVE_DUTY,
     BACKUP_DUTY,
-    Backup,
     BackupKind,
     BackupReport,
     BackupRequest,
+    Contents,
     WalReport,
 )
 from flightmode.model.timeline import History
@@ -86,10 +87,12 @@ class BackUp:
         written = await self._server.written()
         if written is None:
             return
-        backups = on_timeline(written.history, await self._backups(context))
-        now = replace(before, node=context.me, wall_s=context.wall_s, backups=backups)
-        now = replace(now, running=None, hindrance=None)
-        kind = due(self._plan, backups, stored.gaps, context.wall_s)
+        contents = await self._contents(context)
+        now = _with_contents(before, contents, written.history)
+        now = replace(now, node=context.me, wall_s=context.wall_s, running=None, hindrance=None)
+        # Damaged backups count here, or the next one would be due at once and fill the storage.
+        made = on_timeline(written.history, contents.complete)
+        kind = due(self._plan, made, stored.gaps, context.wall_s)
         if wish is not None:
             asked = (kind, wish.kind)
             kind = BackupKind.FULL if BackupKind.FULL in asked else wish.kind
@@ -100,7 +103,7 @@ class BackUp:
             kind = BackupKind.FULL if self._cut_short else kind
             await context.reports.publish(replace(now, running=kind))
             was_cut_short = self._cut_short
-            spread_s = spread(self._plan, backups, stored.gaps, written.checkpoint_s)
+            spread_s = spread(self._plan, now.backups, stored.gaps, written.checkpoint_s)
             if wish is not None or was_cut_short:
                 # A person waits; or the last one has failed, maybe because it waited.
                 spread_s = None
@@ -111,10 +114,10 @@ class BackUp:
         if now != replace(before, wall_s=now.wall_s):
             await context.reports.publish(now)
 
-    async def _backups(self, context: DutyContext) -> tuple[Backup, ...]:
+    async def _contents(self, context: DutyContext) -> Contents:
         """A quiet database stores no WAL, so only this notices that the storage is away."""
         try:
-            return (await self._archive.contents()).backups
+            return await self._archive.contents()
         except (ArchiveError, ProgramMissing) as failure:
             before = await context.reports.report(BackupReport, BACKUP_DUTY)
             # A first report would say that there are no backups, and then no WAL is stored.
@@ -147,27 +150,38 @@ class BackUp:
             self._spreads = False
         self._cut_short = False
         _log.info("a backup is complete", kind=str(kind))
-        return await self._counted(replace(now, problem=await self._removed()), history)
+        return await self._with_size(await self._expire(now, history))
 
-    async def _removed(self) -> str | None:
-        """Why what is too old stays, if it does.  The new backup is good all the same."""
+    async def _expire(self, now: BackupReport, history: History) -> BackupReport:
+        """Check the new backup for damaged pages, and remove old backups only if it has none."""
         try:
-            await self._archive.expire()
+            contents = await self._archive.contents()
+        except ArchiveError as failure:
+            _log.warning("the new backup can't be checked", why=failure.message)
+            text = f"the last backup is complete, but it could not be checked: {failure.message}"
+            return replace(now, problem=text)
+        now = replace(_with_contents(now, contents, history), problem=None)
+        keep_full = fulls_to_keep(contents.complete, self._plan.keep_full)
+        if keep_full is None:
+            _log.error("the backup has damaged pages, so nothing expires", backup=now.damaged)
+            return now
+        try:
+            await self._archive.expire(keep_full)
+            return _with_contents(now, await self._archive.contents(), history)
         except ArchiveError as failure:
             _log.warning("old backups can't be removed", why=failure.message)
-            return f"the last backup is complete, but old ones can't be removed: {failure.message}"
-        return None
+            text = f"the last backup is complete, but old ones can't be removed: {failure.message}"
+            return replace(now, problem=text)
 
-    async def _counted(self, now: BackupReport, history: History) -> BackupReport:
-        """With the new backup, and what all of it takes.
-
-        Nobody has to make it again because this gets no answer: the next turn tells of it.
-        """
+    async def _with_size(self, now: BackupReport) -> BackupReport:
+        """Add the size of the repository.  A failure here is no reason to repeat the backup."""
         try:
-            now = replace(
-                now, backups=on_timeline(history, (await self._archive.contents()).backups)
-            )
-            now = replace(now, stored_bytes=await self._archive.size())
+            return replace(now, stored_bytes=await self._archive.size())
         except ArchiveError as failure:
             _log.warning("the backups can't be counted", why=failure.message)
-        return now
+            return now
+
+
+def _with_contents(report: BackupReport, contents: Contents, history: History) -> BackupReport:
+    backups = on_timeline(history, contents.backups)
+    return replace(report, backups=backups, damaged=damaged_label(contents.complete))

@@ -9,7 +9,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History, Switch
 
 HOUR = 3600.0
-PLAN = Plan(7 * 24 * HOUR, 24 * HOUR)
+PLAN = Plan(7 * 24 * HOUR, 24 * HOUR, 4)
 
 
 def backup(at_s: float, start: int, kind: BackupKind = BackupKind.FULL) -> Backup:

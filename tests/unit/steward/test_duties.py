@@ -233,7 +233,7 @@ async def stage(tmp_path: Path) -> Stage:
     archive = MemoryArchive(repository, "1", tmp_path, lambda: world.now, server.position)
     duties = (
         Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, KeepArchive(server, archive).work),
-        Duty(BACKUP_DUTY, Where.LEADER, 1.0, BackUp(server, archive, Plan(7 * DAY, DAY)).work),
+        Duty(BACKUP_DUTY, Where.LEADER, 1.0, BackUp(server, archive, Plan(7 * DAY, DAY, 2)).work),
     )
     made = Stage(world, server, repository, world.steward("ams", *duties))
     for _ in range(3):
@@ -377,12 +377,12 @@ async def test_a_key_that_may_delete_nothing_makes_no_backup_fail(
     stage: Stage, tmp_path: Path
 ) -> None:
     class BackupReport(MemoryArchive):
-        async def expire(self) -> None:
+        async def expire(self, keep_full: int) -> None:
             raise ArchiveUnreachable("access denied")
 
     now_s = lambda: stage.world.now  # noqa: E731
     archive = BackupReport(stage.repository, "1", tmp_path, now_s, stage.server.position)
-    work = BackUp(stage.server, archive, Plan(7 * DAY, DAY)).work
+    work = BackUp(stage.server, archive, Plan(7 * DAY, DAY, 2)).work
     stage.steward = stage.world.steward(
         "ams",
         Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, KeepArchive(stage.server, archive).work),
@@ -407,7 +407,7 @@ async def test_a_backup_is_made_once_also_if_nobody_can_tell_what_it_takes(
 
     server, now_s = stage.server, lambda: stage.world.now
     archive = Uncounted(stage.repository, "1", tmp_path, now_s, server.position)
-    work = BackUp(server, archive, Plan(7 * DAY, DAY)).work
+    work = BackUp(server, archive, Plan(7 * DAY, DAY, 2)).work
     stage.steward = stage.world.steward(
         "ams",
         Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, KeepArchive(server, archive).work),

@@ -54,7 +54,7 @@ class Leader:
         place = self.server.position
         archive = MemoryArchive(self.repository, "1", self.wal, lambda: self.wall_s, place)
         self._keep = KeepArchive(self.server, archive)
-        self._back_up = BackUp(self.server, archive, Plan(7 * DAY, DAY))
+        self._back_up = BackUp(self.server, archive, Plan(7 * DAY, DAY, 2))
 
     async def turns(self, count: int) -> tuple[WalReport, BackupReport]:
         """One a minute."""

@@ -58,7 +58,7 @@ async def stage(server: Slow) -> Stage:
     world, repository = World(now=1e9), MemoryRepository()
     await world.leads("ams", 1)
     archive = Waiting(repository, "1", server.wal, lambda: world.now, server.position)
-    back_up = BackUp(server, archive, Plan(7 * DAY, DAY))
+    back_up = BackUp(server, archive, Plan(7 * DAY, DAY, 2))
     duties = (
         Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, KeepArchive(server, archive).work),
         Duty(BACKUP_DUTY, Where.LEADER, 1.0, back_up.work),

@@ -28,7 +28,9 @@ async def test_no_backup_begins_while_a_new_steward_prepares_the_repository(tmp_
         archive = kind(repository, "1", tmp_path, lambda: world.now, server.position)
         duties = (
             Duty(ARCHIVE_DUTY, Where.LEADER, 1.0, KeepArchive(server, archive).work),
-            Duty(BACKUP_DUTY, Where.LEADER, 1.0, BackUp(server, archive, Plan(7 * DAY, DAY)).work),
+            Duty(
+                BACKUP_DUTY, Where.LEADER, 1.0, BackUp(server, archive, Plan(7 * DAY, DAY, 2)).work
+            ),
         )
         return Stage(world, server, repository, world.steward("ams", *duties))
 

@@ -1,0 +1,162 @@
+"""One flipped bit in a table: a real PostgreSQL, a real pgBackRest, and the steward's duties."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flightmode.api.routes.backups import BackupWish, ask_for_backup, backups_of
+from flightmode.backup.due import Plan
+from flightmode.cli.show import backups_view
+from flightmode.config.backup import Backup
+from flightmode.config.storage import Kind
+from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY
+from flightmode.operations.backups.restore import Restoring, Wanted
+from flightmode.operations.local.progress import ignore
+from flightmode.postgres.restore.server import Scratch
+from flightmode.postgres.wal.retention import Archiving
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
+from flightmode.steward.backups.archive_wal import KeepArchive
+from flightmode.steward.backups.base_backup import BackUp
+from flightmode.steward.backups.retain_wal import HoldWal
+from flightmode.steward.duty import Duty, Where
+from flightmode.steward.loop import Clocks, Steward
+from simulator.memory.store import MemoryStore
+from tests.integration.live_cluster import until
+from tests.integration.postgres_server import Machine, Node, need
+from tests.unit.steward.test_duties import DAY, World
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
+
+
+@dataclass
+class Leader:
+    """A primary with the table `orders`, and its steward."""
+
+    primary: Node
+    table: Path
+    store: MemoryStore
+    steward: Steward
+    restoring: Restoring
+
+    def flip_a_bit(self) -> None:
+        """Damage a row on the disk.  A second call repairs it."""
+        with self.table.open("r+b") as file:
+            file.seek(8000)
+            (byte,) = file.read(1)
+            file.seek(8000)
+            file.write(bytes([byte ^ 1]))
+
+    async def look(self) -> dict[str, Any]:
+        """Let the steward begin its duties, and return the answer of GET /backups."""
+        await self.steward.look()
+        return (await backups_of(self.store, "main", time.time())).model_dump(mode="json")
+
+    async def back_up(self, *, full: bool = True) -> dict[str, Any]:
+        """Do what `flightmode backup now` does."""
+        asked = await ask_for_backup(self.store, "main", BackupWish(full=full), "operator")
+
+        async def ended() -> bool:
+            return bool((await self.look())["wish"] == asked.id)
+
+        await until(ended, "the backup to end", 120)
+        found = await self.look()
+        assert found["problem"] is None
+        return found
+
+    async def restored_rows(self, wall_s: float | None) -> int:
+        """Restore the table, while the steward stores the WAL that the restore waits for."""
+        wanted = Wanted(wall_s, ("orders",), into="restored")
+        restore = asyncio.create_task(self.restoring.bring_back(wanted))
+
+        async def ended() -> bool:
+            await self.look()
+            return restore.done()
+
+        await until(ended, "the restore to end", 240)
+        (taken,) = await restore
+        return taken.rows
+
+
+def labels(found: dict[str, Any]) -> list[str]:
+    return [each["label"] for each in found["backups"]]
+
+
+@pytest.fixture
+async def leader() -> AsyncIterator[Leader]:
+    need("15")
+    async with Machine("15") as machine:
+        primary = await machine.primary()
+        config, room = primary.config, primary.config.data_dir.parent
+        await primary.sql("CREATE TABLE orders (id int) WITH (autovacuum_enabled = off)")
+        await primary.sql("INSERT INTO orders SELECT generate_series(1, 500)")
+        await primary.sql("CHECKPOINT")
+        ((table,),) = await primary.sql("SELECT pg_relation_filepath('orders')")
+        archive = PgBackRest(
+            ArchiveConfig(
+                stanza="main",
+                place=Backup(kind=Kind.DIRECTORY, path=str(room / "repo")),
+                secrets={PASSPHRASE: "open"},
+                secrets_dir=config.secrets_dir,
+                home=room / "backup",
+                data_dir=config.data_dir,
+                socket_dir=config.socket_dir,
+                port=config.port,
+                uid=config.uid,
+                gid=config.gid,
+            )
+        )
+        world, server = World(), Archiving(config)
+        await world.leads("ams", 1)
+        plan = Plan(7 * DAY, DAY, keep_full=2)
+        duties = (
+            Duty("hold", Where.EVERYWHERE, 0.5, HoldWal(server).work),
+            Duty(ARCHIVE_DUTY, Where.LEADER, 0.5, KeepArchive(server, archive).work),
+            Duty(BACKUP_DUTY, Where.LEADER, 0.5, BackUp(server, archive, plan).work),
+        )
+        store, scratch = MemoryStore(world.cluster), Scratch(config, room / "restored")
+        steward = Steward("ams", "main", store, duties, Clocks(time.monotonic, time.time))
+        restoring = Restoring(archive, server, scratch, ignore)
+        yield Leader(primary, config.data_dir / table, store, steward, restoring)
+        names = {duty.name for duty in duties}
+        await asyncio.gather(*(each for each in asyncio.all_tasks() if each.get_name() in names))
+        await scratch.remove()
+
+
+async def test_damaged_backups_never_replace_good_ones(leader: Leader) -> None:
+    await leader.back_up()
+    first, second = labels(await leader.back_up())
+    ((moment_s,),) = await leader.primary.sql("SELECT extract(epoch FROM now())::float8")
+    leader.flip_a_bit()
+    # An incremental backup does not read the table again, but refers to the damaged copy.
+    for full in (True, True, False):
+        found = await leader.back_up(full=full)
+        assert labels(found) == [first, second]
+        assert "has damaged pages" in found["damage"]
+
+    leader.flip_a_bit()
+    found = await leader.back_up()
+    assert found["damage"] is None
+    assert labels(found)[:-1] == [second], "two good ones stay, whatever lies between them"
+    assert await leader.restored_rows(moment_s) == 500
+
+
+async def test_nothing_is_called_restorable_until_a_backup_is_good(leader: Leader) -> None:
+    leader.flip_a_bit()
+    found = await leader.back_up()
+    assert (found["backups"], found["spans"], found["newest_wall_s"]) == ([], [], None)
+    none, damage = (line.plain for line in backups_view(found))
+    assert none == "backups: none of them can be restored"
+    assert "flightmode explain FM977" in damage
+
+    leader.flip_a_bit()
+    found = await leader.back_up(full=False)
+    assert found["damage"] is None
+    assert [each["kind"] for each in found["backups"]] == ["incr"]
+    # It has its own good copy of the table, and takes all other files from the damaged backup.
+    assert await leader.restored_rows(None) == 500

@@ -1,0 +1,74 @@
+"""What the steward does and reports when a backup finds damaged pages."""
+
+from dataclasses import replace
+
+import pytest
+
+from flightmode.api.routes.backups import backups_of
+from flightmode.cli.show import backups_view
+from flightmode.errors import PagesDamaged
+from flightmode.model.archive import BACKUP_DUTY, BackupKind, Segment
+from flightmode.operations.checks.not_green import concerns
+from flightmode.store import codec, keys
+from flightmode.store.port import Put
+from simulator.memory.store import MemoryStore
+from tests.unit.operations.backups.test_backup import Person
+from tests.unit.steward.test_duties import DAY, SIZE, Stage, stage
+
+__all__ = ["stage"]
+
+
+async def answer(stage: Stage) -> dict[str, object]:
+    found = await backups_of(MemoryStore(stage.world.cluster), "main", stage.world.now)
+    return found.model_dump(mode="json")
+
+
+async def test_backup_now_fails_and_the_good_backup_stays(stage: Stage) -> None:
+    stage.server.write(1)
+    before = (await stage.kept()).backups
+    stage.repository.damaged = True
+    for _ in range(5):
+        with pytest.raises(PagesDamaged, match="the older backups are kept"):
+            await Person(stage, [stage.steward]).backs_up(full=True)
+    assert (await stage.kept()).backups == before
+    found = await answer(stage)
+    restorable, damage = (line.plain for line in backups_view(found))
+    assert "the latest restorable point" in restorable
+    assert "has damaged pages" in damage
+    assert concerns({"findings": [], "backups": found}) == ["the database has damaged pages"]
+
+
+async def test_a_damaged_backup_is_not_repeated_before_the_next_is_due(stage: Stage) -> None:
+    """Nothing expires meanwhile, so a backup in each turn would fill the storage."""
+    stage.repository.damaged = True
+    for days in (7, 1):
+        stage.world.now += days * DAY
+        for _ in range(5):
+            await stage.stored()
+    kinds = [each.backup.kind for each in stage.repository.copies]
+    assert kinds == [BackupKind.FULL, BackupKind.FULL, BackupKind.INCREMENTAL]
+
+
+async def test_with_only_damaged_backups_nothing_is_restorable_but_wal_is_stored(
+    stage: Stage,
+) -> None:
+    """A released version has left such a repository behind, and a restorable point in etcd."""
+    stage.server.write(1)
+    assert (await stage.stored()).newest_wall_s is not None
+    (only,) = stage.repository.copies
+    stage.repository.copies[0] = replace(only, backup=replace(only.backup, damaged=True))
+    await stage.stored()
+    stage.server.write(2)
+    assert (await stage.stored()).newest_wall_s is None
+    assert Segment(1, 3).name(SIZE) in stage.repository.stored
+    assert "there is no good backup" in str((await answer(stage))["damage"])
+
+
+async def test_an_old_report_of_the_wal_claims_nothing_without_a_backup(stage: Stage) -> None:
+    stage.server.write(1)
+    assert (await stage.stored()).newest_wall_s is not None
+    empty = codec.dump(replace(await stage.kept(), backups=()))
+    put = Put(keys.report("main", BACKUP_DUTY), empty)
+    await MemoryStore(stage.world.cluster).commit((), (put,))
+    assert (await answer(stage))["newest_wall_s"] is None
+    assert (await stage.stored()).newest_wall_s is None
