@@ -27,7 +27,7 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
     ),
     ("flightmode/backup/", "flightmode/repository/", "flightmode/steward/backups/"): (
         f"{_IN}test_backups.py",
-        "tests/contract/test_archive.py",
+        "tests/contract/test_repository.py",
     ),
     ("flightmode/operations/backups/",): (f"{_IN}test_restore.py", f"{_IN}test_staging.py"),
     ("flightmode/alert/", "flightmode/notify/", "flightmode/preflight/"): (
