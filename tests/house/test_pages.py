@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGES = [*sorted(ROOT.glob("docs/**/*.md")), ROOT / "README.md", ROOT / "ARCHITECTURE.md"]
+PAGES = [*sorted(ROOT.glob("docs/**/*.md")), *sorted(ROOT.glob("*.md"))]
 LINK = re.compile(r"\]\((?!https?:|#|mailto:)([^)#\s]+)")
 DEFINED = re.compile(r"^\s*(?:async def|def|fn) (\w+)", re.MULTILINE)
 
@@ -45,6 +45,14 @@ def test_every_bad_day_is_made_to_happen_on_real_processes() -> None:
 def test_every_link_of_a_page_leads_to_a_file(page: Path) -> None:
     links = LINK.findall(page.read_text())
     assert [link for link in links if not (page.parent / link).exists()] == []
+
+
+@pytest.mark.parametrize("page", PAGES, ids=[str(page.relative_to(ROOT)) for page in PAGES])
+def test_every_source_file_that_a_page_names_exists(page: Path) -> None:
+    """A path starts at the root of the repository, or in `flightmode/`."""
+    named = re.findall(r"`([\w-]+/[\w/-]+\.(?:py|rs))`", page.read_text())
+    homes = (ROOT, ROOT / "flightmode")
+    assert [name for name in named if not any((home / name).exists() for home in homes)] == []
 
 
 def test_the_second_link_of_the_readme_is_what_the_product_exists_for() -> None:
