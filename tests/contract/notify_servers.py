@@ -27,11 +27,11 @@ class Provider:
     """Nothing is answered before it is set."""
 
     @asynccontextmanager
-    async def serve(self) -> AsyncIterator[str]:
+    async def serve(self, host: str = "127.0.0.1") -> AsyncIterator[str]:
         """Its base URL."""
         app = web.Application(middlewares=[self._bad_days()])
         self.routes(app.router)
-        async with TestServer(app, host="127.0.0.1") as server:
+        async with TestServer(app, host=host) as server:
             yield str(server.make_url("")).rstrip("/")
 
     def routes(self, router: web.UrlDispatcher) -> None:

@@ -6,13 +6,20 @@ of docs/tutorial/three-servers.md, all of them (`Page`).
 
 import asyncio
 import time
+from contextlib import AsyncExitStack
 from typing import Any
 
 import pytest
 
+from chaos.storage import BUCKET
 from flightmode.demo.load.proxied import Application
+from flightmode.repository.settings import KEY, KEY_ID
+from tests.contract.notify_servers import NtfyServer
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
+from tests.hosts.test_all_is_lost import STORAGE, knows_storage
 from tests.hosts.tutorial import Page
+from tests.integration.object_storage import SECRETS, ObjectStorage
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.hosts,
@@ -33,12 +40,24 @@ true
 """What Flightmode could leave on a host; of which nothing is to be left."""
 
 
-def they_become_a_cluster(me: Founder, page: Page) -> str:
+def they_become_a_cluster(me: Founder, page: Page, storage: ObjectStorage, ntfy: str) -> str:
     page.types(
         "flightmode init cluster --database ams=10.0.0.1 --database fra=10.0.0.2 "
         "--witness wit=10.0.0.3 --ssh-key ~/.ssh/id_ed25519"
     )
-    page.describes()
+    knows_storage(me, storage)
+    endpoint = f"{STORAGE}:{storage.port}"
+    page.describes({"my-backups": BUCKET, "s3.eu-central-1.amazonaws.com": endpoint})
+    page.in_shell(
+        "(umask 077; echo YOUR-KEY-ID > cluster/secrets/backup-key-id; "
+        "echo YOUR-KEY > cluster/secrets/backup-key)",
+        {"YOUR-KEY-ID": SECRETS[KEY_ID], "YOUR-KEY": SECRETS[KEY]},
+    )
+    page.types(
+        "flightmode people add owner --address ntfy://YOUR-SECRET-WORD "
+        "--config cluster/flightmode.toml",
+        {"ntfy://YOUR-SECRET-WORD": f"ntfy://{ntfy.removeprefix('http://')}/owner"},
+    )
     planned = page.types("flightmode provision --plan --config cluster/flightmode.toml")
     assert "things to do" in planned.out
     for name in (*NODES, APP):
@@ -51,7 +70,36 @@ def they_become_a_cluster(me: Founder, page: Page) -> str:
         "runuser -u postgres -- psql -h /run/flightmode/postgres -c "
         "'CREATE DATABASE shop OWNER app'"
     )
+    page.on_app("apt-get install -y postgresql-client-15")
+    assert "CREATE TABLE" in page.on_app(
+        "PGPASSWORD=$(cat /etc/flightmode/secrets/app) psql -h 127.0.0.1 -p 6432 -U app shop "
+        "-c 'CREATE TABLE orders (id bigint PRIMARY KEY)'"
+    )
     return f"provisioned in {made.took_s:.0f} s"
+
+
+def a_backup_is_made_and_restored(page: Page) -> None:
+    made = page.types("flightmode backup now --config cluster/flightmode.toml")
+    assert "the latest restorable point is" in made.out
+    rehearsed = page.types("flightmode backup rehearse --config cluster/flightmode.toml")
+    assert "restored and verified" in rehearsed.out
+
+
+async def an_alarm_reaches_the_phone(page: Page, phone: NtfyServer) -> None:
+    """The owner presses the button of each alarm, until the command has seen the answer."""
+    assert "hello" in phone.messages[0]["title"]
+    testing = asyncio.create_task(
+        asyncio.to_thread(page.types, "flightmode people test --config cluster/flightmode.toml")
+    )
+
+    def press_buttons() -> bool:
+        alarms = {each["actions"][0]["body"] for each in phone.messages if "actions" in each}
+        for alarm in alarms - set(phone.answers):
+            phone.press(alarm)
+        return testing.done()
+
+    await until(press_buttons, "`people test` has the owner's answer", 180)
+    assert "everybody can be reached" in testing.result().out
 
 
 async def the_primary_loses_its_power(me: Founder, page: Page, application: Application) -> str:
@@ -77,7 +125,9 @@ async def somebody_reboots_the_primary(me: Founder, application: Application) ->
     await asyncio.to_thread(me.until_whole)
 
 
-async def the_standby_burns_down(me: Founder, page: Page, application: Application) -> str:
+async def the_standby_burns_down(
+    me: Founder, page: Page, application: Application, storage: ObjectStorage
+) -> str:
     """A bare machine takes its place, at its address, and all get new certificates with it."""
     lost = standby(me)
     alive = await asyncio.to_thread(me.types, "node", "replace", lost, "--config", str(me.toml))
@@ -86,6 +136,7 @@ async def the_standby_burns_down(me: Founder, page: Page, application: Applicati
     await asyncio.to_thread(me.hosts.machines[lost].kill)
     await asyncio.to_thread(me.hosts.replace, lost)
     await asyncio.to_thread(me.hosts.boot, lost)
+    await asyncio.to_thread(knows_storage, me, storage)
     wrong_key = await asyncio.to_thread(me.types, "provision", "--config", str(me.toml))
     assert wrong_key.status == 77
     assert "FM803" in wrong_key.out
@@ -162,15 +213,21 @@ def it_is_taken_down(me: Founder, page: Page) -> None:
 
 
 async def test_the_life_of_a_cluster_of_three_servers() -> None:
-    with founder(release=False) as me:
-        page = Page(me)
-        steps = [they_become_a_cluster(me, page)]
+    async with AsyncExitStack() as stack:
+        me = stack.enter_context(founder(release=False))
+        storage = stack.enter_context(ObjectStorage(me.hosts.entrance, STORAGE))
+        page, phone = Page(me), NtfyServer()
+        ntfy = await stack.enter_async_context(phone.serve(me.hosts.entrance))
+        # In threads, because this event loop serves the phone.
+        steps = [await asyncio.to_thread(they_become_a_cluster, me, page, storage, ntfy)]
+        await asyncio.to_thread(a_backup_is_made_and_restored, page)
+        await an_alarm_reaches_the_phone(page, phone)
         with me.tunnel() as conninfo:
             async with writing(conninfo) as application:
                 await acknowledged(application, 50)
                 steps.append(await the_primary_loses_its_power(me, page, application))
                 await somebody_reboots_the_primary(me, application)
-                steps.append(await the_standby_burns_down(me, page, application))
+                steps.append(await the_standby_burns_down(me, page, application, storage))
                 await it_comes_back_with_an_old_disk(me, application)
                 steps.append(await all_lose_their_power_at_once(me, application))
                 end = await told(application)

@@ -14,10 +14,11 @@ from pathlib import Path
 from tests.hosts.machines import APP, FLIGHTMODE, Founder, Ran
 
 PAGE = Path(__file__).parents[2] / "docs" / "tutorial" / "three-servers.md"
-PROGRAMS = ("flightmode", "runuser")
+PROGRAMS = ("flightmode", "runuser", "apt-get", "(umask", "PGPASSWORD=$(cat")
+"""The first words of the page's commands."""
 ELSEWHERE = {
     "./dev test --stories": "runs this very test",
-    "./dev wheel": "whoever runs the test has Flightmode already",
+    "python3 -m venv ~/flightmode": "whoever runs the test has Flightmode already",
     "export FLIGHTMODE_CONFIG=$PWD/cluster/flightmode.toml": "the commands here name the file",
 }
 """Commands that are named in a sentence, or begin a block, and are not typed: why."""
@@ -108,10 +109,19 @@ class Page:
         """As root there."""
         return self._me.hosts.ssh(self._me.primary, self._ours(line, None))
 
-    def describes(self) -> None:
-        """What the page has for flightmode.toml: a table for its end."""
-        (text,) = settings(self._text)
-        self._me.toml.write_text(f"{self._me.toml.read_text()}\n{self._in_place(text, {})}")
+    def on_app(self, line: str) -> str:
+        """Run it as root on the application's machine."""
+        return self._me.hosts.ssh(APP, self._ours(line, None))
+
+    def in_shell(self, line: str, examples: Mapping[str, str]) -> None:
+        """Run it in a shell on the founder's own machine."""
+        subprocess.run(["sh", "-ec", self._ours(line, examples)], check=True, timeout=60)
+
+    def describes(self, backup_examples: Mapping[str, str]) -> None:
+        """Add the page's settings to flightmode.toml: a table at its end, and those of [backup]."""
+        app, backup = settings(self._text)
+        self._me.toml.write_text(f"{self._me.toml.read_text()}\n{self._in_place(app, {})}")
+        self._me.edits("\n[backup]\n", f"\n{self._in_place(backup, backup_examples)}")
 
     def _ours(self, line: str, examples: Mapping[str, str] | None) -> str:
         assert line in commands(self._text), f"{line}: not on the page"
@@ -120,6 +130,8 @@ class Page:
         return self._in_place(line, examples or {})
 
     def _in_place(self, text: str, examples: Mapping[str, str]) -> str:
+        # If the page changes an example, the test must not contact the real service.
+        assert all(example in text for example in examples), f"not in {text!r}: {[*examples]}"
         table = {**self._examples, **examples}
         longest = sorted(table, key=len, reverse=True)
         return re.sub("|".join(map(re.escape, longest)), lambda match: table[match[0]], text)

@@ -11,7 +11,13 @@ from flightmode.config.reference import sample
 from tests.hosts import test_three_servers as story
 from tests.hosts.tutorial import PAGE, commands, settings
 
-TYPED = ("types", "answers", "on_primary")
+TYPED = ("types", "answers", "on_primary", "on_app", "in_shell")
+
+
+def made_by_init() -> str:
+    hosts = {"ams": "10.0.0.1", "fra": "10.0.0.2", "par": "10.0.0.3"}
+    nodes = {name: {"kind": "database", "host": host} for name, host in hosts.items()}
+    return sample({"cluster": {"name": "main"}, "nodes": nodes})
 
 
 def typed_by_the_story() -> list[str]:
@@ -46,24 +52,27 @@ def typed_by_the_story() -> list[str]:
 
 def test_the_story_types_every_command_of_the_page_and_no_other_as_its() -> None:
     found = commands(PAGE.read_text())
-    assert len(found) >= 9
+    assert len(found) >= 16
     assert sorted(set(typed_by_the_story())) == sorted(found)
 
 
 @pytest.mark.parametrize("page", [PAGE, PAGE.parents[1] / "how-to" / "adopt.md"])
 def test_what_goes_to_the_end_of_flightmode_toml_can_be_pasted_there(page: Path) -> None:
     """Behind all that `flightmode init` writes."""
-    (text,) = settings(page.read_text())
-    hosts = {"ams": "10.0.0.1", "fra": "10.0.0.2", "par": "10.0.0.3"}
-    nodes = {name: {"kind": "database", "host": host} for name, host in hosts.items()}
-    made = sample({"cluster": {"name": "main"}, "nodes": nodes})
-    assert parse(f"{made}\n{text}").provision.apps["web"].host == "10.0.0.9"
+    (text,) = (each for each in settings(page.read_text()) if not each.startswith("[backup]"))
+    assert parse(f"{made_by_init()}\n{text}").provision.apps["web"].host == "10.0.0.9"
+
+
+def test_the_backup_settings_can_be_pasted_below_the_line_that_init_writes() -> None:
+    _, text = settings(PAGE.read_text())
+    pasted = made_by_init().replace("\n[backup]\n", f"\n{text}")
+    assert parse(pasted).backup.bucket == "my-backups"
 
 
 def test_commands_are_found_in_blocks_and_in_sentences() -> None:
     text = "```\nflightmode a\nflightmode b\n```\n`flightmode c` and `./dev test --stories`"
     assert commands(text) == ["flightmode a", "flightmode b", "flightmode c"]
-    assert commands("```\n./dev wheel\npip install x\n```\n") == []
+    assert commands("```\npython3 -m venv ~/flightmode\npip install x\n```\n") == []
     assert commands("`flightmode b`\n```\nflightmode a\n```\n") == ["flightmode b", "flightmode a"]
 
 
