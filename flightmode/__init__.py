@@ -1,3 +1,5 @@
 """Flightmode: PostgreSQL that stays up by itself on a few cheap servers."""
 
-__version__ = "0.1.0"
+from flightmode.version import stamped
+
+__version__ = stamped()

@@ -5,6 +5,7 @@ runs that same command once, in a chroot.  On a host with the layer, the command
 complete, and only makes it the current one.
 """
 
+import platform
 import shutil
 import subprocess
 import sys
@@ -12,8 +13,9 @@ import tempfile
 from pathlib import Path
 
 from flightmode.provision.facts import RELEASES
+from flightmode.provision.release.binaries import Kind
 from flightmode.provision.release.install import unpack_command
-from flightmode.provision.release.wheels import HERE, build
+from flightmode.provision.release.wheels import build
 from hosts.commands import HostsFailed, run
 from hosts.image import chroot, made_once
 from hosts.wheel import CHECKOUT, InstalledWheel
@@ -36,6 +38,7 @@ def release_layer(wheel: InstalledWheel, image: Path) -> Path:
 
 def _install(image: Path, layer: Path) -> None:
     release = build()
+    kind = Kind("12", platform.machine(), "{}.{}".format(*sys.version_info))
     with tempfile.TemporaryDirectory(dir=layer.parent) as scratch:
         root, upper, work = (Path(scratch) / name for name in ("root", "upper", "work"))
         for each in (root, upper, work):
@@ -45,7 +48,7 @@ def _install(image: Path, layer: Path) -> None:
         mount = 'mount -t overlay overlay -o "$0" "$1" && shift && exec "$@"'
         command = chroot(root, "sh", "-c", unpack_command(release.name))
         argv = ("unshare", "--mount", "sh", "-c", mount, options, str(root), *command)
-        run(*argv, stdin=release.archive_for(HERE))
+        run(*argv, stdin=release.archive_for(kind))
         home = Path(RELEASES).relative_to("/") / release.name
         (layer / home).parent.mkdir(parents=True)
         shutil.move(upper / home, layer / home)

@@ -154,7 +154,7 @@ need_cargo() {
 }
 
 build_wanted() {
-    find "$ROOT"/{rust,pyproject.toml,setup.cfg,Cargo.toml,Cargo.lock} -name target -prune -o \
+    find "$ROOT"/{rust,pyproject.toml,setup.py,setup.cfg,Cargo.toml,Cargo.lock} -name target -prune -o \
         -type f -print0 | sort -z | xargs -0 sha256sum | sha256sum | cut -d' ' -f1
 }
 

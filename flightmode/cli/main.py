@@ -8,9 +8,9 @@ from typing import Annotated, Any, NoReturn
 
 import typer
 
-from flightmode import __version__
 from flightmode.cli.verbs import Verbs
 from flightmode.errors import FlightmodeError, StepFailed, Unforeseen
+from flightmode.version import exact
 
 app = typer.Typer(
     name="flightmode",
@@ -25,7 +25,7 @@ app = typer.Typer(
 
 def _version(wanted: bool) -> None:
     if wanted:
-        print(f"flightmode {__version__}")
+        print(f"flightmode {exact()}")
         raise typer.Exit
 
 

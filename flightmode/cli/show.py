@@ -74,8 +74,8 @@ def _findings(status: dict[str, Any]) -> Iterable[Text]:
         yield Text(f"    {_where(each)}: ", style="dim").append(each["remedy"], style="not dim")
     if "findings" not in status:
         yield from (Text(f"- {each}", style="yellow") for each in concerns(status))
-        node, version = status["node"], status["version"]
-        text = f"- {node} runs an older version ({version}), which does not report everything"
+        # Without its version: that release and the next one both call themselves 0.1.0.
+        text = f"- {status['node']} runs an older release, which does not report everything"
         yield Text(text, style="yellow")
 
 

@@ -107,7 +107,7 @@ def _adopted(adopt: str | None, login: Login, report: Report) -> dict[str, Any]:
     host, colon, path = adopt.rpartition(":")
     if colon:
         report(Caution(f"inspecting {path} on {host}; the server keeps running"))
-        return asyncio.run(look_from_afar(host, path, login))
+        return asyncio.run(look_from_afar(host, path, login, report))
     here = inspect(Path(path).absolute())
     return {**as_told(here), "environment": here.brings.environment}
 

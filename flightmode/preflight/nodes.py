@@ -156,7 +156,7 @@ def _unseen(facts: Facts, member: Member) -> Finding:
     own = facts.seen(facts.node)
     if own is None or own.member.version == member.version:
         return lacks.Unseen.found(f"{text} its checks are failing", member.name)
-    text += f" runs an older version ({member.version})"
+    text += f" runs another version ({member.version}; {facts.node} runs {own.member.version})"
     return lacks.Unseen.found(text, member.name, "flightmode upgrade")
 
 

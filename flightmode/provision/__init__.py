@@ -6,5 +6,5 @@
 - `apply`: the steps, on all hosts at once
 - `turns`: restarts on a cluster that serves, one host after the other
 - `timing`: where the time of a run went (pure)
-- `wheels`: Flightmode itself, as wheels that need no package index on the host
+- `release`: Flightmode itself, as wheels that need no package index on the host
 """

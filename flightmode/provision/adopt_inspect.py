@@ -7,7 +7,7 @@ from typing import Any
 
 from flightmode.errors import DataUnreadable, NotAdoptable, StepFailed
 from flightmode.postgres.system.environment import environment_in
-from flightmode.provision.apply import carry_out
+from flightmode.provision.apply import Say, carry_out
 from flightmode.provision.apt_install import install_command
 from flightmode.provision.desired import TOML
 from flightmode.provision.plan import Plan, Step
@@ -26,7 +26,7 @@ async def is_nobody_s(host: str, link: Remote) -> None:
         raise NotAdoptable(text, hint="flightmode provision --help")
 
 
-async def look_from_afar(host: str, data_dir: str, login: Login) -> dict[str, Any]:
+async def look_from_afar(host: str, data_dir: str, login: Login, say: Say) -> dict[str, Any]:
     """What `flightmode adoptable --json` says there.  Nothing that runs there is disturbed.
 
     It brings Flightmode to the machine, into /opt/flightmode, and starts nothing.
@@ -40,7 +40,7 @@ async def look_from_afar(host: str, data_dir: str, login: Login) -> dict[str, An
         packages = Step("install python3-venv", install_command(["python3", "python3-venv"]))
         bring = Step(f"install {release.name}", release=True)
         plan = Plan(host, (), (packages, bring))
-        await carry_out([plan], {host: link}, release, lambda _: None)
+        await carry_out([plan], {host: link}, release, say)
         done = await link.run(f"{PROGRAM} adoptable {shlex.quote(data_dir)} --json")
         told = json.loads(done.out) if done.status == 0 else {}
         variables = told.get("environment_file")

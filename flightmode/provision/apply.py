@@ -18,8 +18,10 @@ from flightmode.provision.facts import Facts, read, script
 from flightmode.provision.forbidden_edits import ANOTHER_S, WHOSE
 from flightmode.provision.parameter_check import refusals
 from flightmode.provision.plan import Plan, Step, plan
+from flightmode.provision.release.host_build import look_at
 from flightmode.provision.release.install import COMES_WITHIN_S, unpack_command
-from flightmode.provision.release.wheels import Kind, Release
+from flightmode.provision.release.prepare import prepare
+from flightmode.provision.release.wheels import Release
 from flightmode.provision.restart_commands import NOT_YET
 from flightmode.remote.port import Remote
 
@@ -120,7 +122,10 @@ async def carry_out(
     """Run the plans on all hosts in parallel, and raise all failures as one error.
 
     If a host fails, the others finish their current step, unless that step waits for other hosts.
+    No step begins before the release is ready for every host that is to get it.
     """
+    getting = [each.name for each in plans if any(step.release for step in each.steps)]
+    await prepare(release, {name: remotes[name] for name in getting}, say)
     together = _Together([each.name for each in plans])
     done = await asyncio.gather(
         *(_one_host(each, remotes[each.name], release, say, together) for each in plans),
@@ -230,9 +235,5 @@ def _draft(file: File) -> str:
 
 async def _unpacking(name: str, remote: Remote, release: Release) -> tuple[str, bytes]:
     """The wheels that fit this host's Python and processor.  Raises HostUnfit, StepFailed."""
-    asked = 'import sys; print("%d.%d" % sys.version_info[:2])'
-    answer = await remote.run(f"python3 -c '{asked}' && uname -m")
-    if answer.status != 0 or len(answer.out.split()) != 2:
-        raise HostUnfit(f"{name} has no working Python: {answer.err.strip()[-_TAIL:]}")
-    kind = Kind(*answer.out.split())
+    kind = (await look_at(name, remote)).kind
     return unpack_command(release.name), await asyncio.to_thread(release.archive_for, kind)

@@ -57,6 +57,7 @@ class Founder:
     home: Path
     environment: Mapping[str, str] | None = None
     """What `flightmode` runs with, which decides the release; None: this process's variables."""
+    program: tuple[str, ...] = FLIGHTMODE
 
     @property
     def toml(self) -> Path:
@@ -71,7 +72,7 @@ class Founder:
         beside all other tests in ours it would miss its own deadlines.
         """
         began_s = time.monotonic()
-        argv = [*FLIGHTMODE, *words]
+        argv = [*self.program, *words]
         try:
             done = subprocess.run(
                 argv,
@@ -146,7 +147,7 @@ class Founder:
     def asks(self, *words: str) -> dict[str, Any] | None:
         """`flightmode … --json`, in a session of its own; None: it failed, and why is printed."""
         done = subprocess.run(
-            [*FLIGHTMODE, *words, "--json", "--config", str(self.toml)],
+            [*self.program, *words, "--json", "--config", str(self.toml)],
             capture_output=True,
             text=True,
             timeout=60,

@@ -41,6 +41,9 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
     ("flightmode/provision/",): ("tests/hosts/test_three_servers.py",),
     ("flightmode/operations/rollout/",): ("tests/hosts/test_upgrade.py",),
     ("flightmode/operations/nodes/",): ("tests/hosts/test_move.py",),
+    ("setup.py", "MANIFEST.in", "flightmode/provision/release/"): (
+        "tests/contract/test_install.py",
+    ),
     ("bench/",): (f"{_IN}proxy/test_bench.py",),
 }
 """The import graph can't tell this, because these tests reach the code through a subprocess."""

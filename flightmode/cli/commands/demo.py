@@ -5,6 +5,7 @@ from typing import Annotated
 
 import typer
 
+from flightmode.cli.machine_check import need_binaries
 from flightmode.demo.lab.sweep import remove_run
 from flightmode.demo.run import CLIENTS, LONGEST_S, Wanted, newest_postgres, run
 
@@ -34,6 +35,7 @@ def demo(
     Exit status: 0 no acknowledged row was lost, and no client saw an error between two
     transactions; 1 a guarantee was broken or a scenario failed; 130 interrupted.
     """
+    need_binaries("demo")
     if remove is not None:
         remove_run(remove)
         typer.echo(f"removed: {remove}")

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from flightmode.cli.machine_check import need_binaries, need_linux
 from flightmode.cli.options import ConfigPath, NodeName
 from flightmode.daemon.fence import become_fence
 from flightmode.daemon.log import log_as_json
@@ -28,6 +29,7 @@ def agent(
 
     PostgreSQL keeps running under the fence when the agent stops, and the next agent carries on.
     """
+    need_linux("agent")
     # Imported here: the other verbs work where etcd's or Postgres' libraries do not.
     from flightmode.daemon.agent import run_agent
 
@@ -43,6 +45,7 @@ def steward(config: ConfigPath = DEFAULT_CONFIG, node: NodeName = None) -> None:
     It does the work that a failover doesn't need, such as backups and alerts. Stopping it does not
     affect clients.
     """
+    need_linux("steward")
     here = place(config)
     become("flightmode.cli.steward", here.config, here.node(node), sys.argv[1:])
 
@@ -62,5 +65,6 @@ def fence(
 
     The command executes `flightmode-fence`, with the options from flightmode.toml.
     """
+    need_binaries("fence")
     here = place(config)
     become_fence(here, here.node(node), watchdog=watchdog)

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from flightmode.cli.machine_check import need_binaries
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.config import policy_of
 from flightmode.daemon.log import log_as_json
@@ -48,6 +49,7 @@ def proxy(
     """
     if context.invoked_subcommand is not None:
         return
+    need_binaries("proxy")
     # Imported here: the other verbs work where the data path was not built.
     from flightmode import _native
     from flightmode.daemon.proxy import run_proxy
@@ -66,6 +68,7 @@ def check(
 
     Exit status: 0 it can start; 66, 77 or 78 a file is missing, unsafe or wrong.
     """
+    need_binaries("proxy check")
     from flightmode.cli.show import as_json, out
     from flightmode.daemon.proxy import check_here
 

@@ -76,7 +76,7 @@ async def begin_reinstall(
             # The new node clones from the primary, so the primary's machine must be updated too.
             there.append(str(status["writes"]))
         others = [each for each in here.config.nodes if each in there and number_of(known, each)]
-        await fits(access, here, name, others)
+        await fits(access, here, name, others, report)
         if status is not None:
             gone = number_of(known, name)
             write_down(record, _NONE if gone is None else f"{gone:x}")
@@ -193,11 +193,13 @@ def tell_later(away: Mapping[str, FlightmodeError], report: Report) -> None:
         report(f"skipped {name}; update it later with `flightmode provision`: {failure.message}")
 
 
-async def fits(access: Access, here: ClusterDir, name: str, others: Sequence[str]) -> None:
+async def fits(
+    access: Access, here: ClusterDir, name: str, others: Sequence[str], report: Report
+) -> None:
     """Check the new machine, and the machines that must be updated for it.
 
     Also checks that its etcd version can join, because the old member is removed before the new one
-    starts.  Raises HostUnfit, HostUnreachable.
+    starts, and gets their release ready.  Raises HostUnfit, HostUnreachable, StepFailed.
     """
     hosts = [host_of(here, each) for each in (name, *others)]
     async with access.remotes(here, hosts) as remotes:
@@ -208,6 +210,8 @@ async def fits(access: Access, here: ClusterDir, name: str, others: Sequence[str
     wrong = too_old(offered, (each.version for each in known))
     if wrong is not None:
         raise HostUnfit(f"nothing was changed:\n  {name} {wrong}")
+    # Now, because a build may take minutes or fail, and the old node is still there.
+    await access.prepare_release(here, hosts, report)
 
 
 async def cleared(

@@ -118,7 +118,7 @@ class Replacing:
         if not others:
             text = f"{exchange.out} is the only machine left: replace the lost machines first"
             raise RequestWrong(text, hint="flightmode node replace --help")
-        await fits(self._access, new, exchange.name, others)
+        await fits(self._access, new, exchange.name, others, self._report)
         if status["writes"] == exchange.out:
             await self._switch_over(here, exchange.out)
         write_down(replace_record(self._path, exchange.out), text)

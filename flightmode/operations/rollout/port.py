@@ -1,5 +1,6 @@
 """How a command that changes machines reaches the cluster: a port and its implementation."""
 
+import asyncio
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
@@ -14,7 +15,8 @@ from flightmode.operations.local.progress import Report
 from flightmode.operations.rollout.provision import provision
 from flightmode.operations.rollout.rolling import Planner, Rolling
 from flightmode.provision.desired import File, Wanted
-from flightmode.provision.release.wheels import NOTHING_NEW
+from flightmode.provision.release.prepare import prepare
+from flightmode.provision.release.wheels import NOTHING_NEW, build
 from flightmode.remote.port import Remote
 from flightmode.store.etcd_members import EtcdMembers
 
@@ -41,6 +43,11 @@ class Access(Protocol):
         self, here: ClusterDir, hosts: Sequence[Wanted]
     ) -> AbstractAsyncContextManager[Mapping[str, Remote]]:
         """A link to each.  Raises HostUnreachable, HostRefused, HostKeyChanged."""
+
+    async def prepare_release(
+        self, here: ClusterDir, hosts: Sequence[Wanted], report: Report
+    ) -> None:
+        """Compile and download what these hosts will get.  Raises HostUnfit, StepFailed."""
 
     async def provision(
         self,
@@ -90,6 +97,13 @@ class _OverTheNetwork:
         self, here: ClusterDir, hosts: Sequence[Wanted]
     ) -> AbstractAsyncContextManager[Mapping[str, Remote]]:
         return remotes_of(here, hosts)
+
+    async def prepare_release(
+        self, here: ClusterDir, hosts: Sequence[Wanted], report: Report
+    ) -> None:
+        release = await asyncio.to_thread(build)
+        async with remotes_of(here, hosts) as remotes:
+            await prepare(release, remotes, report)
 
     async def provision(
         self,

@@ -28,7 +28,7 @@ from flightmode.provision.bundle import bundle_of, end_soon, to_keep
 from flightmode.provision.desired import File, Owned, Wanted, wanted
 from flightmode.provision.from_backup import from_backup
 from flightmode.provision.plan import Plan
-from flightmode.provision.release.wheels import NOTHING_NEW, Release, build
+from flightmode.provision.release.wheels import Release, build
 from flightmode.provision.rollout.etcd_members import get_votes
 from flightmode.provision.rollout.host_order import in_two
 from flightmode.provision.run_report import timing
@@ -166,11 +166,9 @@ async def _planned(
         report(Caution(f"{words}: flightmode certs renew --config {here.path}"))
     async with remotes_of(here, hosts) as remotes:
         report(f"checking {', '.join(names)} and building the Flightmode packages")
-        # A host that does not fit is reported at once; the build may take a minute.
-        await plan_all(config, hosts, remotes, NOTHING_NEW)
-        await nobody_has_forgotten(here, known, remotes)
         release = await asyncio.to_thread(build)
         plans = await plan_all(config, hosts, remotes, release)
+        await nobody_has_forgotten(here, known, remotes)
         yield _Planned(hosts, remotes, release, plans)
 
 

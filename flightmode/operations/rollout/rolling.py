@@ -29,6 +29,7 @@ from flightmode.provision.apply import carry_out
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import Wanted, wanted
 from flightmode.provision.plan import Plan
+from flightmode.provision.release.prepare import prepare
 from flightmode.provision.release.wheels import Release
 from flightmode.provision.rollout import host_order
 from flightmode.remote.port import Remote
@@ -80,8 +81,12 @@ class Rolling:
         Raises RequestWrong, RequestRefused, RequestUnfinished, and what `carry_out` does.
         """
         await nobody_has_moved(self._here, self._lost)
-        steps = 0
-        for name in self.order(await self.primary()):
+        steps, order = 0, self.order(await self.primary())
+        if self._release.name:
+            # For all machines at once: no build may begin, or fail, in the middle of an upgrade.
+            async with remotes_of(self._here, [self.wanted(name) for name in order]) as remotes:
+                await prepare(self._release, remotes, self._report)
+        for name in order:
             # Asked each time: a failover in between has made another one the primary.
             leads = name == await self.primary()
             if primary_last and leads and (await self.plans([name]))[0].steps:

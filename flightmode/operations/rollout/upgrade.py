@@ -25,7 +25,6 @@ async def of_flightmode(here: ClusterDir, *, wait_s: float, report: Report) -> t
     Raises RequestWrong: the cluster is not healthy.
     """
     nothing_is_unfinished(here)
-    # An unhealthy cluster is refused before the build, which may take a minute.
     await primary_of(here)
     report("building the Flightmode packages")
     release = await asyncio.to_thread(build)

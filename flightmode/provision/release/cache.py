@@ -1,6 +1,6 @@
-"""Caches the archives of wheels from earlier runs in the user's cache directory.
+"""Keeps compiled binaries and downloaded wheels in the user's cache directory.
 
-At the next run they cost no time; and a lost host can be replaced while no package index answers.
+The next run compiles nothing, and a lost host can be replaced while no package index answers.
 """
 
 import hashlib
@@ -13,51 +13,51 @@ from pathlib import Path
 from flightmode.pki.files import make_directory, write_private
 
 KEEP_DAYS = 60.0
-"""How long one that nothing has asked for stays."""
+"""How long an entry stays after its last use."""
 
-_SEAL = hashlib.sha256().digest_size
+_CHECKSUM = hashlib.sha256().digest_size
 
 
 def cache() -> Path:
-    """`$XDG_CACHE_HOME/flightmode/wheels`, by default under ~/.cache (XDG Base Directory)."""
+    """Return `$XDG_CACHE_HOME/flightmode/wheels`, by default under ~/.cache."""
     base = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
     return Path(base) / "flightmode" / "wheels"
 
 
-def kept(name: str, make: Callable[[], bytes]) -> bytes:
-    """What `make` made when this name was first asked for.  Raises what `make` does.
-
-    A cache that cannot be written, as on a full disk, is done without.
-    """
+def load(name: str) -> bytes | None:
+    """Return the archive of this name, or None if it is missing or damaged."""
     path = cache() / f"{name}.tar"
     try:
-        found = _unsealed(path.read_bytes())
-        path.touch()
+        content = path.read_bytes()
     except OSError:
-        found = None
-    if found is not None:
-        return found
-    made = make()
+        return None
     with suppress(OSError):
-        make_directory(path.parent)
-        _forget_old(path.parent)
-        write_private(path, made + _seal(made))
-    return made
+        path.touch()
+    archive, checksum = content[:-_CHECKSUM], content[-_CHECKSUM:]
+    return archive if archive and checksum == hashlib.sha256(archive).digest() else None
 
 
-def _unsealed(content: bytes) -> bytes | None:
-    """What was kept; None: it is damaged, and made anew."""
-    made, seal = content[:-_SEAL], content[-_SEAL:]
-    return made if made and seal == _seal(made) else None
+def store(name: str, archive: bytes) -> None:
+    """Save an archive, unless the cache can't be written, as on a full disk.
+
+    A checksum follows the archive, where tar(1) ignores it.
+    """
+    with suppress(OSError):
+        make_directory(cache())
+        _remove_unused(cache())
+        write_private(cache() / f"{name}.tar", archive + hashlib.sha256(archive).digest())
 
 
-def _seal(made: bytes) -> bytes:
-    """Behind the archive, whose end tar(1) knows by itself."""
-    return hashlib.sha256(made).digest()
+def kept(name: str, make: Callable[[], bytes]) -> bytes:
+    """Return the archive of this name; `make` creates it if necessary.  Raises what `make` does."""
+    archive = load(name)
+    if archive is None:
+        store(name, archive := make())
+    return archive
 
 
-def _forget_old(house: Path) -> None:
+def _remove_unused(directory: Path) -> None:
     before_s = time.time() - KEEP_DAYS * 86400
-    for each in house.glob("*.tar"):
+    for each in directory.glob("*.tar"):
         if each.stat().st_mtime < before_s:
             each.unlink(missing_ok=True)

@@ -17,12 +17,13 @@ link that was lost may not be noticed for hours."""
 
 
 def unpack_command(release: str) -> str:
-    """A shell command that reads a tar of wheels and makes the release the current one.
+    """Return a shell command that installs a tar of wheels, and makes the release the current one.
 
-    It needs no package index.  The release before stays, for a way back; those before it go, unless
-    something still runs from them, as a fence may for years.  Where the release is there and whole
-    nothing is done; one that is current and not whole is made anew beside itself, for it may be in
-    use.  The lock is taken when the wheels are there: nobody waits for a slow line.
+    It needs no package index.  A release whose proxy or fence does not run never becomes current.
+    The previous release stays.  Older ones are removed, unless something still runs from them, as a
+    fence may for years.  A complete release is not installed again.  A damaged current one is
+    installed beside itself, because it may be in use.  The command takes the lock only after the
+    wheels have arrived, so that nobody waits for a slow line.
     """
     told = f"another run has been installing a release for {_WAIT_S} s: {LOCK} is held"
     taken = f"flock -E {_HELD} -w {_WAIT_S} {LOCK} sh -c {shlex.quote(_unpacking(release))}"
@@ -55,7 +56,9 @@ if ! whole "$home"; then
     rm -rf "$home"
     python3 -m venv "$home"
     "$home/bin/pip" install --quiet --no-index --no-cache-dir --disable-pip-version-check \\
-        --find-links "$0" flightmode
+        --pre --find-links "$0" flightmode
+    "$home/bin/python3" -I -c "import flightmode._native"
+    "$home/bin/flightmode-fence" --version >/dev/null
     sync -f "$home"
     : > "$home/{COMPLETE}"
     sync -f "$home"

@@ -50,7 +50,7 @@ def test_a_node_of_an_older_version_is_shown_too() -> None:
         del told[key]
     text = drawn(told)
     assert text.startswith("ams is primary\n- fra: disk\n")
-    assert "ams runs an older version" in text
+    assert "ams runs an older release, which" in text
     assert concerns(told) == ["fra: disk"]
 
 

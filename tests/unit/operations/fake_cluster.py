@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from flightmode.errors import HostUnreachable, RequestRefused, RequestWrong
+from flightmode.errors import HostUnreachable, RequestRefused, RequestWrong, StepFailed
 from flightmode.model.member import NodeKind
 from flightmode.operations.clients.requests import Asking
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -43,6 +43,7 @@ class World:
     away: set[str] = field(default_factory=set)
     broken: set[str] = field(default_factory=set)
     """They answer, and their disks can only be read."""
+    build_fails: bool = False
     reloaded: list[tuple[str, int]] = field(default_factory=list)
     """Each node that was asked to, and how much had been told by then."""
     written: dict[str, dict[str, bytes]] = field(default_factory=dict)
@@ -146,6 +147,12 @@ class World:
                     self.started(name, each.id)
                     await self.members.promote(each.id)
         self.alive |= here.config.nodes.keys() & {*names}
+
+    async def prepare_release(
+        self, here: ClusterDir, hosts: Sequence[Wanted], report: Report
+    ) -> None:
+        if self.build_fails:
+            raise StepFailed("could not compile Flightmode")
 
     async def roll(
         self,

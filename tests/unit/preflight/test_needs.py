@@ -147,10 +147,10 @@ DEFECTS: dict[str, tuple[dict[str, object], str, str]] = {
         "FM673",
         "10.0.0.9 has sessions on ams and none on fra",
     ),
-    "an older version": (
+    "another version, which may be the newer one": (
         {"store": told(member("fra", readiness=None, version="0.9"))},
         "FM680",
-        "older version (0.9)",
+        "runs another version (0.9; wit runs 1.0)",
     ),
     "a node that has just started": (
         {"store": told(member("fra", readiness=None))},

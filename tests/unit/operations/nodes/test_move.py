@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.config.edit import with_node_exchanged
 from flightmode.config.schema import NodeSettings
-from flightmode.errors import ConfigInvalid, RequestWrong
+from flightmode.errors import ConfigInvalid, RequestWrong, StepFailed
 from flightmode.model.member import NodeKind
 from flightmode.operations.local.cluster_dir import place, text_of
 from flightmode.operations.local.progress import ignore
@@ -35,6 +35,14 @@ async def test_it_ends_with_the_text_that_was_read_at_first(toml: Path) -> None:
         {"ams", "vie", "ber"},
         {"ams", "vie", "ber"},
     ]
+
+
+async def test_no_node_is_removed_before_the_release_for_its_successor_is_ready(toml: Path) -> None:
+    before, world = text_of(toml), World(build_fails=True)
+    with pytest.raises(StepFailed, match="could not compile"):
+        await move(toml, elsewhere(before), world)
+    assert world.told == []
+    assert text_of(toml) == before
 
 
 async def test_a_move_that_was_cut_off_goes_on(toml: Path) -> None:

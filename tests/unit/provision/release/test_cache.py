@@ -11,7 +11,6 @@ import pytest
 
 from flightmode.errors import StepFailed
 from flightmode.provision.release.cache import KEEP_DAYS, cache, kept
-from flightmode.provision.release.wheels import FILES, TREES, _digest_of
 
 
 @pytest.fixture(autouse=True)
@@ -84,16 +83,3 @@ def test_the_cache_is_the_user_s_own(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("XDG_CACHE_HOME")
     monkeypatch.setenv("HOME", "/home/anna")
     assert cache() == Path("/home/anna/.cache/flightmode/wheels")
-
-
-def test_sources_are_known_by_what_is_in_them(tmp_path: Path) -> None:
-    for name in TREES:
-        (tmp_path / name / "deep").mkdir(parents=True)
-        (tmp_path / name / "deep" / "file").write_text(name)
-    for name in FILES:
-        (tmp_path / name).write_text(name)
-    first = _digest_of(tmp_path)
-    (tmp_path / "rust" / "built.so").write_text("a build leaves things about")
-    assert _digest_of(tmp_path) == first
-    (tmp_path / "rust" / "deep" / "file").write_text("edited")
-    assert _digest_of(tmp_path) != first

@@ -21,7 +21,7 @@ if [ "$1 $2" = "-m venv" ]; then
     cp "$HERE/pip" "$3/bin/pip"
 else
     # Without -I it would also import what is where it is called.
-    [ "$1" = -I ] && [ -e "$(dirname "$0")/../flightmode" ]
+    [ "$1" = -I ] && [ -e "$(dirname "$0")/../flightmode" ] && [ "$3" != "import $LACKS" ]
 fi
 """
 PIP = """#!/bin/sh
@@ -31,6 +31,7 @@ while [ "$1" != --find-links ]; do shift; done
 ls "$2/a.whl" >/dev/null || exit 1
 [ -z "$CUT" ] || exit 1
 echo code > "$(dirname "$0")/../flightmode"
+[ "$LACKS" = fence ] || ln -s /bin/true "$(dirname "$0")/flightmode-fence"
 """
 SYNC = """#!/bin/sh
 echo "$2: $(ls -A "$2" | tr '\\n' ' ')" >> "$HERE/synced"
@@ -107,6 +108,15 @@ def test_a_release_is_current_when_it_is_whole_and_on_the_disk(host: Host) -> No
     assert before == f"{host.opt}/{RELEASE}: bin flightmode "
     assert marked == f"{host.opt}/{RELEASE}: .complete bin flightmode "
     assert renamed.endswith(f" {RELEASE} current "), renamed
+
+
+@pytest.mark.parametrize("part", ["flightmode._native", "fence"])
+def test_a_release_whose_proxy_or_fence_does_not_run_is_never_current(
+    host: Host, part: str
+) -> None:
+    assert host.installs("before") == 0
+    assert host.installs(LACKS=part) != 0
+    assert host.current == "before"
 
 
 def test_one_that_is_there_is_left_alone_by_whoever_comes_again(host: Host) -> None:

@@ -1,92 +1,109 @@
-"""What this Flightmode was installed from, and the wheels of sources that were before."""
+"""Which binaries fit a host, and the wheel that it gets."""
 
-import base64
-import hashlib
-import json
 import os
 import subprocess
 import sys
-import time
-import zipfile
+from dataclasses import replace
+from importlib.metadata import distribution
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from flightmode.errors import StepFailed
-from flightmode.provision.release.wheels import KEEP_S, _forget_old, _source_in
-
-NAME = "flightmade-1"
-
-
-def told(path: Path, **more: object) -> dict[str, Any]:
-    return {"url": path.as_uri(), **more}
-
-
-def is_refused(origin: dict[str, Any], record: str = "") -> bool:
-    """Never an index in its place: whoever put something there would be root on each host."""
-    with pytest.raises(StepFailed, match="hosts get the Flightmode that runs here"):
-        _source_in(origin, record)
-    return True
+from flightmode import _native
+from flightmode.daemon.fence import find_fence
+from flightmode.errors import RequestWrong, StepFailed
+from flightmode.provision.release.binaries import Binaries, untar
+from flightmode.provision.release.cargo import PROFILE
+from flightmode.provision.release.source import read_source
+from flightmode.provision.release.wheels import READY, release_of
+from flightmode.version import exact
+from tests.operator_machine import ROOT
+from tests.unit.provision.release.parts import ARM, INTEL, TRIXIE, binaries, elf, source
 
 
-def packed(path: Path, program: str) -> Path:
-    """A wheel of one program, as far as pip looks at it."""
-    files = {
-        "flightmade.py": program,
-        f"{NAME}.dist-info/METADATA": "Metadata-Version: 2.1\nName: flightmade\nVersion: 1\n",
-        f"{NAME}.dist-info/WHEEL": "Wheel-Version: 1.0\nTag: py3-none-any\n",
-    }
-    record = "".join(f"{name},{digest(text)},{len(text)}\n" for name, text in files.items())
-    with zipfile.ZipFile(path, "w") as wheel:
-        for name, text in {**files, f"{NAME}.dist-info/RECORD": record}.items():
-            wheel.writestr(name, text)
-    return path
+def test_binaries_fit_hosts_with_their_processor_and_their_glibc() -> None:
+    def fits(these: Binaries) -> list[bool]:
+        return [these.fit(kind) for kind in (INTEL, TRIXIE, ARM)]
+
+    assert fits(binaries()) == [True, True, False]
+    assert fits(binaries(183)) == [False, False, True]
+    assert fits(binaries(needs="GLIBC_2.39")) == [False, True, False]
+    assert fits(Binaries(elf(needs="GLIBC_2.42"), elf())) == [False] * 3
+    on_nixos = elf(loader="/nix/store/abc-glibc/lib64/ld-linux-x86-64.so.2")
+    with_musl = elf().replace(b"GLIBC", b"other")
+    for wrong in (on_nixos, with_musl, b"\xcf\xfa\xed\xfe" + elf()[4:], b""):
+        assert fits(Binaries(elf(), wrong)) == [False] * 3
 
 
-def digest(text: str) -> str:
-    sha256 = hashlib.sha256(text.encode()).digest()
-    return f"sha256={base64.urlsafe_b64encode(sha256).decode().rstrip('=')}"
+def test_the_real_binaries_fit_this_processor_and_no_other() -> None:
+    real = Binaries(Path(_native.__file__).read_bytes(), find_fence().read_bytes())
+    fitting = [name for name in ("x86_64", "aarch64") if real.fit(replace(TRIXIE, machine=name))]
+    assert fitting == [os.uname().machine]
 
 
-def installed(wheel: Path, where: Path) -> tuple[dict[str, Any], str]:
-    """What pip itself records of it."""
-    pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-index", "--target", str(where)]
+def own_wheel(directory: Path, archive: bytes) -> Path:
+    ((name, content),) = untar(archive).items()
+    (directory / name).write_bytes(content)
+    return directory / name
+
+
+def test_pip_installs_the_wheel_and_hosts_get_the_same_from_that_install(tmp_path: Path) -> None:
+    kind = INTEL if os.uname().machine == "x86_64" else ARM
+    mine = source("print('up')", compiled=binaries(62 if kind == INTEL else 183))
+    wheel, site = own_wheel(tmp_path, release_of(mine).archive_for(kind)), tmp_path / "site"
+    pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-index", "--target", str(site)]
     subprocess.run([*pip, str(wheel)], check=True)
-    about = where / f"{NAME}.dist-info"
-    return json.loads((about / "direct_url.json").read_text()), (about / "RECORD").read_text()
-
-
-def test_a_checkout_is_a_directory_that_is_still_there(tmp_path: Path) -> None:
-    here = tmp_path / "two words"
-    here.mkdir()
-    assert _source_in(told(here, dir_info={"editable": True}), "") == here
-    assert _source_in(told(here, dir_info={}), "") == here
-    assert is_refused(told(tmp_path / "gone", dir_info={}))
-    assert is_refused({"url": "https://example.org/flightmode", "vcs_info": {}})
-
-
-@pytest.mark.skipif(sys.platform != "linux", reason="a host could not use it")
-def test_a_wheel_is_brought_to_hosts_while_it_is_what_was_installed(tmp_path: Path) -> None:
-    wheel = packed(tmp_path / f"{NAME}-py3-none-any.whl", "print('up')")
-    origin, record = installed(wheel, tmp_path / "there")
-    assert _source_in(origin, record) == wheel
-    # Debian 12's pip does not record its digest.
-    assert _source_in({**origin, "archive_info": {}}, record) == wheel
-    packed(wheel, "print('another')")
-    assert is_refused(origin, record)
     wheel.unlink()
-    assert is_refused(origin, record)
-    sdist = tmp_path / "flightmade-1.tar.gz"
-    sdist.touch()
-    assert is_refused(told(sdist, archive_info={}), record)
+    assert os.access(site / "bin" / "flightmode-fence", os.X_OK)
+    (about,) = site.glob("*.dist-info")
+    assert read_source(site / "flightmode", distribution("pip").at(about)) == mine
 
 
-def test_a_wheel_that_another_run_may_still_read_stays(tmp_path: Path) -> None:
-    for name, age_s in (("old", KEEP_S + 60), ("young", KEEP_S - 60)):
-        (tmp_path / name).mkdir()
-        (tmp_path / name / "a.whl").touch()
-        at_s = time.time() - age_s
-        os.utime(tmp_path / name, (at_s, at_s))
-    _forget_old(tmp_path)
-    assert [path.name for path in tmp_path.iterdir()] == ["young"]
+@pytest.mark.parametrize("installed", [None, binaries(183)], ids=["none", "another processor's"])
+def test_no_wheel_is_packed_without_binaries_that_fit(installed: Binaries | None) -> None:
+    with pytest.raises(StepFailed, match="not compiled for Debian 12 on x86_64"):
+        release_of(source(compiled=installed)).archive_for(INTEL)
+
+
+def test_binaries_are_reused_until_the_rust_sources_or_the_profile_change(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    first = release_of(source())
+    first.keep(binaries(), INTEL)
+    assert release_of(source()).name == first.name
+    later = release_of(source(code="edited"))
+    assert later.name != first.name
+    assert later.binaries_for(INTEL) == later.binaries_for(TRIXIE) == binaries()
+    assert later.binaries_for(ARM) is None
+    assert release_of(source(rust="edited")).binaries_for(INTEL) is None
+    monkeypatch.setenv(PROFILE, "dev")
+    assert release_of(source()).binaries_for(INTEL) is None
+    assert release_of(source()).name != first.name
+    monkeypatch.setenv(PROFILE, "fast")
+    with pytest.raises(RequestWrong, match="set it to `release` or `dev`"):
+        release_of(source())
+
+
+def test_a_named_wheel_supplies_the_binaries_if_it_has_the_same_rust_sources(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    wheel = own_wheel(tmp_path, release_of(source(compiled=binaries(183))).archive_for(ARM))
+    monkeypatch.setenv(READY, str(wheel))
+    assert release_of(source(code="edited")).binaries_for(ARM) == binaries(183)
+    with pytest.raises(RequestWrong, match="was built from other Rust sources"):
+        release_of(source(rust="edited"))
+    wheel.write_bytes(wheel.read_bytes().replace(b"_native.abi3", b"_others.abi3"))
+    with pytest.raises(RequestWrong, match="lacks the compiled proxy and fence"):
+        release_of(source())
+    wheel.write_text("no zip")
+    with pytest.raises(RequestWrong, match="can't be read as a wheel"):
+        release_of(source())
+
+
+def test_a_checkout_gives_its_commit_and_its_sources_but_not_its_binaries() -> None:
+    found = read_source(ROOT / "flightmode", distribution("flightmode"))
+    assert (found.checkout, found.binaries, found.version) == (ROOT, None, exact())
+    assert f"\nVersion: {found.version}\n" in found.about["METADATA"].decode()
+    assert {"Cargo.lock", "rust/fence/src/main.rs"} <= found.rust.keys()
+    assert "flightmode/runbook/FM680.md" in found.package
+    assert [name for name in found.package if name.endswith((".so", ".pyc"))] == []

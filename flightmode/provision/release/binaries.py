@@ -1,0 +1,108 @@
+"""The two compiled parts of Flightmode, and the kinds of host that can run them.  Pure."""
+
+import io
+import re
+import tarfile
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Self
+
+EXTENSION, FENCE = "lib_native.so", "flightmode-fence"
+"""The names that cargo gives them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Debian:
+    """What a release of Debian has."""
+
+    python: str
+    glibc: int
+    """The minor version: 36 is glibc 2.36."""
+    rust: tuple[str, ...]
+    """The packages with Rust 1.85 or newer."""
+
+
+DEBIAN = {
+    "12": Debian("3.11", 36, ("cargo-web", "rustc-web")),
+    "13": Debian("3.13", 41, ("cargo", "rustc")),
+}
+
+_PROCESSORS = {
+    "x86_64": (62, b"/lib64/ld-linux-x86-64.so.2"),
+    "aarch64": (183, b"/lib/ld-linux-aarch64.so.1"),
+}
+"""The `e_machine` of an ELF header (elf(5)), and the path of Debian's dynamic loader."""
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Kind:
+    """What decides whether a host can use a wheel."""
+
+    debian: str
+    """A key of `DEBIAN`."""
+    machine: str
+    """As `uname -m` prints it."""
+    python: str
+    """Like `3.11`."""
+
+    def __str__(self) -> str:
+        return f"Debian {self.debian} on {self.machine}"
+
+    @property
+    def glibc(self) -> int:
+        return DEBIAN[self.debian].glibc
+
+    @property
+    def is_supported(self) -> bool:
+        return self.debian in DEBIAN and self.machine in _PROCESSORS
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Binaries:
+    """The proxy's extension module and the fence.  Both serve every Python from 3.11 on."""
+
+    extension: bytes
+    fence: bytes
+
+    def fit(self, kind: Kind) -> bool:
+        """Whether such a host can run both.
+
+        The files themselves decide.  A wheel's tag `linux_x86_64` does not say that it was built
+        with musl, on NixOS, or with a newer glibc than the host's.
+        """
+        machine, loader = _PROCESSORS[kind.machine]
+        for content in (self.extension, self.fence):
+            if content[:4] != b"\x7fELF" or int.from_bytes(content[18:20], "little") != machine:
+                return False
+            needed = [int(minor) for minor in re.findall(rb"\0GLIBC_2\.(\d+)", content)]
+            if not needed or max(needed) > kind.glibc:
+                return False
+        return b"\0" + loader + b"\0" in self.fence
+
+    def packed(self) -> bytes:
+        """Return a tar archive of both."""
+        return tar({EXTENSION: self.extension, FENCE: self.fence})
+
+    @classmethod
+    def unpacked(cls, archive: bytes) -> Self:
+        """The reverse of `packed`."""
+        files = untar(archive)
+        return cls(files[EXTENSION], files[FENCE])
+
+
+def tar(files: Mapping[str, bytes]) -> bytes:
+    """Return an archive of these files.  The same files always give the same archive."""
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w") as archive:
+        for name, content in sorted(files.items()):
+            info = tarfile.TarInfo(name)
+            info.size = len(content)
+            archive.addfile(info, io.BytesIO(content))
+    return buffer.getvalue()
+
+
+def untar(archive: bytes) -> dict[str, bytes]:
+    """Return the files of an archive, which may be compressed."""
+    with tarfile.open(fileobj=io.BytesIO(archive)) as opened:
+        files = {info.name: opened.extractfile(info) for info in opened if info.isfile()}
+        return {name: file.read() for name, file in files.items() if file is not None}

@@ -1,0 +1,64 @@
+"""Compiles the proxy and the fence on this machine, if Flightmode runs from a checkout."""
+
+import os
+import platform
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from flightmode.errors import RequestWrong, StepFailed
+from flightmode.provision.release.binaries import EXTENSION, FENCE, Binaries, Kind
+from flightmode.provision.release.source import Files, workspace
+
+PROFILE = "SETUPTOOLS_RUST_CARGO_PROFILE"
+"""The variable that chooses cargo's profile.  `pip install` obeys it too."""
+_OUTPUT = {"release": "target/release", "dev": "target/debug"}
+_TAIL = 1500
+
+
+def chosen_profile() -> str:
+    """Return cargo's profile: `release`, or `dev` for tests.  Raises RequestWrong."""
+    profile = os.environ.get(PROFILE) or "release"
+    if profile not in _OUTPUT:
+        text = f"{PROFILE} is {profile!r}: set it to `release` or `dev`, or leave it unset"
+        raise RequestWrong(text, hint="flightmode provision --help")
+    return profile
+
+
+def cargo_argv(profile: str) -> list[str]:
+    """Return the command that compiles both parts, in the workspace's directory."""
+    packages = ["--package", "flightmode-py", "--package", "flightmode-fence"]
+    return ["cargo", "build", "--locked", "--profile", profile, "--target-dir", "target", *packages]
+
+
+def output_of(profile: str) -> str:
+    """Return the directory in which that command leaves them."""
+    return _OUTPUT[profile]
+
+
+def compiles_here_for(kind: Kind) -> bool:
+    """Whether this machine has cargo, and such a host could run what it compiles."""
+    if sys.platform != "linux" or os.environ.get("FLIGHTMODE_RUST") == "no":
+        return False
+    library, number = platform.libc_ver()
+    is_old_enough = library == "glibc" and int(number.split(".")[1]) <= kind.glibc
+    return is_old_enough and platform.machine() == kind.machine and bool(shutil.which("cargo"))
+
+
+def compile_here(checkout: Path, sources: Files, profile: str) -> Binaries:
+    """Compile in the checkout, which must still have these sources.  Raises StepFailed."""
+    done = subprocess.run(
+        [*cargo_argv(profile), "--quiet"],
+        cwd=checkout,
+        env={**os.environ, "PYO3_PYTHON": sys.executable, "PYO3_BUILD_EXTENSION_MODULE": "1"},
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+    )
+    if done.returncode != 0:
+        raise StepFailed(f"cargo failed in {checkout}:\n{done.stderr.strip()[-_TAIL:]}")
+    if workspace(checkout) != sources:
+        raise StepFailed(f"the Rust sources in {checkout} changed while cargo compiled them")
+    output = checkout / output_of(profile)
+    return Binaries((output / EXTENSION).read_bytes(), (output / FENCE).read_bytes())

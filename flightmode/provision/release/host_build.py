@@ -1,0 +1,218 @@
+"""Has one host compile the proxy and the fence, with Debian's Rust.
+
+The host may serve clients meanwhile.  So cargo runs in a systemd unit with the lowest priority and
+a memory limit, and the kernel kills it first if memory runs out.  The unit outlives a lost SSH
+connection, and the next run finds it.
+"""
+
+import asyncio
+import base64
+import re
+import shlex
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from flightmode.errors import HostUnfit, StepFailed
+from flightmode.provision.apt_install import UPDATE, locked_apt
+from flightmode.provision.release.binaries import DEBIAN, EXTENSION, FENCE, Binaries, Kind, tar
+from flightmode.provision.release.cargo import cargo_argv, output_of
+from flightmode.provision.release.wheels import Release
+from flightmode.remote.port import Remote
+
+BUILDS = "/var/cache/flightmode-build"
+JOB_MB = 700
+"""The memory that one compiler process may need."""
+DISK_MB = 2048
+"""For the compiler's packages and its output."""
+REPORT_EVERY_S = 10.0
+_POLL_S = 1.0
+_APT_WITHIN_S = 1800.0
+_BUILD_WITHIN_S = 3 * 3600
+_TAIL = 1500
+
+LOOK = """. /etc/os-release
+echo "debian $VERSION_ID"
+echo "machine $(uname -m)"
+python3 -c 'import sys; print("python %d.%d" % sys.version_info[:2])' 2>/dev/null
+echo "cores $(nproc)"
+awk '/^(MemAvailable|SwapFree):/ { print $1, int($2 / 1024) }' /proc/meminfo
+echo "disk $(df -Pm /usr /var/cache | awk 'NR > 1 { print $4 }' | sort -n | head -n 1)"
+! grep -qas '^postgres: .*walsender' /proc/[0-9]*/cmdline || echo "primary yes"
+! systemctl is-active --quiet 'flightmode-build-*' || echo "compiles yes"
+"""
+"""A shell script that prints what `Builder` holds, and changes nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class Builder:
+    """A host, and what it has to offer to a compiler."""
+
+    name: str
+    kind: Kind
+    cores: int
+    memory_mb: int
+    """What is available now."""
+    swap_mb: int
+    disk_mb: int
+    is_primary: bool = False
+    compiles: bool = False
+    """An earlier run has started a build here, which has taken its memory already."""
+
+    @property
+    def lacks(self) -> str:
+        """Why it can't compile, or nothing."""
+        if self.compiles:
+            return ""
+        if self.memory_mb + self.swap_mb < JOB_MB:
+            free_mb = self.memory_mb + self.swap_mb
+            return f"has {free_mb} MB of free memory and swap; the compiler needs {JOB_MB} MB"
+        if self.disk_mb < DISK_MB:
+            return f"has {self.disk_mb} MB free in /usr or /var; the compiler needs {DISK_MB} MB"
+        return ""
+
+    @property
+    def jobs(self) -> int:
+        """How many compiler processes fit into its memory."""
+        return max(1, min(self.cores, self.memory_mb // JOB_MB))
+
+
+async def look_at(name: str, remote: Remote) -> Builder:
+    """Ask a host for its kind and its free resources.  Raises HostUnfit."""
+    answer = await remote.run(LOOK)
+    said = {key: value for key, _, value in (x.partition(" ") for x in answer.out.splitlines())}
+    try:
+        # A bare host has no Python yet, and will get Debian's.
+        python = said.get("python") or DEBIAN[said["debian"]].python
+        kind = Kind(said["debian"], said["machine"], python)
+        amounts = [int(said[key]) for key in ("cores", "MemAvailable:", "SwapFree:", "disk")]
+    except (KeyError, ValueError):
+        kind = None
+    if kind is None or not kind.is_supported:
+        text = f"{name} does not answer like Debian 12 or 13 on x86_64 or aarch64"
+        raise HostUnfit(f"{text}: {' '.join((answer.out + answer.err).split())[-_TAIL:]}")
+    cores, memory_mb, swap_mb, disk_mb = amounts
+    is_primary, compiles = "primary" in said, "compiles" in said
+    return Builder(name, kind, cores, memory_mb, swap_mb, disk_mb, is_primary, compiles)
+
+
+async def install_compiler(builder: Builder, remote: Remote) -> None:
+    """Install Debian's Rust.  It never removes a package for that.  Raises StepFailed."""
+    packages = " ".join((*DEBIAN[builder.kind.debian].rust, "gcc", "libc6-dev", "ca-certificates"))
+    install = f"install -q -y --no-install-recommends --no-remove {packages}"
+    await _run(builder, remote, locked_apt(UPDATE, install), within_s=_APT_WITHIN_S)
+
+
+async def compile_there(
+    builder: Builder, remote: Remote, release: Release, tell: Callable[[str], None]
+) -> Binaries:
+    """Compile on the host, and return the result.  `tell` gets the progress.  Raises StepFailed.
+
+    After a failure the directory stays, so that the next run continues where cargo stopped.
+    """
+    home, unit = f"{BUILDS}/{release.build_id}", f"flightmode-build-{release.build_id}"
+    script = {"build.sh": _build_script(release.profile, builder.jobs).encode()}
+    sources = tar({**release.source.rust, **script})
+    await _run(builder, remote, _start_command(builder, home, unit), stdin=sources)
+    status, log = await _wait(builder, remote, home, unit, tell)
+    if status != "0":
+        raise StepFailed(_failure(builder, status, log, home))
+    fetch = f"tar -cz -C {home}/{output_of(release.profile)} {EXTENSION} {FENCE} >{home}/result"
+    encoded = await _run(builder, remote, f"{fetch} && base64 {home}/result")
+    binaries = Binaries.unpacked(base64.b64decode(encoded))
+    if not binaries.fit(builder.kind):
+        raise StepFailed(f"{builder.name} compiled programs that do not fit {builder.kind}")
+    return binaries
+
+
+async def clean_up(builder: Builder, remote: Remote, release: Release) -> None:
+    """Remove this build's directory, and those of builds that failed days ago."""
+    old = f"find {BUILDS} -mindepth 1 -maxdepth 1 -mtime +1 -exec rm -rf {{}} +"
+    last = f"rmdir --ignore-fail-on-non-empty {BUILDS}"
+    await _run(builder, remote, f"rm -rf {BUILDS}/{release.build_id} && {old} && {last}")
+
+
+def _build_script(profile: str, jobs: int) -> str:
+    return f"""export CARGO_HOME="$PWD/cargo" PYO3_NO_PYTHON=1 PYO3_BUILD_EXTENSION_MODULE=1
+export CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=100 CARGO_TERM_COLOR=never
+export RUSTC=/usr/bin/rustc
+/usr/bin/{shlex.join(cargo_argv(profile))} --jobs {jobs} >log 2>&1
+echo $? >status
+"""
+
+
+def _start_command(builder: Builder, home: str, unit: str) -> str:
+    """Return a shell command that reads the sources and starts the unit, unless it runs."""
+    properties = (
+        "Nice=19",
+        "CPUWeight=1",
+        "IOSchedulingClass=idle",
+        "OOMScoreAdjust=1000",
+        "OOMPolicy=continue",
+        f"MemoryMax={builder.memory_mb}M",
+        f"RuntimeMaxSec={_BUILD_WITHIN_S}",
+        f"WorkingDirectory={home}",
+    )
+    options = " ".join(f"--property={each}" for each in properties)
+    return f"""set -e
+if systemctl is-active --quiet {unit}; then exec cat >/dev/null; fi
+mkdir -p {home}
+cd {home}
+tar -x --warning=no-timestamp
+rm -f status log
+systemd-run --quiet --collect --unit={unit} {options} /bin/sh build.sh"""
+
+
+async def _wait(
+    builder: Builder, remote: Remote, home: str, unit: str, tell: Callable[[str], None]
+) -> tuple[str, str]:
+    """Wait until the unit has ended.  Return cargo's exit status, if any, and its last output."""
+    ask = f"""if systemctl is-active --quiet {unit}; then echo running
+else echo "$(cat {home}/status 2>/dev/null)"; fi
+tail -c 20000 {home}/log 2>/dev/null || true"""
+    began_s, due_s = time.monotonic(), 0.0
+    while True:
+        status, _, log = (await _run(builder, remote, ask)).partition("\n")
+        if status != "running":
+            return status, log
+        passed_s = time.monotonic() - began_s
+        if passed_s >= due_s:
+            due_s = passed_s + REPORT_EVERY_S
+            tell(f"{passed_s:.0f} s: {_progress(log)}")
+        await asyncio.sleep(_POLL_S)
+
+
+def _progress(log: str) -> str:
+    counts = re.findall(r"Building \[.*?\] (\d+)/(\d+)", log)
+    return f"{' of '.join(counts[-1])} parts are compiled" if counts else "downloading Rust crates"
+
+
+def _failure(builder: Builder, status: str, log: str, home: str) -> str:
+    if not status:
+        why = "the build was stopped, by a reboot or by its time limit"
+    elif "SIGKILL" in log or status == "137":
+        why = "the compiler was killed, probably for lack of memory: add swap, or free some memory"
+    else:
+        why = f"cargo ended with status {status}"
+    lines = (line.rstrip() for line in log.splitlines())
+    said = "\n".join(line for line in lines if line and not re.match(r"\s*\w+ \[[=> ]*\]", line))
+    return (
+        f"{builder.name} could not compile Flightmode: {why}. The cluster was not changed. "
+        f"The end of {home}/log there:\n{said[-_TAIL:]}"
+    )
+
+
+async def _run(
+    builder: Builder,
+    remote: Remote,
+    command: str,
+    *,
+    stdin: bytes | None = None,
+    within_s: float = 600.0,
+) -> str:
+    done = await remote.run(command, stdin=stdin, within_s=within_s)
+    if done.status != 0:
+        said = (done.err.strip() or done.out.strip())[-_TAIL:]
+        text = f"{builder.name} could not compile Flightmode: status {done.status}: {said}"
+        raise StepFailed(text)
+    return done.out

@@ -1,0 +1,78 @@
+"""The version of Flightmode, as PEP 440 writes it.  docs/releasing.md has the rules.
+
+A release is `0.2.0`.  Any other build is `0.2.0.dev202612261915+g67b7881a`: the next release, the
+commit's time in UTC, and the commit.  A shallow clone and `git archive` know both, and they know
+neither the last tag nor the number of commits since.
+
+setup.py runs this file by itself, so it may import only the standard library.
+"""
+
+import time
+from pathlib import Path
+
+NEXT = "0.2.0"
+"""The release that this source leads to.  The commit with the tag `v` + NEXT is that release."""
+
+STAMP = "version.txt"
+"""The file in a built package that holds its version."""
+
+CHECKOUT = f"{NEXT}.dev0+checkout"
+"""What the services report when they run from a checkout: they start without asking git."""
+
+_PACKAGE = Path(__file__).parent
+_FORMAT = "%H %ct %D"
+"""Commit, its time, and its tags.  .git_archival.txt has the same format."""
+_SHIPPED = ("flightmode", "rust", "docs/runbook", "Cargo.toml", "Cargo.lock", "pyproject.toml")
+
+
+def stamped() -> str:
+    """Return the version that the build wrote into this package, or `CHECKOUT`."""
+    try:
+        return (_PACKAGE / STAMP).read_text().strip()
+    except FileNotFoundError:
+        return CHECKOUT
+
+
+def exact() -> str:
+    """Return the version with its commit, also in a checkout, where that takes two calls of git."""
+    version = stamped()
+    return of_source(_PACKAGE.parent) if version == CHECKOUT else version
+
+
+def of_source(root: Path) -> str:
+    """Return the version of a source package, an export of `git archive`, or a checkout."""
+    if (root / "PKG-INFO").exists():
+        lines = (root / "PKG-INFO").read_text(encoding="utf-8").splitlines()
+        return next(line.split()[1] for line in lines if line.startswith("Version: "))
+    archival = root / ".git_archival.txt"
+    exported = archival.read_text(encoding="utf-8") if archival.exists() else ""
+    if exported and not exported.startswith("$"):
+        return _of_commit(exported, edited=False)
+    # Without this check, git would describe any repository that the directory lies in.
+    if (root / ".git").exists():
+        commit = _git(root, "log", "-1", "--no-show-signature", f"--format={_FORMAT}")
+        changes = _git(root, "status", "--porcelain", "--", *_SHIPPED)
+        if commit and changes is not None:
+            return _of_commit(commit, edited=bool(changes))
+    return f"{NEXT}.dev0+unknown"
+
+
+def _of_commit(line: str, *, edited: bool) -> str:
+    commit, at_s, names = f"{line.strip()} ".split(" ", 2)
+    if f"tag: v{NEXT}" in names.strip().split(", ") and not edited:
+        return NEXT
+    minute = time.strftime("%Y%m%d%H%M", time.gmtime(int(at_s)))
+    return f"{NEXT}.dev{minute}+g{commit[:8]}{'.dirty' if edited else ''}"
+
+
+def _git(root: Path, *words: str) -> str | None:
+    """Return what git prints, or None if git is missing or fails."""
+    # Imported here: every process imports this module, and few ask git.
+    import subprocess
+
+    argv = ["git", "--no-optional-locks", "-C", str(root), *words]
+    try:
+        done = subprocess.run(argv, capture_output=True, encoding="utf-8", errors="replace")
+    except OSError:
+        return None
+    return done.stdout if done.returncode == 0 else None

@@ -1,0 +1,39 @@
+"""Small stand-ins for binaries, wheels and an installed Flightmode."""
+
+import zipfile
+from pathlib import Path
+
+from flightmode.provision.release.binaries import Binaries, Kind
+from flightmode.provision.release.source import Source
+
+INTEL, ARM = Kind("12", "x86_64", "3.11"), Kind("12", "aarch64", "3.11")
+TRIXIE = Kind("13", "x86_64", "3.13")
+_LOADERS = {62: "/lib64/ld-linux-x86-64.so.2", 183: "/lib/ld-linux-aarch64.so.1"}
+
+
+def elf(machine: int = 62, needs: str = "GLIBC_2.34", loader: str = "") -> bytes:
+    """What a linker leaves in a program: its processor, its loader and the glibc that it needs."""
+    names = f"\0{loader or _LOADERS[machine]}\0GLIBC_2.2.5\0{needs}\0"
+    return b"\x7fELF".ljust(18, b"\0") + machine.to_bytes(2, "little") + names.encode()
+
+
+def binaries(machine: int = 62, needs: str = "GLIBC_2.34") -> Binaries:
+    return Binaries(elf(machine, needs) + b"proxy", elf(machine, needs) + b"fence")
+
+
+def source(code: str = "", rust: str = "", compiled: Binaries | None = None) -> Source:
+    """A Flightmode without dependencies."""
+    number = "0.2.0.dev202601020304+g0123abcd"
+    package = {"flightmode/__init__.py": code, "flightmode/_rust/Cargo.toml": rust}
+    package["flightmode/version.txt"] = f"{number}\n"
+    about = {"METADATA": f"Metadata-Version: 2.1\nName: flightmode\nVersion: {number}\n".encode()}
+    return Source(number, {name: text.encode() for name, text in package.items()}, about, compiled)
+
+
+def wheel(index: Path, file: str, *fields: str) -> None:
+    """Put an empty wheel with these lines of metadata into a directory."""
+    name, number, tag = file.split("-", 2)
+    lines = ("Metadata-Version: 2.1", f"Name: {name}", f"Version: {number}", *fields)
+    with zipfile.ZipFile(index / f"{file}.whl", "w") as archive:
+        archive.writestr(f"{name}-{number}.dist-info/METADATA", "\n".join(lines) + "\n")
+        archive.writestr(f"{name}-{number}.dist-info/WHEEL", f"Wheel-Version: 1.0\nTag: {tag}\n")

@@ -1,0 +1,163 @@
+"""A build on a host.  A real shell runs the commands; apt, systemd and cargo are scripts."""
+
+import asyncio
+import os
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from flightmode.errors import HostUnfit, HostUnreachable, StepFailed
+from flightmode.model.progress import Progress
+from flightmode.provision.apply import carry_out
+from flightmode.provision.plan import Plan, Step
+from flightmode.provision.release.host_build import BUILDS, JOB_MB, LOOK, Builder, look_at
+from flightmode.provision.release.prepare import best_of, prepare
+from flightmode.provision.release.wheels import release_of
+from flightmode.remote.port import Ran
+from tests.unit.provision.release.parts import ARM, INTEL, binaries, source
+
+PROGRAMS = {
+    "apt-get": 'echo "$*" >> "$HERE/apt"',
+    "dpkg": "true",
+    "systemctl": '[ -e "$HERE/active" ]',
+    "systemd-run": """touch "$HERE/active"
+while [ "$1" != /bin/sh ]; do shift; done
+(sed "s|/usr/bin/cargo|cargo|" "$2" | sh; rm "$HERE/active") </dev/null >/dev/null 2>&1 &""",
+    "cargo": """echo "$*" >> "$HERE/cargo"
+cat Cargo.toml >/dev/null || exit 1
+printf '    Building [===>    ] 7/120: ring\\r'
+timeout 60 sh -c 'while [ -e "$HERE/hold" ]; do sleep 0.02; done'
+if [ -e "$HERE/error" ]; then cat "$HERE/error"; exit 101; fi
+mkdir -p target/release && cp "$HERE"/made/* target/release""",
+}
+
+
+class Host:
+    """Its files are in a directory of the test."""
+
+    def __init__(self, here: Path, machine: str = "x86_64", debian: str = "12") -> None:
+        self.here, self.ran = here, list[str]()
+        self.facts = f"debian {debian}\nmachine {machine}\ncores 8\ndisk 9000\n"
+        self.facts += f"MemAvailable: {2 * JOB_MB + 1}\nSwapFree: 0\n"
+        made = binaries(62 if machine == "x86_64" else 183)
+        files = {f"bin/{name}": f"#!/bin/sh\n{text}\n".encode() for name, text in PROGRAMS.items()}
+        files |= {"made/lib_native.so": made.extension, "made/flightmode-fence": made.fence}
+        for name, content in files.items():
+            (here / name).parent.mkdir(parents=True, exist_ok=True)
+            (here / name).write_bytes(content)
+            (here / name).chmod(0o755)
+
+    def calls(self, program: str) -> list[str]:
+        log = self.here / program
+        return log.read_text().splitlines() if log.exists() else []
+
+    async def run(
+        self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
+    ) -> Ran:
+        self.ran.append(command)
+        if command == LOOK:
+            return Ran(0, self.facts, "")
+        local = command.replace(BUILDS, f"{self.here}/builds").replace("/run/", f"{self.here}/")
+        assert "/opt/" not in local
+        environment = {"PATH": f"{self.here}/bin:{os.environ['PATH']}", "HERE": str(self.here)}
+        pipe = asyncio.subprocess.PIPE
+        shell = await asyncio.create_subprocess_shell(local, pipe, pipe, pipe, env=environment)
+        out, err = await shell.communicate(stdin or b"")
+        return Ran(await shell.wait(), out.decode(), err.decode())
+
+    async def put(self, path: str, content: bytes, *, mode: int, owner: str) -> None:
+        raise AssertionError(f"{path} was written")
+
+    async def close(self) -> None:
+        """There is no connection."""
+
+
+async def test_one_host_of_each_processor_compiles_and_the_next_run_reuses_it(
+    tmp_path: Path,
+) -> None:
+    hosts = {
+        "new": Host(tmp_path / "new", debian="13"),
+        "ams": Host(tmp_path / "ams"),
+        "fra": Host(tmp_path / "fra"),
+        "arm": Host(tmp_path / "arm", "aarch64", "13"),
+    }
+    for _ in range(2):
+        release = release_of(source())
+        await prepare(release, hosts, lambda _: None)
+        assert [len(host.calls("cargo")) for host in hosts.values()] == [0, 1, 0, 1]
+        assert release.binaries_for(ARM) == binaries(183)
+    assert hosts["ams"].calls("cargo")[0].endswith("--jobs 2")
+    assert "--no-remove cargo-web rustc-web gcc" in hosts["ams"].calls("apt")[-1]
+    assert "--no-remove cargo rustc gcc" in hosts["arm"].calls("apt")[-1]
+    assert not (tmp_path / "ams" / "builds").exists()
+
+
+@pytest.mark.parametrize(
+    ("error", "why"),
+    [
+        ("error[E0308]: mismatched types", "cargo ended with status 101"),
+        ("rustc (signal: 9, SIGKILL: kill)", "probably for lack of memory"),
+    ],
+)
+async def test_a_failed_build_says_why_and_no_step_begins(
+    tmp_path: Path, error: str, why: str
+) -> None:
+    hosts = {name: Host(tmp_path / name) for name in ("ams", "fra")}
+    (tmp_path / "ams" / "error").write_text(error)
+    steps = (Step("first", "echo first"), Step("install", release=True))
+    with pytest.raises(StepFailed, match=f"ams could not compile Flightmode: .*{why}") as failed:
+        await carry_out([Plan(n, (), steps) for n in hosts], hosts, release_of(source()), print)
+    assert failed.value.message.endswith(f"there:\n{error}")
+    assert hosts["fra"].ran == [LOOK]
+    assert "echo first" not in hosts["ams"].ran
+    assert release_of(source()).binaries_for(INTEL) is None
+
+
+async def test_a_build_goes_on_without_the_connection_and_the_next_run_joins_it(
+    tmp_path: Path,
+) -> None:
+    host, hold = Host(tmp_path / "ams"), tmp_path / "ams" / "hold"
+    hold.touch()
+
+    def loses_the_link(step: Progress) -> None:
+        if step.title.startswith("compiling"):
+            raise HostUnreachable("lost")
+
+    def lets_it_end(step: Progress) -> None:
+        if step.title.endswith("7 of 120 parts are compiled"):
+            hold.unlink()
+
+    with pytest.raises(HostUnreachable):
+        await prepare(release_of(source()), {"ams": host}, loses_the_link)
+    await prepare(release_of(source()), {"ams": host}, lets_it_end)
+    assert not hold.exists()
+    assert len(host.calls("cargo")) == 1
+
+
+async def test_binaries_that_do_not_fit_are_not_kept(tmp_path: Path) -> None:
+    host = Host(tmp_path / "ams")
+    (host.here / "made" / "lib_native.so").write_bytes(b"")
+    with pytest.raises(StepFailed, match="do not fit Debian 12 on x86_64"):
+        await prepare(release_of(source()), {"ams": host}, print)
+    assert release_of(source()).binaries_for(INTEL) is None
+
+
+@pytest.mark.parametrize(("machine", "debian"), [("riscv64", "13"), ("x86_64", "24.04")])
+async def test_an_unsupported_host_is_refused(tmp_path: Path, machine: str, debian: str) -> None:
+    with pytest.raises(HostUnfit, match=f"ams does not answer like Debian 12 .*{debian}"):
+        await look_at("ams", Host(tmp_path, machine, debian))
+
+
+def test_the_host_with_the_most_memory_compiles_and_the_primary_only_if_it_must() -> None:
+    primary = Builder("ams", INTEL, 4, 8000, 0, 9000, is_primary=True)
+    standby = Builder("fra", INTEL, 4, 4000, 0, 9000)
+    witness = Builder("wit", INTEL, 1, JOB_MB - 1, 0, 9000)
+    with_swap, full = replace(witness, swap_mb=1024), replace(standby, disk_mb=100)
+    assert best_of([primary, with_swap, standby]) == standby
+    assert best_of([primary, with_swap]) == with_swap
+    assert best_of([witness, full, primary]) == primary
+    assert best_of([standby, replace(witness, compiles=True)]).name == "wit"
+    assert [each.jobs for each in (primary, with_swap)] == [4, 1]
+    with pytest.raises(HostUnfit, match=r"wit has \d+ MB of free memory.*\n  fra has 100 MB free"):
+        best_of([witness, full])

@@ -1,0 +1,69 @@
+"""A build has the same version, however its source was obtained."""
+
+import re
+import shutil
+import tarfile
+from pathlib import Path
+
+import pytest
+from packaging.version import Version
+
+from flightmode.version import NEXT, of_source
+from tests.operator_machine import ROOT, git
+
+
+@pytest.fixture
+def checkout(tmp_path: Path) -> Path:
+    """Two commits, and no tag."""
+    root = tmp_path / "checkout"
+    (root / "flightmode").mkdir(parents=True)
+    for name in (".gitattributes", ".git_archival.txt"):
+        shutil.copy(ROOT / name, root)
+    git(root, "init", "--quiet")
+    for text in ("first", "second"):
+        (root / "flightmode" / "code.py").write_text(text)
+        git(root, "add", "--all")
+        git(root, "commit", "--quiet", "--message", text)
+    return root
+
+
+def copies(checkout: Path) -> list[Path]:
+    """The checkout, a shallow clone, and an export of `git archive`."""
+    shallow, export, archive = (checkout.parent / name for name in ("shallow", "export", "a.tar"))
+    git(checkout, "clone", "--quiet", "--depth=1", checkout.as_uri(), str(shallow))
+    git(checkout, "archive", f"--output={archive}", "HEAD")
+    with tarfile.open(archive) as opened:
+        opened.extractall(export, filter="data")
+    return [checkout, shallow, export]
+
+
+def test_a_build_between_releases_has_its_commit_and_sorts_between_them(checkout: Path) -> None:
+    git(checkout, "tag", "v0.1.0")
+    git(checkout, "tag", f"v{NEXT}1")
+    expected = f"{NEXT}.dev202601020304+g{git(checkout, 'rev-parse', 'HEAD')[:8]}"
+    assert [of_source(each) for each in copies(checkout)] == [expected] * 3
+    assert str(Version(expected)) == expected
+    assert Version("0.1.0") < Version(expected) < Version(NEXT)
+
+
+def test_the_tagged_commit_is_the_release(checkout: Path) -> None:
+    git(checkout, "tag", "--annotate", "--message", "release", f"v{NEXT}")
+    assert [of_source(each) for each in copies(checkout)] == [NEXT] * 3
+
+
+def test_an_edited_release_is_no_release(checkout: Path) -> None:
+    git(checkout, "tag", f"v{NEXT}")
+    (checkout / "notes.txt").write_text("not shipped")
+    assert of_source(checkout) == NEXT
+    (checkout / "flightmode" / "more.py").write_text("shipped")
+    assert re.fullmatch(rf"{NEXT}\.dev\d{{12}}\+g[0-9a-f]{{8}}\.dirty", of_source(checkout))
+
+
+def test_a_copy_inside_another_repository_does_not_take_that_one_s_commit(checkout: Path) -> None:
+    shutil.copy(ROOT / ".git_archival.txt", checkout / "flightmode")
+    assert of_source(checkout / "flightmode") == f"{NEXT}.dev0+unknown"
+
+
+def test_without_git_the_commit_is_unknown(checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(checkout))
+    assert of_source(checkout) == f"{NEXT}.dev0+unknown"
