@@ -24,7 +24,9 @@ from flightmode.alert.signal import Level
 from flightmode.api.routes.status import ClusterStatus, status_of
 from flightmode.model.cluster import RequestKind
 from flightmode.model.contact import STALE_S
+from flightmode.model.status import Status
 from flightmode.preflight.shortfalls import Unseen
+from flightmode.store import codec
 from simulator.conditions import Weather
 from simulator.fault import Fault
 from simulator.fault_plan import Faults
@@ -134,7 +136,7 @@ class Watch:
             return
         if not reachable and not self._is_first(name):
             return
-        signals = signals_of(self._status(name).model_dump(mode="json"))
+        signals = signals_of(codec.from_data(Status, self._status(name).model_dump(mode="json")))
         if not reachable:
             own = noted(self._copies.get(name, Book()), signals, now_s, sure=False)
             self._copies[name] = self._send(name, own, now_s)

@@ -8,6 +8,7 @@ from flightmode.alert.signal import Level, Signal
 from flightmode.alert.texts import duration
 from flightmode.errors import ClientsTurnedAway
 from flightmode.model.plural import counted
+from flightmode.model.status import Status
 
 LONG_S: Final = 10.0
 """How long a client waits for a server before that is worth a word."""
@@ -18,10 +19,10 @@ _SOME_AFTER_S: Final = 120.0
 _ALARM_S: Final = 1800.0
 
 
-def serves(status: Mapping[str, Any]) -> bool:
+def serves(status: Status) -> bool:
     """Whether the cluster itself is well: else its own alarm says that customers are stopped."""
-    codes = {each["code"] for each in status["findings"]}
-    return status["writes"] is not None and not codes & STOPS_CUSTOMERS
+    codes = {each.code for each in status.findings or ()}
+    return status.writes is not None and not codes & STOPS_CUSTOMERS
 
 
 def client_signals(told: Sequence[Mapping[str, Any]]) -> Iterator[Signal]:

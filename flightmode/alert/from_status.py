@@ -1,12 +1,13 @@
 """Turns the findings of `flightmode status` into signals, each with a level and a delay."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from flightmode.alert.signal import Level, Signal
 from flightmode.errors import AgentsSilent, FailoverWorked
 from flightmode.model.cluster import is_planned
+from flightmode.model.status import Status, StatusFinding
 from flightmode.preflight import shortfalls as lacks
 
 BLIND: Final = AgentsSilent.code
@@ -39,13 +40,13 @@ _NOT_YET: Final = frozenset({lacks.NoCluster.code})
 """There is no cluster yet: nobody's customers are there."""
 
 
-def signals_of(status: Mapping[str, Any]) -> tuple[Signal, ...]:
-    """What is wrong according to one node's /status."""
-    findings: Sequence[Mapping[str, Any]] = status["findings"]
-    stopped = any(each["code"] in STOPS_CUSTOMERS for each in findings)
-    found = [_signal(each, stopped=stopped) for each in findings if each["code"] not in _NOT_YET]
-    if not status["store_reachable"]:
-        blind_s = (status["store_age_s"] or 0.0) - _MISSED_S
+def signals_of(status: Status) -> tuple[Signal, ...]:
+    """Return what is wrong according to one node's /status."""
+    findings = _outage(status) if status.findings is None else status.findings
+    stopped = any(each.code in STOPS_CUSTOMERS for each in findings)
+    found = [_signal(each, stopped=stopped) for each in findings if each.code not in _NOT_YET]
+    if not status.store_reachable:
+        blind_s = (status.store_age_s or 0.0) - _MISSED_S
         lasted_s = min(max(blind_s, 0.0), _LATE_S)
         found = [
             replace(each, customers=PERHAPS, lasted_s=lasted_s)
@@ -56,9 +57,16 @@ def signals_of(status: Mapping[str, Any]) -> tuple[Signal, ...]:
     return tuple({each.key: each for each in found}.values())
 
 
-def _signal(finding: Mapping[str, Any], *, stopped: bool) -> Signal:
-    code, subject = str(finding["code"]), str(finding["node"] or "")
-    cause, command = str(finding["what"]), str(finding["remedy"])
+def _outage(status: Status) -> tuple[StatusFinding, ...]:
+    """Recognize an outage in the answer of a version that reports no findings."""
+    if status.state is None or status.writes is not None:
+        return ()
+    return (StatusFinding(lacks.NobodyServes.code, "alarm", "No node accepts writes."),)
+
+
+def _signal(finding: StatusFinding, *, stopped: bool) -> Signal:
+    code, subject = finding.code, finding.node or ""
+    cause, command = finding.what, finding.remedy
     if code in STOPS_CUSTOMERS:
         # A node is named when only its agent is silent: its PostgreSQL may still serve.
         customers = PERHAPS if subject else STOPPED
@@ -66,7 +74,7 @@ def _signal(finding: Mapping[str, Any], *, stopped: bool) -> Signal:
     if code in _WANTED:
         after_s = _WANTED_FOR_S
         return Signal(code, subject, Level.WARNING, _NOTHING, cause, command, after_s=after_s)
-    if finding["level"] != "alarm":
+    if finding.level != "alarm":
         return Signal(code, subject, Level.WARNING, _NOTHING, cause, command, after_s=_HEALS_S)
     return Signal(
         code,

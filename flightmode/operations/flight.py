@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from flightmode.alert.from_status import STOPPED, STOPS_CUSTOMERS
 from flightmode.errors import FlightmodeError
+from flightmode.model.status import Status
 from flightmode.notify.tokens import tokens_of
 from flightmode.operations.clients.api import Cluster
 from flightmode.operations.clients.requests import by_operator, freshness
@@ -17,6 +18,7 @@ from flightmode.operations.people import addresses_of
 from flightmode.pki.validity import ends_wall_s
 from flightmode.preflight.flight import Check, checks
 from flightmode.preflight.flight_facts import ASKED, Answers, Expected, facts_from
+from flightmode.store import codec
 
 _SILENT: Final = re.compile(r"for ([0-9.]+) s")
 _SWITCH_S: Final = 0.3
@@ -26,7 +28,7 @@ _SWITCH_S: Final = 0.3
 async def preflight(here: ClusterDir, until_wall_s: float) -> tuple[Check, ...]:
     """Run the GO/NO-GO checks.  Raises NodeUnreachable if no node answers."""
     async with by_operator(here, here.tls(None, None)) as cluster:
-        status: dict[str, Any] = (await cluster.best("/status", freshness)).body
+        status = codec.from_data(Status, (await cluster.best("/status", freshness)).body)
         said = await asyncio.gather(*(_answer(cluster, path) for path in ASKED))
     config, answers = here.config, Answers(status, *said)
     people = {key: each.name or key for key, each in config.people.items()}

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from flightmode.errors import ReachTested
 from flightmode.model.cluster import is_planned
+from flightmode.model.status import Status
 from flightmode.preflight import shortfalls as lacks
 from flightmode.preflight.flight import CALM_S, Backups, Dependency, FlightFacts, Token
 from flightmode.preflight.machine_load import Hour, Readings
@@ -33,7 +34,7 @@ class Answers:
     None means that no node could answer, which the checks turn into a NO-GO.
     """
 
-    status: Body
+    status: Status
     alerts: Body | None
     backups: Body | None
     readings: Body | None
@@ -60,22 +61,22 @@ def facts_from(
 ) -> FlightFacts:
     """Collect the facts that the checks need."""
     status, alerts, found = answers.status, answers.alerts, answers.readings
-    databases = [each["name"] for each in status["nodes"] if each["kind"] != "witness"]
-    ends = {each["name"]: each["certificate_ends_wall_s"] for each in status["nodes"]}
+    databases = [each.name for each in status.nodes if each.kind != "witness"]
+    ends = {each.name: each.certificate_ends_wall_s for each in status.nodes}
     return FlightFacts(
         wall_s=wall_s,
         until_wall_s=until_wall_s,
-        headline=status["headline"],
-        lacks=[(each["what"], each["remedy"]) for each in status["findings"]],
-        primary=status["writes"],
-        standbys=[each for each in databases if each != status["writes"]],
+        headline=status.headline,
+        lacks=_lacks(status),
+        primary=status.writes,
+        standbys=[each for each in databases if each != status.writes],
         last_failover_wall_s=_last_failover_s(answers.history or ()),
         failovers_seen=answers.history is not None,
         alarms=None if alerts is None or not alerts["heard"] else _alarms(alerts, wall_s),
         backups=None if answers.backups is None else _backups(answers.backups),
         readings={} if found is None else _readings(found["nodes"], wall_s),
         databases=databases,
-        machines=[each["name"] for each in status["nodes"]],
+        machines=[each.name for each in status.nodes],
         certificates_end_wall_s=min((each for each in ends.values() if each), default=None),
         certificates_unseen=[name for name, each in ends.items() if each is None],
         answered=None if alerts is None else _answered(expected.people, alerts),
@@ -85,6 +86,13 @@ def facts_from(
         unreached={} if alerts is None else _unreached(expected.people, alerts),
         deputies=[expected.people[key] for key in expected.deputies],
     )
+
+
+def _lacks(status: Status) -> Sequence[tuple[str, str]]:
+    if status.findings is None:
+        text = f"{status.node} runs an older version, which does not report what a failover lacks"
+        return [(text, "flightmode upgrade")]
+    return [(each.what, each.remedy) for each in status.findings]
 
 
 def _last_failover_s(history: Sequence[Body]) -> float | None:

@@ -20,6 +20,7 @@ from flightmode.daemon.alert_duties import _LASTS_S
 from flightmode.errors import ReachTested
 from flightmode.model.archive import BACKUP_DUTY, BackupReport
 from flightmode.model.cluster import ClusterState, Mode
+from flightmode.model.status import Status
 from flightmode.notify.ntfy import Ntfy
 from flightmode.preflight.flight import Check
 from flightmode.preflight.machine_load import Readings
@@ -57,6 +58,8 @@ class Cluster:
     book: Book | None = None
     wish: Acknowledgement | Flight | None = None
     answers: bool = True
+    first_release: bool = False
+    """The node that answers reports no findings."""
     spoken: dict[str, OfflineBook] = field(default_factory=dict)
     readings: tuple[Readings, ...] = ()
     week: Week | None = None
@@ -73,16 +76,19 @@ class Cluster:
         self.wall += 1.0
         return self.wall
 
-    async def status(self) -> dict[str, Any] | None:
+    async def status(self) -> Status | None:
         if not self.answers:
             return None
-        return {
+        answer = {
             "findings": self.findings,
             "store_reachable": True,
             "state": self.state,
             "writes": None if self.findings else "ams",
             "nodes": [{"name": "ams", "heard": True}, {"name": "fra", "heard": False}],
         }
+        if self.first_release:
+            del answer["findings"]
+        return codec.from_data(Status, answer)
 
     async def is_sending(self, node: str) -> bool:
         return node in self.alive and self.wall >= self.slow_until_s
@@ -184,6 +190,21 @@ async def test_a_backup_with_damaged_pages_rings_the_phone_at_once(bed: Bed) -> 
     assert "The database has damaged pages, so backup 20261226-192458F" in message["message"]
     assert "Run: flightmode explain FM977" in message["message"]
     assert "To acknowledge" in message["message"], "only an alarm asks for that"
+
+
+async def test_a_node_that_reports_no_findings_raises_an_outage_and_resolves_nothing(
+    bed: Bed,
+) -> None:
+    bed.cluster.first_release, bed.cluster.findings = True, [OUTAGE]
+    await bed.alerting().work(bed.cluster.scene())
+    assert bed.titles() == ["shop: Your customers can't save anything."]
+    bed.cluster.findings = []
+    for first_release in (True, False):
+        bed.cluster.first_release = first_release
+        for _ in range(3):
+            bed.cluster.wall += 90
+            await bed.alerting().work(bed.cluster.scene())
+        assert ("shop: resolved" in bed.titles()) is not first_release
 
 
 async def test_clients_that_a_proxy_does_not_serve_are_an_alarm_of_a_cluster_that_is_well(

@@ -1,44 +1,93 @@
 """Whose picture of the cluster a steward believes."""
 
+import json
 import ssl
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import fields
+from pathlib import Path
+from typing import Any
 
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from flightmode.alert.book import Book
+from flightmode.alert.from_status import signals_of
 from flightmode.alert.offline import OfflineBook
+from flightmode.api.routes import status as api
+from flightmode.model.status import Status, StatusFinding, StatusNode, StatusTerm
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.store import codec
 
+ANSWERS = Path(__file__).with_name("status_answers")
+"""What each released version answers to GET /status for a healthy cluster."""
 
-@asynccontextmanager
-async def eyes(**age_s: float | None) -> AsyncIterator[ApiStatusClient]:
-    """Nodes by name, with the age of what each shows; None: it does not answer."""
-    async with AsyncExitStack() as stack:
-        urls = {}
-        for name, age in age_s.items():
 
-            async def status(_: web.Request, name: str = name, age: float | None = age):
-                if age is None:
-                    raise web.HTTPServiceUnavailable
-                return web.json_response({"node": name, "age_s": age})
+async def status_from(**bodies: object) -> Status | None:
+    """Ask nodes that answer with these bodies.  None: that node does not answer."""
 
-            app = web.Application()
-            app.router.add_get("/status", status)
-            server = TestServer(app)
-            await server.start_server()
-            stack.push_async_callback(server.close)
-            urls[name] = str(server.make_url("")).rstrip("/")
-        yield ApiStatusClient("ams", urls, ssl.create_default_context())
+    async def status(request: web.Request) -> web.Response:
+        body = bodies[request.match_info["node"]]
+        if body is None:
+            raise web.HTTPServiceUnavailable
+        return web.json_response(body)
+
+    app = web.Application()
+    app.router.add_get("/{node}/status", status)
+    async with TestServer(app) as server:
+        urls = {name: str(server.make_url(f"/{name}")) for name in bodies}
+        return await ApiStatusClient("ams", urls, ssl.create_default_context()).status()
 
 
 async def believed(**age_s: float | None) -> str | None:
-    async with eyes(**age_s) as looking:
-        found = await looking.status()
-        return None if found is None else found["node"]
+    found = await status_from(
+        **{
+            name: None if age is None else {"node": name, "age_s": age, "findings": []}
+            for name, age in age_s.items()
+        }
+    )
+    return None if found is None else found.node
+
+
+def released(commit: str) -> dict[str, Any]:
+    answer: dict[str, Any] = json.loads((ANSWERS / f"{commit}.json").read_text())
+    return answer
+
+
+@pytest.mark.parametrize(("commit", "findings"), [("eba9a44", None), ("67b7881a", ())])
+async def test_the_answer_of_a_released_version_is_read(commit: str, findings: object) -> None:
+    found = await status_from(ams=released(commit))
+    assert found is not None
+    assert (found.writes, found.store_reachable, found.findings) == ("ams", True, findings)
+    assert [each.name for each in found.nodes if each.heard] == ["ams", "fra", "wit"]
+    assert signals_of(found) == ()
+
+
+async def test_keys_and_levels_of_a_newer_version_stop_no_alert() -> None:
+    finding = {"code": "FM000", "level": "worse", "what": "it is new", "since_wall_s": 1.0}
+    found = await status_from(ams={**released("67b7881a"), "new": [], "findings": [finding]})
+    assert found is not None
+    assert [(each.code, each.cause) for each in signals_of(found)] == [("FM000", "it is new")]
+
+
+@pytest.mark.parametrize("own", [released("eba9a44"), {}, {"age_s": 0.1, "findings": "none"}])
+async def test_a_node_that_says_too_little_is_passed_over(own: dict[str, Any]) -> None:
+    found = await status_from(ams=own, fra={**released("67b7881a"), "node": "fra"})
+    assert found is not None
+    assert found.node == "fra"
+
+
+@pytest.mark.parametrize(
+    ("read", "answered"),
+    [
+        (Status, api.ClusterStatus),
+        (StatusFinding, api.FindingStatus),
+        (StatusNode, api.NodeStatus),
+        (StatusTerm, api.StateStatus),
+    ],
+)
+def test_the_api_has_each_key_that_the_rules_read(read: type, answered: type[api.Answer]) -> None:
+    """A misspelled field would silently keep its default."""
+    assert {each.name for each in fields(read)} <= answered.model_fields.keys()
 
 
 async def test_its_own_node_is_believed_while_the_agent_there_looks() -> None:

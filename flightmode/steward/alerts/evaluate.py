@@ -42,6 +42,7 @@ from flightmode.model.archive import (
     RehearsalReport,
     WalReport,
 )
+from flightmode.model.status import Status, StatusTerm
 from flightmode.pki.files import make_directory
 from flightmode.preflight.flight import Dependencies
 from flightmode.preflight.machine_load import Readings
@@ -63,7 +64,7 @@ One round may wait for several addresses that don't answer."""
 class StatusClient(Protocol):
     """Reads the cluster's state from the nodes' APIs."""
 
-    async def status(self) -> dict[str, Any] | None:
+    async def status(self) -> Status | None:
         """Return the status from this node's agent, or else from another.
 
         None if no agent answers.
@@ -276,10 +277,10 @@ class Alerting:
         backups = () if reports is None else reports.backups
         if status is None:
             return noted(book, (blind(self._nodes), *backups), wall_s, sure=False)
-        sure = bool(status["store_reachable"]) and reports is not None
+        sure = status.store_reachable and status.findings is not None and reports is not None
         found = [*signals_of(status), *backups]
         if reports is not None:
-            heard = {each["name"] for each in status["nodes"] if each["heard"]}
+            heard = {each.name for each in status.nodes if each.heard}
             until_s = max(wall_s, self._lands_s)
             found += machine_signals(reports.readings, heard, wall_s, until_s)
             found += service_signals(reports.services, wall_s)
@@ -288,7 +289,7 @@ class Alerting:
                 found += client_signals(newest(await self._client.clients(heard)))
         if self._delivery.flies:
             found = [sooner(each) for each in found]
-        return noted(_with_news(book, status["state"], wall_s), found, wall_s, sure=sure)
+        return noted(_with_news(book, status.state, wall_s), found, wall_s, sure=sure)
 
     def _touch_alive_file(self) -> None:
         """Touch the file from which the API reports that this node can send alerts,
@@ -335,11 +336,11 @@ def _with_answer(book: Book, answer: Acknowledgement, names: Mapping[str, str]) 
     return book
 
 
-def _with_news(book: Book, state: Mapping[str, Any] | None, wall_s: float) -> Book:
+def _with_news(book: Book, state: StatusTerm | None, wall_s: float) -> Book:
     """Add a notice if there was a failover since the last round.  The first round reports none."""
-    if state is None or state["term"] <= book.term:
+    if state is None or state.term <= book.term:
         return book
-    signal = took_over(state["term"], state["leader"], state["previous"], state["reason"])
+    signal = took_over(state.term, state.leader, state.previous, state.reason)
     if book.term and signal is not None:
         book = news(book, signal, wall_s)
-    return book.at_term(state["term"])
+    return book.at_term(state.term)

@@ -8,11 +8,15 @@ from contextlib import aclosing
 from typing import Any, Final
 
 import aiohttp
+import structlog
 
 from flightmode.alert.offline import OfflineBook
 from flightmode.errors import RecordUnreadable
 from flightmode.model.contact import STALE_S
+from flightmode.model.status import Status
 from flightmode.store import codec
+
+_log = structlog.get_logger("steward.status_client")
 
 _WITHIN_S: Final = 3.0
 _ALIVE_WITHIN_S: Final = 1.5
@@ -26,20 +30,24 @@ class ApiStatusClient:
         """`urls`: the base URL of each node's API, by name."""
         self._me, self._urls, self._tls = me, urls, tls
 
-    async def status(self) -> dict[str, Any] | None:
-        """Return the first fresh status, or else the least stale one.
+    async def status(self) -> Status | None:
+        """Return the first fresh status that has findings, or else the least stale one.
 
         This node is asked first, because another may not see what is cut off from here.  If its
         agent hangs, its status is stale and the next node's counts.
         """
-        found: dict[str, Any]
-        stale: dict[str, Any] | None = None
+        others = []
         async with aclosing(self._answers("/status", dict)) as answers:
-            async for found in answers:
-                if found["age_s"] <= STALE_S:
+            async for answer in answers:
+                try:
+                    found = codec.from_data(Status, answer)
+                except RecordUnreadable as wrong:
+                    _log.warning("the status of a node can't be read", why=wrong.message)
+                    continue
+                if found.age_s <= STALE_S and found.findings is not None:
                     return found
-                stale = min(stale or found, found, key=lambda each: float(each["age_s"]))
-        return stale
+                others.append(found)
+        return min(others, key=lambda each: each.age_s, default=None)
 
     async def ask(self, path: str) -> Any:
         """Return the first valid answer, starting with this node.  None if no node answers."""

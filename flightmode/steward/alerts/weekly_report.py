@@ -9,6 +9,7 @@ from dataclasses import replace
 from datetime import datetime, tzinfo
 from typing import Any, Final, Protocol
 
+from flightmode.model.status import Status
 from flightmode.preflight.flight import DAY_S, Token, checks
 from flightmode.preflight.flight_facts import ASKED, Answers, Expected, facts_from
 from flightmode.preflight.week import Week, with_look
@@ -20,6 +21,9 @@ EVERY_S: Final = 3600.0
 
 class StatusClient(Protocol):
     """Reads the cluster's state from the nodes' APIs."""
+
+    async def status(self) -> Status | None:
+        """Return the freshest status.  None if no node answers."""
 
     async def ask(self, path: str) -> Any:
         """Return the first valid answer of a node.  None if no node answers."""
@@ -42,10 +46,11 @@ class Judging:
 
     async def work(self, context: DutyContext) -> None:
         """Run the checks, and add the result to the week's report.  Raises StoreError, DutyLost."""
-        status, *said = await asyncio.gather(*map(self._client.ask, ("/status", *ASKED)))
+        status = await self._client.status()
         if status is None:
             # The alarms already report that no node answers.
             return
+        said = await asyncio.gather(*map(self._client.ask, ASKED))
         expected = replace(self._expected, tokens=await self._tokens())
         answers, wall_s = Answers(status, *said), self._wall_s()
         found = checks(facts_from(answers, expected, wall_s, wall_s + DAY_S))

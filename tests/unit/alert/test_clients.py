@@ -9,6 +9,7 @@ from flightmode.alert.clients import client_signals, newest, serves
 from flightmode.alert.due import Plan, due
 from flightmode.alert.signal import Level
 from flightmode.errors import ClientsTurnedAway
+from flightmode.model.status import Status, StatusFinding
 from flightmode.preflight.shortfalls import Alone, NobodyServes
 
 
@@ -59,10 +60,10 @@ def test_what_a_proxy_said_last_counts() -> None:
 @pytest.mark.parametrize(
     ("status", "well"),
     [
-        ({"writes": "ams", "findings": []}, True),
-        ({"writes": "ams", "findings": [{"code": Alone.code}]}, True),
-        ({"writes": None, "findings": [{"code": NobodyServes.code}]}, False),
+        (Status(writes="ams", findings=()), True),
+        (Status(writes="ams", findings=(StatusFinding(Alone.code),)), True),
+        (Status(findings=(StatusFinding(NobodyServes.code),)), False),
     ],
 )
-def test_a_cluster_that_serves_nobody_has_its_own_alarm(status: dict[str, Any], well: bool) -> None:
+def test_a_cluster_that_serves_nobody_has_its_own_alarm(status: Status, well: bool) -> None:
     assert serves(status) is well

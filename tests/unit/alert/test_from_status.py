@@ -1,33 +1,37 @@
 """From a status to signals; each rule with the case in which it stays silent."""
 
-from typing import Any
+from dataclasses import replace
 
 from flightmode.alert.book import Book, noted
 from flightmode.alert.due import Plan, due
 from flightmode.alert.from_status import FAILOVER_S, PERHAPS, signals_of, sooner, took_over
 from flightmode.alert.signal import Level
 from flightmode.model.cluster import DISK_FULL
+from flightmode.model.status import Status, StatusFinding
 from flightmode.preflight import shortfalls as lacks
 
 PLAN = Plan(("jo",))
 
 
-def finding(code: str, level: str = "alarm", node: str | None = None) -> dict[str, Any]:
-    what = {"level": level, "code": code, "what": "it is so", "remedy": "flightmode why"}
-    return {**what, "node": node}
+def finding(code: str, level: str = "alarm", node: str | None = None) -> StatusFinding:
+    return StatusFinding(code, level, "it is so", "flightmode why", node)
 
 
-def told_after(seconds: float, *findings: dict[str, Any]) -> list[tuple[str, Level]]:
+def showing(*findings: StatusFinding) -> Status:
+    return Status(store_reachable=True, findings=findings)
+
+
+def told_after(seconds: float, *findings: StatusFinding) -> list[tuple[str, Level]]:
     """What Jo has been told when it has lasted that long."""
-    signals = signals_of({"findings": findings, "store_reachable": True})
+    signals = signals_of(showing(*findings))
     book = noted(noted(Book(), signals, 0.0), signals, seconds)
     return [(each.alert.signal.code, each.alert.signal.level) for each in due(book, PLAN, seconds)]
 
 
-def blind_for(seconds: float) -> dict[str, Any]:
+def blind_for(seconds: float) -> Status:
     """What a witness says that has lost both database hosts, and etcd with them."""
-    lost = [finding(lacks.PrimaryLost.code)]
-    return {"findings": lost, "store_reachable": False, "store_age_s": seconds}
+    lost = (finding(lacks.PrimaryLost.code),)
+    return Status(store_reachable=False, store_age_s=seconds, findings=lost)
 
 
 def test_a_green_cluster_is_silent() -> None:
@@ -45,7 +49,7 @@ def test_who_has_lost_only_the_agent_of_the_primary_does_not_say_that_customers_
     None
 ):
     lost = finding(lacks.PrimaryLost.code, node="ams")
-    (signal,) = signals_of({"findings": [lost], "store_reachable": True})
+    (signal,) = signals_of(showing(lost))
     assert (signal.level, signal.customers) == (Level.ALARM, PERHAPS)
 
 
@@ -89,7 +93,7 @@ def test_who_reaches_nobody_does_not_claim_to_know() -> None:
     """A witness that is cut off sees the same as one whose database hosts are both down."""
     status = blind_for(0)
     (unsure,) = signals_of(status)
-    (sure,) = signals_of({**status, "store_reachable": True})
+    (sure,) = signals_of(replace(status, store_reachable=True))
     assert (unsure.level, unsure.key) == (Level.ALARM, sure.key)
     assert (unsure.customers, "probably" in sure.customers) == (PERHAPS, False)
 
@@ -113,8 +117,8 @@ def test_a_node_cut_off_for_a_moment_calls_nobody_though_etcd_has_long_been_away
 
 
 def test_while_the_owner_flies_others_are_told_earlier() -> None:
-    status = {"findings": [finding(lacks.Alone.code)], "store_reachable": True}
+    status = showing(finding(lacks.Alone.code))
     (alone,) = signals_of(status)
     assert (sooner(alone).after_s, sooner(alone).alarm_after_s) == (60, 600)
-    (outage,) = signals_of({**status, "findings": [finding(lacks.NobodyServes.code)]})
+    (outage,) = signals_of(showing(finding(lacks.NobodyServes.code)))
     assert sooner(outage).after_s == FAILOVER_S, "a failover that works is no alarm there either"

@@ -1,23 +1,25 @@
 """From the API's answers to facts: what nobody could say is no pass."""
 
+from dataclasses import replace
 from typing import Any
 
 from flightmode.model.cluster import DISK_FULL
+from flightmode.model.status import Status, StatusNode
 from flightmode.preflight.flight import checks
 from flightmode.preflight.flight_facts import Answers, Expected, facts_from
 from flightmode.preflight.shortfalls import MachineDown
 
 NOW = 1.0e9
-STATUS: dict[str, Any] = {
-    "headline": "all is well",
-    "findings": [],
-    "writes": "ams",
-    "nodes": [
-        {"name": name, "kind": kind, "certificate_ends_wall_s": NOW + 9e7}
+STATUS = Status(
+    node="ams",
+    headline="all is well",
+    findings=(),
+    writes="ams",
+    nodes=tuple(
+        StatusNode(name, kind, certificate_ends_wall_s=NOW + 9e7)
         for name, kind in (("ams", "database"), ("fra", "database"), ("wit", "witness"))
-    ],
-    "state": {"previous": None, "reason": "bootstrap", "since_wall_s": NOW - 9e5},
-}
+    ),
+)
 HISTORY: list[dict[str, Any]] = [
     {"leader": "ams", "previous": None, "reason": "bootstrap", "wall_s": NOW - 9e5}
 ]
@@ -80,11 +82,19 @@ def test_a_node_that_was_away_today_is_no_calm_day() -> None:
 
 
 def test_a_node_that_does_not_say_when_its_certificate_ends_is_no_pass() -> None:
-    nodes = [*STATUS["nodes"][:2], {**STATUS["nodes"][2], "certificate_ends_wall_s": None}]
-    answers = Answers({**STATUS, "nodes": nodes}, None, None, None, None)
+    nodes = (*STATUS.nodes[:2], replace(STATUS.nodes[2], certificate_ends_wall_s=None))
+    answers = Answers(replace(STATUS, nodes=nodes), None, None, None, None)
     found = checks(facts_from(answers, Expected({}, ()), NOW, NOW + 86400))
     (line,) = (each for each in found if each.name == "certificates")
     assert (line.go, line.evidence[-8:]) == (False, " for wit")
+
+
+def test_a_node_whose_version_reports_no_findings_is_no_pass() -> None:
+    answers = Answers(replace(STATUS, findings=None), None, None, None, None)
+    found = checks(facts_from(answers, Expected({}, ()), NOW, NOW + 86400))
+    (line,) = (each for each in found if each.name == "cluster")
+    assert not line.go
+    assert "ams runs an older version" in line.evidence
 
 
 def test_what_nobody_answers_is_a_no_go() -> None:

@@ -27,6 +27,9 @@ class Cluster:
     )
     week: Week | None = None
 
+    async def status(self) -> Any:
+        return self.answers.get("/status")
+
     async def ask(self, path: str) -> Any:
         return self.answers.get(path)
 
