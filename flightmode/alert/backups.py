@@ -3,10 +3,10 @@
 from typing import Final
 
 from flightmode.alert.signal import Level, Signal
-from flightmode.alert.texts import duration
 from flightmode.backup.retention import damage_text
 from flightmode.errors import BackupsLate, BackupsUnsound, PagesDamaged
 from flightmode.model.archive import BackupReport, RehearsalReport, WalReport
+from flightmode.model.duration import duration
 
 _NOTHING: Final = "Your customers notice nothing."
 _FIRST_S: Final = 3600.0

@@ -5,8 +5,8 @@ from typing import Any, Final
 
 from flightmode.alert.from_status import STOPPED, STOPS_CUSTOMERS
 from flightmode.alert.signal import Level, Signal
-from flightmode.alert.texts import duration
 from flightmode.errors import ClientsTurnedAway
+from flightmode.model.duration import duration
 from flightmode.model.plural import counted
 from flightmode.model.status import Status
 

@@ -4,8 +4,8 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from flightmode.alert.signal import Level, Signal
-from flightmode.alert.texts import duration
 from flightmode.errors import DiskFillsSoon, ServiceSilent, StewardSilent
+from flightmode.model.duration import duration
 from flightmode.preflight.flight import DISK_SPARE_S, Dependencies
 from flightmode.preflight.machine_load import Readings
 

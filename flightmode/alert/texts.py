@@ -6,6 +6,7 @@ from datetime import datetime, tzinfo
 from flightmode.alert.book import Alert
 from flightmode.alert.due import Kind, Message
 from flightmode.alert.signal import Level
+from flightmode.model.duration import duration
 from flightmode.model.plural import counted
 
 
@@ -56,11 +57,3 @@ def digest(alerts: tuple[Alert, ...], zone: tzinfo) -> str:
 def clock(wall_s: float, zone: tzinfo) -> str:
     """A moment as the reader's clock shows it, with its zone: they may be travelling."""
     return datetime.fromtimestamp(wall_s, zone).strftime("%d %b %H:%M %Z")
-
-
-def duration(seconds: float) -> str:
-    """As people say it."""
-    for limit, unit, one in ((120, "s", 1), (7200, "min", 60), (172800, "h", 3600)):
-        if seconds < limit:
-            return f"{max(seconds, 0) / one:.0f} {unit}"
-    return f"{seconds / 86400:.0f} days"

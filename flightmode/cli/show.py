@@ -11,11 +11,12 @@ from rich.text import Text
 
 from flightmode.cli.terminal import err, out
 from flightmode.errors import PagesDamaged
+from flightmode.model.duration import duration
 from flightmode.model.printable import all_printable
 from flightmode.operations.checks.not_green import concerns, silent_leader
-from flightmode.operations.local.formatting import duration, size, when
+from flightmode.operations.local.formatting import size, when
 
-__all__ = ["duration", "err", "out", "size", "when"]
+__all__ = ["err", "out", "size", "when"]
 
 _RUN_STYLE: Final = {"primary": "green", "standby": "green", "stopped": "red", "silent": "red"}
 

@@ -4,7 +4,8 @@ import asyncio
 import time
 
 from flightmode.backup.times import moment, told
-from flightmode.cli.show import duration, err
+from flightmode.cli.show import err
+from flightmode.model.duration import duration
 from flightmode.operations.backups.parse_time import before_change, my_zone
 from flightmode.operations.local.cluster_dir import ClusterDir
 

@@ -10,6 +10,7 @@ from typing import Final
 import psutil
 
 from flightmode.machine.port import Load, Upkeep
+from flightmode.model.duration import duration
 
 _REBOOT: Final = Path("/run/reboot-required")
 _PACKAGES: Final = Path("/run/reboot-required.pkgs")
@@ -50,7 +51,7 @@ class DebianMachine:
             reason = "apt does not answer" if isinstance(failure, TimeoutError) else str(failure)
             return Upkeep(_reboot(), unseen=reason)
         old_s = time.time() - _fetched_s(Path("/" if lists is None else lists[1]))
-        unseen = f"apt's package lists are {old_s / 86400:.0f} days old" if old_s > _OLD_S else ""
+        unseen = f"apt's package lists are {duration(old_s)} old" if old_s > _OLD_S else ""
         return Upkeep(_reboot(), security_updates(told), unseen)
 
 

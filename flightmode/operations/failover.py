@@ -3,8 +3,8 @@
 from typing import Any
 
 from flightmode.errors import NotNeeded, RequestWrong
+from flightmode.model.duration import duration
 from flightmode.operations.checks.not_green import silent_leader
-from flightmode.operations.local.formatting import duration
 
 
 def refuse_while_alive(status: dict[str, Any]) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from flightmode.model.duration import duration
 from flightmode.model.plural import counted
 from flightmode.preflight.machine_load import Readings
 
@@ -135,7 +136,7 @@ def _calm(facts: FlightFacts) -> Iterator[Check]:
     """Check for failovers and alarms in the last day, because they may happen again."""
     last_s = facts.last_failover_wall_s
     if last_s is not None and facts.wall_s - last_s < CALM_S:
-        since = ago(facts.wall_s - last_s)
+        since = duration(facts.wall_s - last_s)
         text = f"the last failover was {since} ago: it may happen again within a day"
         yield Check("calm", False, text, "flightmode why")
     elif not facts.failovers_seen:
@@ -163,7 +164,7 @@ def _standby_carries_the_peak(facts: FlightFacts) -> Iterator[Check]:
         yield Check("capacity", False, unmeasured, _STEWARD)
         return
     if primary.measured_s < DAY_S:
-        text = f"{unmeasured}: wait {ago(DAY_S - primary.measured_s)}"
+        text = f"{unmeasured}: wait {duration(DAY_S - primary.measured_s)}"
         yield Check("capacity", False, text, _LATER)
         return
     for name in facts.standbys:
@@ -221,7 +222,7 @@ def _backups(facts: FlightFacts) -> Iterator[Check]:
         return
     age_s = facts.wall_s - found.newest_wall_s
     fresh = age_s <= RESTORABLE_S
-    text = f"the latest restorable point is {ago(age_s)} old"
+    text = f"the latest restorable point is {duration(age_s)} old"
     yield Check("backup", fresh, text, "" if fresh else "flightmode backup list")
     if found.rehearsed_wall_s is None:
         text = "no restore has been rehearsed yet"
@@ -229,11 +230,13 @@ def _backups(facts: FlightFacts) -> Iterator[Check]:
         return
     age_s = facts.wall_s - found.rehearsed_wall_s
     if found.rehearsal_problem is not None:
-        text = f"a test restore of the backups failed {ago(age_s)} ago: {found.rehearsal_problem}"
+        text = (
+            f"a test restore of the backups failed {duration(age_s)} ago: {found.rehearsal_problem}"
+        )
         yield Check("rehearsal", False, text, "flightmode backup rehearse")
         return
     fresh = age_s <= REHEARSED_S
-    text = f"the last rehearsed restore was {ago(age_s)} ago"
+    text = f"the last rehearsed restore was {duration(age_s)} ago"
     yield Check("rehearsal", fresh, text, "" if fresh else "flightmode backup rehearse")
 
 
@@ -253,7 +256,7 @@ def _disks_last(facts: FlightFacts) -> Iterator[Check]:
             yield Check("disk", True, f"the disk of {name} is not filling up")
             continue
         lasts = full_s >= facts.until_wall_s + DISK_SPARE_S
-        text = f"the disk of {name} will be full in {ago(full_s - facts.wall_s)} at this rate"
+        text = f"the disk of {name} will be full in {duration(full_s - facts.wall_s)} at this rate"
         yield Check("disk", lasts, text, "" if lasts else "flightmode explain disk-filling-up")
 
 
@@ -265,7 +268,7 @@ def _certificates_last(facts: FlightFacts) -> Iterator[Check]:
         yield Check("certificates", False, text, "flightmode status")
         return
     lasts = ends_s > facts.until_wall_s
-    text = f"the cluster's certificates are valid for another {ago(ends_s - facts.wall_s)}"
+    text = f"the cluster's certificates are valid for another {duration(ends_s - facts.wall_s)}"
     yield Check("certificates", lasts, text, "" if lasts else "flightmode certs renew")
     for name, app_ends_s in facts.app_certificates.items():
         if app_ends_s <= facts.until_wall_s:
@@ -310,7 +313,7 @@ def _people_answer(facts: FlightFacts) -> Iterator[Check]:
             continue
         age_s = facts.wall_s - answered_s
         fresh = age_s <= ANSWERED_S
-        text = f"{person} acknowledged a test alert {ago(age_s)} ago"
+        text = f"{person} acknowledged a test alert {duration(age_s)} ago"
         yield Check("people", fresh, text, "" if fresh else "flightmode people test")
 
 
@@ -364,12 +367,12 @@ def _wrong_with(each: Dependency, facts: FlightFacts) -> tuple[str, str] | None:
 
 
 def _ends(at_wall_s: float, wall_s: float) -> str:
-    return f"expires in {ago(at_wall_s - wall_s)}" if at_wall_s > wall_s else "has expired"
+    return f"expires in {duration(at_wall_s - wall_s)}" if at_wall_s > wall_s else "has expired"
 
 
 def _lasts(each: Dependency, wall_s: float) -> str:
     ends = (("certificate", each.certificate_ends_wall_s), ("domain", each.domain_ends_wall_s))
-    lasting = [f"its {what} expires in {ago(end_s - wall_s)}" for what, end_s in ends if end_s]
+    lasting = [f"its {what} expires in {duration(end_s - wall_s)}" for what, end_s in ends if end_s]
     return ", ".join((each.evidence, *lasting))
 
 
@@ -385,11 +388,3 @@ _CHECKS: Final[tuple[Callable[[FlightFacts], Iterator[Check]], ...]] = (
     _nothing_waits,
     _dependencies_answer,
 )
-
-
-def ago(seconds: float) -> str:
-    """A span as people say it."""
-    for limit, unit, one in ((120, "s", 1), (7200, "min", 60), (172800, "h", 3600)):
-        if seconds < limit:
-            return f"{max(seconds, 0) / one:.0f} {unit}"
-    return f"{seconds / DAY_S:.0f} days"

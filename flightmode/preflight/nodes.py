@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from flightmode.errors import hint_for
+from flightmode.model.duration import duration
 from flightmode.model.member import NO_FENCE, Member, NodeKind
 from flightmode.model.plural import counted
 from flightmode.model.server import Run
@@ -24,7 +25,7 @@ def every_node_speaks(facts: Facts) -> Iterator[Finding]:
         if facts.heard(node.name) or _speaks_into_an_outage(facts, node.name):
             continue
         silent_s, seen = facts.silent_s(node.name), facts.seen(node.name)
-        since = "" if silent_s is None else f" for {_duration(silent_s)}"
+        since = "" if silent_s is None else f" for {duration(silent_s)}"
         last = "" if seen is None else f"; it was last seen as {_part(seen.member)}"
         if votes is not None and node.name not in votes.well:
             text = (
@@ -131,7 +132,7 @@ def clocks_agree(facts: Facts) -> Iterator[Finding]:
         off_s = member.wall_s - (facts.wall_s - silent_s)
         if abs(off_s) > _CLOCK_S:
             way = "ahead of" if off_s > 0 else "behind"
-            text = f"the clock of {member.name} is {_duration(abs(off_s))} {way} that of "
+            text = f"the clock of {member.name} is {duration(abs(off_s))} {way} that of "
             yield lacks.ClocksDiffer.found(text + facts.node, member.name)
 
 
@@ -158,10 +159,3 @@ def _unseen(facts: Facts, member: Member) -> Finding:
         return lacks.Unseen.found(f"{text} its checks are failing", member.name)
     text += f" runs another version ({member.version}; {facts.node} runs {own.member.version})"
     return lacks.Unseen.found(text, member.name, "flightmode upgrade")
-
-
-def _duration(seconds: float) -> str:
-    for limit, unit, one in ((120, "s", 1), (7200, "min", 60), (172800, "h", 3600)):
-        if seconds < limit:
-            return f"{seconds / one:.0f} {unit}"
-    return f"{seconds / _DAY_S:.0f} d"

@@ -8,10 +8,10 @@ from typing import Final
 import structlog
 from pydantic import Field
 
-from flightmode.alert.texts import duration
 from flightmode.api.routes.status import Answer
 from flightmode.errors import NotAllowed, StoreError
 from flightmode.model.cluster import Request, RequestKind
+from flightmode.model.duration import duration
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Put, Store
 

@@ -8,7 +8,8 @@ from rich.table import Table
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, backups_view, duration, err, out, size, when
+from flightmode.cli.show import as_json, backups_view, err, out, size, when
+from flightmode.model.duration import duration
 from flightmode.operations.backups.backup import back_up, backups_of, check_configured, rehearse
 from flightmode.operations.clients.requests import by_operator
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place

@@ -9,8 +9,9 @@ from rich.table import Table
 from flightmode.cli.commands.switchover import Wait
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.requests import ask, confirm
-from flightmode.cli.show import duration, err, when
+from flightmode.cli.show import err, when
 from flightmode.errors import RequestWrong
+from flightmode.model.duration import duration
 from flightmode.operations.clients.requests import Asking, by_operator, freshness
 from flightmode.operations.failover import has_most, refuse_while_alive, what_is_lost
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place

@@ -10,8 +10,9 @@ from rich.text import Text
 
 from flightmode.backup.times import told
 from flightmode.cli.options import AsJson, ConfigPath
-from flightmode.cli.show import as_json, duration, out, when
+from flightmode.cli.show import as_json, out, when
 from flightmode.errors import NotConfirmed
+from flightmode.model.duration import duration
 from flightmode.operations import flight
 from flightmode.operations.backups.parse_time import ahead, my_zone
 from flightmode.operations.flight import Landing

@@ -1,4 +1,4 @@
-"""Formats sizes, durations and times for people."""
+"""Formats sizes and times for people."""
 
 import time
 
@@ -12,16 +12,6 @@ def when(wall_s: float, *, seconds: bool = False) -> str:
     if moment[:3] == today[:3]:
         return clock
     return time.strftime("%Y-%m-%d ", moment) + clock
-
-
-def duration(seconds: float) -> str:
-    """As people say it: 0.4 s, 12 s, 3 min, 5 h, 2 d."""
-    if seconds < 10:
-        return f"{seconds:.1f} s"
-    for limit, unit, one in ((120, "s", 1), (7200, "min", 60), (172800, "h", 3600)):
-        if seconds < limit:
-            return f"{seconds / one:.0f} {unit}"
-    return f"{seconds / 86400:.0f} d"
 
 
 def size(count: float) -> str:

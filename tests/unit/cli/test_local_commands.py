@@ -13,10 +13,11 @@ from hypothesis import strategies as st
 
 from flightmode.cli.commands.failover import explained
 from flightmode.cli.commands.pause import seconds
-from flightmode.cli.show import duration, size, status_view
+from flightmode.cli.show import size, status_view
 from flightmode.config import parse
 from flightmode.daemon.fence import fence_argv
 from flightmode.errors import NodeUnnamed, RequestWrong
+from flightmode.model.duration import duration
 from flightmode.operations.local.cluster_dir import ClusterDir, place
 from flightmode.pki import Authority, check_certificate
 from tests.unit.commands import flightmode, local
@@ -394,12 +395,13 @@ def test_any_number_can_be_said(value: float) -> None:
 
 def test_sizes_and_durations_are_short() -> None:
     assert [size(n) for n in (0, 512, 3_500_000, 5e13)] == ["0", "512 B", "3.3 MiB", "45.5 TiB"]
-    assert [duration(s) for s in (0.4, 12, 300, 7300, 400000)] == [
+    assert [duration(s) for s in (-3, 0.4, 12, 300, 7300, 400000)] == [
+        "0.0 s",
         "0.4 s",
         "12 s",
         "5 min",
         "2 h",
-        "5 d",
+        "5 days",
     ]
 
 
