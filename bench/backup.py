@@ -1,4 +1,4 @@
-"""What backups cost while they are made, how fast they come back, and what is lost without a disk.
+"""Measures the cost of taking backups, the speed of a restore, and the loss when all disks die.
 
     ./dev run python bench/backup.py [--only lag,load,speed,loss] [--megabytes 1000] [--times 3]
 

@@ -1,4 +1,4 @@
-"""Whether a busy machine is taken for a broken one: load, and nothing else, for a while.
+"""Checks that load alone, on a busy machine, is not mistaken for a failure.
 
     ./dev run python bench/calm.py [--minutes 5] [--clients 16] [--hogs 4] [--namespaces]
 
@@ -29,7 +29,7 @@ from flightmode.model.cluster import ClusterState, Mode
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")
 _LOOK_S = 0.5
-# It ends with whoever started it, also by SIGKILL.
+# The hog exits when its parent does, even after a SIGKILL.
 _HOG = "import os; who = os.getppid()\nwhile os.getppid() == who: sum(range(100_000))"
 
 

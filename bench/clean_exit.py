@@ -1,4 +1,4 @@
-"""A bench that is told to end takes down what it has started, as after Ctrl-C."""
+"""Makes a terminated bench take down what it has started, as after Ctrl-C."""
 
 import signal
 from collections.abc import Callable

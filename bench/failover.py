@@ -1,4 +1,4 @@
-"""How long clients can't write: each fault many times over, one run, one machine.
+"""Measures how long clients can't write, for each fault many times, in one run on one machine.
 
     ./dev run python bench/failover.py [--times 10] [--clients 16] [--only kill,power,etcd,…]
 

@@ -1,4 +1,4 @@
-"""What clients see of a failover through our proxy, PgBouncer and HAProxy.
+"""Measures what clients see of a failover through our proxy, PgBouncer and HAProxy.
 
     ./dev bench hold [--failovers 50] [--after 5] [--limit 30] [--faults kill,vanished,switchover]
                      [--pgbouncer PATH] [--quick]

@@ -1,7 +1,7 @@
-"""How soon held clients are answered once a new primary accepts writes, failover by failover.
+"""Measures how soon held clients are answered once a new primary accepts writes.
 
-Every client asks for one write while there is no primary: half of them were idle for a while,
-some log in only then.  The old primary is made a standby of the new one for the next turn.
+Every client sends one write while there is no primary.  Half of them were idle for a while, and
+some log in only then.  The old primary becomes a standby of the new one for the next failover.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ TABLES = ("CREATE TABLE hold (n bigint)",)
 
 @dataclass
 class Series:
-    """Of one contestant."""
+    """The measurements of one contestant."""
 
     answered_s: list[float] = field(default_factory=list)
     """After the new primary was seen to accept writes, each client of each failover."""

@@ -1,4 +1,4 @@
-"""Two servers and a contestant in front of them; how the primary goes and another one comes."""
+"""Sets up two servers with a contestant in front of them, and moves the primary between them."""
 
 import subprocess
 import threading

@@ -1,7 +1,7 @@
-"""Six clients, each in a state of its own when the primary goes, and what each of them saw.
+"""Runs six clients, each in another state when the primary fails, and records what each saw.
 
-A pool of four is full at that moment: with a transaction that is open, a write and a read in
-flight, and a COMMIT that waits for a standby which never comes.
+A pool of four is full at that moment: it has an open transaction, a write and a read in flight, and
+a COMMIT that waits for a standby that never comes.
 """
 
 import asyncio
@@ -189,4 +189,4 @@ STATES: dict[str, Callable[[Scene, Connection | None], Awaitable[None]]] = {
     "COMMIT in flight": _commit,
     "waiting": _waiting,
 }
-"""In the order in which they are brought about: who waits comes last, when the pool is full."""
+"""In the order of their setup.  The waiting client comes last, when the pool is full."""

@@ -1,4 +1,4 @@
-"""What an idle cluster costs its machines: processor time and memory of each of our processes.
+"""Measures the CPU time and memory of each of our processes in an idle cluster.
 
     ./dev bench idle [--minutes 2] [--settle 20]
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The proxy as it is installed, without its launcher: the settings from a file, then lines of news.
+"""Runs the installed proxy without its launcher: settings from a file, topology from its input.
 
     bench/installed_proxy.py CONFIG.json < NEWS
 

@@ -1,4 +1,4 @@
-"""How many instructions the proxy takes for one transaction, counted by valgrind.
+"""Counts the proxy's instructions per transaction with valgrind.
 
     ./dev bench instructions        (FLIGHTMODE_SERVE names another build)
 

@@ -1,4 +1,4 @@
-"""Ports for servers that are started later, ended, and started again."""
+"""Finds free ports for servers that are started later, stopped, and started again."""
 
 import socket
 from collections.abc import Iterator

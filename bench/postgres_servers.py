@@ -1,6 +1,6 @@
-"""PostgreSQL servers for a bench: made, copied, promoted and ended by it, on loopback.
+"""Creates, clones, promotes and stops PostgreSQL servers for a bench, on loopback.
 
-They are for measuring what stands in front of them, so they neither flush nor log much.
+They only serve to measure what runs in front of them, so they neither flush nor log much.
 """
 
 import atexit
@@ -56,7 +56,7 @@ def eventually(what: str, happens: Callable[[], bool], within_s: float = 30.0) -
 
 
 def server_user() -> str | None:
-    """Who the servers run as: `postgres` when we are root, ourselves otherwise."""
+    """Return the servers' user: `postgres` if we are root, or None for our own user."""
     return "postgres" if os.geteuid() == 0 else None
 
 

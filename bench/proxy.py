@@ -1,4 +1,4 @@
-"""What our proxy costs, beside PgBouncer: one run, one machine, taking turns.
+"""Measures our proxy's cost beside PgBouncer's, taking turns in one run on one machine.
 
     ./dev bench proxy [--rounds 5] [--seconds 3] [--pgbouncer PATH] [--only cost,tps,…] [--quick]
 
@@ -51,7 +51,7 @@ class Goal:
 
 LESS, MORE = Goal(1.0), Goal(1.0, least=True)
 Figures = dict[str, dict[str, list[float]]]
-"""Of each figure and contestant, one number a round."""
+"""One number per round, by figure and contestant."""
 
 
 @dataclass

@@ -1,4 +1,4 @@
-"""What clients do to a contestant, and what it costs: pgbench, and raw clients where it can't."""
+"""Loads a contestant and measures its cost, with pgbench, or raw clients where pgbench can't."""
 
 import hashlib
 import hmac

@@ -1,7 +1,7 @@
-"""The contestants: how each is configured, started, told of a new primary, and ended.
+"""Configures, starts, redirects and stops each contestant.
 
-All get the same pool, the same server and the same socket settings.  What differs is written
-here and nowhere else.
+All get the same pool, the same server and the same socket settings.
+Every difference is in this file.
 """
 
 import json
@@ -121,7 +121,8 @@ def _many_files() -> None:
 
 
 class PgBouncer(_Process):
-    """One `[databases]` line; whoever moved the primary rewrites it and says RELOAD."""
+    """PgBouncer with one `[databases]` line,
+    which is rewritten and reloaded when the primary moves."""
 
     def __init__(
         self, front: Front, *, program: Path = PGBOUNCER, name: str = "PgBouncer", tuned: str = ""

@@ -1,4 +1,4 @@
-"""How long after a host is lost the clients behind the proxy can write again.
+"""Measures how soon after the loss of a host the clients behind the proxy can write again.
 
     ./dev run python bench/proxy_resume.py [--times 20] [--clients 16]
 

@@ -1,8 +1,8 @@
-"""Work for a proxy that counts what it does: what clients mostly do, and a little of the rest.
+"""Runs the training load for a profile-guided build of the proxy: mostly common requests.
 
-    python bench/proxy_train.py DIRECTORY      (`./dev wheel` does)
+    python bench/proxy_train.py DIRECTORY      (`./dev wheel` runs it)
 
-The counts go to that directory.  What is not done here the compiler takes for rare.
+The profile goes to that directory.  The compiler treats any path that this load misses as rare.
 """
 
 import os
@@ -60,7 +60,7 @@ def _transactions(peer: Flightmode) -> None:
             each = str(12_800 // clients)
             _pgbench(peer, "-n", "-S", "-M", mode, "-c", str(clients), "-t", each)
         _pgbench(peer, "-n", "-f", str(BLOCK), "-M", mode, "-c", "8", "-t", "400")
-        # Of several statements, which write.
+        # Transactions with several statements that write.
         _pgbench(peer, "-n", "-M", mode, "-c", "8", "-t", "200")
 
 

@@ -199,7 +199,8 @@ class Torture:
         return shlex.join([*argv, *([f"--only={only}"] if only else [])]) + "\n"
 
     def _zero(self) -> str:
-        """For whoever compares the history with a log: the two clocks side by side."""
+        """Return a header that maps CLOCK_BOOTTIME to the wall clock,
+        to compare the history with logs."""
         zero_s = self._clock.wall_s() - self._clock.now_s()
         zero = datetime.fromtimestamp(zero_s, UTC).isoformat(timespec="milliseconds")
         return f"# CLOCK_BOOTTIME 0 was {zero}\n"
@@ -233,7 +234,7 @@ class Torture:
                 await evidence.keep_journals(cluster, self._directory / "nodes")
 
     async def _rounds(self, run: Run) -> bool:
-        """Whether the cluster is whole at the end."""
+        """Run all rounds, and return whether the cluster is healthy at the end."""
         await run.start()
         began_s = self._clock.now_s()
         try:

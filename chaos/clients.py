@@ -88,7 +88,7 @@ class Clients:
             await self._finder.stop()
 
     async def prepare(self) -> None:
-        """Make the tables, on a cluster that is whole."""
+        """Create the tables.  The cluster must be healthy."""
         link = await self._primary(60.0)
         try:
             await link.execute(SCHEMA, deadline_s=30.0)

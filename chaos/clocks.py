@@ -1,9 +1,9 @@
-"""A wall clock for each host, which can be set while the host runs.
+"""Gives each host its own wall clock, which can be set while the host runs.
 
-Reaches what uses the C library: the agent, the fence, the proxy.  PostgreSQL gets a clean
-environment from the fence, and etcd asks the kernel by itself: their clocks stay right.  Time
-namespaces would not help: they have no CLOCK_REALTIME, and their offsets cannot change
-(time_namespaces(7)).
+It affects programs that use the C library: the agent, the fence and the proxy.  PostgreSQL gets a
+clean environment from the fence, and etcd asks the kernel directly, so their clocks stay right.
+Time namespaces would not help:
+they have no CLOCK_REALTIME, and their offsets can't change (time_namespaces(7)).
 """
 
 import shutil

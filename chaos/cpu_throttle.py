@@ -1,4 +1,4 @@
-"""A slow machine: some processes share a part of one core.
+"""Simulates a slow machine by limiting some processes to a fraction of one core.
 
 Sources: kernel documentation, "Control Group v2" (`cpu.max`) and "CFS Bandwidth Control".
 """

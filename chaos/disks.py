@@ -1,9 +1,9 @@
-"""A disk of its own for each node: a file system in a file, which can fill, stall, and lose power.
+"""Gives each node its own disk: a file system in a file, which can fill, stall and lose power.
 
-Full: a file takes what is left.  Stall: the file system is frozen (fsfreeze(8)), so that writes and
-syncs wait and reads go on, as on a volume whose network is gone.  Power: the file system is shut
-down without writing its journal (FS_IOC_SHUTDOWN, which ext4 has since Linux 4.11), so that all
-that was written and not synced is gone after the next mount.
+To fill it, a file takes the remaining space.  To stall it, the file system is frozen (fsfreeze(8)),
+so writes and syncs wait and reads continue, as on a volume whose network is gone.  For a power
+loss, it is shut down without writing its journal (FS_IOC_SHUTDOWN, in ext4 since Linux 4.11), so
+all unsynced data is gone after the next mount.
 """
 
 import fcntl
@@ -150,7 +150,10 @@ def _mounted_below(scratch: Path) -> list[Path]:
 
 
 def _unmount(home: Path) -> None:
-    """A process that is on its way out, or whoever lists directories, holds it for a moment."""
+    """Unmount a disk, with retries.
+
+    An exiting process or a directory listing can hold it briefly.
+    """
     until_s = time.monotonic() + _UNMOUNT_S
     while True:
         done = subprocess.run(["umount", str(home)], capture_output=True, text=True, check=False)

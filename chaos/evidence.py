@@ -1,4 +1,4 @@
-"""What is kept when something broke: logs, journals, and what each node says of its decisions."""
+"""Saves the evidence of a failed run: logs, journals, and each node's account of its decisions."""
 
 import asyncio
 import shutil

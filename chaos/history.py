@@ -1,13 +1,13 @@
-"""What clients were told and what was done to the cluster: JSON lines in one directory.
+"""The history of a run: what clients were told and what was done to the cluster, as JSON lines.
 
     transactions.jsonl   every transaction, as its client saw it
-    states.jsonl         every change of the cluster's state, as the store told it
-    rounds.jsonl         every fault, with the times of its begin, its end, and of being whole again
-    final.json           all that the database has at the end
-    restored.json        what the last backup brings back, in runs that make backups
+    states.jsonl         every change of the cluster's state, as read from the store
+    rounds.jsonl         every fault, with the times of its start, its end, and the recovery
+    final.json           the database's content at the end
+    restored.json        what the last backup restores, in runs that make backups
 
-Times are CLOCK_BOOTTIME: one clock for every process of the machine, and nobody sets it.
-Checkers read nothing but this directory, so a history can be judged again, or by somebody else.
+Times are CLOCK_BOOTTIME, which all processes of the machine share and nobody sets.  Checkers read
+only this directory, so a history can be checked again later, or by somebody else.
 """
 
 import json
@@ -132,9 +132,9 @@ class Round:
     began_s: float
     healed_s: float
     whole_s: float
-    """When the cluster was whole again; the end of waiting when `failure` is set."""
+    """When the cluster was healthy again, or when the wait ended if `failure` is set."""
     bound_s: float
-    """How long after the healing it had to be whole."""
+    """How soon after the healing it had to be healthy."""
     failure: str = ""
     """What was wrong with its life (I9); empty: nothing."""
 
@@ -158,7 +158,7 @@ class Restored:
     """What became of the last backup, which was made after the clients had ended."""
 
     content: Final | None
-    """None: it could not be made, or not be restored."""
+    """The restored data.  None if the backup or the restore failed."""
     failure: str = ""
 
 
@@ -170,9 +170,9 @@ class History:
     states: tuple[StateSeen, ...] = ()
     rounds: tuple[Round, ...] = ()
     final: Final | None = None
-    """None: the run ended before the database could be read."""
+    """The database's final content.  None if the run ended before it could be read."""
     restored: Restored | None = None
-    """None: the run made no backups, or ended before the last one."""
+    """The last backup's result.  None if the run made no backups, or ended before the last one."""
 
 
 class Recorder:

@@ -38,7 +38,7 @@ table bridge chaos {
 }
 """
 KIND = "chaos"
-"""Of the records of such runs."""
+"""The kind in the records of chaos runs."""
 _FROZEN_S = 5.0
 
 

@@ -1,6 +1,6 @@
-"""The end of a run with backups: one more is made and restored, as a person does it.
+"""Ends a run with backups by taking and restoring one more, as an operator would.
 
-The clients have ended by then: what comes back is held against what they were told.
+The clients have stopped by then.  The restored data is compared with what they were told.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from flightmode.demo.load.connection import Link
 from flightmode.errors import FlightmodeError, RehearsalFailed
 
 _STORED_S = 180.0
-"""What was missed while the storage was away is stored within so long."""
+"""The time limit for archiving the WAL that was missed during a storage outage."""
 _MADE_S = 300.0
 _RESTORED_S = 180.0
 _READ_S = 30.0

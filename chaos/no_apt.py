@@ -1,4 +1,4 @@
-"""Keep apt out of clusters whose nodes are all this one machine."""
+"""Keeps apt out of clusters whose nodes all run on this one machine."""
 
 import os
 import tempfile

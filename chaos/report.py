@@ -1,4 +1,4 @@
-"""What a run showed, for people: the table of faults, and the story of a failure."""
+"""Formats a run's results for people: the table of faults, and the story of a failure."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

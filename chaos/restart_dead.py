@@ -1,4 +1,4 @@
-"""Start what has died, as systemd would: etcd, for one, ends on a full disk."""
+"""Restarts dead processes, as systemd would.  For example, etcd exits on a full disk."""
 
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import APP, DATABASES, NODES

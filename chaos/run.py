@@ -1,4 +1,4 @@
-"""One run: rounds of faults on a cluster with clients, each until the cluster is whole again."""
+"""One run: rounds of faults on a cluster with clients.  Each lasts until the cluster is healthy."""
 
 import asyncio
 import time
@@ -28,7 +28,8 @@ from flightmode.provision.rollout.etcd_members import get_votes
 TIMING = MappingProxyType({"stable_after_flap_s": 1.0})
 """The defaults, but a standby that comes back is trusted again sooner: it always comes back."""
 WHOLE_S = 90.0
-"""How long after its healing the cluster may need to be whole: I9's 30 s, and a copy if need be."""
+"""How long the cluster may need to be healthy after a healing:
+I9's 30 s, plus a clone if needed."""
 WRITES_S = 40.0
 """How long a fault that leaves two hosts alone may keep all commits waiting: I9's 30 s, and a slow
 machine."""
@@ -52,7 +53,7 @@ class Stage:
     clock: Clock
     say: Callable[[str], None]
     storage: Storage | None = None
-    """Of the backups, in runs that make some."""
+    """The backup storage, in runs that make backups."""
 
 
 class _Struck(NamedTuple):
@@ -71,7 +72,7 @@ class Run:
         self._watching: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Watch the store from now on; returns when the cluster is whole and clients write."""
+        """Start to watch the store, and wait until the cluster is healthy and clients write."""
         self._watching = asyncio.create_task(self._watch())
         await self._whole_again(self._stage.clock.now_s())
 
@@ -152,7 +153,7 @@ class Run:
     async def _heal(self, struck: list[_Struck]) -> None:
         """End the faults, and start what died."""
         anew = [each.scene.node for each in struck if each.strike.nemesis.name == "etcd-data"]
-        # A member of etcd joins anew when the network is there again.
+        # An etcd member can only rejoin once the network is back.
         for each in sorted(struck, key=lambda s: s.strike.nemesis.name == "etcd-data"):
             await each.strike.nemesis.heal(each.scene)
         await self._start_what_died()

@@ -1,11 +1,11 @@
-"""What is done when: all of it follows from the seed.
+"""Draws the schedule of faults from the seed.
 
-Faults are drawn from a bag that holds each kind once, so that none is forgotten; a round has one,
-or two of different kinds on one host, or one and an operator, or one and the storage of the
-backups.  So two of three hosts are left alone, as I9 asks, but for the few kinds that say of
-themselves that they strike all.
+Faults come from a bag that holds each kind once, so that none is forgotten.  A round has one fault,
+two different ones on one host, or one together with an operator or a storage fault.  So two of
+three hosts stay untouched, as I9 requires,
+except for the few kinds that declare that they strike all.
 
-Pure.  Which host is the primary then, only the run knows.
+Pure.  Only the run knows which host is the primary at the time.
 """
 
 import random
@@ -83,9 +83,9 @@ def _where(beside: Nemesis, role: str) -> str:
     return beside.roles[0] if STORAGE in (role, *beside.roles) else role
 
 
-# Where one tree of groups does all, a throttled program has left the group that is paused.
-# A host that is off has no disk to fill, and none whose etcd could lose its data; who waits for a
-# stalled disk can't be frozen, and neither of the two can end for an upgrade.
+# With a single cgroup hierarchy, a throttled program has left the group that is paused.  A host
+# that is off has no disk to fill, and no etcd that could lose its data.  A process that waits for a
+# stalled disk can't be frozen, and neither kind can exit for an upgrade.
 _NEVER_TOGETHER = (
     {"disk", "power"},
     {"disk", "etcd"},

@@ -1,7 +1,7 @@
-"""A place for backups with a host and a disk of its own: a real S3 (SeaweedFS).
+"""The backup storage: a real S3 server (SeaweedFS) with its own host and disk.
 
-Refuses: its program is killed.  Hangs: it is stopped, takes connections and never answers.  Full:
-its disk is.
+To make it refuse, its process is killed.  To make it hang, the process is stopped, so it accepts
+connections and never answers.  To make it full, its disk is filled.
 """
 
 import asyncio
@@ -99,7 +99,7 @@ class Storage:
 
 
 def write_identity(home: Path, key_id: str, key: str) -> None:
-    """Who may read and write there."""
+    """Write the credentials that may read and write the storage."""
     who = {
         "name": "flightmode",
         "credentials": [{"accessKey": key_id, "secretKey": key}],

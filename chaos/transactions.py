@@ -1,11 +1,11 @@
-"""The transactions: what each sends, and how its client knows what became of it.
+"""The clients' transactions, and how each client classifies their outcome.
 
-As in `flightmode.demo.load.direct`: COMMIT answered without a warning is acknowledged; an error
-before COMMIT left is rejected, and so is one that says "rolled back" (class 40); anything else,
-and above all silence, is unknown.
+As in `flightmode.demo.load.direct`, a COMMIT that is answered without a warning is acknowledged.
+An error before the COMMIT was sent is rejected, and so is one that says "rolled back" (class 40).
+Anything else, above all silence, is unknown.
 
-Each transaction asks its server who it is and which timeline it writes, before COMMIT: a server
-never changes either while a connection to it lives.
+Before its COMMIT, each transaction asks for its server's name and timeline.  A server never changes
+either while a connection to it lives.
 """
 
 import random
@@ -25,7 +25,8 @@ ACCOUNTS = 12
 BALANCE = 1000
 LISTS_AT_ONCE = 5
 APPENDS_A_ROUND = 300
-"""After so many appends the clients move on to new lists: long arrays tell no more than short."""
+"""After this number of appends the clients move on to new lists.
+Long ones show no more than short."""
 SCHEMA = f"""
 CREATE TABLE ledger (client integer NOT NULL, sequence bigint NOT NULL);
 CREATE TABLE lists (key integer PRIMARY KEY, vals integer[] NOT NULL);

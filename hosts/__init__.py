@@ -1,5 +1,5 @@
-"""Real hosts on one machine: Debian with systemd and sshd, each in a network of its own.
+"""Real hosts on one machine: Debian with systemd and sshd, each in its own network.
 
-They are `systemd-nspawn` containers on overlays of a debootstrapped image, and are to tests and
-rehearsals what a VPS is to a founder: bare, reached by ssh, and able to lose power.
+They are `systemd-nspawn` containers on overlays of a debootstrapped image.  Like a founder's VPS,
+they start bare, are reached by ssh, and can lose power.
 """

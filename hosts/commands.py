@@ -1,4 +1,4 @@
-"""Commands of this machine that make hosts."""
+"""Runs the local commands that create hosts."""
 
 import subprocess
 

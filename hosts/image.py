@@ -14,7 +14,7 @@ SUITE = "bookworm"
 
 CACHE = Path("/var/cache/flightmode-hosts")
 MARK = Path("etc/flightmode-image")
-"""In an image that is whole."""
+"""The file that marks a complete image."""
 MADE_AS = 2
 """Grows when images are made in another way; hosts of another version may stand on an old one."""
 LATER = ("etcd-server", "nftables", "postgresql", "python3", "python3-venv", "systemd-timesyncd")

@@ -1,8 +1,8 @@
-"""A lab of hosts: a switch, a way out to the world, and machines.
+"""A lab of hosts: a switch, a route to the outside, and the machines.
 
-The switch, its cables and their cutting are the demo's (`flightmode.demo.lab.namespaces`).  What is
-added is a route: hosts reach Debian's packages through this machine by NAT, in a table of nftables
-of the run's own; the machine's forwarding is put back at the end.
+The switch and its partitions are the demo's (`flightmode.demo.lab.namespaces`).  This module adds
+NAT through this machine, in the run's own nftables table, so that hosts reach Debian's packages.
+The machine's forwarding setting is restored at the end.
 """
 
 import subprocess

@@ -1,4 +1,4 @@
-"""One host: booted, switched off in an instant, booted again on the disk it had."""
+"""One host, which can boot, lose power instantly, and boot again from the same disk."""
 
 import os
 import signal
@@ -14,7 +14,7 @@ SSH_PORT = 22
 MARK = "FLIGHTMODE_HOST"
 """In the environment of what runs a host: its directory."""
 REBOOTS = 133
-"""What systemd-nspawn with --keep-unit ends with, so that whoever started it starts it again."""
+"""The exit status with which systemd-nspawn --keep-unit asks its parent for a restart."""
 _POLL_S = 0.1
 
 

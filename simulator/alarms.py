@@ -112,7 +112,7 @@ class Watch:
         """As it stands in etcd."""
         self._copies: dict[str, Book] = {}
         self._alone: set[str] = set()
-        """Who has spoken from its own copy since it last reached etcd."""
+        """The nodes that have sent alerts from their own copy since they last reached etcd."""
         self._holder, self._held_s = "", 0.0
         self.calls: list[Call] = []
         self.told: list[str] = []
@@ -274,7 +274,7 @@ def watched(seed: int, hours: float) -> Tally:
 
 
 def calm(seed: int, hours: float) -> list[str]:
-    """The same without any fault: what people were told all the same."""
+    """Run without any fault, and return the messages that people got anyway."""
     with _quiet(), asyncio.Runner(loop_factory=VirtualLoop) as runner:
         return runner.run(_calm(seed, hours))
 

@@ -1,7 +1,7 @@
-"""Clients that write rows, each row once, and remember what they were told.
+"""Simulated clients, which write each row once and record what they were told.
 
-Some live on a host of their own and look for the primary; one lives on each database
-host and only ever writes to the server beside it, also when its host is cut off.
+Some run on their own host and search for the primary.  One runs on each database host and only
+writes to the local server, even when its host is cut off.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,7 +15,7 @@ from simulator.timeouts import Patience
 
 _PATIENCE_S = 2.0
 _REFUSED_S = 2.0
-"""Who lives beside a server that takes no clients asks again after so long, at most."""
+"""The longest retry delay of a client on a database host whose server refuses clients."""
 
 
 class Client:
@@ -51,7 +51,7 @@ class Client:
             self._again(0.0)
 
     def _again(self, delay_s: float) -> None:
-        """Write after so long, and not when it was to before."""
+        """Schedule the next write after `delay_s`, and cancel the one that was scheduled."""
         self._turn += 1
         self._host.loop.after(delay_s, self._write, self._turn)
 
@@ -87,7 +87,7 @@ class Client:
             self._history.add(Seen(at_s, server.name, row))
             return
         if outcome == "acknowledged":
-            # Also an answer that nobody waits for any more was given.
+            # An acknowledgement counts even if no client waits for it any more.
             self._history.add(Acknowledged(at_s, server.name, row))
             self.acknowledged(server.name)
         if row != self._pending:
@@ -98,7 +98,10 @@ class Client:
         self._again(self._dice.uniform(0.02, self._most_s(outcome)))
 
     def _most_s(self, outcome: str) -> float:
-        """Until the next row.  Who lives beside its server has the more to lose by it."""
+        """Return the longest delay before the next row.
+
+        A local client has more to lose by a long one.
+        """
         if len(self._servers) > 1:
             return 0.8
         return _REFUSED_S if outcome == "refused" else 0.2

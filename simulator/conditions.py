@@ -1,4 +1,4 @@
-"""How unkind this run's world is: chances and durations, drawn from the seed."""
+"""The background conditions of a run: failure rates and durations, drawn from the seed."""
 
 from dataclasses import dataclass
 from random import Random

@@ -1,6 +1,6 @@
-"""What makes or completes data, on the model: each takes time, and may break off.
+"""Simulates initdb, pg_basebackup, pg_rewind, and fetching WAL from the backups.
 
-initdb, pg_basebackup, pg_rewind, and WAL from the backups.
+Each takes time, and may be interrupted.
 """
 
 from collections.abc import Awaitable, Callable

@@ -1,9 +1,8 @@
-"""Values that are made as fast as others.
+"""Makes frozen dataclasses as fast as ordinary ones, for the simulator.
 
-A frozen dataclass sets each of its fields through `object.__setattr__`, and `dataclasses.replace`
-asks each field for its properties: a tenth of a run went into these two.  Here constructors assign,
-as those of other dataclasses do.  That nobody writes in a value afterwards is checked by mypy, and
-by every run in the tests, where nothing is thawed.
+A frozen dataclass sets each field through `object.__setattr__`, and `dataclasses.replace` inspects
+each field.  These two would take a tenth of a run.  Here constructors assign directly.  mypy checks
+that no code modifies a value, and so does every run in the tests, which leave the classes frozen.
 """
 
 import dataclasses

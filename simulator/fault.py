@@ -1,4 +1,4 @@
-"""One thing that goes wrong, and how such things begin and end."""
+"""One fault, and how faults begin and end."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ class Fault:
     at_s: float
     kind: str
     node: str = ""
-    """A node, or "leader" or "standby": whoever it is in that moment."""
+    """A node's name, or "leader" or "standby" for the node that has this role at that moment."""
     lasts_s: float = 0.0
     other: str = ""
     amount: float = 0.0
@@ -50,7 +50,7 @@ class Undoing:
         return {"leader": leader, "standby": self._standby_of(leader)}.get(name, name)
 
     def _standby_of(self, leader: str) -> str:
-        """Of two the one that counts."""
+        """Return the leader's standby.  With two, prefer the one in the sync set."""
         state = self._world.state
         counted = () if state is None else state.sync
         return next(each for each in (*counted, *self._world.policy.databases) if each != leader)

@@ -1,4 +1,7 @@
-"""What goes wrong in a run, and when: a list of values, drawn from the seed or written by hand."""
+"""Applies a run's faults at their times.
+
+The plan is a list, drawn from the seed or written out.
+"""
 
 from flightmode.model.cluster import RequestKind
 from simulator.fault import Fault
@@ -8,9 +11,9 @@ from simulator.store import Moods
 from simulator.store_faults import StoreFaults
 from simulator.world import APP, NODES
 
-# A machine that stood still for so long must not go on as if it had not (S1).
+# A machine that stood still for this time must not continue as if it had not (S1).
 _JUMP_S = 1.0
-# A link gets slower in so many steps.
+# The number of steps in which a link gets slower.
 _STEPS = 20
 
 
@@ -32,7 +35,8 @@ class Faults(StoreFaults):
         world.weather.promote_slow = world.weather.recovery_slow = 0.0
         world.weather.slow_flush = world.weather.checkpointer_busy = 0.0
         for server in world.servers.values():
-            # Of what lies in wait for a promotion one thing strikes yet: not one after the other.
+            # Only one of the faults that wait for a promotion may still strike,
+            # not one after the other.
             server.cut_short &= not server.wedged
         for node in world.nodes.values():
             if node.fence is not None:
@@ -150,7 +154,8 @@ class Faults(StoreFaults):
         self._for(fault, sim.start_agent)
 
     def _retime(self, fault: Fault, node: str) -> None:
-        """Its agent starts anew with `timing.ttl_s = amount`, and later with the others'."""
+        """Restart the agent with `timing.ttl_s = amount`,
+        and later with the others' value again."""
         sim = self._world.nodes[node]
 
         def restart(ttl_s: float) -> None:
@@ -212,13 +217,15 @@ class Faults(StoreFaults):
             fence.die(fault.lasts_s)
 
     def _lose_answers(self, fault: Fault, node: str) -> None:
-        """Of that part of what is asked of its Postgres and fence nobody knows what became."""
+        """Lose the answers to the fraction `amount` of the calls to the node's PostgreSQL and
+        fence."""
         answers = self._world.servers[node].answers
         answers.lost = fault.amount
         self._for(fault, answers.lose_no_more)
 
     def _lose_answer(self, fault: Fault, node: str) -> None:
-        """Of the next act of that kind (`other`), which is done `amount` later, or never (-1)."""
+        """Lose the answer to the next action of kind `other`, which runs `amount` later,
+        or never (-1)."""
         answers = self._world.servers[node].answers
         answers.lose_next(fault.other, fault.amount)
         self._for(fault, answers.lose_no_more)
@@ -275,7 +282,7 @@ class Faults(StoreFaults):
         self._for(fault, lambda: reload(None))
 
     def _override_source(self, fault: Fault, node: str) -> None:
-        """The same of primary_conninfo."""
+        """Override primary_conninfo behind the agent's back."""
         server = self._world.servers[node]
 
         def reload(source: str | None) -> None:
@@ -293,9 +300,11 @@ class Faults(StoreFaults):
             self._for(fault, lambda: setattr(server, how, False))
 
     def _lose_data(self, fault: Fault, node: str) -> None:
-        """Of a standby whose leader has them: two losses at once are more than was promised.
+        """Destroy a standby's data, if its leader has data.
 
-        One that is cut off from it may have claimed the lead, and etcd carry that out later.
+        Two losses at once exceed the guarantees.
+
+        A standby that is cut off from its leader may have sent a claim, which etcd may apply later.
         """
         world = self._world
         leader = None if world.state is None else world.servers[world.state.leader]
@@ -305,7 +314,10 @@ class Faults(StoreFaults):
             world.servers[node].lose_data()
 
     def _lose_all_data(self, fault: Fault, node: str) -> None:
-        """Whoever else has them: only a person can go on from there."""
+        """Destroy the node's data even if no other node has any.
+
+        Only a person can continue from there.
+        """
         self._world.servers[node].lose_data()
 
     def _lose_packets(self, fault: Fault, node: str) -> None:

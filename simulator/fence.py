@@ -1,4 +1,4 @@
-"""The fence of one host: the process (memory/fence.py, ticked on time) and its agent's client."""
+"""One host's simulated fence: the process (memory/fence.py, ticked on time) and its client."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from random import Random
@@ -47,7 +47,7 @@ class WatchedFence(MemoryFence):
         return None if deadline_s is None else (self._permission.term, deadline_s)
 
     def vanish(self) -> None:
-        """With its machine: whoever listened will listen to the next one."""
+        """Vanish with the machine.  Its listeners will subscribe to the next fence."""
         self.lost = True
         for listener in self._listeners:
             listener.put_nowait(None)

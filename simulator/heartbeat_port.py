@@ -1,4 +1,4 @@
-"""What one simulated agent hears of the others, and which promises it asks for."""
+"""The heartbeat port of one simulated agent: what it hears, and which promises it asks for."""
 
 from collections.abc import Awaitable, Callable
 

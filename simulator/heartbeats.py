@@ -1,7 +1,7 @@
 """Heartbeats of the simulated hosts: the agent's over UDP and TCP, the fence's over UDP.
 
-What arrives at a machine is noted apart from what its agent makes of it: the checkers judge
-a failover by the former.
+Arrivals at a machine are recorded separately from what its agent makes of them.  The checkers judge
+a failover by the arrivals.
 """
 
 from collections import Counter, defaultdict, deque
@@ -64,14 +64,14 @@ class Heartbeats:
         self._echoes = echoes
         self._sent = count(1)
         self._newest: dict[tuple[str, str, str], int] = {}
-        """Of each way the last datagram that has arrived."""
+        """The last datagram that arrived on each path."""
         self._nodes: dict[str, SimNode] = {}
         self._streams: dict[tuple[str, str], Stream] = {}
         self.signs = Signs()
         self.muted: Counter[str] = Counter()
         """Whose heartbeats get to nobody."""
         self.granted: Callable[[str, str, int, float], None] = lambda *_: None
-        """Who has promised whom, in which term, for how long (by the simulation's time)."""
+        """Called for each promise with giver, receiver, term and duration (in simulation time)."""
 
     def begin(self, nodes: dict[str, SimNode]) -> None:
         self._nodes = nodes

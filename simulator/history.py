@@ -1,7 +1,7 @@
-"""What happened in a run: the facts that the checkers judge, and the story for people.
+"""The history of a run: the facts that the checkers judge, and a readable story.
 
-Facts are of the world, not of any node: what etcd really holds, what clients were really
-told.  `at_s` is the simulation's time, the same for all nodes.
+The facts are objective, and not any node's view: what etcd really holds, and what clients were
+really told.  `at_s` is the simulation's time, the same for all nodes.
 """
 
 from collections.abc import Iterator
@@ -13,7 +13,7 @@ from flightmode.model.cluster import ClusterState, RequestKind
 Rows = frozenset[int]
 
 UNTOLD = "nobody can tell"
-"""Of a healing: who was left out has become the only one who may lead."""
+"""The verdict on a healing after which only the node that was left out may lead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +26,7 @@ class StateChanged:
     revision: int
     old: ClusterState | None
     new: ClusterState | None
-    """None: it was deleted."""
+    """The new state, or None if it was deleted."""
     sent_s: float
     """When it was sent, by the clock of that node …"""
     life: int
@@ -46,7 +46,8 @@ class StateChanged:
     gave: Rows | None = None
     """When the old leader gave the term away in a switchover: what it has flushed itself."""
     able: bool = True
-    """Of who swapped it: its fence and its data are there, so that it could start Postgres."""
+    """Whether the node that swapped it has its fence and its data,
+    so that it could start PostgreSQL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +140,7 @@ class PermissionEnded:
     wall_s: float
     """By the clock of that machine: whose pause is over is not fenced in it."""
     calm_s: float = 0.0
-    """For so long nothing had gone wrong, or come back, and all links and etcd were well."""
+    """For how long nothing had failed or returned, and all links and etcd were healthy."""
     hung: bool = False
     """Its postmaster hung, so SIGKILL ended it, when the fence's patience was over."""
 
@@ -154,7 +155,7 @@ class RanBeside:
     for_s: float
     """How long ago that one took over."""
     heard_s: float
-    """For so long its agent and its fence have run well, and etcd has answered them."""
+    """For how long its agent and its fence have run well, and etcd has answered them."""
     bound: bool
     """Its permission had an end when the other one took over, and its fence gets to run."""
 
@@ -182,12 +183,12 @@ class Parted:
     asked: bool
     """Its agent has asked for a record that etcd has not confirmed."""
     lacks: int = 0
-    """How many bytes of its WAL whoever is counted on has not flushed."""
+    """How many bytes of its WAL the sync standby has not flushed."""
 
 
 @dataclass(frozen=True, slots=True)
 class SentNoMore:
-    """Of a primary that is being stopped: it was made to end a standby's connection."""
+    """A primary that is being stopped was made to end a standby's connection."""
 
     at_s: float
     node: str
@@ -268,7 +269,7 @@ class Healed:
 
 @dataclass(frozen=True, slots=True)
 class Calm:
-    """The cluster is whole, and nobody does anything to it until then."""
+    """The cluster is healthy, and nothing disturbs it until `until_s`."""
 
     at_s: float
     until_s: float
@@ -282,7 +283,7 @@ class Struck:
     until_s: float
     what: str
     within_s: float
-    """Writes may stop for so long."""
+    """How long writes may stop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -295,7 +296,7 @@ class Asked:
     whole: bool
     """Nothing is wrong, so that there is no reason to refuse it."""
     target: str = ""
-    """Who is to lead after a switchover: the node that was named, or the one that is counted on."""
+    """The intended leader after a switchover: the named node, or else the one in the sync set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -310,7 +311,7 @@ class Answered:
 
 @dataclass(frozen=True, slots=True)
 class Unanswered:
-    """A request is gone, and whoever took it away said nothing of how it ended."""
+    """A request is gone, and the node that removed it recorded no outcome."""
 
     at_s: float
     node: str

@@ -1,7 +1,7 @@
-"""A machine: it has power or not, it may stand still, and it has clocks of its own.
+"""A simulated machine, which can lose power or stand still, and has its own clocks.
 
-Whatever a machine does later is asked of it by `later`: nothing of it happens after its
-power went, and all of it waits while the machine stands still.
+All of its future work is scheduled with `later`.  None of it runs after a power loss, and all of it
+waits while the machine stands still.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ class Host:
         self.clock = HostClock(loop, dice)
 
     def later(self, delay_s: float, act: Callable[..., object], *args: Any) -> None:
-        """Do it after so long, if this life of the machine lasts."""
+        """Run `act` after `delay_s`, unless the machine loses power before that."""
         self.loop.after(delay_s, self._fire, self.life, act, args)
 
     def _fire(self, life: int, act: Callable[..., object], args: tuple[Any, ...]) -> None:

@@ -1,7 +1,7 @@
-"""Acts of which nobody knows what became: the answer is late, or never comes.
+"""Simulates actions with an unknown outcome, whose answer is late or never comes.
 
-Whoever asks PostgreSQL or the fence for something hears that it is done, or why it is not.  Or it
-hears nothing, and then it may have been done, may be done later, or never will be.
+A call to PostgreSQL or the fence usually returns success or an error.  If it returns nothing, the
+action may have happened, may happen later, or may never happen.
 """
 
 from dataclasses import dataclass
@@ -21,7 +21,7 @@ class Fate:
 
 
 class Answers:
-    """Of the PostgreSQL and the fence of one node."""
+    """Decides which answers of one node's PostgreSQL and fence are lost."""
 
     def __init__(self, dice: Random) -> None:
         self._dice = dice
@@ -38,9 +38,9 @@ class Answers:
         self._next.clear()
 
     def fate(self, act: str, patience_s: float) -> Fate | None:
-        """None: it is done and answered at once, as nearly always.
+        """Draw an action's fate.  None, the usual case, means that it is done and answered at once.
 
-        `patience_s`: so long whoever asked waits for the answer.
+        `patience_s` is how long the caller waits for the answer.
         """
         if act in self._next:
             later_s = self._next.pop(act)

@@ -1,8 +1,8 @@
-"""An asyncio event loop without a real clock: time jumps to the next timer.
+"""An asyncio event loop in virtual time, which jumps to the next timer.
 
-Everything that waits, waits on a timer or on something that a timer will bring about.  So
-when nothing is ready the loop goes to the earliest timer at once, and when there is none
-either, nothing can ever happen again: that is a deadlock, and an error.
+Every task waits for a timer, or for something that a timer causes.  So when no task is ready, the
+loop jumps to the earliest timer.  If there is none, nothing can ever happen again, and the loop
+raises a deadlock error.
 """
 
 import asyncio
@@ -55,7 +55,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
     _stopping: bool
 
     now_s: float
-    """As `time` tells it, for whoever asks often."""
+    """The value of `time`, as an attribute for frequent readers."""
     get_debug = bool
     """False, without a line of Python: each future asks for it."""
 

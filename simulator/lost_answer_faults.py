@@ -1,7 +1,7 @@
-"""Acts whose answer is lost, in some runs; drawn apart from everything else of a plan.
+"""Draws lost answers for some runs, independently of the rest of the plan.
 
-One act at the right moment finds more than many at any: so something is done first that has the
-node act, and then something happens to whoever does not know what became of it.
+One lost answer at the right moment finds more bugs than many at random.  So a first fault makes the
+node act, and a second one strikes while the node doesn't know the outcome.
 """
 
 from random import Random
@@ -67,7 +67,7 @@ def _alone(dice: Random, at_s: float) -> list[Fault]:
 
 
 def _takeover(dice: Random, at_s: float) -> list[Fault]:
-    """Whoever takes over does not know whether it has detached, or may lead."""
+    """Draw a takeover in which the standby doesn't know whether it has detached, or may lead."""
     act = dice.choice(("detach", "role", "lift", "start"))
     later_s = dice.choice((0.0, -1.0, dice.uniform(0.0, 8.0)))
     kind = dice.choice(("power", "cut", "freeze", "starve"))
@@ -89,7 +89,7 @@ def _one(dice: Random, at_s: float) -> list[Fault]:
     if act == "promote" and later_s >= 0 and dice.random() < 0.5:
         faults.append(Fault(at_s, "stick promotion", who, dice.uniform(5.0, 20.0)))
     if dice.random() < 0.7:
-        # Who it was as the answer was lost may have another part by then.
+        # The node whose answer was lost may have another role by then.
         after_s = dice.choice((0.5, 3.0, 8.0)) * dice.uniform(0.3, 1.5)
         target = dice.choice(("leader", "standby"))
         faults.append(Fault(at_s + after_s, dice.choice(_BLOWS), target, dice.uniform(1.0, 25.0)))

@@ -1,7 +1,7 @@
-"""Each planted bug is put into a copy of the shipped code, and the simulator has to find it.
+"""Plants each bug in a copy of the shipped code, and checks that the simulator finds it.
 
-A simulator that finds nothing may be looking at nothing.  In the copies the assertions of
-`decide/invariants.py` are taken out, so that what finds a bug is the world's history.
+Otherwise a simulator that finds nothing might be checking nothing.  The copies lack the assertions
+of `decide/invariants.py`, so only the run's history can reveal a bug.
 """
 
 import os
@@ -27,7 +27,7 @@ from simulator.planted_rejoin import RETURN
 
 ROOT = Path(__file__).parents[1]
 SEEDS = 400
-"""Each has to be found by one of the plans that are kept, or within so many seeds."""
+"""A regression plan must find each planted bug, or else one of this number of seeds."""
 BY_SEED: Mapping[str, int] = {}
 """A seed that is known to find it, without the fast path.  A plan that is kept lasts longer."""
 

@@ -1,7 +1,7 @@
-"""Links between hosts: delay, cuts (also of one direction), and streams over them.
+"""Simulated links between hosts, with delays, cuts (also one-way) and streams.
 
-A datagram over a cut link is gone.  What is sent over a stream is sent again until it
-arrives or the stream is closed, as TCP does: it may arrive long after it was written.
+A datagram over a cut link is lost.  A stream retransmits until the data arrives or the stream is
+closed, as TCP does, so data may arrive long after it was written.
 """
 
 from collections import deque
@@ -16,7 +16,7 @@ _RESEND_AT_MOST_S = 1.6
 
 
 class Network:
-    """Who reaches whom, and how fast."""
+    """The links between the hosts, and their delays."""
 
     def __init__(self, hosts: Mapping[str, Host], dice: Random) -> None:
         self.hosts = hosts

@@ -211,7 +211,8 @@ class SimNode:
         return self.fence is not None and not self.fence.hung and age_s > _LOOKED_S
 
     def stood(self, for_s: float) -> None:
-        """The machine goes on after it stood still for so long, and its fence has looked."""
+        """Record that the machine continues after standing still for `for_s`,
+        and its fence has checked."""
         at_s, now_s = self.host.loop.time(), self.host.clock.now_s()
         self._history.add(Stood(at_s, self.name, self.host.life, now_s, for_s))
         self._extended()

@@ -1,27 +1,29 @@
 """The planted bugs: what a tired engineer might have written instead.
 
-Each breaks one sentence of the rules (S1-S10), and nothing else.  Where a second rule covers
-for the first, the mutant takes both away, because with one of them nothing can go wrong:
+Each breaks one sentence of the rules (S1-S10), and nothing else.  Where a second rule covers for
+the first, the mutant removes both, because either one alone prevents the harm:
 
-- Who is counted on is rewound: who leads begins with nobody counted on, and adds only who streams
-  in its own history, which always fits it.  A leader also records that it is alone as soon as its
-  commits do not wait for who is counted on, so the plan has somebody else set that they do.
-- Two timelines of one number: two nodes are promoted apart only when a person forces it, and who
-  is passed over by that is copied anew, whatever its timeline is called.
-- What an earlier life knew: the first renewal of a life goes before everything else that it
-  decides, and what follows a swap that failed is not done; so a swap of before has either been
-  carried out by then, and ours fails, or it never will be.
+- A standby in the sync set is rewound: a leader begins with an empty sync set, and adds only a
+  standby that streams in its own history, which always fits it.  A leader also records mode solo
+  as soon as its commits don't wait for the sync set, so the plan has somebody else set that they
+  do.
+- Two timelines with one ID: two nodes are promoted separately only in a forced failover, and the
+  node that it passes over is cloned again, whatever its timeline's ID is.
+- What an earlier agent knew: an agent's first renewal comes before all its other actions, and the
+  actions after a failed swap are skipped.  So an earlier agent's swap has either been applied by
+  then, and ours fails, or it never will be.
 
-These rules have no mutant, because what they guard against takes other bugs first:
+These rules have no mutant, because the harm that they prevent needs other bugs first:
 
-- The term is asked again before each act (agent/act.py): nothing reads the store between a
-  decision and its acts.  Only a start waits in between, and the fence takes neither an older term
-  nor a deadline that is over.
-- Names are cleared before a promotion: whoever follows or detaches has cleared them already.
-- Who is claiming promises nothing, and who has promised since the look does not claim
-  (agent/lease.py, agent/act.py): a promise takes a store that did not answer the last look, a claim
-  one that did, and nobody looks in between.
-- Who takes a given term back looks whether its Postgres ended cleanly: it gives it only then.
+- The term is checked again before each action (agent/act.py): nothing reads the store between a
+  decision and its actions.  Only a start waits in between, and the fence accepts neither an older
+  term nor a deadline that is over.
+- The sync names are cleared before a promotion: following and detaching have cleared them already.
+- A claiming node gives no promise, and a node that has promised since its observation doesn't claim
+  (agent/lease.py, agent/act.py): a promise needs a store that did not answer the last read, a claim
+  needs one that did, and there is no read in between.
+- A node that takes back a term that it gave checks that its PostgreSQL stopped cleanly: it only
+  gives the term after such a stop.
 """
 
 from dataclasses import dataclass
@@ -248,8 +250,8 @@ MUTANTS = (
         (
             (
                 "decide/leader.py",
-                "    if state.handover is not None:\n        # Also of a",
-                "    if state.handover is not None and view.now_s < 0:\n        # Also of a",
+                "    if state.handover is not None:\n        # This includes a",
+                "    if state.handover is not None and view.now_s < 0:\n        # This includes a",
             ),
         ),
     ),

@@ -1,4 +1,4 @@
-"""The planted bugs of a planned stop, of a term that was given, and of who can't use one."""
+"""The planted bugs of planned stops, of handed-over terms, and of nodes that can't use a term."""
 
 from simulator.planted import Mutant
 

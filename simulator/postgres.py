@@ -1,7 +1,7 @@
-"""A PostgreSQL server as a model: its processes, from start to end.
+"""A model of a PostgreSQL server and its processes, from start to end.
 
-Sources: Postgres 15 manual and source, where a behaviour is not obvious it is named in
-place.  Sessions and synchronous commit are in sessions.py, streaming in replication.py.
+Sources: the PostgreSQL 15 manual and source, which are cited in place where a behaviour is not
+obvious.  Sessions and synchronous commit are in sessions.py, streaming in replication.py.
 """
 
 from collections.abc import Callable
@@ -94,7 +94,7 @@ class SimServer(Streaming):
     def signal(self, mode: str, late: bool = False) -> None:
         if self._pid is None or self.held:
             return
-        # Also while it is hung it is being ended: SIGKILL follows (S4).
+        # A hung server is being ended too, because SIGKILL follows (S4).
         self.ending |= mode == "immediate"
         if self.hung or (self.stalled and mode != "immediate"):
             # A stopped process takes its signals when it goes on; SIGKILL it cannot hold off.

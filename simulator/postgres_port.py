@@ -1,7 +1,7 @@
-"""The Postgres port over the model: what an agent can ask of its server, and how long it takes.
+"""Implements the Postgres port on the model, including how long each call takes.
 
-Like the real hand it remembers some things itself, and loses them with its agent: which
-postmaster has answered, and since when commits are known to wait for whom.
+Like the real implementation, it keeps some state that is lost with its agent: which postmaster has
+answered, and since when commits are known to wait for which standbys.
 """
 
 from collections.abc import Callable
@@ -59,7 +59,7 @@ class SimPostgres:
             does()
             return
         if fate.done_s is not None:
-            # Also when nobody waits any more: who asked can't take it back.
+            # It happens even if nobody waits any more, because the caller can't take it back.
             server.later(fate.done_s, does)
         heard = fate.done_s is not None and fate.heard_s is not None
         await server.loop.sleep(
@@ -121,7 +121,7 @@ class SimPostgres:
         await self._gate()
         if server.state != PRIMARY:
             raise ServerUnwilling(f"Postgres is {server.state}")
-        # One that went on for a moment meanwhile has taken whoever waited.
+        # A server that ran for a moment meanwhile has accepted the waiting connections.
         if server.hung_since_s is not None and server.hung_since_s <= asked_s:
             raise ServerDeaf("no new connection within the time")
         if server.stalled:
@@ -151,7 +151,7 @@ class SimPostgres:
         assert data is not None
         standby = server.state == STANDBY
         if standby:
-            # Of when it was the primary.
+            # These slots are from its time as the primary.
             data.slots.clear()
         receiver = server.receiver
         # The control file learns of a new one only at the next restartpoint.
@@ -306,7 +306,10 @@ class SimPostgres:
         return since
 
     def _others_count(self, names: tuple[str, ...]) -> bool:
-        """Each walsender goes by the names that it has read."""
+        """Whether a walsender still counts another standby.
+
+        Each uses the names that it has read.
+        """
         senders = self._server.senders.values()
         return any(s.name not in names and counts(s.name, s.sync_names) for s in senders)
 

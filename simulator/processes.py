@@ -27,7 +27,7 @@ def counts(name: str, names: tuple[str, ...]) -> bool:
 
 
 class Processes:
-    """Of one node's PostgreSQL, from one start to the next."""
+    """The processes of one node's PostgreSQL, from one start to the next."""
 
     def __init__(self, host: Host, network: Network, dice: Random, weather: Weather) -> None:
         self.host = host
@@ -54,7 +54,7 @@ class Processes:
         self.foreign_names: tuple[str, ...] | None = None
         """What somebody else has set it to, in a file that is read after ours; None: nobody has."""
         self.foreign_source: str | None = None
-        """The same of primary_conninfo: a node, NOWHERE, or nothing at all ("")."""
+        """Somebody else's override of primary_conninfo: a node, NOWHERE, or empty ("")."""
 
     @property
     def stalled(self) -> bool:

@@ -1,6 +1,6 @@
-"""What goes wrong rarely: in a few runs, drawn apart from everything else of a plan.
+"""Draws rare faults for a few runs, independently of the rest of the plan.
 
-So the stories of the other runs stay as they were when one more is thought of.
+So adding a new one doesn't change the other runs.
 """
 
 from collections.abc import Callable
@@ -160,8 +160,8 @@ def _disk_of_etcd(dice: Random, at_s: float) -> list[Fault]:
 
 
 def _dying(dice: Random, at_s: float) -> list[Fault]:
-    """A postmaster dies while its agent looks; who would restart it there may find its disk
-    stalled."""
+    """Draw a postmaster that dies during an observation,
+    and maybe a disk that stalls its restart."""
     slow_s = dice.choice((0.0, 0.0, 0.3))
     faults = [Fault(at_s, "kill postgres in a look", "leader", amount=slow_s)]
     if dice.random() < 0.5:

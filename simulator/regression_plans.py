@@ -1,6 +1,6 @@
-"""Plans that are kept: one JSON file each, run again for ever.
+"""Loads and saves regression plans: one JSON file each, which the tests run forever.
 
-A seed's meaning changes with the code that draws plans; a plan written out does not.
+A seed's meaning changes with the code that draws plans, but a saved plan's doesn't.
 """
 
 import json

@@ -102,7 +102,7 @@ class Receiver:
             server.flush(self._flush, len(data.wal.records))
 
     def _flush(self, count: int) -> None:
-        """Also a receiver that is about to end has what it received flushed."""
+        """Flush received WAL.  A receiver that is about to end does this too."""
         data = self.server.data
         self._unflushed -= 1
         if self.ended or data is None:

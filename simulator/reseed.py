@@ -1,7 +1,8 @@
-"""`python -m simulator reseed`: find planted bugs again after the code takes other moments.
+"""`python -m simulator reseed`: finds planted bugs again after the code's timing has changed.
 
-A plan finds its bug by a hair, and a look that comes earlier moves everything behind it.  Such a
-plan keeps its faults, and is tried with one seed after the other in copies that hold its bugs.
+A plan finds its bug by a narrow margin, and one earlier observation shifts everything after it.
+Such a plan keeps its faults,
+and is tried with one seed after the other on copies that have its bugs.
 """
 
 import os

@@ -59,12 +59,11 @@ class Plan:
     three: bool = False
     """The witness's place is taken by a third database node, under its name."""
     then: str = ""
-    """Once the cluster is whole again: a person asks for a "switchover", all stays "calm", or
-    "one fault" happens …"""
+    """What follows once the cluster is healthy again: a "switchover", "calm", or "one fault"."""
     after: tuple[Fault, ...] = ()
     """… which is this, from that moment on …"""
     within_s: float = 0.0
-    """… and may stop writes for so long, however long it lasts."""
+    """How long that one fault may stop writes, however long it lasts."""
     backups: bool = False
     """Whether a standby may get WAL from backups."""
 
@@ -203,16 +202,19 @@ def _alone(world: World, away: str) -> bool:
 
 
 def _alone_away(world: World, away: str) -> bool:
-    """A swap that was under way made the one who is away the only one who may lead.
+    """Whether a pending swap made the absent node the only one that may lead.
 
-    Or a person passed it over: it serves whoever reaches it until it hears of that.
+    Also true if a person passed it over: it serves its clients until it learns of that.
     """
     state = world.state
     return _alone(world, away) or (state is not None and away in state.passed_over)
 
 
 async def _go_on(world: World, nemesis: Faults, plan: Plan) -> None:
-    """A cluster that is whole does what a person wants of it, and nothing by itself."""
+    """Play the plan's last part.
+
+    A healthy cluster does what a person asks, and nothing by itself.
+    """
     then = plan.then
     if world.pause_until_wall_s() is not None:
         return
@@ -232,7 +234,7 @@ async def _go_on(world: World, nemesis: Faults, plan: Plan) -> None:
 
 
 async def _one_fault(world: World, nemesis: Faults, plan: Plan) -> None:
-    # Of what a run is made of only this does not heal.
+    # This is the only condition of a run that the healing doesn't reset.
     world.weather.recovery_s = 0.0
     now_s = world.loop.time()
     nemesis.plan(tuple(replace(fault, at_s=now_s + fault.at_s) for fault in plan.after))

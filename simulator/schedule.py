@@ -1,4 +1,4 @@
-"""Schedules of faults, drawn from a seed: single ones, and those that go wrong together."""
+"""Draws fault schedules from a seed: single faults, and combinations."""
 
 from collections.abc import Callable
 from random import Random
@@ -219,7 +219,8 @@ def _stood_often(dice: Random, at_s: float) -> list[Fault]:
 
 
 def _slow_promotion(dice: Random, at_s: float) -> list[Fault]:
-    """Who is being promoted can't be stopped any more, and its agent may be a new one (S3.6)."""
+    """Draw a slow promotion, which can't be stopped any more,
+    and whose agent may restart (S3.6)."""
     claimed_s = at_s + dice.uniform(0.1, 2.0)
     faults = [
         Fault(at_s - 0.5, "stick promotion", "standby", dice.uniform(9.0, 13.0)),

@@ -18,7 +18,7 @@ Answer = Callable[[str, int | None], None]
 
 
 class Sessions:
-    """Of one life of the server."""
+    """The sessions of one run of the server."""
 
     def __init__(self, server: Streaming, panic: Callable[[], None]) -> None:
         self._server = server

@@ -1,4 +1,4 @@
-"""From a plan that breaks a promise to a small one that still breaks it."""
+"""Shrinks a plan that breaks an invariant to a small one that still breaks it."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import fields, replace
@@ -10,7 +10,7 @@ from simulator.run import Plan, run
 
 T = TypeVar("T")
 _RUNS = 300
-"""A plan is shrunk by at most so many runs."""
+"""The most runs that shrinking a plan may take."""
 
 
 def shrunk(plan: Plan) -> Plan:

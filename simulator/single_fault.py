@@ -1,8 +1,8 @@
-"""One thing goes wrong with a whole cluster, and lasts: how long may writes stop?
+"""Draws one lasting fault for a healthy cluster, with the time for which it may stop writes.
 
-docs/guarantees.md has a time for each kind of fault.  Most schedules of a run hold many faults at
-once, and then nothing can be said of any one of them; so a part of the runs ends with just one.
-Some of them begin in a pause, or with something that a person has done.
+docs/guarantees.md has a time for each kind of fault.  Most schedules have many faults at once,
+which says nothing about any single one.  So some runs end with just one.  Some of those begin in a
+pause, or after an operator's action.
 """
 
 from collections.abc import Callable
@@ -16,16 +16,16 @@ LASTS_S = 25.0
 """Longer than any outage that is allowed."""
 
 ELECTION_S = 1.0
-"""How much longer it may take where the fault strikes the host that leads etcd.
+"""The extra time that is allowed if the fault strikes the host that leads etcd.
 
-Until etcd has elected anew, nobody can take over.
+Until etcd has a new leader, nobody can take over.
 """
 
 # Clients ask again after a moment, and PostgreSQL takes its time to start and to be promoted.
 _SLACK_S = 1.0
 
 Single = tuple[tuple[Fault, ...], float]
-"""What happens, from the moment on in which the cluster was whole; and how long writes may stop."""
+"""The faults, timed from when the cluster was healthy, and how long writes may stop."""
 
 
 def single(dice: Random, policy: Policy) -> Single:
@@ -75,7 +75,7 @@ def _beside_it(dice: Random, policy: Policy) -> Single:
         (_lasting(dice.choice(("power", "cut", "freeze")), "standby"), silent_s),
         (_lasting("kill postgres", "standby"), silent_s),
         (_lasting("cut", "leader", "standby"), silent_s),
-        # It may have led etcd: while that elects anew nobody sees how long the standby is silent.
+        # It may have led etcd.  During the election, nobody sees how long the standby is silent.
         (_lasting("stall disk", "standby"), silent_s + 1.0),
         (_lasting(dice.choice(("fill disk", "kill fence")), "standby"), silent_s),
         (_lasting(dice.choice(("hang agent", "kill agent", "hang fence")), "standby"), 0.0),

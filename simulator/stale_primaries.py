@@ -1,7 +1,7 @@
-"""Primaries that run while another node leads, and whether they could know better.
+"""Tracks primaries that still run while another node leads, and whether they could know that.
 
-A takeover before the ttl is over (S3.1), or one that a person forces, finds the old one running.
-It has to end by itself: by its deadline, or as soon as it can hear of the new leader.
+A takeover before the ttl is over (S3.1), or a forced one, finds the old primary running.  It must
+stop by itself: by its deadline, or as soon as it can learn of the new leader.
 """
 
 from collections.abc import Callable, Mapping

@@ -1,9 +1,8 @@
-"""The Store port over a simulated etcd: linearizable, and as unhelpful as a real one.
+"""Implements the Store port on a simulated etcd: linearizable, and as unhelpful as a real one.
 
-Three members, one of them leading.  A request is answered when its client reaches a
-member that reaches the leader, and that has a majority; a lost leader is replaced after
-one to two seconds.  What a client is not told of may have been carried out, may never be,
-or may be carried out much later.
+It has three members.  A request is answered if its client reaches a member that reaches the leader,
+and the leader has a majority.  A lost leader is replaced after one to two seconds.  A request
+without an answer may have been applied, may never be, or may be applied much later.
 """
 
 import asyncio
@@ -24,7 +23,7 @@ from simulator.timeouts import Patience
 DEADLINE_S = 1.0
 _KEPT_REVISIONS = 30
 UNTIL_OVERTAKEN_S = float("inf")
-"""Of a commit that is held up until a later one to the same key arrives."""
+"""The delay of a commit that is held until a later one to the same key arrives."""
 
 T = TypeVar("T")
 Carried = Callable[["SimStore", float, tuple[Compare, ...], tuple[Op, ...], Txn], None]
@@ -37,7 +36,7 @@ class Moods:
     unknown: float = 0.0
     """A commit's outcome is not told."""
     late: float = 0.0
-    """Of those: it is carried out later, in up to `late_s`."""
+    """The chance that such a commit is applied later, within `late_s`."""
     late_s: float = 8.0
     silent: float = 0.0
     """A read is not answered."""
@@ -58,7 +57,8 @@ class Etcd:
         self.applied = dict.fromkeys(members, self.keys.snapshot(""))
         """What each member has applied: one that does not reach the leader stays behind."""
         self.hold: Callable[[tuple[Op, ...]], float | None] = lambda _: None
-        """Which commits are held up for so long; what became of them is not told."""
+        """Returns how long to hold a commit, or None.
+        The client never learns a held commit's outcome."""
         self.held: tuple[str, Callable[[], object]] | None = None
         """A commit that was held up, and the key that it is about."""
         self.overtaken: Callable[[], None] = lambda: None
@@ -223,7 +223,7 @@ class SimStore:
         return txn
 
     async def _sent(self, compares: tuple[Compare, ...], ops: tuple[Op, ...]) -> Txn | None:
-        """None: it was refused."""
+        """Send a transaction, and return its result.  Returns None if it was refused."""
         sent_s = self.host.clock.now_s()
         await self._gate()
         etcd = self._etcd

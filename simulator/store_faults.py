@@ -1,4 +1,4 @@
-"""What goes wrong with etcd: members, answers, swaps in doubt, and what it holds."""
+"""The faults of etcd: lost members, lost answers, doubtful swaps, and lost data."""
 
 from flightmode.model.cluster import ClusterState
 from flightmode.store import codec, keys
@@ -56,9 +56,9 @@ class StoreFaults(Undoing):
         self._world.etcd.keys.commit((), (Put(f"{keys.prefix(CLUSTER)}{fault.other}", record),))
 
     def _wipe_etcd(self, fault: Fault, node: str) -> None:
-        """All of etcd loses its data and is made anew; later it gets back what it had.
+        """Wipe and recreate all of etcd, and later restore its old data.
 
-        Agents refuse a store that has gone back, so each of them is started anew.
+        Agents refuse a store that has gone back, so each of them is restarted.
         """
         before = self._world.etcd.keys
         self._world.begin_with(MemoryCluster())
@@ -240,7 +240,7 @@ class StoreFaults(Undoing):
         etcd.overtaken = lambda: self._soon(fault.amount, cut) if fault.amount else self.happen(cut)
 
     def _forget_changes(self, fault: Fault, node: str) -> None:
-        """etcd is compacted: whoever watches from further back has a gap."""
+        """Compact etcd, so that a watch from further back has a gap."""
         keys_ = self._world.etcd.keys
         if keys_.revision > keys_.compacted:
             keys_.compact(keys_.revision)

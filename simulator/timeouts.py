@@ -1,6 +1,7 @@
-"""What is given up when it was not answered in time: one timer for all that one asks.
+"""Request timeouts that share one timer per caller.
 
-Nearly everything is answered long before that, and most timers of a run were of this kind.
+Nearly every request is answered long before its timeout,
+so separate timers would be most of a run's timers.
 """
 
 from collections import deque

@@ -124,7 +124,7 @@ class Data:
 
     @property
     def history(self) -> History:
-        """Of the timeline that its WAL has come to."""
+        """The history of the timeline that its WAL has reached."""
         return self.history_of(self.wal.timeline) or FIRST_TIMELINE
 
     def history_of(self, timeline: int) -> History | None:

@@ -1,4 +1,4 @@
-"""Two database nodes and a witness, or three database nodes; their etcd, and the clients."""
+"""The simulated cluster: two database nodes and a witness, or three; etcd, and the clients."""
 
 import asyncio
 from dataclasses import replace
@@ -188,7 +188,7 @@ class World:
             node.start_agent()
 
     def begin_with(self, kept: MemoryCluster) -> None:
-        """etcd holds these keys from here on, and every agent that runs is started anew."""
+        """Replace etcd's keys with these, and restart every running agent."""
         self.etcd.keys = kept
         requests = kept.snapshot(keys.requests(CLUSTER)).entries.items()
         self._open = {key: codec.load(Request, entry.value).id for key, entry in requests}
@@ -347,7 +347,7 @@ class World:
         return frozenset() if server.data is None else server.data.wal.rows()
 
     def _asked(self, client: SimStore, ops: tuple[Op, ...]) -> None:
-        # Of a second machine of a name: it says nothing for the first.
+        # A second machine with the same name doesn't speak for the first.
         if any(op.key == self._members.get(client.node) for op in ops):
             self._unanswered.setdefault(client.node, self.loop.time())
 
@@ -446,7 +446,7 @@ class World:
         self.tell("operator", f"{kind} {node or ''}: {done}")
 
     def pause_until_wall_s(self) -> float | None:
-        """Of the pause that stands, or that is asked for and will be recorded."""
+        """Return the end of the current pause, or of one that is requested and will be recorded."""
         if self.state is not None and self.state.pause is not None:
             return self.state.pause.until_wall_s
         key = keys.request(CLUSTER, RequestKind.PAUSE, None)

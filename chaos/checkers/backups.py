@@ -1,4 +1,4 @@
-"""Backups: the last one brings back what the clients were told, as the database itself has it."""
+"""Checks that the last backup restores what the clients were told, just as the database has it."""
 
 from collections.abc import Iterator
 from dataclasses import replace

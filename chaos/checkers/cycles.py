@@ -1,4 +1,4 @@
-"""Circles in a graph.  R. Tarjan, "Depth-first search and linear graph algorithms" (1972)."""
+"""Finds cycles in a graph.  R.  Tarjan, "Depth-first search and linear graph algorithms" (1972)."""
 
 from collections.abc import Iterable, Iterator, Sequence
 

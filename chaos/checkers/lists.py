@@ -1,4 +1,6 @@
-"""Lists that clients append to: order tells more than presence.
+"""Checks the lists that clients append to.
+
+Their order reveals more than the mere presence of rows.
 
 Every value is appended once, so the last state of a list is the order of its versions, and each
 read names the version it saw.  Reads that are no prefix of it saw a fork; and the dependencies
@@ -65,7 +67,7 @@ def _prefixes(txn: Txn, final: Final) -> Iterator[Violation]:
 
 
 def _stale(txns: Sequence[Txn], final: Final) -> Iterator[Violation]:
-    """Who commits on top of a read has read all that was acknowledged before it began."""
+    """Check that a transaction that commits has read everything acknowledged before it began."""
     place = {(key, value): at for key, all_ in final.lists.items() for at, value in enumerate(all_)}
     answered: dict[int, list[tuple[float, int, Txn]]] = defaultdict(list)
     for txn in txns:

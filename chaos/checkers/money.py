@@ -1,4 +1,4 @@
-"""Money: transfers make none and lose none, and every reader sees all of it at any moment."""
+"""Checks that transfers neither create nor lose money, and that every reader sees the full sum."""
 
 from collections.abc import Iterator
 

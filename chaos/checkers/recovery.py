@@ -1,4 +1,4 @@
-"""Life (I9): when faults end, the cluster is whole again within its bound, by itself."""
+"""Liveness (I9): when the faults end, the cluster heals by itself within its time limit."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""Unique rows: what was acknowledged is there, once, and nothing else is (I2)."""
+"""Checks unique rows: each acknowledged row is there once, and no other row is (I2)."""
 
 from collections.abc import Iterator
 

@@ -1,7 +1,7 @@
-"""Who acknowledged, and when: never two primaries (I1, I3), never a fork.
+"""Checks which server acknowledged when: never two primaries (I1, I3), and never a fork.
 
-A timeline is what one promotion began.  It names its primary better than a host's name does:
-the host may have been promoted twice.
+Each promotion begins a timeline.  That identifies a primary better than a host name does, because a
+host may be promoted twice.
 """
 
 from collections import defaultdict

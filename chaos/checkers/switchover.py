@@ -1,4 +1,4 @@
-"""People: where nothing else is wrong a switchover happens (S7)."""
+"""Checks that a requested switchover happens if nothing else is wrong (S7)."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""What the store told: a term has one leader, and terms grow one by one (I1, I4)."""
+"""Checks the recorded states: a term has one leader, and terms grow by one (I1, I4)."""
 
 from collections.abc import Iterator
 from itertools import pairwise

@@ -1,4 +1,4 @@
-"""A broken promise, in words."""
+"""The description of a broken guarantee."""
 
 from dataclasses import dataclass
 

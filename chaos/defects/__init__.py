@@ -1,5 +1,5 @@
-"""Single defects on a real cluster, one at a time: does `status` say so before the next failure?
+"""Causes single defects on a real cluster, and checks that `status` reports each one.
 
-Each is caused, looked for in what `flightmode status` says, and healed; then the cluster has to be
-green again before the next one.
+Each defect is caused, searched for in the output of `flightmode status`, and healed.  The cluster
+must be green again before the next one.
 """

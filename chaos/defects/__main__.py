@@ -136,7 +136,7 @@ async def _green(ward: Ward) -> dict[str, Any]:
 
 
 async def _told(ward: Ward, defect: Defect, began_s: float) -> dict[str, Any] | None:
-    """The first status that tells of it, and does not tell of two primaries."""
+    """Return the first status that reports the defect, and doesn't report two primaries."""
     while time.monotonic() - began_s < _TOLD_S:
         status = await ward.status()
         if status is not None and _tells(status, defect, ward.primary):
@@ -153,7 +153,7 @@ def _tells(status: dict[str, Any], defect: Defect, before: str) -> bool:
 
 
 def _words(status: dict[str, Any] | None, defect: Defect) -> str:
-    """The finding that tells of it; how many others there are."""
+    """Describe the finding that reports the defect, and count the other findings."""
     if status is None:
         return "no node answered"
     ours = [each for each in status["findings"] if each["code"] in defect.codes]

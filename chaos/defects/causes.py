@@ -73,7 +73,7 @@ def _off(who: str, text: str, *, moves: bool = False) -> Defect:
 
 
 async def _foreign_library(ward: Ward) -> None:
-    """A path without a slash at its begin is looked for in the data directory."""
+    """Install a library on the primary only.  Its relative path starts in the data directory."""
     ours = ward.data(ward.primary) / "extra"
     ours.mkdir()
     own = Path("/usr/lib/postgresql") / str(ward.cluster.policy.pg_major) / "lib"

@@ -28,7 +28,7 @@ _PORTS = "udp dport 8009 drop\ntcp dport 8009 drop"
 
 @dataclass
 class Ward:
-    """One cluster; who is primary and who standby is as of the last defect's begin."""
+    """One cluster, with its primary and standby as they were when the last defect began."""
 
     cluster: DemoCluster
     lab: ChaosLab
@@ -84,7 +84,7 @@ class Ward:
         self.tasks.clear()
 
     async def restart_agent(self, node: str) -> None:
-        """It reads its files anew."""
+        """Restart the agent, so that it reads its files again."""
         self.signal(node, "agent", signal.SIGTERM)
         with suppress(TimeoutError):
             await asyncio.wait_for(self.cluster.process(node, "agent").wait(), 10.0)

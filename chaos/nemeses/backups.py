@@ -1,4 +1,4 @@
-"""The storage of the backups: it refuses, hangs, or is full.  No client may notice."""
+"""Faults of the backup storage: it refuses, hangs, or is full.  No client may notice."""
 
 import asyncio
 import signal

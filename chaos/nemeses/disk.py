@@ -1,4 +1,4 @@
-"""Disks: full, stalled, or dead."""
+"""Faults of disks: full, stalled, or dead."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Whole hosts: power, a hypervisor that pauses one, a clock that is set."""
+"""Faults of whole hosts: a power loss, a pause by the hypervisor, a clock that is set."""
 
 import asyncio
 

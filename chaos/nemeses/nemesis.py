@@ -1,4 +1,4 @@
-"""What a nemesis is, and what it plays on."""
+"""Defines a nemesis (one kind of fault), and the scene that it acts on."""
 
 import random
 from collections.abc import Awaitable, Callable
@@ -12,7 +12,7 @@ from flightmode.demo.cluster.names import WITNESS
 
 PRIMARY, STANDBY, WITNESS_ROLE, ALL = "primary", "standby", "witness", "all"
 STORAGE = "storage"
-"""Of the backups: no host of the cluster."""
+"""The name of the backup storage's host, which is not part of the cluster."""
 ANY = (PRIMARY, STANDBY, WITNESS_ROLE)
 DATABASE = (PRIMARY, STANDBY)
 
@@ -28,7 +28,7 @@ class Scene:
     standby: str
     dice: random.Random
     storage: Storage | None = None
-    """Of the backups, in runs that make some."""
+    """The backup storage, in runs that make backups."""
     memory: dict[str, Any] = field(default_factory=dict)
     """What `begin` leaves for `heal`."""
 

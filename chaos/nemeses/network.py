@@ -1,4 +1,5 @@
-"""Cables: cut, cut one way, cut between two, flapping, slow."""
+"""Faults of the network: links that are cut (also one-way, or between two hosts),
+flapping or slow."""
 
 import asyncio
 from contextlib import suppress

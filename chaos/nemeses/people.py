@@ -1,4 +1,4 @@
-"""People: an operator who asks for a switchover at the worst moment."""
+"""An operator who asks for a switchover at the worst moment."""
 
 import aiohttp
 

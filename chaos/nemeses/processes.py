@@ -1,4 +1,4 @@
-"""Programs: killed, or stopped so that they look alive and do nothing."""
+"""Faults of processes: killed, or stopped so that they look alive and do nothing."""
 
 import asyncio
 import os
@@ -13,7 +13,7 @@ from flightmode.demo.lab.kill import send, started_ticks
 OURS = ("agent", "fence", "etcd")
 # How long systemd would wait for an agent, or less.
 _ENDS_S = 10.0
-# Of one core: enough to renew in time now and then, hardly ever, or mostly.
+# Fractions of one core, with which an agent renews in time sometimes, hardly ever, or mostly.
 _THROTTLED_CORES = (0.02, 0.05, 0.1, 0.2)
 SERVERS = ("walreceiver", "walsender", "checkpointer", "walwriter", "startup")
 
@@ -38,7 +38,7 @@ def _children(postmaster: int) -> list[tuple[int, str]]:
         for child in psutil.Process(postmaster).children():
             found.append((child.pid, " ".join(child.cmdline())))
     except psutil.NoSuchProcess:
-        # It is ending just now; whoever is left is not worth a signal.
+        # It is exiting right now, so its remaining children need no signal.
         return []
     return found
 

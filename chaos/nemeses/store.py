@@ -1,4 +1,4 @@
-"""etcd: a member that loses its data for ever, all members at once, and writes that are refused."""
+"""Faults of etcd: a member loses its data for good, all members die, or writes are refused."""
 
 import asyncio
 import shutil

@@ -34,8 +34,11 @@ def namesake(view: View) -> str | None:
 
 
 def _within_s(view: View) -> float:
-    """How long it has to be silent.  One that led has to be replaced by whoever is promotable, if
-    anybody is, before this machine begins to speak for it."""
+    """Return how long the other machine must be silent.
+
+    If it was the leader, a promotable standby must have time to replace it before this machine
+    starts to publish under its name.
+    """
     state, fresh_s = view.store.state, view.policy.member_fresh_s
     if state is None or state.leader != view.me.name or holds(view):
         return fresh_s
@@ -84,7 +87,7 @@ def stand_back(view: View) -> Decision:
 
 
 def beside_a_namesake(view: View, decision: Decision) -> Decision:
-    """Whoever goes on says so too."""
+    """Add the duplicate name to the decision of the machine that keeps working."""
     if decision.problem is not None or namesake(view) is None:
         return decision
     return replace(decision, problem=_problem(view))
@@ -96,6 +99,9 @@ def _problem(view: View) -> str:
 
 
 def keeps_silent(view: View) -> bool:
-    """A newcomer must not write over the record of whom it found: others go by that."""
+    """Whether to publish nothing.
+
+    A newcomer must not overwrite the record that other nodes rely on.
+    """
     runs = view.fence.reachable and view.fence.running
     return namesake(view) is not None and view.memory.published is None and not runs

@@ -28,10 +28,10 @@ def stand_still(view: View) -> Decision:
 
 
 def newer_elsewhere(view: View) -> str | None:
-    """Which other node shows that the state is older than the cluster; None: none that is heard.
+    """Return how another live node shows that etcd's state is older than the cluster, or None.
 
-    Its fence has served a later term; or it was a primary on a later timeline than a primary
-    that is to be started here.  Who was passed over by a person does not count.
+    Such a node's fence has served a later term, or it was a primary on a later timeline than the
+    primary that would start here.  A node that a person has passed over doesn't count.
     """
     for seen in view.store.members:
         if seen.member.name == view.me.name or not _heard(view, seen):

@@ -44,8 +44,10 @@ def _names_another(view: View, request: Request) -> bool:
 
 
 def _may_claim(view: View, name: str | None) -> bool:
-    """Who has no data waits for a copy of what is here, and who is silent may be gone too: for them
-    nobody would lead until the request is over."""
+    """Whether that node has data and is alive.  Otherwise nobody would lead until the request ends.
+
+    A node without data waits for a clone of this one, and a silent node may be gone too.
+    """
     member = None if name is None else view.store.member(name)
     return member is not None and member.run is not Run.ABSENT and fresh(view, member.name)
 

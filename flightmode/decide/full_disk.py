@@ -23,7 +23,10 @@ _EXPIRES_S: Final = 60.0
 
 
 def moves_out(view: View) -> Decision | None:
-    """None: there is room, or a switchover would not help."""
+    """Hand over because the disk is full.
+
+    None if there is room, or a switchover would not help.
+    """
     state, policy, successor = state_of(view), view.policy, successor_of(view)
     if view.server.disk_free >= policy.disk_floor or successor is None or state.pause is not None:
         return None

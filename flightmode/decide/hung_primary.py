@@ -12,8 +12,8 @@ from flightmode.model.view import JobKind, View
 
 # As many times `hang_after_s` has who can't be replaced: sessions that stand may be served.
 _TIMES_ALONE = 5
-# … one that starts (it first removes the temporary files of before), and as many times more has
-# who was started anew for it not long ago.
+# A starting server gets this multiple, because it first removes old temporary files.  One that was
+# recently restarted for hanging gets a further multiple.
 _TIMES_STARTING = 15
 _TIMES_AGAIN = 15
 

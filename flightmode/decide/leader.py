@@ -319,7 +319,7 @@ def _stopped(view: View) -> Decision:
     if view.memory.promoting_since_s is not None:
         return promotion_ended(view)
     if state.handover is not None:
-        # Also of a Postgres that died while it was stopped for a switchover.
+        # This includes a PostgreSQL that died while it was being stopped for a switchover.
         return _offered(view, state.handover)
     switching = switchover.stopped(view)
     if switching is not None:

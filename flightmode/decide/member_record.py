@@ -133,9 +133,9 @@ def _member(view: View, decision: Decision) -> Member:
 
 
 def _warnings(view: View) -> tuple[str, ...]:
-    """What only this node knows, each with its code (errors/node_reports.py).
+    """Return the warnings that only this node knows, each with its code (errors/node_reports.py).
 
-    What follows from the rest of the record is judged by whoever reads it (preflight/).
+    Readers of the record derive all other findings themselves (preflight/).
     """
     lowered = [f"synchronous_commit is lowered for {who}" for who in view.server.lowered_commit]
     warnings = _few("FM641", lowered)
@@ -163,13 +163,19 @@ def _warnings(view: View) -> tuple[str, ...]:
 
 
 def _undone(stray: str) -> str:
-    """Of `name = value`; the agent takes out only those settings that nobody may choose."""
+    """Build the warning for an unsafe `name = value`.
+
+    The agent itself removes only reserved settings.
+    """
     name = stray.partition(" ")[0]
     return f"{stray}: this value is unsafe; remove it with ALTER SYSTEM RESET {name}"
 
 
 def _few(code: str, warnings: list[str]) -> list[str]:
-    """Of a kind of which there may be thousands: this is written to etcd each second."""
+    """Keep only the first few warnings.
+
+    There may be thousands, and they go to etcd every second.
+    """
     more = len(warnings) - _FEW
     told = [*warnings[:_FEW], f"and {more} more of this kind"] if more > 0 else warnings
     return [f"{code}: {each}" for each in told]

@@ -92,7 +92,7 @@ def _pause(view: View) -> Decision | None:
         finish = FinishRequest(request, False, "the end of the pause is not in the future")
         return answer(view, "leading: pause", "the requested pause has no future end", finish)
     if view.server.run not in (Run.PRIMARY, Run.SILENT) and successor_of(view) is not None:
-        # Who could serve does so first: the pause would keep everybody from it.
+        # A node that could serve does so first, because the pause would keep every node from it.
         return None
     pause = Pause(request.until_wall_s, request.asked_by)
     finish = FinishRequest(request, True, "no failover and no fencing until the pause ends")
@@ -125,7 +125,7 @@ def _resume(view: View) -> Decision | None:
 
 
 def _keeps_its_deadline(view: View) -> bool:
-    """A fence that does not answer can't be told, and goes by the pause's end until it is (I8)."""
+    """Whether a silent fence may still use the pause's end as its deadline (I8)."""
     down = view.server.run in (Run.DYING, Run.STOPPED, Run.ABSENT)
     return not view.fence.reachable and not down and not solo_confirmed(view)
 
@@ -213,6 +213,7 @@ def _answers(view: View) -> bool:
 
 
 def _stop_ended(view: View) -> bool:
-    """Also when an agent before this one has stopped it, and this one started it."""
+    """Whether the stop has ended,
+    even if an earlier agent did it and this one started the server."""
     results = (view.result(kind) for kind in (JobKind.STOP, JobKind.START))
     return any(each is not None and each.ended_s >= view.memory.task_since_s for each in results)

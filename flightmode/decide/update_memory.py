@@ -57,9 +57,9 @@ def refresh(view: View) -> View:
 
 
 def _namesake(view: View, memory: Memory) -> Memory:
-    """Both write one record: each look shows only whoever did so last.
+    """Remember a second machine with this name.  Both write one record, so a read shows only one.
 
-    While etcd is silent nobody can write, so that time does not count.
+    While etcd is silent nobody can write, so that time doesn't count.
     """
     if not view.store.reachable:
         there = namesake(replace(view, memory=memory))
@@ -201,11 +201,11 @@ def _overruled(view: View, memory: Memory) -> bool:
 
 
 def _watched(view: View, memory: Memory) -> tuple[Watched, ...]:
-    """Each streaming standby, with since when it streams and when it last gave a sign of life.
+    """Track each streaming standby: since when it streams, and its last sign of life.
 
-    Who streams no more is kept for a moment.  As a postmaster dies its walsenders are the first to
-    go, and the session that we look through may still answer, until the fence has heard.  That
-    moment is counted from look to look: what etcd takes to answer makes no look older.
+    A standby that stopped streaming is kept for a moment.  When a postmaster dies, its walsenders
+    go first, and our session may still answer until the fence has noticed.  That moment is counted
+    from observation to observation, so a slow answer from etcd doesn't use it up.
     """
     if view.server.run in (Run.SILENT, Run.STARTING):
         # Nobody has seen a standby go.
@@ -239,6 +239,6 @@ def _watch(row: Replica, before: Watched | None, view: View) -> Watched:
     replied = row.reply_marker != before.marker and now_s - since_s >= _GONE_S
     if row.flushed <= before.flushed and not replied:
         return replace(seen, since_s=since_s, spoke_s=before.spoke_s, flushed=before.flushed)
-    # A connection outlives a silence; the standby has to prove itself anew after one (S2).
+    # A connection outlives a silence, so the standby must prove itself again after one (S2).
     broken = now_s - before.spoke_s >= view.policy.standby_silent_s
     return replace(seen, since_s=now_s if broken else since_s)

@@ -1,7 +1,7 @@
-"""What must never happen, judged over the history of a run: one file per invariant.
+"""The checkers, which search a run's history for broken invariants.  One file per invariant.
 
-They know nothing of the simulator and trust no node's word: only what etcd carried out,
-what Postgres had on disk, what clients were told.
+They know nothing of the simulator and trust no node's claims.  They use only what etcd applied,
+what PostgreSQL had on disk, and what clients were told.
 """
 
 from flightmode.model.policy import Policy

@@ -1,4 +1,4 @@
-"""What a checker is, and what it finds."""
+"""The type of a checker, and of the violations that it reports."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

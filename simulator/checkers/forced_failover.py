@@ -1,7 +1,8 @@
-"""Who was overruled by a person, and cannot know it yet.
+"""Tracks the nodes that a forced failover has overruled, and that can't know it yet.
 
-A forced failover accepts what the old leader tells its clients until it hears of it: it may be cut
-off, and alone without an end (docs/guarantees.md).  That excuses that node, and nobody else.
+A forced failover accepts the loss of what the old leader acknowledges until it learns of it.  That
+leader may be cut off, and in mode solo without a deadline (docs/guarantees.md).
+This excuses only that node.
 """
 
 import math
@@ -22,7 +23,8 @@ class Overruled:
     def __init__(self) -> None:
         self._until_s: dict[str, float] = {}
         self.passed_over: set[str] = set()
-        """Whose WAL nobody goes on with: it is copied anew, whatever its timeline is called."""
+        """The nodes whose WAL is abandoned.
+        They are cloned again, whatever their timeline's ID is."""
         self._leader = ""
 
     def heard(self, fact: Fact) -> None:

@@ -1,4 +1,4 @@
-"""S10: a guard against loops of crashes, and no cure that is worse than the illness."""
+"""S10: crashes cause no failover loop, and no guard kills a primary in vain."""
 
 from collections.abc import Iterator
 
@@ -34,7 +34,7 @@ def crashes_do_not_go_round(history: History, policy: Policy) -> Iterator[Violat
 
 
 def no_primary_is_killed_in_vain(history: History, policy: Policy) -> Iterator[Violation]:
-    """S10: who hangs is ended only where another could serve, or when it has long been deaf."""
+    """S10: a hung primary is killed only if another could serve, or if it has hung for long."""
     alone = Solitude()
     for fact in history.facts:
         alone.heard(fact)

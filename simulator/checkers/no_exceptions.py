@@ -1,4 +1,4 @@
-"""Our own code does not break."""
+"""Checks that our own code raises no unexpected exception."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""S3.1: a failover before the ttl is no false alarm, and every other one waits for the ttl."""
+"""S3.1: a failover before the ttl is never a false alarm, and every other one waits for the ttl."""
 
 from collections.abc import Iterator
 

@@ -19,8 +19,9 @@ from simulator.history import (
 def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[Violation]:
     """I2, I3, S8: what clients were told or shown is in every later leader's WAL.
 
-    A person who forces a failover accepts that the new leader lacks some of it, unless that was
-    counted on; and what the leader of before tells clients until it hears of that.
+    A person who forces a failover accepts that the new leader lacks some of it, unless that node
+    was in the sync set.  They also accept what the old leader tells clients until it learns of the
+    failover.
     """
     kept: dict[int, str] = {}
     claimed: StateChanged | None = None
@@ -57,7 +58,7 @@ def _of_leader(node: str, claimed: StateChanged | None) -> bool:
 def _too_late(
     fact: Acknowledged | Seen, how: str, claimed: StateChanged | None
 ) -> Iterator[Violation]:
-    """Of another node than the leader, and not among what that held when it took over."""
+    """Report a row from another node than the leader, which the leader lacked when it took over."""
     if _of_leader(fact.node, claimed) or claimed is None or claimed.holds is None:
         return
     if fact.row not in claimed.holds:

@@ -1,4 +1,5 @@
-"""I3, I8: who is replaced stops, by its deadline or as soon as it can hear of it."""
+"""I3, I8: a replaced primary stops,
+by its deadline or as soon as it can learn of the new leader."""
 
 from collections.abc import Iterator
 

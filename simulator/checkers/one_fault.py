@@ -1,4 +1,4 @@
-"""I9: one fault stops writes for as long as its kind may, and not for as long as it lasts."""
+"""I9: a single fault stops writes for a bounded time, however long the fault lasts."""
 
 from collections.abc import Iterator
 from itertools import pairwise

@@ -1,4 +1,4 @@
-"""I7: a pause is kept."""
+"""I7: during a pause, no leader changes and no fence stops PostgreSQL."""
 
 from collections.abc import Iterator
 

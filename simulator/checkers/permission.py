@@ -1,4 +1,4 @@
-"""I8: permission ends in time."""
+"""I8: a primary's permission ends in time."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""S6: who has promised not to claim does not claim."""
+"""S6: a node that has promised not to claim doesn't claim."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""I5: nobody outside the sync set is ever promoted by the machine."""
+"""I5: no node outside the sync set is ever promoted automatically."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""I9: with two of three healthy, somebody serves, and everybody knows who."""
+"""I9: with two of three nodes healthy, one node serves, and all agree on which."""
 
 import math
 from collections.abc import Callable, Iterator
@@ -20,7 +20,7 @@ _WANTED: dict[str, tuple[float, Callable[[Looked], bool]]] = {
 _OF_ALL = ("synced", "followed")
 """Only when nobody is left out."""
 _SETTLED_S = 2.0
-"""How long, at least, a cluster that is whole has been so when it is left alone."""
+"""The least time for which an undisturbed cluster must have been healthy."""
 
 
 def it_recovers(history: History, policy: Policy) -> Iterator[Violation]:

@@ -1,4 +1,4 @@
-"""S1: whoever asked for something hears how it ended, and what is called done was done."""
+"""S1: every request gets an outcome, and a request that is reported as done was done."""
 
 from collections.abc import Iterator
 
@@ -18,9 +18,9 @@ def who_asks_is_answered(history: History, policy: Policy) -> Iterator[Violation
 
 
 def a_copy_that_is_called_done_was_made(history: History, policy: Policy) -> Iterator[Violation]:
-    """S9: a standby whose data are damaged is copied anew, and not only said to be.
+    """S9: a standby with damaged data is really cloned again, and not only reported to be.
 
-    A copy from before the request holds what the person wanted to be rid of.
+    A clone from before the request still holds what the person wanted to get rid of.
     """
     asked: dict[str, Asked] = {}
     copied_s: dict[str, float] = {}

@@ -1,4 +1,4 @@
-"""I6: who is alone is not fenced."""
+"""I6: a leader in mode solo is not fenced."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""Since when a leader knows that it is alone: what two rules hold it to."""
+"""Tracks since when a leader knows that it is in mode solo.  Two checkers use this."""
 
 from flightmode.model.cluster import Mode
 from simulator.history import Began, Fact, StateKnown
@@ -21,5 +21,5 @@ class Solitude:
                 pass
 
     def since_s(self, node: str) -> float | None:
-        """None: it does not know it."""
+        """Return since when the node knows that it is alone, or None if it doesn't."""
         return self._since_s.get(node)

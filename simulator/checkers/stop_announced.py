@@ -1,4 +1,4 @@
-"""S7, S5: who is stopped on purpose has said so before."""
+"""S7, S5: a primary announces a planned stop before it happens."""
 
 from collections.abc import Iterator
 

@@ -1,6 +1,6 @@
-"""S7: who is given the term in a switchover holds everything; and it is given, if all is well.
+"""S7: a switchover's target has all WAL, and the switchover happens if nothing is wrong.
 
-Writes stop only for a target that is near, and it is not kept from the last that it lacks.
+Writes stop only for a target that has nearly caught up, and it is sent the last WAL that it lacks.
 """
 
 from collections.abc import Iterator
@@ -22,7 +22,7 @@ from simulator.history import (
 _DONE_WITHIN_S = 3.0
 # What a target may lack when writes stop.
 _NEAR = 8 << 20
-# Who has told of more within so short a time gets on.
+# A target that has reported progress within this time counts as catching up.
 _GETS_ON_S = 0.5
 
 
@@ -38,7 +38,7 @@ def a_switchover_loses_nothing(history: History, policy: Policy) -> Iterator[Vio
 
 
 def a_switchover_happens(history: History, policy: Policy) -> Iterator[Violation]:
-    """S7: who asks a whole cluster for one gets it, soon, and to the node that is to lead."""
+    """S7: a switchover requested of a healthy cluster happens soon, and to the intended node."""
     for asked in history.of(Asked):
         if asked.whole and asked.kind is RequestKind.SWITCHOVER:
             broken = _held_up(history, asked)

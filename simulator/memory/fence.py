@@ -1,8 +1,8 @@
-"""A fence in memory, for the simulator: its clocks and its Postgres are handed in.
+"""An in-memory fence for the simulator.  Its clocks and its PostgreSQL are passed in.
 
-It does what rust/fence does, at the same instants, when `tick` is called: after every step
-of the clock, and whenever a process of the tree has ended.  `next_s` tells the next instant
-that matters, so that a simulator can jump there.
+It does what rust/fence does, at the same instants, when `tick` is called: after every step of the
+clock, and whenever a process of the tree has ended.  `next_s` is the next instant that matters, so
+that the simulator can jump there.
 """
 
 import asyncio

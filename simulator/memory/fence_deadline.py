@@ -1,7 +1,7 @@
-"""Until when Postgres may run as a primary: the rule of rust/fence/src/deadline.rs, in Python.
+"""The primary's permission: the rule of rust/fence/src/deadline.rs, in Python.
 
-The simulator's fence goes by it, so that what the simulator finds holds for the real one;
-tests/contract/test_fence.py asks both the same questions.
+The simulator's fence uses it, so that the simulator's results hold for the real fence.
+tests/contract/test_fence.py tests both in the same way.
 """
 
 import math
