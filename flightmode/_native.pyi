@@ -1,4 +1,4 @@
-"""The data path of the proxy (rust/py): texts of JSON in and out."""
+"""The data path of the proxy (rust/py).  Arguments and results are JSON text."""
 
 from collections.abc import Sequence
 
@@ -12,23 +12,23 @@ class Proxy:
 
     def __new__(cls, settings: str, sockets: Sequence[int] = ()) -> Proxy: ...
     def topology(self, news: str) -> None:
-        """Who is who now.  Raises ValueError."""
+        """Set the current primary and standbys.  Raises ValueError."""
 
     def reload(self, settings: str) -> None:
-        """Other settings, for who is in too.  Raises ValueError; then nothing has changed."""
+        """Apply new settings, also to connected clients.  After ValueError nothing has changed."""
 
     def command(self, order: str) -> str:
         """Carry out an order: {"command": "pause"}, resume, reconnect, kill (each with an optional
         "database"), or drain with "within_s"."""
 
     def stats(self) -> str:
-        """How it is; takes less than a second."""
+        """Return the current statistics.  Takes less than a second."""
 
     def events(self, within_s: float) -> str:
-        """What has happened since the last call; waits up to `within_s` if nothing has."""
+        """Return the events since the last call.  Waits up to `within_s` if there are none."""
 
     def sockets(self) -> list[int]:
-        """Copies of the sockets that listen, given away to the caller.  Raises OSError."""
+        """Return copies of the listening sockets, which the caller owns.  Raises OSError."""
 
     def is_paused(self) -> bool:
         """Whether an operator has paused a database, or all of them."""
@@ -38,7 +38,7 @@ class Proxy:
         transactions: `parcel`."""
 
     def is_given_away(self) -> bool:
-        """Whether nobody is left, beside those that `parcel` gives."""
+        """Whether no client is left, except those that `parcel` returns."""
 
     def parcel(self, within_s: float) -> tuple[int, bytes] | None:
         """The next client to hand over: its socket, given away to the caller, and what is known
@@ -49,7 +49,7 @@ class Proxy:
         handed over again.  Raises ValueError."""
 
     def keep(self, settings: str) -> None:
-        """Hand nobody over any more, and listen again.  Raises OSError."""
+        """Stop handing clients over, and listen again.  Raises OSError."""
 
     def cancel(self, client: int, secret: bytes) -> None:
         """Cancel what the client with this key runs."""
@@ -57,7 +57,7 @@ class Proxy:
     def stop(self, grace_s: float = 0.0) -> None:
         """Let clients leave between transactions for `grace_s`, then close; may be repeated.
 
-        News are taken until then: somebody may wait for a primary."""
+        Topology updates still apply until then, because a client may wait for a primary."""
 
 def check(settings: str) -> None:
     """Raise ValueError, with the place, when these settings can't be read."""

@@ -15,7 +15,10 @@ _EVER_S = -1e9
 
 
 class Steadiness:
-    """Looked at often: a clock that is put right by and by is no jump."""
+    """Detects jumps of the wall clock.
+
+    It is sampled often, so that a gradual correction is no jump.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock

@@ -82,9 +82,10 @@ class FileJournal:
         self._begun = False
         """Whether this process has written a line."""
         self._abridged = Abridged()
-        """Of the newest file; it is told anew in each, and by each process."""
+        """What the newest file already contains.
+        It starts empty for each file, and for each process."""
         self.recent: deque[Record] = deque(maxlen=_RECENT)
-        """The last ones, for whoever asks this process."""
+        """The latest records, for readers in this process."""
         self._thread.start()
 
     @property
@@ -113,7 +114,7 @@ class FileJournal:
             try:
                 self._append(record)
             except Exception:
-                # Also when there is no memory for it: the next one may fit.
+                # This includes a lack of memory.  The next record may fit.
                 self.dropped += 1
                 # What it was to tell the lines after it is not there.
                 self._abridged = Abridged()

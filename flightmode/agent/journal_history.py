@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 class Abridged:
-    """Of one file: what its lines have told so far."""
+    """Tracks what the earlier lines of one journal file already contain."""
 
     def __init__(self) -> None:
         self._told: dict[str, list[Any]] = {}

@@ -68,11 +68,12 @@ class LeaseBook:
 
     @property
     def in_hand(self) -> Leased | None:
-        """The same, unless this machine has stood still since it was asked for."""
+        """Return the promise that this node holds,
+        unless the machine stood still since it asked."""
         return self.sent_since(self.steady.look())
 
     def sent_since(self, since_s: float) -> Leased | None:
-        """The same, if it was asked for since then."""
+        """Return the promise that this node holds, if it asked for it at or after `since_s`."""
         return None if self.leased is None or self.leased.sent_s < since_s else self.leased
 
     @property

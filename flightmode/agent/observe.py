@@ -29,7 +29,7 @@ _NO_PULSE = Listening(deaf="there is no key for heartbeats")
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Who this node is."""
+    """This node's identity."""
 
     node: Node
     machine: str

@@ -107,7 +107,7 @@ async def _settled(postgres: Postgres, within_s: float) -> None:
     try:
         await postgres.settle(within_s)
     except PostgresError as failure:
-        # Whoever does not answer has to be stopped all the more.
+        # A server that doesn't answer must be stopped all the more.
         _log.info("not waiting for clients", why=str(failure))
 
 

@@ -22,12 +22,14 @@ class Hands:
     postgres: Postgres | None
     fence: Fence | None
     placing: Placing | None = None
-    """None: etcd's leader is left where it is."""
+    """Moves etcd's leader.  With None, it stays where it is."""
     pulse: Pulse | None = None
-    """None: no heartbeats are sent or heard, and a failover waits for the whole ttl."""
+    """The heartbeats.  With None, none are sent or heard,
+    and a failover waits for the whole ttl."""
     surveyor: Surveyor | None = None
-    """None: nobody looks whether the next failover has what it needs, and `status` says so."""
+    """Checks what the next failover needs.
+    With None, `status` reports that nothing was checked."""
     keeper: Keeper | None = None
-    """None: nobody looks how full etcd is."""
+    """Watches how full etcd is.  With None, nothing does."""
     refilling: Refilling | None = None
-    """None: a standby that lacks WAL can only be copied."""
+    """Fetches WAL from the backups.  With None, a standby that lacks WAL must be cloned."""

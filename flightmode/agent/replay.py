@@ -95,7 +95,7 @@ def records(path: Path) -> Iterator[tuple[int, Record]]:
 
 
 def _json(line: bytes) -> object:
-    """None: it is none."""
+    """Parse a line as JSON.  Returns None if it is not valid JSON."""
     try:
         return json.loads(line) or {}
     except ValueError:

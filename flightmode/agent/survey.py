@@ -28,11 +28,11 @@ _SOON_S: Final = 1.0
 _CONNECTS_S: Final = 3.0
 """A standby that has just started looks before the proxies have come, and so once more."""
 _ELECTION_S: Final = 2.0
-"""While etcd elects a leader no member has one: who is ill is so at two looks."""
+"""During an etcd election no member has a leader, so only two failed checks count as unhealthy."""
 
 
 class Surveyor:
-    """Of one node; `seen` is what it knows."""
+    """Checks one node's readiness for a failover.  `seen` has the results."""
 
     def __init__(
         self, clock: Clock, voting: Voting, self_test: SelfTest | None, state_dir: Path
@@ -82,7 +82,7 @@ class Surveyor:
             await asyncio.sleep(_CONNECTS_S if missed - before else READINESS_EVERY_S)
 
     async def _readiness(self, view: View) -> Readiness | None:
-        """None: it can't be told now."""
+        """Check the node's readiness.  Returns None if that is not possible now."""
         try:
             room = await self._disk.ask("free space in the state directory", self._room)
             if view.me.kind is NodeKind.WITNESS:

@@ -1,7 +1,7 @@
-"""Whether the WAL of this cluster's own history is stored without a gap.
+"""Finds gaps in the stored WAL of this cluster's own history.
 
-A standby that is promoted never stores what the old primary had not: its receiver has marked those
-segments as done.  So whoever leads compares names, and stores what is missing itself.
+A promoted standby never archives what the old primary left, because its receiver has marked those
+segments as done.  So the leader compares segment names, and stores the missing ones itself.
 """
 
 from collections.abc import Collection

@@ -27,8 +27,10 @@ def as_json(value: object, *, one_line: bool = False) -> None:
 
 
 def in_json(value: object, *, indent: int | None = None) -> str:
-    """Letters of all scripts stand for themselves; what a terminal would obey is an escape, which
-    means the same to whoever reads JSON."""
+    """Render JSON with the letters of all scripts unescaped.
+
+    Terminal control characters are escaped, which makes no difference to a JSON parser.
+    """
     text = json.dumps(value, ensure_ascii=False, indent=indent)
     return "".join(
         each if each.isprintable() or each == "\n" else json.dumps(each)[1:-1] for each in text
@@ -61,7 +63,7 @@ def _headline(status: dict[str, Any]) -> Text:
 
 
 def _headline_of_before(status: dict[str, Any]) -> Text:
-    """Of a node whose version tells no findings yet: an upgrade is under way."""
+    """Build the headline for a node whose version reports no findings, as during an upgrade."""
     if status["writes"] is None or silent_leader(status) is not None:
         return Text("your customers can't save anything", style="bold red")
     return Text(f"{status['writes']} is primary", style="bold yellow")

@@ -72,7 +72,7 @@ def domains_end_on_a_day(config: Config) -> Iterator[Problem]:
 
 
 def tokens_end_on_a_day(config: Config) -> Iterator[Problem]:
-    """The same of what opens other people's services."""
+    """Check that the expiry of each third-party key or token is a date, or "never"."""
     said = {f"people.{name}.token_ends": each.token_ends for name, each in config.people.items()}
     for path, ends in {**said, "backup.key_ends": config.backup.key_ends}.items():
         try:

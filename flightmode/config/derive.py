@@ -153,9 +153,9 @@ class Rule:
 
 
 def rules_of(config: "Config") -> tuple[Rule, ...]:
-    """Who may come besides Flightmode's own roles.
+    """Return the access rules for clients other than Flightmode's own roles.
 
-    Whom the user names; and with a password proxies, on the application's machines or the nodes.
+    They are the user's rules, and password logins for proxies on application machines and nodes.
     """
     kind = "hostssl" if config.postgres.tls else "host"
     nodes = [node.host for node in config.nodes.values() if node.kind is NodeKind.DATABASE]

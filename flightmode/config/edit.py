@@ -24,7 +24,8 @@ def with_node_exchanged(text: str, out: str, name: str, settings: NodeSettings) 
         nodes[name if key == out else key] = table
     cluster = cast(Table, document["cluster"])
     if cluster.get("bootstrap") == out:
-        # The database was made long ago; whoever is first would make the next one.
+        # The database already exists.
+        # Without `bootstrap`, the first node would create any new one.
         del cluster["bootstrap"]
     return tomlkit.dumps(document)
 

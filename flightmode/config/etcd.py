@@ -20,9 +20,9 @@ QUOTA_BYTES: Final = 512 << 20
 
 
 def etcd_argv(config: Config, node: str, data: Path, tls: Path) -> list[str]:
-    """Argv of the member on `node`; clients and members prove themselves by certificates.
+    """Build the command line of the member on `node`.  Clients and members need certificates.
 
-    Who the others are is told apart from it, by `initial_cluster`.
+    The list of the other members is separate: see `initial_cluster`.
     """
     me = config.nodes[node]
     host = bracketed(me.host)

@@ -42,7 +42,7 @@ def parse(text: str, *, base: FilePath | None = None, name: str = "flightmode.to
 
 
 def _read(text: str, name: str) -> Any:
-    """Raises ConfigInvalid."""
+    """Parse TOML text.  Raises ConfigInvalid."""
     with suppress(ValueError, RecursionError):
         return tomllib.loads(text)
     # Slow to load, and better at saying what is wrong and where.

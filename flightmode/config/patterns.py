@@ -20,7 +20,7 @@ ADDRESS: Final = r"^[A-Za-z0-9._:-]+$"
 """No more than its letters: a rule of check.py reads it, and says what to do about a name."""
 LISTEN: Final = r"^(\*|[A-Za-z0-9:][A-Za-z0-9._:-]*(%[A-Za-z0-9._-]+)?)$"
 MACHINE: Final = r"^[^\x00-\x1f\x7f-\x9f\u2028\u2029/.][^\x00-\x1f\x7f-\x9f\u2028\u2029/]{0,63}$"
-"""Also a directory's name, and the name on a certificate."""
+"""A machine's name, which is also used for a directory and on a certificate."""
 NETWORK: Final = r"^[0-9A-Fa-f.:]+(/[0-9.]+)?$"
 SYSTEM_USER: Final = r"^[A-Za-z0-9_][A-Za-z0-9_.@-]{0,62}\$?$"
 LOGIN: Final = r"^[A-Za-z0-9_][A-Za-z0-9_.@+\\-]{0,254}\$?$"
@@ -63,4 +63,4 @@ Machine = Annotated[str, Field(pattern=MACHINE)]
 Network = Annotated[str, Field(pattern=NETWORK)]
 SettingName = Annotated[str, Field(pattern=SETTING)]
 Text = Annotated[str, Field(pattern=TEXT)]
-"""Of several lines, as SQL may be; without a zero byte, which ends a text of PostgreSQL's."""
+"""Text that may have several lines, like SQL, but no zero byte, which ends a PostgreSQL string."""

@@ -93,7 +93,7 @@ class Contents:
     """The backups of one cluster, the oldest first."""
 
     system_identifier: str | None
-    """Of the cluster that they belong to; None: nothing was ever stored."""
+    """The identifier of the cluster that they belong to.  None if nothing was ever stored."""
     complete: tuple[Backup, ...] = ()
     """Includes the damaged ones."""
 
@@ -115,7 +115,7 @@ class Gap:
 
 @dataclass(frozen=True, slots=True)
 class WalReport:
-    """How far the WAL of the cluster is stored, as whoever leads said last."""
+    """The leader's latest report on how far the cluster's WAL is stored."""
 
     node: str
     wall_s: float
@@ -131,7 +131,7 @@ class WalReport:
     """In which term `until` was found (0: a version that did not say): a later one may have begun
     with an earlier moment."""
     sought: tuple[Segment, ...] = ()
-    """Neither stored nor on the leader: whoever has one of them stores it."""
+    """Segments that are neither stored nor on the leader.  Any node that has one stores it."""
     wish: str | None = None
     """The id of the last `EndMarkerRequest` whose commit is stored."""
 

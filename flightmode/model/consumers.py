@@ -32,7 +32,7 @@ class Consumers:
     wall_s: float
     term: int
     slots: tuple[LogicalSlot, ...] = ()
-    """Of the leader: all there are.  Of a standby: those with which it could go on as the leader,
-    as it saw a moment ago."""
+    """On the leader, all logical slots.  On a standby, those that would survive its promotion, as
+    of its last check."""
     unlogged: tuple[str, ...] = ()
-    """Of the leader: the databases with unlogged tables, which no standby has."""
+    """The databases with unlogged tables, which standbys lack.  Only the leader reports them."""

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 API_PORT: Final = 8008
-"""Unless flightmode.toml says otherwise; so with the next one."""
+"""This and the next constants are defaults, which flightmode.toml can override."""
 TLS_DIRECTORY: Final = Path("/etc/flightmode/tls")
 SSH_USER: Final = "root"
 SSH_PORT: Final = 22

@@ -32,7 +32,8 @@ class Listening:
     since_s: float | None = None
     """Since when this agent listens; None: it does not."""
     attentive_since_s: float = 0.0
-    """Since when it has listened without a gap: who slept can't say that others were silent."""
+    """Since when it has listened without a gap.
+    A stalled node can't say that others were silent."""
     heard: tuple[Heard, ...] = ()
     deaf: str | None = None
     """Why it does not listen, for people."""

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Leased:
-    """What a standby has promised to this leader: not to claim for so long."""
+    """A standby's promise to this leader not to claim for a given time."""
 
     by: str
     term: int

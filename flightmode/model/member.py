@@ -73,7 +73,8 @@ class Member:
     oldest_wal: Lsn = NOWHERE
     """A standby whose WAL ends before this position can't stream from this node."""
     readiness: Readiness | None = None
-    """None: there is no result from the last minute, or the node's version does not report it."""
+    """The last readiness check.
+    None if it is over a minute old, or the node's version lacks it."""
     certificate_ends_wall_s: float | None = None
     wall_s: float | None = None
     """The node's wall clock when it wrote this record, in whole seconds."""

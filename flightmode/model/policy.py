@@ -22,7 +22,7 @@ class Policy:
     """How long every sign of life of the leader's host has to be missing at two nodes before its
     standby takes over without waiting for the ttl (S3.1); 0: it always waits."""
     standby_silent_s: float = 2.0
-    """A sync standby without a sign of life for so long makes the leader degrade to solo."""
+    """After this time without a sign of life from the sync standby, the leader switches to solo."""
     standby_lost_s: float = 0.8
     """… and one whose host sends no heartbeat any more, for only so long; 0: no such haste."""
     stable_for_s: float = 1.0
@@ -45,10 +45,10 @@ class Policy:
     stop_patience_s: float = 2.0
     """A planned stop ends waits for logical walsenders after this, then SIGQUIT (S5)."""
     hang_after_s: float = 4.0
-    """A primary that takes no new connection, or no small write, for so long is ended where a
-    standby could take over (S10); 0: never."""
+    """A primary that accepts no new connection, or no small write, for this time is killed if a
+    standby could take over (S10).  0 means never."""
     crashes_max: int = 2
-    """After so many crashes within `crash_window_s`, Postgres restarts in its place."""
+    """After this number of crashes within `crash_window_s`, PostgreSQL restarts in place."""
     crash_window_s: float = 600.0
     disk_floor: float = 0.02
     """A node with less of its disk free is never promoted."""

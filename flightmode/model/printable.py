@@ -22,7 +22,7 @@ def _escaped(character: str) -> str:
 
 
 def all_printable(value: Any) -> Any:
-    """The same of every text in what JSON can hold, names of keys too."""
+    """Apply `printable` to every string in a JSON value, including the keys."""
     if isinstance(value, str):
         return printable(value)
     if isinstance(value, dict):

@@ -15,7 +15,7 @@ class Progress:
     ended: bool
     took_s: float = 0.0
     said: str = ""
-    """What it printed, where that is for whoever typed the command."""
+    """The step's output, if it is meant for the operator."""
     debian: bool = False
     """It installs packages of Debian's."""
     ended_s: float = 0.0
@@ -33,7 +33,7 @@ class Timing:
     steps_s: float
     """The rest of the steps."""
     settling_s: float
-    """After the last step, until the cluster was whole."""
+    """The time from the last step until the cluster was healthy."""
 
     @property
     def all_s(self) -> float:

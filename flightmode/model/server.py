@@ -96,7 +96,7 @@ class Replica:
     reply_marker: str
     """reply_time as text: a new value means that the standby spoke (its clock is not trusted)."""
     pid: int
-    """Of the walsender: it goes with its connection."""
+    """The walsender's pid, which ends with its connection."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +110,7 @@ class Slot:
 
 
 NOT_OURS = ("?",)
-"""Of `Server.sync_names`: a text that we never write."""
+"""The value of `Server.sync_names` for a setting that Flightmode did not write."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +146,7 @@ class Server:
     disk_free: float = 1.0
     """Free part of the data directory's file system, 0..1."""
     replaced: tuple[str, ...] = ()
-    """Directories beside it that hold its data of before a copy took their place (I10)."""
+    """The directories with old data that a clone has replaced (I10)."""
     prepared: bool = False
     """Our roles exist and our settings are in place (only known of a running primary)."""
     stray_settings: tuple[str, ...] = ()
@@ -157,7 +157,7 @@ class Server:
     """A standby that replays nothing any more: its primary was given more connections, or the like,
     than it has.  It needs a start, with as many."""
     refused_settings: tuple[str, ...] = ()
-    """What PostgreSQL has against its settings, in its words: those of before are in force."""
+    """PostgreSQL's errors about its new settings.  The previous settings stay in force."""
 
     taken_out: tuple[str, ...] = ()
     """Settings of ours that somebody else had set, and that were lately taken out of

@@ -47,7 +47,7 @@ class Survey:
     votes: Votes | None = None
 
     def readiness_at(self, now_s: float) -> Readiness | None:
-        """None: nothing was found out lately."""
+        """Return the readiness if it was checked recently, or else None."""
         return self.readiness if now_s - self.readiness_s <= SEEN_FOR_S else None
 
 

@@ -1,4 +1,4 @@
-"""Programs that a hand runs: as which user, and how they end with whoever asked for them."""
+"""Runs external programs as a given user, and kills them when their caller is cancelled."""
 
 import asyncio
 import os
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """Whom a program runs as.  Only root can choose: for others it is whoever they are."""
+    """The user that a program runs as.  Only root can choose: other callers stay themselves."""
 
     uid: int
     gid: int
@@ -35,12 +35,12 @@ async def run(
     within_s: float | None = None,
     given: bytes | None = None,
 ) -> Ended:
-    """Run it to its end.  `user` None: as whoever we are.  `given`: its standard input.
+    """Run a program to its end, as `user` (None: ourselves), with `given` as its standard input.
 
-    Killed with everything that it started when the task is cancelled, and at the deadline: then
-    this raises TimeoutError.  Without one it takes as long as it takes.
+    A cancellation or the deadline kills it and its children.  The deadline raises TimeoutError.
+    Without one there is no time limit.
 
-    Raises OSError: it can't be started.
+    Raises OSError if it can't be started.
     """
     drops = user if os.geteuid() == 0 else None
     start = asyncio.create_subprocess_exec(

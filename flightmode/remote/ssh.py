@@ -111,7 +111,7 @@ class SshHost:
 
     async def _done(self, line: str, stdin: bytes) -> asyncssh.SSHCompletedProcess:
         process = await self._link.create_process(line, encoding=None)
-        # Whoever ends without reading what it was given may be gone before that is sent.
+        # A command that exits without reading its input may be gone before that is sent.
         with suppress(BrokenPipeError):
             process.stdin.write(stdin)
             process.stdin.write_eof()

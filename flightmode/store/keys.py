@@ -105,7 +105,7 @@ def histories(cluster: str) -> str:
 
 
 def history(cluster: str, term: int) -> str:
-    """Who became leader in `term`, and why.
+    """The node that became the leader in `term`, and why.
 
     Written once, by the claimant, in the transaction that begins the term; the oldest are
     deleted by later claimants.  Read by commands.

@@ -113,7 +113,7 @@ def _show(found: dict[str, Any], price: float) -> None:
         out.print(f"any second from {begin} to {end} can be restored")
     for line in backups_view(found):
         out.print(line)
-    # A node of before does not say it.
+    # An older node doesn't report this.
     stored = found.get("stored_bytes")
     if stored:
         out.print(cost_of(stored, price))

@@ -78,7 +78,7 @@ def provision(
 
 
 def _backup(here: ClusterDir, at: str | None) -> FromBackup:
-    """Raises NoBackups, MomentUnclear."""
+    """Validate the options for a cluster from a backup.  Raises NoBackups, MomentUnclear."""
     check_configured(here)
     wall_s = moment_of(at, here)
     return FromBackup(None if wall_s is None else written(wall_s))

@@ -99,7 +99,7 @@ def restore(
 def _go_back(
     here: ClusterDir, me: str, doing: Restoring, wall_s: float, *, yes: bool, json: bool
 ) -> None:
-    """Say what it means, ask, do it, and say where everything of before is."""
+    """Explain the in-place restore, ask for confirmation, run it, and say where the old data is."""
     err.print(
         "All nodes go back to that moment. The cluster loses all later writes, including those "
         "made during the restore. They are kept in a directory next to the restored data.",

@@ -96,10 +96,10 @@ def up(
 
 
 def _show(found: dict[str, Any], on: str) -> None:
-    """On standard output what programs of before read there: the URL of each database."""
+    """Print each database's URL on standard output, where existing scripts read it."""
     for url in found["urls"]:
         out.print(url)
-    # A node of before makes copies without a proxy.
+    # An older node makes copies without a proxy.
     pooled = found.get("pooled_urls", [])
     if pooled:
         err.print("through its own proxy, which pools connections as in production:")

@@ -31,7 +31,7 @@ class Wanted:
     """What the operator wants to restore."""
 
     wall_s: float | None
-    """None: the newest moment."""
+    """The moment to restore.  None means the newest."""
     tables: tuple[str, ...] = ()
     """If empty, everything is restored into a server that stays for inspection."""
     database: str | None = None
