@@ -21,7 +21,7 @@ class Stopwatch:
 
     @property
     def stalled_s(self) -> float:
-        """For so long of it a process had to wait for a processor or a disk."""
+        """How much of that time a process had to wait for a CPU or a disk."""
         return stalled_s() - self._stalled_before_s
 
     @property

@@ -64,7 +64,7 @@ class Provider:
 class NtfyServer(Provider):
     answers: list[str] = field(default_factory=list)
     tokens: dict[str, int | None] = field(default_factory=dict)
-    """Of the account, and when each of them ends."""
+    """The account's tokens, and when each of them expires."""
 
     def routes(self, router: web.UrlDispatcher) -> None:
         router.add_post("/", self._publish)

@@ -306,7 +306,7 @@ async def test_what_one_address_does_not_take_arrives_by_the_next_and_is_answere
 
 
 async def test_an_alarm_that_cannot_reach_the_owner_reaches_the_deputy_at_once(bed: Bed) -> None:
-    """Also where both use the same provider, and it asks to leave the owner alone."""
+    """This holds even if both use the same provider, and it asks us to wait for the owner."""
     bed.cluster.findings = [OUTAGE]
     deputys_phone = NtfyServer()
     async with deputys_phone.serve() as url:

@@ -1,4 +1,4 @@
-"""The API behind real TLS on loopback: who gets in, who may change something."""
+"""The API behind real TLS on loopback: which clients get in, and which may make changes."""
 
 import asyncio
 import ssl

@@ -312,7 +312,7 @@ def test_a_primary_that_is_streamed_from_is_one_also_while_its_agent_is_away(
 
 @pytest.fixture
 def deaf() -> Iterator[int]:
-    """A port that answers no more than a host without power does: whoever knocks waits."""
+    """Yield a port that is as silent as a host without power: every connection attempt waits."""
     with socket.create_server(("127.0.0.1", 0), backlog=0) as full:
         port: int = full.getsockname()[1]
         with socket.create_connection(("127.0.0.1", port)):
@@ -366,7 +366,7 @@ def test_a_switchover_to_whoever_is_in_sync(shell: Shell, nodes: Nodes) -> None:
 
 
 def test_a_switchover_says_which_consumer_does_not_go_on(shell: Shell, nodes: Nodes) -> None:
-    """Whoever types is asked; a script is told, and goes on as before."""
+    """An interactive user is asked.  A script gets a warning, and continues as before."""
     slots = tuple(
         LogicalSlot(name, "shop", "pgoutput", True, Lsn(1), Lsn(2), 700) for name in ("dwh", "feed")
     )

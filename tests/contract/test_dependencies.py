@@ -199,7 +199,7 @@ async def looked_at(*urls: str) -> tuple[Dependency, ...]:
 async def test_a_website_is_asked_and_its_certificate_is_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also of an answer without a body, whose connection is gone at once."""
+    """This includes an answer without a body, whose connection is gone at once."""
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))

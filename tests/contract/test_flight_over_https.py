@@ -141,7 +141,7 @@ def test_a_first_provision_is_not_asked_about_a_flight_that_nobody_can_know_of(
 def test_a_landing_without_a_report_can_be_typed_again(
     nodes: Nodes, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also an outage that had come and gone before the flight, and came back, is in the report."""
+    """The report includes an outage that ended before the flight, and came back during it."""
     outage = Signal("FM652", "", Level.ALARM, STOPPED, "Nobody serves.", "x")
     book = Book((Alert("A1", outage, WALL_S - 900, WALL_S + 60, WALL_S + 120, count=2),))
     puts = (

@@ -88,7 +88,7 @@ async def test_an_agent_that_ends_waits_for_no_peer(nodes: tuple[Node, ...]) -> 
 def test_an_agent_that_ends_leaves_no_trace_in_its_log(
     nodes: tuple[Node, ...], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Whoever looks for what went wrong would read of every restart."""
+    """Otherwise every restart would distract a reader who searches the log for errors."""
     ams, fra, _ = nodes
 
     async def life() -> None:

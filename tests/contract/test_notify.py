@@ -191,7 +191,7 @@ def test_an_address_that_lacks_something_says_what(address: str, lacks: str) -> 
 
 
 async def test_a_question_that_is_refused_is_asked_again_later(side: Side) -> None:
-    """Whoever has answered meanwhile is heard then."""
+    """An acknowledgement that was made meanwhile is found then."""
     asked = [("A1-5-alarm", await side.channel.send(ALARM))]
     side.provider.press("A1-5-alarm")
     busy = web.json_response({"ok": False}, status=429, headers={"Retry-After": "9"})
@@ -239,7 +239,7 @@ async def test_a_provider_that_does_not_answer_holds_nobody_up_for_long() -> Non
 
 
 async def test_two_people_with_one_bot_both_get_their_answers() -> None:
-    """Telegram tells each press once, to whoever asks first."""
+    """Telegram delivers each press only once, to the first client that asks."""
     provider = TelegramServer()
     async with provider.serve() as url:
         jo, anna = (Telegram(SECRET, chat, url) for chat in ("77", "88"))

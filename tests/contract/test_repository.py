@@ -235,8 +235,10 @@ async def test_a_backup_is_restored_into_an_empty_directory(scene: Scene) -> Non
 
 @pytest.mark.parametrize("scene", ["directory"], indirect=True)
 async def test_a_backup_waits_for_a_spread_checkpoint_until_it_is_hurried(scene: Scene) -> None:
-    """Also where the user allows no statement to wait.  Each changed page takes a tenth of a
-    second: these would take minutes."""
+    """This holds even under a user's statement timeout.
+
+    Each changed page takes a tenth of a second, so these would take minutes.
+    """
     server = Archiving(scene.primary.config)
     await scene.archive.prepare()
     await scene.primary.sql("CREATE TABLE changed (id int) WITH (fillfactor = 10)")

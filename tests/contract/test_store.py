@@ -387,7 +387,7 @@ async def test_closing_the_client_ends_its_watches(world: World) -> None:
 
 
 async def test_a_client_is_closed_while_its_watch_waits_for_nothing(world: World) -> None:
-    """Who takes what it was told looks at the stream again only after that."""
+    """A consumer that is handling an event only returns to the stream afterwards."""
     store = world.client()
     start = await world.set(store, "k")
     stream = store.watch(world.prefix, start)

@@ -95,13 +95,13 @@ class Founder:
         return Ran(done.returncode, done.stdout, took_s)
 
     def does(self, verb: str, *words: str, within_s: float = 480.0) -> Ran:
-        """The same, about this cluster, and it went well."""
+        """Run a command on this cluster, and assert that it succeeded."""
         ran = self.types(verb, *words, "--config", str(self.toml), within_s=within_s)
         assert ran.status == 0, ran.out
         return ran
 
     def does_in(self, environment: Mapping[str, str], *words: str, within_s: float) -> Ran:
-        """The same, with another version installed."""
+        """Like `does`, with another version installed."""
         where = ("--config", str(self.toml))
         ran = self.types(*words, *where, within_s=within_s, environment=environment)
         assert ran.status == 0, ran.out
@@ -171,7 +171,8 @@ class Founder:
         raise AssertionError(f"waited {within_s:.0f} s for {what}: {status}")
 
     def until_whole(self, within_s: float = 90.0) -> float:
-        """Also every unit on every machine runs: etcd's, and the proxy's."""
+        """Wait until the cluster is healthy and every unit on every machine runs,
+        etcd and proxy too."""
         took_s = self.until(is_whole, "the cluster to be whole", within_s)
         status = self.status()
         assert status is not None

@@ -66,7 +66,7 @@ def a_server_with_a_past(me: Founder) -> None:
     theirs.issue_client("shop").save(me.hosts.scratch / "shop", "client")
     write(me, f"{ETC}/clients.crt", theirs.pem.decode())
     for name, path in FILES.items():
-        # Of a third authority: no server of ours knows it.
+        # A certificate from a third CA, which none of our servers knows.
         Authority.create("nobody").issue_client("x").save(me.hosts.scratch / "x", "client")
         text = (me.hosts.scratch / "x" / name).read_text()
         write(me, f"/var/lib/postgresql/{path}", text)

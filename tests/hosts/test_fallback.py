@@ -82,7 +82,7 @@ def prepare(hosts: Machine) -> None:
 
 
 def states(hosts: Machine) -> list[str]:
-    """Of Debian's server, the fence and the agent."""
+    """Return the unit states of Debian's server, the fence and the agent."""
     names = f"postgresql@15-main {FENCE} {AGENT}"
     return hosts.ssh(HOST, f"systemctl is-active {names} || true").split()
 

@@ -90,8 +90,8 @@ async def test_a_cluster_belongs_to_its_owner() -> None:
 
 @pytest.mark.parametrize(("lost", "comes"), [("ams", "ams"), ("wit", "par")])
 async def test_the_directory_is_lost_with_a_node(lost: str, comes: str) -> None:
-    """As docs/how-to/lost-directory.md has it: the primary's machine comes anew at its address, and
-    another machine takes the place of the witness."""
+    """Follows docs/how-to/lost-directory.md: the primary's machine is reinstalled at its address,
+    and another machine replaces the witness."""
     with founder(more=() if comes == lost else (comes,)) as me:
         me.begins()
         me.does("provision")

@@ -21,7 +21,8 @@ PORT_IS_HELD = "systemctl is-active flightmode-proxy.socket && ss -Hltn 'sport =
 
 
 async def reboot(me: Founder, *names: str) -> float:
-    """All of them at once, as one does that is told to; how long until the cluster is whole."""
+    """Reboot these machines cleanly and at once,
+    and return how long until the cluster is healthy."""
     machines = [me.hosts.machines[name] for name in names]
     await asyncio.gather(*(asyncio.to_thread(machine.shut_down) for machine in machines))
     await asyncio.to_thread(me.hosts.boot, *names)

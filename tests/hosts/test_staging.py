@@ -26,7 +26,7 @@ READ = "GRANT SELECT ON customers TO app"
 
 
 def lets_in(me: Founder) -> None:
-    """Whoever may reach the database may reach the copy: here the founder's own machine."""
+    """Admit the founder's own machine.  A client that may reach the database may reach the copy."""
     rule = f'[[postgres.hba]]\ntype = "hostssl"\naddress = "{me.hosts.entrance}/32"\n'
     me.toml.write_text(f"{me.toml.read_text()}\n{rule}")
 

@@ -90,7 +90,7 @@ class Page:
         return ran
 
     def answers(self, line: str, said: str) -> Ran:
-        """The same for one that asks something."""
+        """Run a command that asks a question, and answer it."""
         program, *words = shlex.split(self._ours(line, None))
         assert program == "flightmode"
         done = subprocess.run(

@@ -1,4 +1,5 @@
-"""A planted bug is an edit of the shipped code: whoever changes that code hears of it at once."""
+"""Checks that each planted bug still matches the shipped code,
+so that an edit is noticed at once."""
 
 import pytest
 

@@ -5,7 +5,7 @@ import re
 from flightmode.cli.verbs import VERBS
 
 OURS = re.compile(r"(?:sudo )?flightmode (?P<verb>--help|--version|[a-z]+)( |$)")
-# Of Debian; and what it installs for PostgreSQL, for Python and for machines far away.
+# Debian's own programs, and those that it installs for PostgreSQL, Python and remote machines.
 PROGRAMS = [
     "adduser",
     "apt-get",

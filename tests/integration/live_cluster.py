@@ -93,7 +93,7 @@ class Live:
         return self.cluster.directory / node
 
     def pid(self, node: str, what: str) -> int:
-        """Of the `agent`, `fence` or `etcd` that was last started there."""
+        """Return the pid of the `agent`, `fence` or `etcd` that was last started on that node."""
         return self.cluster.process(node, what).pid
 
     # ---------------------------------------------------------------- a person
@@ -105,7 +105,7 @@ class Live:
         return await command(*argv, within_s=within_s)
 
     async def done(self, verb: str, *words: object) -> Ran:
-        """The same, and it went well."""
+        """Run a command, and assert that it succeeded."""
         ran = await self.types(verb, *words)
         assert ran.status == 0, f"{verb}: {ran.out}{ran.err}"
         return ran
@@ -181,7 +181,10 @@ class Live:
 
     @asynccontextmanager
     async def clients(self) -> AsyncIterator[Workload]:
-        """The same; at the end they still get answers, and their ledger must be sound."""
+        """Run writing clients.
+
+        At the end they must still get answers, and their ledger must be sound.
+        """
         async with self.writers() as workload:
             yield workload
             await acknowledged(workload)
@@ -255,10 +258,10 @@ def errors_since(workload: Workload, number: int) -> list[str]:
 
 
 async def command(*argv: str, within_s: float = 60.0) -> Ran:
-    """`flightmode …`, as whoever runs the tests.
+    """Run `flightmode …` as the user of the tests.
 
-    In a session of its own, as a person's is.  The kernel shares processors by sessions, and beside
-    all other tests in ours it would miss its own deadlines.
+    It gets its own session, as a person's command does.  The kernel shares the CPU by session, so
+    in ours it would compete with all other tests and miss its deadlines.
     """
     program = (sys.executable, "-m", "flightmode.cli.main")
     process = await asyncio.create_subprocess_exec(
@@ -308,7 +311,7 @@ async def live(
     *,
     backups: bool = False,
 ) -> AsyncIterator[Live]:
-    """The same, whole and with the application's database."""
+    """Start a healthy cluster with the application's database."""
     async with unborn(make_lab, flavour, backups=backups) as made:
         await made.cluster.start()
         await made.cluster.make_database()

@@ -79,7 +79,7 @@ class ObjectStorage:
         return self
 
     def keep_versions(self, on: bool) -> None:
-        """Of what is deleted or written anew, as one turns it on at a provider."""
+        """Turn the bucket's versioning on or off, as one does at a provider."""
         master = f"-master={self._address}:{self._master}.{self._master_grpc}"
         filer = f"-filer={self._address}:{self._filer}.{self._filer_grpc}"
         order = f"s3.bucket.versioning -name {BUCKET} {'-enable' if on else '-suspend'}\nexit\n"

@@ -211,7 +211,8 @@ class SimPair:
         return await told
 
     async def is_alone(self, name: str) -> bool:
-        """Its servers are never slow: who is not told in time waits."""
+        """Always true: these servers are never slow,
+        so a client without a timely answer is waiting."""
         return True
 
     async def rows(self, name: str) -> list[int]:

@@ -273,7 +273,7 @@ class Node:
         return found
 
     async def left(self) -> Server:
-        """The same, but for the room on its disk: whatever else runs here takes some."""
+        """Observe the server, without the free disk space, which other programs change."""
         return replace(await self.observe(), disk_free=1.0)
 
     async def until(self, what: str, holds: Any, within_s: float = WAIT_S) -> Server:

@@ -141,7 +141,7 @@ async def test_a_node_that_returns_with_an_older_copy_of_its_data_spoils_no_back
 
 
 async def off_with_an_older_copy(here: Live) -> tuple[str, str]:
-    """A node that is off, with data of before the other one led; and the one that leads."""
+    """Return a node that is off with data from before the other one led, and the leader."""
     await backed_up(here)
     before = await here.whole()
     old, data = before.state.leader, here.home(before.state.leader) / "data"

@@ -324,9 +324,10 @@ async def test_nobody_notices_that_etcd_is_away(here: Live, away_s: float) -> No
 
 
 async def test_nobody_notices_that_etcd_refuses_writes(here: Live) -> None:
-    """As when one of its members is over its quota: reads are answered all the while.
+    """As when a member is over its quota: reads are answered all the time.
 
-    There is room here, so the primary's agent opens it again; until then it is raised anew.
+    There is room here, so the primary's agent clears the alarm.
+    Until then the test keeps raising it.
     """
 
     async def told() -> bool:

@@ -50,7 +50,7 @@ class Person:
         return await command(*argv, within_s=240)
 
     async def done(self, verb: str, *words: object) -> Ran:
-        """The same, and it went well."""
+        """Run a command, and assert that it succeeded."""
         ran = await self.types(verb, *words)
         assert ran.status == 0, f"{verb}: {ran.out}{ran.err}"
         return ran

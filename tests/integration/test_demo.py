@@ -51,7 +51,7 @@ class Demo:
 
     @property
     def record(self) -> Record | None:
-        """What it wrote down of itself: the pid of whoever owns the run is its own."""
+        """Return the demo's run record, which has the demo's own pid as its owner."""
         return next((each for each in records() if each.owner[0] == self.process.pid), None)
 
     async def recorded(self) -> Record:

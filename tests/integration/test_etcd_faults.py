@@ -275,7 +275,7 @@ async def test_a_quiet_watch_stays_where_it_is(
     revision = await put(store, prefix + "k", b"0")
     async with watching(store, prefix, revision) as watched:
         await watched.until(revision)
-        await link.refuse()  # Whoever now connects again, fails for good.
+        await link.refuse()  # Every reconnect fails from now on.
         await asyncio.sleep(2.5 * 3.0)
         later = await put(new_store(etcd.endpoint(1)), prefix + "k", b"1")
         await watched.until(later)

@@ -1,4 +1,4 @@
-"""A real etcd that is over its quota is put right by the leader's agent, one member at a time."""
+"""The leader's agent repairs a real etcd that is over its quota, one member at a time."""
 
 import asyncio
 import time

@@ -261,7 +261,8 @@ class PretendedDog:
         await until(petted, "the watchdog is petted")
 
     def was_opened(self) -> bool:
-        """Whoever opens the device arms it, also one that has gone without a word."""
+        """Whether a process opened the device,
+        which arms it even if that process has died since."""
         ready = select.poll()
         ready.register(self._fd)
         return ready.poll(0) != []
@@ -298,7 +299,7 @@ async def test_the_watchdog_is_petted_except_while_something_lives_that_should_n
 
         async def almost_killed() -> bool:
             said, alive = dog.said(), program.is_running()
-            # Whoever looks late finds it killed, two seconds after the deadline.
+            # A late check finds it killed, two seconds after the deadline.
             seen_s = boottime_s()
             assert (said, alive) == (b"", True) or seen_s > deadline_s + 2.0
             return seen_s > deadline_s + 1.9

@@ -1,6 +1,7 @@
-"""Who reaches which port of a node, by the rules that `provision` loads there.
+"""Which clients reach which port of a node, under the rules that `provision` loads there.
 
-etcd refuses an application's certificate too (`test_etcd_guard`); here it does not come so far.
+etcd also refuses an application's certificate (`test_etcd_guard`),
+but here no client gets that far.
 """
 
 import asyncio

@@ -43,7 +43,7 @@ async def bed(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Bed]:
 
 @dataclass(frozen=True)
 class Defect:
-    """What is broken, which line tells it, and how it is mended."""
+    """What is broken, which line reports it, and how it is repaired."""
 
     what: str
     line: str

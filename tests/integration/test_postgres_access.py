@@ -1,4 +1,4 @@
-"""PostgreSQL judges rules of access before it goes by them; what it had before stays."""
+"""PostgreSQL checks new access rules before it uses them.  If they fail, the old ones stay."""
 
 import asyncio
 from dataclasses import replace

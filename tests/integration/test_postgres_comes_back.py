@@ -18,7 +18,7 @@ pytestmark = pytest.mark.integration
 
 
 async def test_a_number_that_somebody_else_has_by_now_is_no_postmaster(machine: Machine) -> None:
-    """After a loss of power numbers begin anew, and PostgreSQL asks only whether one is in use."""
+    """After a power loss, pids are reused, and PostgreSQL only checks whether one is in use."""
     ams = await machine.primary()
     await ams.stop(signal.SIGKILL)
     config = ams.config

@@ -49,7 +49,7 @@ async def test_a_standby_answers_also_where_transactions_are_serializable(machin
 
 
 async def test_who_waits_for_a_lost_standby_may_hold_every_connection(machine: Machine) -> None:
-    """Also those that PostgreSQL keeps for a superuser, when the application is one."""
+    """This includes the connections reserved for superusers, if the application is one."""
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     await ams.sql("CREATE TABLE bookings (id int)")
@@ -280,7 +280,7 @@ async def test_roles_that_somebody_has_locked_are_opened_again(machine: Machine)
 
 
 async def test_the_role_postgres_comes_back_when_somebody_renames_it(machine: Machine) -> None:
-    """Who is in already makes another one."""
+    """The agent's open session creates the role again."""
     ams = await machine.primary()
     async with connections.local(ams.config) as link:
         await ams.sql("CREATE ROLE admin SUPERUSER")

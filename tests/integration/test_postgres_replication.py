@@ -400,7 +400,8 @@ async def test_a_rewind_from_a_server_that_hangs_is_given_up(machine: Machine) -
 
 
 async def test_a_rewind_that_was_cut_off_says_so(machine: Machine) -> None:
-    """Also after pg_rewind has removed what its source does not have, which is not its last act."""
+    """This holds even after pg_rewind has removed the files that its source lacks,
+    and before its end."""
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     await detached(fra)
@@ -554,7 +555,7 @@ async def test_a_full_disk_of_a_standby_does_not_stop_the_primary(machine: Machi
             await again.close()
             (disk / "ballast").unlink()
             target = (await ams.observe()).position
-            # Who had no room for what it replayed ends, perhaps only now.
+            # A standby without room for what it replayed exits, perhaps only now.
             seen = await fra.until(
                 "it goes on or has ended",
                 lambda seen: seen.run is Run.STOPPED or seen.replayed >= target,
@@ -568,7 +569,7 @@ async def test_a_full_disk_of_a_standby_does_not_stop_the_primary(machine: Machi
 
 
 async def test_only_a_standby_is_cut_off_after_seconds_of_silence(machine: Machine) -> None:
-    """A slow reader of changes is no failure, and would begin anew each time."""
+    """A slow logical consumer is no failure, and would start over each time."""
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     where = make_conninfo(

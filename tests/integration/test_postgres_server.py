@@ -62,7 +62,7 @@ async def test_a_second_initdb_touches_nothing(machine: Machine) -> None:
 
 
 async def test_prepare_can_be_repeated_and_drops_slots_of_former_members(machine: Machine) -> None:
-    """And none of somebody's own: whoever streams a backup from it may be away for a while."""
+    """Other people's slots stay, because a host that streams a backup may be away for a while."""
     ams = await machine.primary()
     await ams.sql("SELECT pg_create_physical_replication_slot('flightmode_gone')")
     await ams.sql("SELECT pg_create_physical_replication_slot('backup')")
@@ -458,7 +458,7 @@ async def test_a_function_of_a_user_is_never_called_by_our_queries(machine: Mach
 async def test_a_reload_beside_the_setting_of_names_undoes_nothing(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Both read flightmode.conf and write it anew; one is a job, the other is not."""
+    """Both read and rewrite flightmode.conf.  One is a job, and the other is not."""
     # An agent reloads once at a time.  These four wait for each other's commits.
     monkeypatch.setattr(roles, "_ACT_S", 60.0)
     ams = await machine.primary()

@@ -68,7 +68,7 @@ async def test_a_probe_finds_a_stopped_postmaster_and_leaves_nothing_behind(
 
 
 async def test_a_queue_that_is_full_is_no_refusal(machine: Machine) -> None:
-    """Clients that go on trying fill it, and the kernel then refuses whoever comes next."""
+    """Retrying clients fill the listen queue, and the kernel then refuses the next one."""
     ams = await machine.primary()
     os.kill(ams.pid, signal.SIGSTOP)
     try:

@@ -93,7 +93,7 @@ async def test_a_killed_postmaster_of_another_version_without_tls_is_replaced(ma
 
 
 async def takes_over(here: Live, rehearsal: Rehearsal) -> None:
-    """The rehearsal, with clients that write; at the end the cluster is whole again."""
+    """Run the rehearsal with writing clients.  At the end the cluster is healthy again."""
     before = await here.whole()
     postmaster = here.cluster.postmaster(before.state.leader)
     async with here.clients() as workload:

@@ -50,7 +50,7 @@ async def rows(here: Live, node: str) -> int:
 
 
 def kept(here: Live, node: str) -> list[str]:
-    """The data directories of before."""
+    """Return the names of the replaced data directories."""
     return sorted(each.name for each in here.home(node).glob("data.old-*"))
 
 

@@ -22,7 +22,7 @@ NOTHING: Mapping[str, str] = MappingProxyType({})
 
 
 async def judged(node: Node, **more: str) -> tuple[str, ...]:
-    """What its PostgreSQL has against these besides."""
+    """Return PostgreSQL's errors about the node's settings with these added."""
     wanted = {**dict(node.config.parameters), **more}
     config = replace(node.config, parameters=tuple(wanted.items()))
     return await refusals(config, settings.conf(config, settings.Changing(None, ()), 256))

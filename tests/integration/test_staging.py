@@ -153,7 +153,10 @@ async def test_scrubbing_that_fails_leaves_no_copy(here: Live, tmp_path: Path) -
 
 
 async def test_a_copy_that_was_given_up_half_made_is_deleted(here: Live) -> None:
-    """Whoever made it was killed: the steward notices, and can do so as its user."""
+    """The command that made it was killed.
+
+    The steward notices, and can delete it as its own user.
+    """
     node = await customers(here)
     room = locations_of(here.cluster.config, node).staging_dir
     await here.done("staging", "up", "--on", node, "--json")

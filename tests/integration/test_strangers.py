@@ -1,4 +1,4 @@
-"""Whoever asks the API costs the leader nothing, and proxies that ask it hear all as soon."""
+"""Requests to the API cost the leader nothing, and don't delay the proxies that use it."""
 
 import asyncio
 import ssl

@@ -29,7 +29,7 @@ async def space(node: Node, name: str) -> Path:
 
 
 async def test_a_copy_has_tablespaces_of_its_own(machine: Machine) -> None:
-    """Also a second copy, beside one that is kept; here all share one disk."""
+    """This includes a second clone beside a kept one.  Here all share one disk."""
     ams = await machine.primary()
     await space(ams, "fast")
     await ams.sql("CREATE TABLE orders TABLESPACE fast AS SELECT generate_series(1, 100) AS id")

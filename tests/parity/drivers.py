@@ -114,7 +114,7 @@ class _Run:
     keep: Path | None
 
     def outcomes(self, way: str, port: int) -> Outcomes:
-        """Of each test: passed, failed, error or skipped."""
+        """Run the suite, and return each test's outcome: passed, failed, error or skipped."""
         with tempfile.TemporaryDirectory() as scratch:
             report = Path(scratch) / "report.xml"
             where = self.checkout

@@ -30,7 +30,7 @@ import typer
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 WITH_WORDS = "words of ours for: "
-"""Of a test that passed: it wanted others."""
+"""Marks a test that passed, but expected other wording."""
 SERVE = Path(os.environ.get("FLIGHTMODE_SERVE", ROOT / "target/release/examples/serve"))
 
 

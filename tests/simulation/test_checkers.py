@@ -175,7 +175,7 @@ def test_a_switchover_to_who_lacks_rows_is_found() -> None:
 
 
 def test_a_stop_that_nobody_was_told_of_is_found() -> None:
-    """Also one that was about to be told, by an etcd that answers at once."""
+    """This includes a stop that was about to be announced, with an etcd that answers at once."""
     parted = Parted(20.0, "ams", LEADS, said=False, asked=False)
     (broken,) = found(a_stop_is_said_before, parted)
     assert broken.invariant == "S7"

@@ -1,4 +1,4 @@
-"""Who takes over when, and what the old leader may still do: each breach is found."""
+"""Each breach of the rules for takeovers, and for what the old leader may still do, is found."""
 
 from dataclasses import replace
 
@@ -90,7 +90,7 @@ def test_a_third_node_that_becomes_a_primary_after_a_forced_failover_is_found() 
 
 
 def test_two_histories_of_one_name_are_found_but_for_one_that_nobody_goes_on_with() -> None:
-    """Whoever is forced does not know which timelines there have been."""
+    """A node that is promoted by force doesn't know which timelines have existed."""
     ber = replace(NEW, term=1, leader="ber", passed_over=())
     first = BecamePrimary(10.0, "ber", 2, True, frozenset(), ber)
     again = BecamePrimary(30.0, "fra", 2, True, frozenset(), NEW)

@@ -61,8 +61,10 @@ def test_a_postmaster_that_its_disk_keeps_from_dying_is_replaced_all_the_same(se
 
 
 def test_a_recovery_that_takes_long_is_not_cut_short_for_nothing() -> None:
-    """Also after some crashes: what is broken off is handed over to who can serve at once, and does
-    not start over."""
+    """This holds after several crashes too.
+
+    An aborted recovery is handed over to a node that can serve at once, and doesn't start over.
+    """
     result = play(
         Fault(AT_S, "kill postgres", "leader"),
         Fault(AT_S + 25.0, "kill postgres", "leader"),

@@ -20,7 +20,7 @@ def test_row_01_a_leader_of_etcd_whose_disk_stalls_holds_up_no_primary(member: s
 
 
 def test_row_02_an_election_of_etcd_gives_a_lost_leader_no_more_time() -> None:
-    """A silence is timed by who waits, and not by a lease that each election begins anew."""
+    """The waiting node times the silence itself.  A lease would restart at each election."""
     result = play(
         Fault(AT_S - 0.5, "etcd member", "wit", 0.4), Fault(AT_S, "power", "ams", 20.0), fast=False
     )

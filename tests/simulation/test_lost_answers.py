@@ -64,10 +64,10 @@ def test_nobody_is_promoted_under_a_fence_that_does_not_know_of_it() -> None:
 def test_a_new_agent_that_lost_to_the_one_before_does_not_believe_that_it_is_alone(
     later_s: float,
 ) -> None:
-    """It has read mode solo, and the swap of the agent before it adds the standby after that.
+    """It has read mode solo, and the previous agent's swap adds the standby after that.
 
-    It hears that its own renewal came too late, and is cut off before it can read why.  Whoever
-    lets commits through then loses them (S1, I2).
+    It learns that its own renewal came too late, and is cut off before it can read why.  An agent
+    that lets commits through then loses them (S1, I2).
     """
     result = play(
         Fault(AT_S, "cut", "fra", 2.5, other="ams"),

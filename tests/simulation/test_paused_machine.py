@@ -20,8 +20,10 @@ def deadlines(fault: Fault) -> list[Extended]:
 
 @pytest.mark.parametrize("kind", ["suspend", "jump"])
 def test_a_moment_is_no_reason_to_stop_a_primary(kind: str) -> None:
-    """Machines stand still for as long when they are moved, or a snapshot is taken of them; and a
-    clock that is put right long afterwards looks like it."""
+    """Machines stand still that long for a migration or a snapshot.
+
+    A late correction of the clock looks the same.
+    """
     result = play(Fault(AT_S, kind, "ams", 2.0, amount=2.0), **PATIENT)
     assert not [each for each in result.history.of(PermissionEnded) if each.primary]
     assert leaders(result) == ["ams"]

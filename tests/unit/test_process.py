@@ -1,4 +1,4 @@
-"""A program ends with whoever asked for it, and so does all that it has started."""
+"""A program ends with its caller, and so does everything that it has started."""
 
 import asyncio
 import time

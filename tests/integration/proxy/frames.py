@@ -53,13 +53,13 @@ def startup(**parameters: str) -> bytes:
 
 
 def fields(body: bytes) -> dict[str, str]:
-    """Of an error or notice."""
+    """Parse the fields of an error or notice."""
     parts = body.rstrip(b"\0").split(b"\0")
     return {part[:1].decode(): part[1:].decode() for part in parts if part}
 
 
 class Wire:
-    """A connection of whoever speaks frames."""
+    """A connection that sends and receives raw protocol frames."""
 
     def __init__(self, connection: socket.socket) -> None:
         self.socket = connection

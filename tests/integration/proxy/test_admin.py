@@ -329,7 +329,7 @@ def test_one_client_is_sent_away_by_its_number():
 
 
 def test_what_a_client_runs_that_is_sent_away_has_no_time_to_end():
-    """Of who leaves by itself it has a second."""
+    """A client that leaves by itself would get a second."""
     with staged() as stage, stage.console() as console, stage.server.connect() as direct:
         direct.execute("CREATE TABLE written (n int)")
         with client(stage.proxy.port, application_name="sent") as wire:

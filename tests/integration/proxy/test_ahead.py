@@ -1,4 +1,4 @@
-"""Who sends ahead is answered as by PostgreSQL, also when answers change what comes behind them."""
+"""A pipelining client is answered as by PostgreSQL, even if an answer changes what follows it."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""Whoever is behind the proxy is answered as by PostgreSQL, whatever is said and in what order.
+"""The proxy answers as PostgreSQL does, whatever a client sends and in whatever order.
 
 `python -m tests.integration.proxy.alike` plays as many sessions as one likes.
 """

@@ -95,7 +95,7 @@ def test_pitfall_14_the_unnamed_statement_is_what_an_error_has_left(stage: Stage
 
 
 def test_pitfall_14_a_query_that_an_error_skips_ends_no_unnamed_statement(stage: Stage):
-    """Also for what was sent before that was known, and at another server than before."""
+    """This includes messages sent before the error was known, and on another server than before."""
     with client(stage.proxy.port) as wire:
         assert wire.ask(parse("SELECT 'kept'"), SYNC) == ["1", "I"]
         assert is_served(stage)
@@ -115,7 +115,7 @@ def test_pitfall_14_an_error_leads_to_no_statement_of_another_client(stage: Stag
 
 
 def test_pitfall_13_a_failed_transaction_prepares_nothing(stage: Stage):
-    """Also what its server has prepared for somebody."""
+    """This includes a statement that its server has already prepared for another client."""
     with client(stage.proxy.port) as wire:
         assert wire.ask(parse("SELECT 1", "s"), SYNC) == ["1", "I"]
         assert wire.ask(query("BEGIN; SELECT 1/0"))[-1] == "E"

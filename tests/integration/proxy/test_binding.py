@@ -1,4 +1,4 @@
-"""Who binds the password to the certificate (SCRAM-SHA-256-PLUS), whatever that is signed with."""
+"""Channel binding (SCRAM-SHA-256-PLUS) works with any signature algorithm of the certificate."""
 
 import ssl
 import subprocess

@@ -78,7 +78,7 @@ class Stage:
         data = self.servers["ams"].data
         while new := [pid for pid in _pids_of(data) if pid not in self.frozen]:
             for pid in new:
-                # Who ended by itself meanwhile has fallen silent too.
+                # A process that has exited meanwhile is silent too.
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGSTOP)
                     self.frozen.append(pid)
@@ -293,7 +293,7 @@ async def waiting(scene: Scene, connection: Connection) -> None:
 
 IN_FLIGHT = (in_transaction, commit_afterwards, write_in_flight, read_in_flight, commit_in_flight)
 CLIENTS: tuple[Act, ...] = (idle, new, *IN_FLIGHT, waiting)
-"""In the order in which they are brought about: who waits comes last, when the pool is full."""
+"""In the order of their setup.  The waiting client comes last, when the pool is full."""
 
 
 async def client(scene: Scene, act: Act) -> None:
@@ -330,13 +330,14 @@ FAULTS = {
 
 
 def is_held(made: Stage, fault: str) -> bool:
-    """Whoever was idle, came new or waited is held, and who can find out by itself has: of a
-    server that has only fallen silent nobody can say so yet.
+    """Whether the idle, new and waiting clients are held, and the others have seen the fault.
+
+    If the server has only gone silent, no client can have seen it yet.
     """
     if fault in ("killed", "handed_over"):
         held = {"idle", "new", "waiting", "the read"}
         return made.waiting() == len(held) and not made.open_at("ams")
-    # After seconds of silence the read is held too: who looks late finds one more.
+    # After seconds of silence the read is held too, so a late check finds one more.
     return made.waiting() >= len({"idle", "new", "waiting"})
 
 

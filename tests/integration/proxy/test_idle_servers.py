@@ -72,7 +72,7 @@ def test_tenants_are_served_who_are_more_than_the_server_takes():
         for _ in range(2):
             for each in range(tenants):
                 visit(stage, f"t{each}")
-                # Whoever looks after the server still comes in.
+                # The server's administrator can still log in.
                 with stage.server.connect() as direct:
                     direct.execute("SELECT 1")
 

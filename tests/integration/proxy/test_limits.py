@@ -1,4 +1,4 @@
-"""What clients may not do, and how they are told; who they are, by query and by header."""
+"""The limits for clients and their errors, and clients' identity by query and by header."""
 
 import socket
 import struct
@@ -281,7 +281,7 @@ def test_who_has_a_server_keeps_it_when_nobody_waits_for_another():
                 time.sleep(0.05)
             return len(seen) == 1 and len(seen.pop().split()) == 2
 
-        # Who made room for another may not have ended yet, nor a login that was given up.
+        # An evicted server or an abandoned login may not have ended yet.
         until_blocking(the_same_two_stay, "the same two stay", within_s=20)
 
 

@@ -92,7 +92,7 @@ def listener(stage: Stage) -> object:
 
 
 def hears_nothing(stage: Stage, wire: Wire, channel: str = "fence") -> bool:
-    """Of what was notified of so far; asked by a notification that it does hear."""
+    """Whether no earlier notification reaches the client, shown by a later one that does."""
     assert says(wire, f"LISTEN {channel}") == ["LISTEN", "I"]
     notify(stage, channel, "now")
     is_so = heard(wire) == (channel, "now")

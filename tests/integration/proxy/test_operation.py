@@ -228,7 +228,7 @@ async def keeps_coming(here: Live, told: asyncio.Event) -> int:
 
 
 def heirs_pid(here: Live) -> int:
-    """Who would be taken over now; 0: nobody, for this moment."""
+    """Return the pid of the proxy that offers a takeover now, or 0 if none does."""
     place = path_of(here.home(APP) / "run")
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as link:
         try:

@@ -71,7 +71,7 @@ def test_all_clients_of_a_database_share_the_pool_of_its_own_user():
                 lambda: any(left.items() <= r.items() for r in console("SHOW USERS")),
                 "bob has left",
             )
-        # Who may come in is still each client's own affair, and the list's password is another.
+        # Each client still logs in as itself, and the user list has another password.
         with pytest.raises(psycopg.OperationalError, match=r"authentication failed for user .bob."):
             stage.connect(user="bob", password="of-the-file")
         with pytest.raises(
@@ -151,7 +151,7 @@ def test_a_user_has_no_more_servers_than_it_may_in_all_databases():
         second.execute("COMMIT")
         third.join(timeout=10)
         assert come == [("template1",)]
-        # Who made room for another may not have ended yet.
+        # An evicted server may not have ended yet.
         until_blocking(lambda: stage.sql(SERVERS.format("app")), "two are left", equals=2)
 
 

@@ -274,7 +274,8 @@ def test_pitfall_17_a_close_that_an_error_has_dropped_leaves_its_name(stage: Sta
 
 
 def test_pitfall_17_every_close_has_its_turn(stage: Stage):
-    """Of a portal and of the unnamed statement at the server, of a named one here."""
+    """A portal and the unnamed statement are closed at the server,
+    a named statement in the proxy."""
     portal, unnamed, named = (frame(b"C", body) for body in (b"P\0", b"S\0", b"Ss\0"))
     with client(stage.port) as wire:
         group = parse("SELECT 'mine'", "s") + bind("s") + portal + unnamed
@@ -383,7 +384,7 @@ def test_pitfall_41_what_a_client_says_before_it_leaves_is_carried_out(stage: St
     goodbye = frame(b"X")
     for number in range(20):
         with client(stage.port) as wire:
-            # Who waits for a server as it leaves has said nothing: here is one.
+            # Get a server first: a client that leaves while it waits for one has sent nothing.
             assert wire.ask(query("SELECT 1"))[1] == "1"
             said = query(f"INSERT INTO last_words VALUES ({number})")
             wire.send(said + goodbye if number % 2 else said)
@@ -433,7 +434,7 @@ def test_pitfall_11_a_statement_means_what_its_own_clients_settings_make_of_it(s
         # Its own statement is what it was when it was parsed, as it is without a proxy.
         wire.ask(query("SET timezone TO 'Asia/Tokyo'"))
         assert wire.ask(bind("t"), execute(), SYNC)[1] == str(zones["UTC"])
-        # At another server it has to be parsed anew, and means what its client's settings say.
+        # Another server must parse it again, with the meaning that its client's settings give it.
         pid = wire.ask(query("SELECT pg_backend_pid()"))[1]
         stage.value("SELECT pg_terminate_backend(%s::int)", pid)
         # A statement that meets a server in its last moment ends with it, as without a proxy.
@@ -516,7 +517,8 @@ def test_pitfall_46_who_wants_no_warnings_hears_none_and_is_told_of_an_unconfirm
         try:
             asked = "SHOW synchronous_standby_names"
             until_blocking(lambda: stage.value(asked), "it is reloaded", equals="nobody")
-            # Commits go by what the checkpointer has read, and before this it reads it.
+            # Commits use the value that the checkpointer has read,
+            # and it reloads before a checkpoint.
             stage.server.sql("CHECKPOINT")
             wire.send(query("CREATE TABLE unconfirmed ()"))
             until_blocking(lambda: stage.value(waits), "the commit waits", equals=1)

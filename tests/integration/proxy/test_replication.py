@@ -1,4 +1,4 @@
-"""Who replicates has no pool to wait in, and is held all the same while there is no primary."""
+"""A replication client has no pool to wait in, but is still held while there is no primary."""
 
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor

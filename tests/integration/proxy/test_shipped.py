@@ -1,7 +1,7 @@
-"""The proxy as it is shipped, on hosts of their own: told everything by flightmode.toml.
+"""The proxy as it is shipped, on separate hosts, configured only by flightmode.toml.
 
-Beside an application with `[proxy.auth_query]`, and on the database nodes themselves, where it
-goes by the node's own certificate and files.
+It runs beside an application with `[proxy.auth_query]`, and on the database nodes themselves, where
+it uses the node's own certificate and files.
 """
 
 import asyncio
@@ -84,7 +84,7 @@ class Site:
         return [*argv, "--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
 
     def app(self) -> dict[str, str]:
-        """Who is in the users file."""
+        """The credentials from the users file."""
         told = conninfo_to_dict(self.cluster.proxied())
         return {name: str(told[name]) for name in ("user", "password")}
 

@@ -26,7 +26,7 @@ SSL_REQUEST = bytes.fromhex("0000000804d2162f")
 
 @pytest.fixture
 def toml(tmp_path: Path) -> Path:
-    """Of an application's host, with all of its files in that directory."""
+    """Return an application host's flightmode.toml, with all of its files in that directory."""
     argv = [sys.executable, "-m", "flightmode.cli.main", "init", str(tmp_path / "cluster")]
     subprocess.run(argv, check=True, capture_output=True)
     path = tmp_path / "cluster" / "flightmode.toml"

@@ -38,7 +38,7 @@ def test_a_directory_that_cannot_be_made_is_tried_again_for_each_record(tmp_path
 
 def test_a_disk_that_stands_still_holds_up_neither_decisions_nor_the_end(tmp_path: Path) -> None:
     journal = FileJournal(tmp_path)
-    # Whoever opens a pipe that nobody reads waits, as for a dead disk.
+    # Opening a pipe that nobody reads blocks, like a dead disk.
     os.mkfifo(journal.path)
     began_s = time.monotonic()
     for number in range(1200):

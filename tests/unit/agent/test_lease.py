@@ -170,7 +170,10 @@ async def test_an_agent_that_is_new_promises_nothing_before_it_saw_a_renewal() -
 async def extended(
     node: Node, promises: tuple[Leased, ...], *, before_s: float | None = None
 ) -> list[tuple[int, float]]:
-    """What the fence of a leader is told of these promises; `before_s`: its deadline until then."""
+    """Return the deadlines that these promises give a leader's fence.
+
+    `before_s` is its old one.
+    """
     node.agreed(replace(SYNC, leader="fra", sync=("ams",)))
     await node.tracker.read()
     told: list[tuple[int, float]] = []

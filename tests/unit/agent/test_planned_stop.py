@@ -1,4 +1,4 @@
-"""A planned stop: who is waited for, and who is not."""
+"""Which processes a planned stop waits for, and which it doesn't."""
 
 import pytest
 

@@ -11,7 +11,7 @@ DEAF, STALLED = ServerDeaf("no new connection"), ServerSilent("a small write")
 
 
 def fail(*probes: tuple[ServerSilent, float, float]) -> Probe:
-    """After probes that failed, each with its begin and its end."""
+    """Return the state after these failed probes, each with its start and end time."""
     seen = NOT_PROBED
     for failure, began_s, ended_s in probes:
         seen = failed(seen, failure, began_s, ended_s)

@@ -126,6 +126,6 @@ def test_after_the_clock_was_set_back_all_has_lasted_for_as_long_as_before() -> 
 
 
 def test_a_book_of_a_node_whose_clock_is_a_little_ahead_stays_as_it_is() -> None:
-    """Whoever has acknowledged an alert has named the moment of its begin."""
+    """An acknowledgement refers to the time at which the alert began."""
     book = noted(Book(), [DOWN], 100.0)
     assert as_of_now(book, 95.0) == book

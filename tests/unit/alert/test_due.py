@@ -1,4 +1,4 @@
-"""Who is told what, and when; and when nobody is."""
+"""Which person gets which message and when, and when nobody gets one."""
 
 from dataclasses import replace
 
@@ -100,7 +100,7 @@ def test_what_is_over_before_its_first_message_could_leave_wakes_nobody() -> Non
 
 
 def test_an_outage_that_comes_back_calls_again_although_it_was_acknowledged() -> None:
-    """Whoever took care of it has heard that it was over."""
+    """The person who acknowledged it was told that it was over."""
     book, _ = told(noted(Book(), [DOWN], 0.0), PLAN, 0.0)
     book = acknowledged(book, "A1", "owner", 10.0)
     book, _ = told(noted(book, [], CALM_S), PLAN, CALM_S)

@@ -44,7 +44,7 @@ def test_what_nobody_was_told_is_left_where_it_is() -> None:
 
 
 def test_the_outage_of_last_week_is_another_one() -> None:
-    """Whoever took care of that one does not have this one in hand."""
+    """The person who acknowledged that one is not handling this one."""
     before = replace(TOLD.book.alerts[0], cleared_wall_s=200.0, acknowledged_by="Jo")
     spoken = replace(TOLD, book=Book((before,), next_id=8))
     book = joined(noted(Book(next_id=9), [OUTAGE], 9000.0), spoken)

@@ -47,7 +47,7 @@ def test_somebody_who_is_no_longer_in_the_file_is_no_warning() -> None:
 
 
 def whom(*troubles: Trouble) -> list[str]:
-    """Who gets the warning about Jo, and any other warning."""
+    """Return the recipients of the warning about Jo, and of any other warning."""
     disk = Signal("FM664", "ams", Level.WARNING, "Nothing.", "85 % are used", "df")
     book = Book(troubles=troubles)
     for wall_s in (1000.0, 1600.0):

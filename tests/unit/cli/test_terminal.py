@@ -113,7 +113,7 @@ def test_the_log_of_postgres_is_shown_without_obeying_it(tmp_path: Path, capsys:
 def test_a_command_is_whole_however_narrow_the_terminal_is(
     tmp_path: Path, capsys: Capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever copies it from there would otherwise type half of it."""
+    """Otherwise a user who copies it would get half of it."""
     monkeypatch.setenv("COLUMNS", "40")
     assert flightmode(capsys, "init", tmp_path / "cluster").status == 0
     toml = tmp_path / "cluster" / "flightmode.toml"

@@ -1,4 +1,4 @@
-"""Nodes with the history of before, once a person has taken the cluster back (S11)."""
+"""Nodes that still have the old history, after an in-place restore of the cluster (S11)."""
 
 from dataclasses import replace
 
@@ -29,7 +29,7 @@ PAUSED = replace(SYNC, pause=Pause(WALL_S + 60, "ada"))
 ANEW = begun_anew(PAUSED, ("ams", "fra"), WALL_S - 3600, WALL_S)
 SERVES = replace(ANEW, pause=None)
 EARLIER = History(4, (*ON_3.ancestors, Switch(3, Lsn(0x4800000))))
-"""It parted from the history of before where that was then."""
+"""The restored history, which forks from the old one at the restore's target."""
 
 
 def test_the_new_term_has_the_same_leader_alone():

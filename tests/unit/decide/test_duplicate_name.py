@@ -1,4 +1,4 @@
-"""R45: two machines under one name. Who leads goes on, a newcomer touches nothing."""
+"""R45: two machines with one name.  The leader continues, and a newcomer touches nothing."""
 
 from dataclasses import replace
 
@@ -95,7 +95,7 @@ def test_the_machine_of_a_leader_waits_longer_so_that_the_promotable_one_claims_
 
 
 def test_while_etcd_is_silent_nobody_s_silence_counts() -> None:
-    """The leader of before may go on by a promise (S6), and cannot write either."""
+    """The old leader may continue on a promise (S6), and can't write either."""
     first = newcomer("ams")
     known = decide(first).memory
     for after_s in (4.0, 8.0, 12.0):

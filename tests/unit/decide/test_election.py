@@ -1,4 +1,4 @@
-"""S3: who may claim, when, and in which order."""
+"""S3: which node may claim, when, and in which order."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""Whoever asks `why` is told that the fence stopped Postgres, and not that it died."""
+"""`why` reports that the fence stopped PostgreSQL, and not that it died."""
 
 from dataclasses import replace
 

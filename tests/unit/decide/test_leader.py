@@ -400,7 +400,7 @@ class TestPause:
         assert "renew" in verbs(decide(leader(store=over, renewed=old)))
 
     def test_it_goes_on_while_the_fence_that_keeps_it_cannot_be_told(self):
-        """I8: the fence would go by the pause's end although the others do not any more."""
+        """I8: the fence would still use the pause's end, although the other nodes no longer do."""
         resume = (request(RequestKind.RESUME),)
         mute = FenceView(False)
         asked = leader(store=store(self.paused, requests=resume), fence=mute)

@@ -1,4 +1,4 @@
-"""S6: who may promise whom what, and what a promise is worth."""
+"""S6: which node may give which promise, and what a promise is worth."""
 
 from dataclasses import replace
 
@@ -108,7 +108,7 @@ def test_also_a_forced_claim_waits_for_the_end_of_a_promise() -> None:
 
 
 def test_a_deadline_counts_from_no_promise_that_is_over() -> None:
-    """Of before a jump of the clocks it would have the fence refuse each one after it."""
+    """A promise from before a clock jump would make the fence refuse every later deadline."""
     renewed = Renewed(3, NOW_S - 0.5, solo=False)
     over = replace(LEASED, sent_s=NOW_S - 5.1)
     assert leader(renewed=renewed, leased=LEASED).counted_s == LEASED.sent_s

@@ -127,7 +127,7 @@ class TestIsolation:
         assert decision.rule == "isolation: wait"
 
     def test_what_was_agreed_before_is_told_again_when_its_answer_was_lost(self):
-        """Who is alone has no deadline, and commits wait for nobody (I6)."""
+        """A leader that is alone has no deadline, and its commits wait for nobody (I6)."""
         alone = store(SOLO, reachable=False, read_s=NOW_S - 7)
         unheard = solo_leader(store=alone, fence=leader().fence)
         assert verbs(decide(unheard)) == ["LiftFence", "SetSyncNames"]
@@ -177,7 +177,7 @@ class TestPublishing:
         assert done(decide(follower(memory=due, store=there)), Publish)
 
     def test_an_older_word_that_came_last_is_put_right_at_once(self):
-        """Of a commit that etcd held up: the proxies go by it."""
+        """The old record comes from a commit that etcd delayed, and the proxies rely on it."""
         first = decide(follower(memory=memory(published=None)))
         (action,) = done(first, Publish)
         assert isinstance(action, Publish)

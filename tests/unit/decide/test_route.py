@@ -1,4 +1,4 @@
-"""Who takes writes and who takes reads."""
+"""Which node takes writes, and which take reads."""
 
 from dataclasses import replace
 

@@ -95,7 +95,7 @@ def test_who_led_before_gets_the_term_back() -> None:
 
 
 def test_who_gets_the_term_back_is_passed_over_no_longer() -> None:
-    """Else it would be fenced in a pause, and copied anew once another node leads."""
+    """Otherwise it would be fenced in a pause, and cloned again once another node leads."""
     forced = replace(unguarded().store, state=replace(MINE, passed_over=("ams", "ber")))
     (swap,) = done(decide(replace(unguarded(), store=forced)), SwapState)
     assert isinstance(swap, SwapState)

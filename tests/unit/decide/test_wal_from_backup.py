@@ -64,7 +64,7 @@ def copies(decision: Decision) -> bool:
 
 
 def in_data(**changes: object) -> View:
-    """The same, with another data directory."""
+    """Return the view of a standby that lacks WAL, with these changes to its data directory."""
     assert DOWN.data is not None
     data = replace(DOWN.data, **changes)  # type: ignore[arg-type]
     return lacking(server=replace(DOWN, data=data))
@@ -87,7 +87,8 @@ def test_while_the_leader_counts_on_it_nothing_is_done() -> None:
 
 @pytest.mark.parametrize("who", ["fra", "wit"])
 def test_after_a_forced_failover_it_is_copied(who: str) -> None:
-    """Also if another node was passed over: WAL of two timelines may be stored under one name."""
+    """This holds even if another node was passed over:
+    two timelines may share one name in the storage."""
     forced = replace(SOLO, passed_over=(who,))
     there = store(forced, members=(seen(leader()), *ALL_WELL[1:]))
     assert copies(decide(lacking(store=there)))
@@ -138,7 +139,8 @@ def test_one_whose_wal_is_gone_all_the_same_is_copied() -> None:
 
 
 def test_a_failure_is_followed_by_a_copy_at_once() -> None:
-    """Also if the leader shows a slot that holds WAL: the try that failed has made it."""
+    """This holds even if the leader shows a slot that retains WAL,
+    which the failed attempt created."""
     failed = result(JobKind.REFILL, error=FAILED)
     assert copies(decide(lacking(results=(failed,))))
     decision = decide(with_new_slot(failed))

@@ -14,7 +14,7 @@ KEY = b"0123456789abcdef"
 
 @dataclass
 class Book:
-    """Whoever asks is promised `for_s`; what comes is kept."""
+    """Promises `for_s` to every node that asks, and records what arrives."""
 
     wishes: tuple[int, tuple[str, ...]] | None = None
     for_s: float | None = None

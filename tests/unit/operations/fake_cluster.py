@@ -24,7 +24,7 @@ from tests.unit.provision.rollout.test_etcd_members import Members, three
 
 
 class Cut(Exception):
-    """Whoever typed the command pressed Ctrl-C here."""
+    """The operator pressed Ctrl-C here."""
 
 
 @dataclass

@@ -205,7 +205,7 @@ def test_a_standby_as_large_as_the_primary_carries_its_worst_minute() -> None:
 
 
 def disk(*used: int) -> Readings:
-    """Of 100 GiB; how many were used in each hour."""
+    """Return readings of a 100 GiB disk, with the GiB used in each hour."""
     readings = Readings("ams", NOW, 2, 4 * GIB, disk_size=100 * GIB)
     for hour, each in enumerate(used, 1 - len(used)):
         readings = with_hour(readings, Hour(NOW + hour * HOUR_S, 1.0, GIB, each * GIB))

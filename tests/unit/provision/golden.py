@@ -1,6 +1,6 @@
-"""Plans and files as they come out, kept as texts beside this: `golden/CASE/…`.
+"""The golden files: plans and generated files, stored as text in `golden/CASE/…`.
 
-A change of what a host gets is read there, in the diff.  `./dev golden` writes them anew.
+Their diff shows every change of what a host gets.  `./dev golden` writes them again.
 """
 
 import difflib
@@ -140,7 +140,7 @@ def client() -> Texts:
 
 
 def certificates() -> Texts:
-    """They end soon and are issued anew, by `certs renew` or `init --renew`."""
+    """The certificates expire soon, and `certs renew` or `init --renew` reissues them."""
     return _after_an_edit(TEXT, certificate="second")
 
 
@@ -189,7 +189,7 @@ def differences(case: str, made: Texts, home: Path = HOME) -> str:
 
 
 def write(home: Path = HOME) -> None:
-    """All of them anew; what no case makes any more goes."""
+    """Write all golden files again, and delete those that no case produces any more."""
     shutil.rmtree(home, ignore_errors=True)
     for case, make in CASES.items():
         for path, text in make().items():

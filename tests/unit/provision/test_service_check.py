@@ -21,7 +21,7 @@ def node(name: str, **more: object) -> dict[str, Any]:
 
 
 def status(**more: object) -> dict[str, Any]:
-    """Of a cluster that is whole."""
+    """Return the status of a healthy cluster."""
     nodes = [node("ams"), node("fra", streaming=True, sync=True), node("wit", kind="witness")]
     told = {"node": "ams", "writes": "ams", "route": "why", "store_reachable": True, "nodes": nodes}
     return {**told, **more}

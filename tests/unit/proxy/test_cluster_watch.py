@@ -159,6 +159,6 @@ async def test_a_proxy_that_outlives_its_cluster_hears_of_the_next_one() -> None
 
 @pytest.mark.asyncio
 async def test_a_store_in_which_nobody_takes_writes_is_no_other_cluster() -> None:
-    """It came from an old backup: the primary of before may go on alone, with its clients."""
+    """It came from an old backup, and the previous primary may continue alone with its clients."""
     news = await told_after(lambda cluster, _: put(cluster, "fra"))
     assert {(each.life, each.term, each.primary) for each in news} == {(0, 7, "fra")}

@@ -1,4 +1,4 @@
-"""What the data path is told of the cluster."""
+"""The topology that the data path receives."""
 
 from dataclasses import replace
 

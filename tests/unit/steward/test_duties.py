@@ -1,4 +1,4 @@
-"""Duties pass from node to node; the archive is looked through by whoever leads."""
+"""Duties pass from node to node, and the leader checks the archive for gaps."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine

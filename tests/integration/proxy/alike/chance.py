@@ -12,14 +12,14 @@ STATEMENTS = ("", "", "s", "t", "u")
 PORTALS = ("", "", "", "p", "c")
 """`c` is what a cursor is called too."""
 INT4_DIVIDE, LO_READ = 154, 954
-"""Who calls another function than those of large objects keeps its server."""
+"""A client that calls a function other than those of large objects keeps its server."""
 
 
 def session(seed: int) -> Session:
     dice = Random(seed)
     clients = [_client(dice) for _ in range(dice.randint(1, 3))]
     servers = dice.randint(1, 2)
-    # Who keeps its server leaves the others without one, if there is no second.
+    # A client that keeps its server leaves the others without one, unless there is a second.
     keeper = dice.randrange(len(clients)) if dice.random() < 0.3 and servers > 1 else None
     if len(clients) == 1 and dice.random() < 0.3:
         keeper = 0
@@ -67,8 +67,10 @@ class Speaker:
         return Said(self.number, words, raw, pins=self.keeps)
 
     def _prepared(self) -> str:
-        """PostgreSQL 15 dies of whoever describes a FETCH whose cursor is gone, and a long row is
-        sent in part where nobody has asked for it yet.
+        """Draw a statement to prepare, but no FETCH and no long row.
+
+        PostgreSQL 15 crashes when a FETCH whose cursor is gone is described, and it sends part of a
+        long row before anybody has asked for it.
         """
         while (text := self._text()).startswith(("FETCH", "SELECT repeat")):
             continue
@@ -144,8 +146,8 @@ class Speaker:
 
     def odd(self) -> list[Said]:
         name, portal = self.dice.choice(STATEMENTS), self.dice.choice(PORTALS)
-        # PostgreSQL 15 may die of whoever runs the portal without a name behind a query that has
-        # failed: it is that of the query, and half gone.
+        # PostgreSQL 15 may crash if the unnamed portal is run after a failed query: it is that
+        # query's portal, and half gone.
         known = self.dice.choice("pc")
         return [
             self.dice.choice(

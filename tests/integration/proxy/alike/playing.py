@@ -37,7 +37,7 @@ ENDING = frame(b"f", b"it ends\0") + SYNC + query("ROLLBACK") + query(OVER)
 
 @dataclass(frozen=True)
 class Parted:
-    """Where a client was told something else than by PostgreSQL."""
+    """A point where the proxy answered a client differently than PostgreSQL."""
 
     client: int
     expected: list[str]
@@ -186,10 +186,10 @@ def _play(session: Session, pairs: list[Pair]) -> Parted | None:
 
 
 def _in_turn(session: Session, pairs: list[Pair]) -> Iterator[tuple[int, tuple[Said, ...]]]:
-    """Who speaks next, and what; nothing: it ends.
+    """Yield the next client and its messages.  No messages means that the client ends.
 
-    Who would have to wait for another one's server comes later: the test has one thread, and the
-    other one would never end.
+    A client that would have to wait for another one's server comes later.  The test has one thread,
+    so the other one would never end.
     """
     left = [(turn[0].client, turn) for turn in turns(session.said)]
     left += [(client, ()) for client in range(len(pairs))]

@@ -7,7 +7,7 @@ from simulator import shrink
 from tests.integration.proxy.alike.spoken import Client, Said, Session
 
 _RUNS = 400
-"""A session is shrunk by at most so many others."""
+"""The most runs that shrinking a session may take."""
 
 
 def smaller(session: Session, fails: Callable[[Session], bool]) -> Session:

@@ -14,7 +14,7 @@ class Said:
     waits: bool = False
     """For all that PostgreSQL answers up to here, before anybody says more."""
     cut: int = 0
-    """After so many bytes of it a piece of the stream ends, and the rest is sent apart."""
+    """The offset at which the message is split, and the rest is sent separately."""
     pins: bool = False
     """From here on the client keeps its server."""
 

@@ -12,9 +12,8 @@ from pathlib import Path
 from tests.integration.proxy.frames import HOST, Message, Wire, fields, query, startup, words
 
 TELLS = "SCMDH"
-"""The fields of an error or notice that are compared: not where in its source the server was, nor
-where in a text, for the proxy writes one that turns warnings off anew.
-"""
+"""The fields of an error or notice that are compared.  The server's source position is left out,
+and so is the position in the text, because the proxy rewrites a text that turns warnings off."""
 NAME_AT_SERVER = re.compile(r'prepared statement "[^"]*"')
 """The proxy has names of its own for statements, and an error of the server says them."""
 

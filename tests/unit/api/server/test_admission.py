@@ -1,4 +1,4 @@
-"""Who reaches the API's port: everybody, or who is named; and who makes room."""
+"""Which addresses may connect to the API, and which connection is closed to make room."""
 
 import asyncio
 import socket
@@ -30,7 +30,7 @@ def test_where_networks_are_named_others_do_not_come_in(address: str, comes: boo
 
 class Speaker:
     def __init__(self, silent_s: float | None) -> None:
-        """`silent_s`: for so long; None: it waits for an answer."""
+        """`silent_s` is how long it has been idle.  With None, it waits for an answer."""
         now_s = asyncio.get_running_loop().time()
         self.silent_since_s = None if silent_s is None else now_s - silent_s
         self.is_gone = False
@@ -40,7 +40,7 @@ class Speaker:
 
 
 def come(door: Door, address: str, silent_s: float | None = 9.0) -> Speaker | None:
-    """Who came in; None: there was no room."""
+    """Connect a client, and return it.  Returns None if there was no room."""
     guest = Guest(address, address in door.known)
     if not door.has_room(guest):
         return None
@@ -66,7 +66,7 @@ async def test_of_one_address_the_first_that_is_silent_makes_room() -> None:
 async def test_an_address_whose_connections_all_ask_gets_no_more_of_them(
     silent_s: float | None,
 ) -> None:
-    """Who has just been answered may ask again: else a crowd would push each other out."""
+    """A client that was just answered may ask again.  Otherwise a crowd would evict each other."""
     door = Door()
     for _ in range(FROM_ONE_ADDRESS):
         come(door, "198.51.100.7", silent_s)

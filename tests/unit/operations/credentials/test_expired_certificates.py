@@ -44,7 +44,7 @@ def over(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Iterator[Path]:
 
 
 def _show(listener: socket.socket, tls: ssl.SSLContext) -> None:
-    """To whoever comes, until the listener is shut."""
+    """Present the certificate to every client, until the listener is shut."""
     while True:
         try:
             link, _ = listener.accept()
@@ -54,7 +54,7 @@ def _show(listener: socket.socket, tls: ssl.SSLContext) -> None:
             try:
                 tls.wrap_socket(link, server_side=True).close()
             except OSError:
-                # Who checks it goes.
+                # A client that verifies the certificate disconnects.
                 continue
 
 

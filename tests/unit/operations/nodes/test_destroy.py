@@ -108,7 +108,7 @@ def test_a_wrong_name_of_a_script_is_not_asked_again(
 def test_who_says_nothing_has_not_said_yes(
     said: str, made: Path, door: Door, capsys: Capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Also a script whose variable is empty, with nobody to be asked."""
+    """This includes a script whose variable is empty, with nobody to ask."""
     for words in ([], ["--name", ""], ["--name", " "]):
         ran = typed(made, capsys, monkeypatch, said, *words)
         assert ran.status == 1, ran

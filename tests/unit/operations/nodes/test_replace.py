@@ -104,7 +104,7 @@ def test_what_is_no_address_is_refused_before_anything_is_made(
 
 
 def test_the_new_machine_has_the_ports_that_clients_know(toml: Path) -> None:
-    """As `init --adopt` has taken them over from the server of before."""
+    """These are the ports that `init --adopt` took over from the old server."""
     text = text_of(toml)
     for host in ("10.0.0.1", "10.0.0.2"):
         text = text.replace(f'host = "{host}"', f'host = "{host}"\npostgres_port = 5433')
@@ -136,7 +136,8 @@ async def test_a_certificate_that_could_not_be_brought_in_the_end_stops_it_at_on
 async def test_who_goes_hands_over_again_when_it_has_taken_over_since(
     toml: Path, event: str
 ) -> None:
-    """The others would not know it, once they go by the new file: neither follow nor lead."""
+    """With the new file, the others would not know it,
+    and would neither follow it nor take over."""
     world = World()
     await cut_off(toml, world, event)
     world.writes = "ams"
@@ -192,7 +193,7 @@ async def test_what_had_not_begun_takes_nothing_off_a_machine_that_stays(
 
 
 async def test_an_exchange_that_has_begun_is_not_forgotten_for_an_old_file(toml: Path) -> None:
-    """Somebody has put back the flightmode.toml of before."""
+    """Somebody has put back the previous flightmode.toml."""
     world, before = World(), text_of(toml)
     await cut_off(toml, world, "wit hears of it")
     after = text_of(toml)
@@ -241,7 +242,7 @@ async def test_another_one_comes_in_the_place_of_one_that_is_lost_before_it_was_
 
 @pytest.mark.parametrize("event", ["fra leads", FOLLOW, "provision osl fra wit"])
 async def test_the_second_exchange_too_goes_on_where_it_stopped(toml: Path, event: str) -> None:
-    """And whoever of the two leads by then hands over."""
+    """Whichever of the two leads by then hands over."""
     world = World()
     await cut_off(toml, world, "provision par fra wit")
     world.writes = "par"
@@ -331,7 +332,7 @@ async def test_another_machine_comes_in_the_place_of_one_that_was_to_come_anew(t
     nothing_is_unfinished(place(toml))
 
 
-# ------------------------------------------------------------------- the same name, anew
+# ------------------------------------------------------------------- the same name again
 
 
 async def anew(toml: Path, world: World, name: str = "fra", *, force: bool = False) -> None:
@@ -386,7 +387,7 @@ async def test_a_machine_that_does_not_fit_costs_etcd_no_member(toml: Path) -> N
 
 @pytest.mark.parametrize("way", ["finish", "again"])
 async def test_one_that_was_cut_off_goes_on_and_nothing_else_begins(toml: Path, way: str) -> None:
-    """Also while the node is heard of: its agent runs, and its etcd was struck off."""
+    """This holds even while the node responds: its agent runs, but its etcd member was removed."""
     world = await anew_cut_off(toml, FOLLOW)
     with pytest.raises(RequestWrong, match="the replacement of fra was started") as refused:
         nothing_is_unfinished(place(toml))

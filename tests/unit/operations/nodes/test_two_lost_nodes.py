@@ -88,7 +88,7 @@ async def test_two_lost_machines_give_way_to_others_one_after_the_other(toml: Pa
 
 
 async def test_a_machine_that_does_not_answer_hears_of_the_new_one_later(toml: Path) -> None:
-    """Its node runs: whoever replaces another one only can't log in there."""
+    """Its node runs.  The command that replaces another one just can't log in there."""
     world = World(alive={"ams", "wit"}, away={"wit"})
     await anew(toml, world)
     assert world.told == [FOLLOW, "provision ams fra"]

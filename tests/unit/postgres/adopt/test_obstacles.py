@@ -1,4 +1,4 @@
-"""What a person is told of a server that is to be taken over."""
+"""What the operator is told about a server that is to be adopted."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Whoever found a server before it was taken over finds it afterwards."""
+"""A client that could reach a server before its adoption can reach it afterwards."""
 
 from dataclasses import replace
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""How much WAL slots may hold goes by the room on the disk, which comes and goes."""
+"""The slots' WAL limit follows the free disk space, which comes and goes."""
 
 from pathlib import Path
 

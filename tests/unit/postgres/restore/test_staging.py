@@ -1,4 +1,4 @@
-"""Who may come to a copy for staging, and where it is scrubbed."""
+"""Which clients may connect to a staging copy, and which database is scrubbed."""
 
 import pytest
 

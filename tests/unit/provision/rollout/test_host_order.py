@@ -1,4 +1,4 @@
-"""Restarts on a cluster that serves: who comes after whom, and what the next one waits for."""
+"""Restarts on a serving cluster: the order of the hosts, and what each one waits for."""
 
 import os
 import subprocess

@@ -150,7 +150,8 @@ async def test_a_phone_stops_ringing_when_somebody_else_has_answered(night: Nigh
 
 
 async def test_a_phone_stops_ringing_when_the_outage_is_over(night: Night) -> None:
-    """Also if another steward has called, and the provider does not answer at first."""
+    """This holds even if another steward sent the alarm,
+    and the provider doesn't answer at first."""
     night.jo.by_receipt = night.jo.deaf = True
     await night.outage(night.steward())
     another = night.steward("ams")
@@ -197,7 +198,7 @@ async def test_a_node_whose_disk_is_full_calls_people_all_the_same(night: Night)
 async def test_without_etcd_too_the_deputy_is_called_first_while_the_owner_flies(
     night: Night, landed: bool
 ) -> None:
-    """Also by a node that never had the duty, and whose steward has just been restarted.
+    """This holds even on a node that never had the duty, and whose steward has just restarted.
 
     A flight is over when the owner lands, or when a new etcd knows nothing of it.
     """

@@ -64,7 +64,7 @@ async def test_each_look_counts_for_its_day_with_its_reasons() -> None:
 
 
 async def test_without_a_status_there_is_nothing_to_judge() -> None:
-    """Of that the alarms tell."""
+    """The alarms already report that no node answers."""
     cluster = Cluster(answers={})
     judge = Judging(cluster, Expected({}, ()), no_tokens, UTC, lambda: NOW)
     await judge.work(DutyContext("wit", NOW, STATE, (), cluster))  # type: ignore[arg-type]

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 @dataclass
 class Desk:
-    """Of one duty: what all of them have said."""
+    """One duty's access to the reports of all duties."""
 
     duty: str
     said: dict[str, object]
