@@ -1,7 +1,7 @@
-"""The duty `lend`, of each database node: store the WAL that the leader lacks.
+"""Each database node's duty `lend`: archives the WAL that the leader lacks.
 
-A standby that was just copied has no WAL from before.  If it leads at once, the old leader still
-has what was not stored (`holding.py`).
+A freshly cloned standby has no older WAL.  If it becomes the leader at once, the old leader still
+has the unarchived segments (the duty `hold`).
 """
 
 from pathlib import Path
@@ -17,7 +17,7 @@ EVERY_S: Final = 5.0
 
 
 class Server(Protocol):
-    """What is asked of PostgreSQL: `postgres.archiving.Archiving`."""
+    """The WAL operations that this duty needs from the local server."""
 
     @property
     def wal(self) -> Path: ...
@@ -26,13 +26,13 @@ class Server(Protocol):
 
 
 class LendWal:
-    """Idle, but for the minutes after such a change of leaders."""
+    """Uploads the segments that the leader asks for.  Idle except after such a change of leader."""
 
     def __init__(self, server: Server, archive: Archive) -> None:
         self._server, self._archive = server, archive
 
     async def work(self, context: DutyContext) -> None:
-        """Raises ArchiveError, PostgresError."""
+        """Run one round.  Raises ArchiveError, PostgresError."""
         stored = await context.reports.report(WalReport, ARCHIVE_DUTY)
         if context.leads or stored is None or not stored.sought:
             return
@@ -41,7 +41,8 @@ class LendWal:
             return
         size = replayed.segment_bytes
         for each in stored.sought:
-            # A file of that name may be one that waits to be written: it has older WAL in it.
+            # Only upload replayed segments:
+            # a later file may be a recycled one that holds older WAL.
             path = self._server.wal / each.name(size)
             if each.end(size) <= replayed.position and path.exists():
                 await self._archive.push(path)

@@ -1,9 +1,9 @@
-"""The duty `archive`, of the leader: all WAL of the cluster's history is stored, without a gap.
+"""The leader's duty `archive`: stores all WAL of the cluster's history, without gaps.
 
-PostgreSQL's own archiving is not used.  A standby that is promoted never stores what the old
-primary had not, and a server that stops waits for its archiver, which waits for the storage.  So
-the steward takes complete segments from pg_wal, where a slot keeps them (`holding.py`).  A leader
-whose data are a fresh copy lacks what came before it: the others are asked for that (`lending.py`).
+PostgreSQL's own archiver is not used.  A promoted standby never archives what the old primary left,
+and a stopping server waits for its archiver, which waits for the storage.  So the steward uploads
+complete segments from pg_wal, where a slot retains them (the duty `hold`).  A freshly cloned leader
+lacks older WAL, and asks the other nodes to store it (the duty `lend`).
 """
 
 import asyncio
@@ -38,13 +38,13 @@ _log = structlog.get_logger("steward.archiving")
 
 _WHOLE_EVERY_S: Final = 86400.0
 _SOUGHT: Final = 100
-"""Of so many at a time the others are told."""
+"""How many missing segments are published to the other nodes at a time."""
 _GIVES_UP_S: Final = 60.0
-"""When nobody has stored any of them for so long, nobody will."""
+"""If no node has stored a missing segment for this long, they count as lost."""
 
 
 class Server(Protocol):
-    """What is asked of PostgreSQL: `postgres.archiving.Archiving`."""
+    """The WAL operations that this duty needs from the local server."""
 
     @property
     def wal(self) -> Path: ...
@@ -57,21 +57,21 @@ class Server(Protocol):
 
 
 class KeepArchive:
-    """Stores WAL, and says up to which moment everything can be restored."""
+    """Stores WAL, and reports the latest time that can be restored."""
 
     def __init__(self, server: Server, archive: Archive) -> None:
         self._server = server
         self._archive = archive
         self._samples = deque[Sample](maxlen=1000)
         self._settled: str | None = None
-        """Which transaction came next at the last sample, if none was open."""
+        """The next transaction ID at the last sample, if no transaction was open."""
         self._begun = 0
         """The term in which samples are taken."""
         self._prepared = ""
         self._whole: tuple[int, float] = (0, 0.0)
-        """In which term all that is stored was last compared, and when."""
+        """The term and the time of the last full comparison with the stored WAL."""
         self._seeking: tuple[int, float] = (0, 0.0)
-        """How many segments are sought, and since when it is so many."""
+        """The number of missing segments, and when that number last changed."""
         self._marked: tuple[int, str] | None = None
         """In which term the last commit for a `EndMarkerRequest` was made, and for which."""
 
@@ -85,7 +85,7 @@ class KeepArchive:
         if written is None:
             return
         if self._begun != context.state.term:
-            # A server that rests would not end it before the next change.
+            # An idle server would not finish its current segment until the next write.
             await self._server.end_segment()
             self._begun, self._settled = context.state.term, None
         self._sample(context.wall_s, written)
@@ -108,7 +108,7 @@ class KeepArchive:
             else:
                 known = await self._go_on(context, written, known, kept)
         except (ArchiveError, ProgramMissing) as failure:
-            # The next turn asks what is stored: some of it may be.
+            # Make the next round list the storage, because some uploads may have succeeded.
             self._whole = (0, 0.0)
             await context.reports.publish(replace(known, problem=str(failure)))
             raise
@@ -117,15 +117,18 @@ class KeepArchive:
         await context.reports.publish(replace(known, term=context.state.term))
 
     async def _mark(self, term: int, wish: EndMarkerRequest) -> None:
-        """Once, also while the storage is away: each time ends a segment."""
+        """Write the end marker once per request, even if the storage is down:
+        each one ends a segment."""
         if self._marked != (term, wish.id) and await self._server.written() is not None:
             await self._server.finish_segment()
             self._marked = (term, wish.id)
 
     def _sample(self, wall_s: float, written: Written) -> None:
-        """A server at rest writes a little WAL that changes no data, and ends no segment for it.
+        """Record the WAL position that covers this moment.
 
-        All that there is at this moment was there at the last one, and is stored once that is.
+        An idle server writes a little WAL that changes no data, and doesn't finish a segment for
+        it.  So if no transaction ran since the last sample,
+        that sample's position covers this moment too.
         """
         rests = written.settled is not None and written.settled == self._settled
         position = self._samples[-1].position if rests else written.position
@@ -168,7 +171,7 @@ class KeepArchive:
                 await self._archive.push(self._server.wal / name)
 
     async def _store(self, missing: Sequence[Segment], size: int) -> list[Segment]:
-        """Store them; those that are not here, oldest first."""
+        """Upload the segments that exist here, and return the others, oldest first."""
         here = [each for each in missing if (self._server.wal / each.name(size)).exists()]
         for begin in range(0, len(here), AT_ONCE):
             some = [self._server.wal / each.name(size) for each in here[begin : begin + AT_ONCE]]
@@ -176,26 +179,29 @@ class KeepArchive:
         return sorted(set(missing) - set(here), key=lambda each: each.number)
 
     def _sought(self, lost: tuple[Segment, ...], context: DutyContext) -> tuple[Segment, ...]:
-        """Those that another node may still store; none when nobody does."""
+        """Return the lost segments that another node may still store.
+
+        Empty once progress has stopped.
+        """
         count, since_s = self._seeking
         if len(lost) != count or context.wall_s < since_s:  # The clock was set back.
             count, since_s = self._seeking = (len(lost), context.wall_s)
         if not lost or context.wall_s - since_s > _GIVES_UP_S:
             return ()
-        # What they have stored by then is seen in the storage only.
+        # Only a listing of the storage shows what the other nodes have stored.
         self._whole = (0, 0.0)
         return lost
 
 
 def _given_up(lost: Segment, size: int, known: WalReport) -> bool:
-    """Whether it is in a gap that was told already."""
+    """Whether the segment lies in a gap that was already reported."""
     return any(gap.begin < lost.end(size) <= gap.end for gap in known.gaps)
 
 
 def _with(
     before: tuple[Gap, ...], lost: Segment, size: int, known: WalReport, stored: Mapping[str, float]
 ) -> tuple[Gap, ...]:
-    """One segment more that is lost for good: in the last gap, or a new one."""
+    """Add a lost segment to the gaps: extend the last gap, or start a new one."""
     begin, end = Lsn(lost.number * size), lost.end(size)
     if before and before[-1].end == begin:
         return (*before[:-1], replace(before[-1], end=end))

@@ -1,4 +1,4 @@
-"""The duty `backups`, of the leader: a backup when one is due, or when a person asks for it."""
+"""The leader's duty `backups`: takes a backup when one is due, or when the operator asks."""
 
 from dataclasses import replace
 from typing import Final, Protocol
@@ -30,7 +30,7 @@ _AGAIN_S: Final = 60.0
 
 
 class Server(Protocol):
-    """What is asked of PostgreSQL: `postgres.archiving.Archiving`."""
+    """The operations that this duty needs from the local server."""
 
     async def written(self) -> Written | None: ...
 
@@ -40,7 +40,7 @@ class Server(Protocol):
 
 
 class BackUp:
-    """One backup at a time, and after it what is too old is removed."""
+    """Takes one backup at a time, and then expires old ones."""
 
     def __init__(self, server: Server, archive: Archive, plan: Plan) -> None:
         self._server = server
@@ -52,7 +52,7 @@ class BackUp:
         """A backup with a spread checkpoint is under way."""
 
     async def hurry(self, context: DutyContext) -> None:
-        """The duty `hurry`: a spread checkpoint ends at once when a backup has become urgent."""
+        """The duty `hurry`: finish a spread checkpoint at once if the backup has become urgent."""
         if not self._spreads:
             return
         wish = await context.reports.wish(BackupRequest, BACKUP_DUTY)
@@ -67,14 +67,14 @@ class BackUp:
     async def work(self, context: DutyContext) -> None:
         stored = await context.reports.report(WalReport, ARCHIVE_DUTY)
         if stored is None or stored.node != context.me:
-            # There is no room for a backup yet.
+            # This node has not prepared the repository yet.
             return
         before = await context.reports.report(BackupReport, BACKUP_DUTY) or BackupReport(
             context.me, context.wall_s
         )
         if stored.problem is not None:
             if before.running is not None:
-                # That one has ended with its steward, and nobody is to wait for it.
+                # That backup died with its steward.  Report this, so that nobody waits for it.
                 await context.reports.publish(replace(before, running=None))
             return
         if not self._archive.prepared:
@@ -99,28 +99,33 @@ class BackUp:
         elif 0 <= context.wall_s - self._failed_s < _AGAIN_S:
             kind = None
         if kind is not None:
-            # One that was cut off has left something that only a full one gets rid of.
+            # An interrupted backup leaves files that only a full backup cleans up.
             kind = BackupKind.FULL if self._cut_short else kind
             await context.reports.publish(replace(now, running=kind))
             was_cut_short = self._cut_short
             spread_s = spread(self._plan, now.backups, stored.gaps, written.checkpoint_s)
             if wish is not None or was_cut_short:
-                # A person waits; or the last one has failed, maybe because it waited.
+                # Don't spread the checkpoint if the operator waits, or if the wait may have broken
+                # the last backup.
                 spread_s = None
             now = await self._back_up(context, now, kind, spread_s, written.history)
-            # A server that died meanwhile is no answer to a person, unless it happens again.
+            # After one interruption the request stays open.
+            # After a second, it ends with the error.
             if wish is not None and (was_cut_short or not self._cut_short):
                 now = replace(now, wish=wish.id)
         if now != replace(before, wall_s=now.wall_s):
             await context.reports.publish(now)
 
     async def _contents(self, context: DutyContext) -> Contents:
-        """A quiet database stores no WAL, so only this notices that the storage is away."""
+        """List the backups.
+
+        An idle database uploads no WAL, so only this notices a storage outage.
+        """
         try:
             return await self._archive.contents()
         except (ArchiveError, ProgramMissing) as failure:
             before = await context.reports.report(BackupReport, BACKUP_DUTY)
-            # A first report would say that there are no backups, and then no WAL is stored.
+            # A first report would say that there are no backups, and that would stop WAL archiving.
             if before is not None:
                 now = replace(before, node=context.me, wall_s=context.wall_s, running=None)
                 await context.reports.publish(replace(now, hindrance=str(failure)))

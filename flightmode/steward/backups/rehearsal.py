@@ -1,7 +1,7 @@
-"""The duty `rehearsal`, of a standby: regularly restore the backups and read all the data.
+"""A standby's duty `rehearsal`: regularly restores the backups and reads all the data.
 
-A backup that nobody has restored is a hope.  The restored copy has a server of its own, which
-archives nothing and follows nobody, and is deleted at the end.
+Only a restore proves that a backup works.  The restored copy has its own server, which archives
+nothing and follows no other server.  It is deleted at the end.
 """
 
 import time
@@ -33,13 +33,13 @@ _log = structlog.get_logger("steward.rehearsing")
 T = TypeVar("T")
 
 _AGAIN_S: Final = 6 * 3600.0
-"""After one that has failed."""
+"""The delay after a failed rehearsal."""
 _SETTLED_S: Final = 3600.0
-"""How old the first backup is before the first rehearsal: a new cluster has other things to do."""
+"""The age of the first backup at the first rehearsal.  A new cluster has more urgent work."""
 
 
 class Scratch(Protocol):
-    """Room for a copy, and its server: `postgres.scratch.Scratch`."""
+    """A directory for restored data, and its temporary server."""
 
     @property
     def data_dir(self) -> Path: ...
@@ -62,7 +62,7 @@ class Scratch(Protocol):
 
 
 class Rehearse:
-    """Restores the newest moment, as a person would after a loss."""
+    """Restores the latest state, as the operator would after a loss."""
 
     def __init__(self, archive: Archive, scratch: Scratch, every_s: float) -> None:
         self._archive = archive
@@ -89,7 +89,7 @@ class Rehearse:
         _log.info("a rehearsal begins", moment_wall_s=stored.newest_wall_s)
         began_s = time.monotonic()
         try:
-            # First: one that a loss of power cut off may have left most of a copy.
+            # Clean up before checking the space: a power loss may have left most of a copy.
             await self._scratch.make_room()
             self._scratch.check_room(size)
             await self._scratch.with_room(self._rehearse(stored))
@@ -111,9 +111,10 @@ class Rehearse:
         return wall_s - before.wall_s >= every_s
 
     async def _rehearse(self, stored: WalReport) -> None:
-        """To the end of what is stored.  Raises MomentUnreachable: that is before what was told.
+        """Restore all stored WAL, and verify the data.  Raises MomentUnreachable if WAL is missing.
 
-        PostgreSQL stops at a moment only where a commit follows it, and a calm night has none.
+        It uses no target time: PostgreSQL only stops at one if a commit follows,
+        and a quiet night has none.
         """
         backups = (await self._archive.contents()).backups
         backup = fitting(on_timeline(await self._archive.history(), backups), stored.newest_wall_s)

@@ -1,6 +1,6 @@
-"""The duty `hold`, of each database node: WAL stays here until it is stored.
+"""Each database node's duty `hold`: retains WAL until it is archived.
 
-The next leader stores what this one had not.  It can do so only with WAL that it still has.
+The next leader archives what this one has not, so it must still have that WAL.
 """
 
 from typing import Final, Protocol
@@ -13,7 +13,7 @@ NAME: Final = "hold"
 
 
 class Holder(Protocol):
-    """What is asked of PostgreSQL: `postgres.archiving.Archiving`."""
+    """The slot operations that this duty needs from the local server."""
 
     async def hold(self, since: Lsn) -> None: ...
 
@@ -21,7 +21,7 @@ class Holder(Protocol):
 
 
 class HoldWal:
-    """On every database node, for it may lead next."""
+    """Retains the unarchived WAL.  It runs on every database node, because any may lead next."""
 
     def __init__(self, server: Holder) -> None:
         self._server = server
@@ -30,13 +30,13 @@ class HoldWal:
         stored = await context.reports.report(WalReport, ARCHIVE_DUTY)
         if stored is None:
             return
-        # A cluster that has gone back to an earlier moment writes these positions once more.
+        # A report of another term may be from before a restore, which reuses WAL positions.
         is_new = stored.term in (0, context.state.term)
         await self._server.hold(stored.until if is_new else NOWHERE)
 
 
 class ReleaseWal:
-    """Without backups nothing is stored, and WAL that is held would only fill the disk."""
+    """Drops the slot if there are no backups, because retained WAL would only fill the disk."""
 
     def __init__(self, server: Holder) -> None:
         self._server = server

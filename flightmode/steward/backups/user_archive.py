@@ -1,8 +1,8 @@
-"""The duty `archived`, of each database node: a user's own archive lacks nothing after a failover.
+"""Each database node's duty `archived`: completes a user's own WAL archive after a failover.
 
-Who led before tells what its archive_command had left undone, and the new leader has its own do
-that.  Of a leader that is gone only that is known which it said last: then a segment may be stored
-twice, as PostgreSQL itself may after a crash (manual, 26.3.1).
+The old leader reports what its archive_command had not stored, and the new leader has its own
+archive_command store that.  If the old leader is gone, its last report is used.  Then a segment may
+be archived twice, as PostgreSQL itself may do after a crash (manual, 26.3.1).
 """
 
 from dataclasses import replace
@@ -22,11 +22,11 @@ _log = structlog.get_logger("steward.handing_on")
 NAME: Final = "archived"
 EVERY_S: Final = 5.0
 _RETURNS_S: Final = 60.0
-"""How long a leader of before may take until it tells exactly what it has left."""
+"""How long the new leader waits for the old leader's exact report."""
 
 
 class Server(Protocol):
-    """What is asked of PostgreSQL: `postgres.user_archive.UserArchive`."""
+    """The archive operations that this duty needs from the local server."""
 
     async def place(self) -> WalPosition | None: ...
 
@@ -44,13 +44,13 @@ class Server(Protocol):
 
 
 class HandOn:
-    """One node's part in it."""
+    """One node's part of the duty `archived`."""
 
     def __init__(self, cluster: str, store: Store, server: Server) -> None:
         self._cluster, self._store, self._server = cluster, store, server
 
     async def work(self, context: DutyContext) -> None:
-        """Raises PostgresError, StoreError."""
+        """Run one round.  Raises PostgresError, StoreError."""
         place = await self._server.place()
         if place is None:
             await self._server.release()
@@ -67,7 +67,7 @@ class HandOn:
         if mine is None or mine.settled < term:
             left = await self._left(context)
             if left is not None and not self._is_known(context, left):
-                # Until then another failover must not forget it.
+                # Carry the old position along until then, so that another failover doesn't lose it.
                 settled = 0 if mine is None else mine.settled
                 told = replace(told, since=min(waits_since, left.since), settled=settled)
             elif left is not None:
@@ -78,12 +78,13 @@ class HandOn:
         await self._write(told)
 
     async def _left(self, context: DutyContext) -> UserArchiveReport | None:
-        """What the leader before this one has said last."""
+        """Return the previous leader's last report."""
         previous = context.state.previous
         return None if previous in (None, context.me) else await self._read(str(previous))
 
     def _is_known(self, context: DutyContext, left: UserArchiveReport) -> bool:
-        """It has told since it leads no more; or it won't."""
+        """Whether the old leader has reported since it stepped down,
+        or the wait for that is over."""
         told = not left.leads and left.term >= context.state.term
         return told or context.wall_s - context.state.since_wall_s > _RETURNS_S
 
