@@ -1,4 +1,4 @@
-"""Apply an edited flightmode.toml to a running cluster: reload first, then restart."""
+"""Applies an edited flightmode.toml to a running cluster: reloads first, then restarts."""
 
 import shlex
 from collections.abc import Sequence
@@ -41,12 +41,14 @@ def files_only(
 
 
 async def apply_settings(here: ClusterDir, *, wait_s: float, report: Report) -> Applied:
-    """May be repeated after any failure.
+    """Install the file on all machines, then reload and restart.
+
+    May be repeated after any failure.
 
     Raises RequestWrong, RequestRefused, RequestUnfinished, StepFailed.
     """
     rolling = files_only(here, wait_s=wait_s, report=report)
-    # Each node's PostgreSQL judges its settings before the first one gets them.
+    # Have every node's PostgreSQL check the settings before the first node gets them.
     await rolling.plans(rolling.order(await rolling.primary()))
     steps = await rolling.all(primary_last=False)
     await reload_all(rolling)
@@ -67,7 +69,8 @@ async def apply_settings(here: ClusterDir, *, wait_s: float, report: Report) -> 
 
 
 def _runs_with_them(status: dict[str, Any], name: str, path: Path) -> None:
-    """A server that did not come up has its old settings again.  Raises StepFailed."""
+    """Raise StepFailed if the server failed to start with the new settings,
+    and has the old ones."""
     refused = not_taken(status, name)
     if refused:
         text = f"{name}: {'; '.join(refused)}; no other node was restarted. {path} still has "
@@ -76,7 +79,7 @@ def _runs_with_them(status: dict[str, Any], name: str, path: Path) -> None:
 
 
 async def reload_all(rolling: Rolling) -> None:
-    """Every Postgres reads its settings, access rules and certificates again."""
+    """Make every PostgreSQL reload its settings, access rules and certificates."""
     for name in _waiting(await rolling.status()):
         await rolling.ask("/reload", name)
 
@@ -88,7 +91,7 @@ def _waiting(status: dict[str, Any]) -> dict[str, tuple[str, ...]]:
 
 
 async def _restarts(here: ClusterDir, rolling: Rolling) -> list[Restart]:
-    """Raises RequestWrong, StepFailed."""
+    """Plan the order of PostgreSQL's restarts.  Raises RequestWrong, StepFailed."""
     primary, waiting = await rolling.primary(), _waiting(await rolling.status())
     if not any(waiting.values()):
         return []
@@ -96,7 +99,7 @@ async def _restarts(here: ClusterDir, rolling: Rolling) -> list[Restart]:
 
 
 async def _directions(here: ClusterDir, rolling: Rolling, primary: str) -> dict[str, int]:
-    """Of the settings that may not be lower on a standby: whether they grow or shrink."""
+    """Return whether each setting that must not be lower on a standby grows or shrinks."""
     host, config = rolling.wanted(primary), here.config
     port = str(config.nodes[primary].postgres_port)
     asked = ["runuser", "-u", config.postgres.user, "--", "psql", "-h", host.socket_dir, "-p", port]

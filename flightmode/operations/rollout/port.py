@@ -1,4 +1,4 @@
-"""How a command that changes machines reaches the cluster: a port and its implementation."""
+"""The interface through which commands change machines, and its network implementation."""
 
 import asyncio
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
@@ -22,27 +22,33 @@ from flightmode.store.etcd_members import EtcdMembers
 
 
 class Access(Protocol):
-    """Everything outside of the operator's directory that an exchange of machines touches."""
+    """Everything outside the operator's directory that a node replacement touches."""
 
     async def status(self, here: ClusterDir) -> dict[str, Any]:
-        """As the node that knows best has it.  Raises NodeUnreachable and its like."""
+        """Return the status from the best informed node.
+
+        Raises NodeUnreachable and related errors.
+        """
 
     async def ask(self, here: ClusterDir, wish: Asking) -> None:
-        """Raises RequestRefused, RequestUnfinished."""
+        """Send a request and wait for its outcome.  Raises RequestRefused, RequestUnfinished."""
 
     async def nobody_has_moved(self, here: ClusterDir, lost: Collection[str] = ()) -> object:
-        """Raises RequestWrong: a node is another machine by flightmode.toml than by etcd, or etcd
-        goes on without one that is not `lost`."""
+        """Check flightmode.toml against etcd's members.
+
+        Raises RequestWrong if a node's address differs,
+        or if etcd runs without a node that is not in `lost`.
+        """
 
     def etcd(
         self, here: ClusterDir, through: Sequence[str]
     ) -> AbstractAsyncContextManager[EtcdMembers]:
-        """By way of these nodes' machines.  Raises HostUnreachable, HostRefused."""
+        """Connect to etcd through these nodes' machines.  Raises HostUnreachable, HostRefused."""
 
     def remotes(
         self, here: ClusterDir, hosts: Sequence[Wanted]
     ) -> AbstractAsyncContextManager[Mapping[str, Remote]]:
-        """A link to each.  Raises HostUnreachable, HostRefused, HostKeyChanged."""
+        """Connect to each host.  Raises HostUnreachable, HostRefused, HostKeyChanged."""
 
     async def prepare_release(
         self, here: ClusterDir, hosts: Sequence[Wanted], report: Report
@@ -58,8 +64,12 @@ class Access(Protocol):
         wait_s: float,
         report: Report,
     ) -> None:
-        """`names`: all machines but those that are lost, or off.  `extra`: the file for etcd of who
-        comes, and gets its vote.  Raises what `provision` documents."""
+        """Provision the machines in `names`: all that are not lost or off.
+
+        Raises like `provision`.
+
+        `extra` has the etcd settings file of each joining node, which then gets its vote.
+        """
 
     async def roll(
         self,
@@ -71,12 +81,14 @@ class Access(Protocol):
         wait_s: float,
         report: Report,
     ) -> int:
-        """Every machine but the `lost` ones has its turn, and keeps its Flightmode; how many steps
-        that took.  Raises what `Rolling` and its `all` document."""
+        """Update one machine at a time, except those in `lost`, and return the number of steps.
+
+        Each keeps its version of Flightmode.  Raises like `Rolling` and `Rolling.all`.
+        """
 
 
 class _OverTheNetwork:
-    """The nodes' APIs, and SSH."""
+    """Implements `Access` with the nodes' APIs and SSH."""
 
     async def status(self, here: ClusterDir) -> dict[str, Any]:
         return await status_of(here)
@@ -119,7 +131,7 @@ class _OverTheNetwork:
             names,
             extra=extra,
             lost=here.config.nodes.keys() - {*names},
-            # The verb that this is a part of has asked before its first step.
+            # The calling command has checked for a flight before its first step.
             during_flight=True,
             wait_s=wait_s,
             report=report,

@@ -1,4 +1,4 @@
-"""The restarts of a run of `provision`, on a cluster that serves meanwhile."""
+"""Runs the restarts of `provision` one host at a time, while the cluster serves."""
 
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -22,10 +22,10 @@ from flightmode.provision.rollout.host_order import (
 )
 
 _FOUND_WITHIN_S = 15.0
-"""Longest to learn who is primary: one that is just being replaced has a successor by then."""
+"""How long to wait for a primary.  A running failover has finished by then."""
 _ETCD_WITHIN_S = 60.0
-"""Longest that a restart of etcd waits for other members; without them it is done all the same: the
-database nodes hold each other's promise through an outage of etcd, and it may be the remedy."""
+"""How long an etcd restart waits for the other members before it goes ahead anyway.  The nodes'
+promises bridge an outage of etcd, and the restart may be the cure."""
 
 
 async def in_turn(
@@ -36,14 +36,15 @@ async def in_turn(
     *,
     wait_s: float,
 ) -> None:
-    """The restarts.  Raises RequestUnfinished, and what `carry_out` does."""
+    """Run the restarts host by host.  Raises RequestUnfinished, and what `carry_out` raises."""
     if not any(each.steps for each in plans):
         return
     found = await as_found(here, _FOUND_WITHIN_S)
     primary = None if found is None else found["writes"]
     nodes = [each.name for each in plans if each.name in here.config.nodes]
     if found is None or not found["store_reachable"]:
-        # As after certificates that were over: a member alone would wait for the others' turn.
+        # etcd is down, as after expired certificates.  Restart all members together, because one
+        # alone would wait for the others.
         apart = [etcd_apart(each) for each in plans]
         await does([etcd for etcd, _ in apart])
         plans = [others for _, others in apart]
@@ -53,11 +54,11 @@ async def in_turn(
         return order(here.config, now["writes"] or primary)
 
     async def turn(plan: Plan) -> None:
-        # One that has just been started for the first time may still be joining.
+        # A member that has just started for the first time may still be joining.
         if restarts_etcd(plan):
             await etcd_is_well(here, nodes, _ETCD_WITHIN_S)
         if plan.name not in here.config.nodes:
-            # A proxy gives its clients only to one that knows who takes writes.
+            # A proxy only hands its clients to a successor that knows the primary.
             await as_found(here, wait_s)
         await does([plan])
 

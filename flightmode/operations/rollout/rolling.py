@@ -1,4 +1,4 @@
-"""Change one machine at a time; the cluster must be healthy before and after each."""
+"""Changes one machine at a time.  The cluster must be healthy before and after each."""
 
 import asyncio
 import shlex
@@ -41,11 +41,11 @@ _ASK_WITHIN_S = 10.0
 _BOOT = "cat /proc/sys/kernel/random/boot_id"
 
 Planner = Callable[[list[Wanted], Mapping[str, Remote]], Awaitable[list[Plan]]]
-"""What is to be done on these machines."""
+"""A function that plans the steps for these machines."""
 
 
 class Rolling:
-    """A change of all machines that no client is to notice."""
+    """A change of all machines that clients should not notice."""
 
     def __init__(
         self,
@@ -59,11 +59,10 @@ class Rolling:
         goes_on: Sequence[Path] = (),
         lost: Collection[str] = (),
     ) -> None:
-        """`rounds`: so often a machine is looked at again, as long as that finds something.
-        `goes_on`: the records of what was cut off before, and is brought to its end by this.
-        `lost`: nodes that have no turn, and that nobody waits for.
+        """Raise RequestWrong if another operation was interrupted.
 
-        Raises RequestWrong: something else was cut off.
+        A machine is planned up to `rounds` times, as long as that finds steps.  `goes_on` are the
+        records of interrupted operations that this one finishes.  The nodes in `lost` are skipped.
         """
         nothing_is_unfinished(here, goes_on)
         self._here, self._planner, self._release = here, planner, release
@@ -71,14 +70,14 @@ class Rolling:
         self._lost = lost
 
     async def primary(self) -> str:
-        """Who accepts writes.  Raises RequestWrong: the cluster is not healthy."""
+        """Return the primary.  Raises RequestWrong if the cluster is not healthy."""
         return await primary_of(self._here, self._lost)
 
     async def all(self, *, primary_last: bool) -> int:
-        """Every machine's turn; how many steps that took.  May be repeated after any failure.
+        """Update every machine, and return the number of steps.  May be repeated after any failure.
 
-        `primary_last`: what is done there disturbs Postgres, so another one leads by then.
-        Raises RequestWrong, RequestRefused, RequestUnfinished, and what `carry_out` does.
+        `primary_last`: the steps disturb PostgreSQL, so switch over before the primary's turn.
+        Raises RequestWrong, RequestRefused, RequestUnfinished, and what `carry_out` raises.
         """
         await nobody_has_moved(self._here, self._lost)
         steps, order = 0, self.order(await self.primary())
@@ -87,7 +86,7 @@ class Rolling:
             async with remotes_of(self._here, [self.wanted(name) for name in order]) as remotes:
                 await prepare(self._release, remotes, self._report)
         for name in order:
-            # Asked each time: a failover in between has made another one the primary.
+            # Ask each time, because a failover may have changed the primary.
             leads = name == await self.primary()
             if primary_last and leads and (await self.plans([name]))[0].steps:
                 await self.switch_over(name)
@@ -95,20 +94,20 @@ class Rolling:
         return steps
 
     def order(self, primary: str) -> list[str]:
-        """Witnesses, standbys, the primary, and then the applications' machines."""
+        """Return the machines in order: witnesses, standbys, the primary, then the applications."""
         config = self._here.config
         nodes = [name for name in host_order.order(config, primary) if name not in self._lost]
         return [*nodes, *config.provision.apps]
 
     async def plans(self, names: list[str]) -> list[Plan]:
-        """What is left to be done there.  Changes nothing."""
+        """Return the remaining steps for these machines.  Changes nothing."""
         await nobody_has_moved(self._here, self._lost)
         hosts = [self.wanted(name) for name in names]
         async with remotes_of(self._here, hosts) as remotes:
             return await self._planner(hosts, remotes)
 
     async def _bring(self, name: str) -> int:
-        """Bring one machine along, and wait until the cluster is whole with it."""
+        """Update one machine, and wait until the cluster is healthy again."""
         host, steps, rebooted = self.wanted(name), 0, False
         for _ in range(self._rounds):
             before = ""
@@ -134,7 +133,10 @@ class Rolling:
         return steps
 
     async def _back(self, host: Wanted, before: str) -> None:
-        """Until it answers after its reboot.  Raises RequestUnfinished, HostKeyChanged."""
+        """Wait until the host answers after its reboot.
+
+        Raises RequestUnfinished, HostKeyChanged.
+        """
         until_s, last = time.monotonic() + self._wait_s, "the reboot has not started"
         while time.monotonic() < until_s:
             pause_s = _POLL_S
@@ -146,16 +148,16 @@ class Rolling:
             except HostUnreachable as away:
                 last = away.message
             except HostRefused as away:
-                # While it goes down and comes up only root may log in.
+                # During shutdown and boot, only root may log in.
                 last, pause_s = away.message, REFUSED_AGAIN_S
             await asyncio.sleep(pause_s)
         text = f"{host.name} is not back from its reboot after {self._wait_s:.0f} s: {last}"
         raise RequestUnfinished(text, hint=f"ssh {login_at(self._here.config, host.host)}")
 
     async def _runs(self, host: Wanted) -> None:
-        """Until all of its units do, and its agent answers: the next machine's etcd must not stop
-        before this one serves.
+        """Wait until all of the host's units run and its agent answers.
 
+        The next machine's etcd must not stop before this one serves.
         Raises StepFailed, RequestUnfinished.
         """
         services = tuple(name for name in host.units if name.endswith(".service"))
@@ -172,16 +174,16 @@ class Rolling:
             await wait_until_agent_answers(self._here, host.name, self._wait_s)
 
     def wanted(self, name: str) -> Wanted:
-        """What this machine shall have."""
+        """Return this machine's desired state."""
         config, toml = self._here.config, self._here.path.absolute()
         return wanted(config, name, bundle_of(config, toml, name))
 
     async def quiet(self) -> None:
-        """Until the cluster has been whole for a while.  Raises RequestUnfinished."""
+        """Wait until the cluster has been healthy for a while.  Raises RequestUnfinished."""
         await quiet(self._here, self._wait_s, partial(lacks, lost=self._lost))
 
     async def switch_over(self, primary: str) -> None:
-        """Let another one lead.  Raises RequestRefused, RequestUnfinished."""
+        """Switch over to another node.  Raises RequestRefused, RequestUnfinished."""
         async with by_operator(self._here, self._here.tls(None, None)) as cluster:
 
             def led_by_another(status: dict[str, Any]) -> bool:
@@ -195,22 +197,25 @@ class Rolling:
         await self.quiet()
 
     async def ask(self, path: str, name: str) -> None:
-        """Let a node do something with its Postgres, and wait until all is whole again."""
+        """Send a request for one node, and wait until the cluster is healthy again."""
         async with by_operator(self._here, self._here.tls(None, None)) as cluster:
             await carry(cluster, Asking(path, {"node": name}, self._wait_s))
         await self.quiet()
 
     async def status(self) -> dict[str, Any]:
-        """As the node that knows best has it."""
+        """Return the status from the best informed node."""
         return await status_of(self._here)
 
     def tell(self, words: str) -> None:
-        """To whoever watches."""
+        """Report progress."""
         self._report(words)
 
 
 async def primary_of(here: ClusterDir, lost: Collection[str] = ()) -> str:
-    """Who accepts writes.  Raises RequestWrong: the cluster is not healthy; NodeUnreachable."""
+    """Return the primary.
+
+    Raises RequestWrong if the cluster is not healthy, or NodeUnreachable.
+    """
     status = await status_of(here)
     lacking = lacks(status, lost)
     if lacking:
@@ -224,6 +229,9 @@ def _reboots(plan: Plan) -> bool:
 
 
 def _each_active(units: tuple[str, ...]) -> str:
-    """`is-active` of several is content with one of them."""
+    """Build a shell loop that waits for each unit.
+
+    `is-active` with several succeeds if any one runs.
+    """
     each = " && ".join(f"systemctl is-active --quiet {name}" for name in units)
     return f"until {each}; do sleep 0.2; done"

@@ -1,11 +1,11 @@
-"""Replace the lost certificate authority with the one that `regain` created.
+"""Replaces the lost certificate authority with the one that `regain` created.
 
-First every machine trusts both, then each shows a certificate of the new one.  In one step,
-machines that have it already and those that do not would refuse each other.
+First every machine trusts both CAs, and then each gets a certificate from the new one.  In a single
+step, updated machines and the others would reject each other.
 
-A node may be lost with the directory.  Then the others only learn to trust both, and go on showing
-what they have: so that node is still one of them if it comes back.  A new machine can take its
-place from then on, and the rest is done when etcd has three members again.
+A node may be lost together with the directory.  Then the others only start to trust both CAs and
+keep their certificates, so that node can still rejoin.  A new machine can replace it from then on,
+and the second step runs once etcd has three members again.
 """
 
 from collections.abc import Collection, Mapping
@@ -34,10 +34,10 @@ from flightmode.remote.port import Remote
 async def learn_to_trust(
     here: ClusterDir, access: Access, *, lost: Collection[str], wait_s: float, report: Report
 ) -> int:
-    """Every machine but the `lost` nodes trusts both authorities; how many steps that took.
+    """Make every machine except the `lost` nodes trust both CAs.  Return the number of steps.
 
-    May be repeated.  Raises RequestWrong, HostUnreachable, HostUnfit: nothing was changed; and what
-    `Access.roll` does.
+    May be repeated.  After RequestWrong, HostUnreachable or HostUnfit, nothing was changed.  Also
+    raises like `Access.roll`.
     """
 
     async def trust(hosts: list[Wanted], remotes: Mapping[str, Remote]) -> list[Plan]:
@@ -47,7 +47,8 @@ async def learn_to_trust(
     nothing_is_unfinished(here, goes_on)
     _only_these_lack(here, await access.status(here), lost)
     if lost:
-        # Each restart of etcd costs its majority: none is made for a run that can't end.
+        # Plan all hosts first.  With a node lost, each etcd restart costs the majority, so none is
+        # risked for a run that can't finish.
         toml, names = here.path.absolute(), [n for n in here.machines if n not in lost]
         hosts = [wanted(here.config, name, bundle_of(here.config, toml, name)) for name in names]
         async with access.remotes(here, hosts) as remotes:
@@ -58,7 +59,8 @@ async def learn_to_trust(
 
 
 def trusting(host: Wanted) -> Wanted:
-    """Of its certificates only those of authorities: what it shows itself stays."""
+    """Return the host's desired state with the CA files,
+    but without changes to its own certificates."""
     rooms = (f"{ETC}/tls/", f"{ETC}/etcd-tls/")
     files = (
         file
@@ -69,7 +71,7 @@ def trusting(host: Wanted) -> Wanted:
 
 
 def _only_these_lack(here: ClusterDir, status: dict[str, Any], lost: Collection[str]) -> None:
-    """Raises RequestWrong: one of them is not lost, or the others are not well."""
+    """Raise RequestWrong if a node in `lost` is still alive, or the other nodes are not healthy."""
     config = typed(here.path)
     silent = [node["name"] for node in status["nodes"] if not node["heard"]]
     for name in lost:
@@ -92,7 +94,7 @@ def _only_these_lack(here: ClusterDir, status: dict[str, Any], lost: Collection[
 
 
 def tell_what_is_left(here: ClusterDir, report: Report) -> None:
-    """What a person types next, while the lost authority is still trusted."""
+    """Report the commands that remain to be run while the lost CA is still trusted."""
     if authority_before(here.path).exists():
         lost, config = left_out(here.path), f"--config {typed(here.path)}"
         steps = [*(f"flightmode node replace {name} {config}" for name in lost)]
