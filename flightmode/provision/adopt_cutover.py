@@ -1,14 +1,14 @@
-"""Takes over from a Debian PostgreSQL, which restarts by itself unless ours serves.  Pure.
+"""Takes over from a Debian PostgreSQL, and restarts it unless ours serves.  Pure.
 
-At every moment only one of the two may start, and neither the link to the host nor a reboot changes
-that (`guarding`):
+Only one of the two servers may start at any moment.  Neither a lost connection to the host nor a
+reboot changes that (`guarding`):
 
-- Ours may while there is a trial.  That is a unit of systemd: however its first part ends, also
-  when it is killed, the second runs, and starts the old server again.  A reboot forgets it.
-- Else Debian's may, as long as its `start.conf` does not say `disabled`.
-- But nothing goes back once a standby may lead: the old server would write beside the new primary.
-  Our settings tell: PostgreSQL waits for a standby before etcd says that this one may lead (I5),
-  and whoever has lost the lead to it follows it.
+- Ours may start during a trial.  The trial is a systemd unit: however its first part ends, even by
+  a kill, its second part runs, and restarts the old server if needed.  A reboot ends the trial.
+- Otherwise Debian's may start, unless its `start.conf` says `disabled`.
+- There is no way back once a standby may lead, because the old server would write beside the new
+  primary.  Our settings show this: PostgreSQL waits for a standby before etcd lets that one lead
+  (I5), and a node that has lost the lead follows it.
 """
 
 import os.path
@@ -34,11 +34,11 @@ _ROOM = "/run/flightmode-adoption"
 
 
 OF_OLD = f"{UNITS}/postgresql@*.service.d/adoption.conf"
-"""What Debian's servers have of ours: a pattern of the shell."""
+"""A shell pattern for the drop-ins that we add to Debian's units."""
 
 
 def start_conf(old: DebianCluster) -> str:
-    """The file by which Debian starts it, or does not."""
+    """Return the path of the file that tells Debian whether to start the server."""
     return f"/etc/postgresql/{old.major}/{old.name}/start.conf"
 
 
@@ -60,7 +60,10 @@ def _debian_s(old: DebianCluster) -> str:
 
 
 def _disabling(old: DebianCluster) -> str:
-    """A shell command.  As root it would follow whatever a link there leads to."""
+    """A shell command that disables Debian's start.
+
+    It avoids root, who would follow any link there.
+    """
     start = quote(start_conf(old))
     write = 'echo disabled > "$0.flightmode" && sync "$0.flightmode" && mv -fT "$0.flightmode" "$0"'
     write += ' && sync "$(dirname "$0")"'
@@ -68,10 +71,10 @@ def _disabling(old: DebianCluster) -> str:
 
 
 def _as_it_was(wanted: Wanted) -> str:
-    """A shell command, before the old server starts: what ours leaves in the data directory.
+    """A shell command that removes our slots and our include before the old server starts.
 
-    Nobody will fetch what our slots keep, and a server with `wal_level = minimal` does not start
-    with one.  PostgreSQL removes what is called .tmp there (slot.c, StartupReplicationSlots).
+    Nobody would fetch the slots' WAL, and a server with `wal_level = minimal` doesn't start with a
+    slot.  PostgreSQL deletes slots whose name ends in .tmp (slot.c, StartupReplicationSlots).
     """
     slots = f"pg_replslot/{name_of('')}*"
     return f"""cd {quote(wanted.data_dir)} || exit
@@ -80,7 +83,10 @@ for slot in {slots}; do [ ! -e "$slot" ] || mv -T "$slot" "$slot.tmp"; done
 
 
 def guarding(wanted: Wanted, old: DebianCluster) -> Step:
-    """Before ours are enabled: who may start, at boot and at any other time."""
+    """Build the step that controls which server may start.
+
+    It must run before our units are enabled.
+    """
     ours = f"[ -e {TRIAL} ] || {_bound(wanted)}"
     told = (
         "# Made by `flightmode provision`: the server of before starts until this one has served."
@@ -97,7 +103,7 @@ ExecCondition=/bin/sh -c {quoted(f"! {{ {ours}; }}")}
 ExecStartPre=-/bin/sh -c {quoted(before)}
 """
     fence, agent, its = _drop_ins(old)
-    # Of a cluster that was before: as long as the old server runs nobody follows ours.
+    # This file is from an earlier cluster: while the old server runs, nobody follows ours.
     stale = quote(f"{wanted.data_dir}/{CONF}")
     command = f"""set -e
 mkdir -p {" ".join(quote(os.path.dirname(path)) for path in (fence, agent, its))}
@@ -110,7 +116,8 @@ systemctl daemon-reload
 
 
 def rehearsing(config: Config, wanted: Wanted, old: DebianCluster) -> Step:
-    """While the old one serves: another PostgreSQL starts once, and sees what the agent would."""
+    """Build the step that starts a trial PostgreSQL with the agent's rights,
+    while the old one serves."""
     unit = f"""[Unit]
 Description=Flightmode tries whether PostgreSQL starts
 [Service]
@@ -130,8 +137,10 @@ systemctl start {_TRIES} 2>/dev/null || {{ tail -c 1000 {_ROOM}/tried >&2; exit 
 
 
 def changing_over(config: Config, wanted: Wanted, old: DebianCluster) -> list[Step]:
-    """Short: all else is there before.  The host goes on with it by itself, whatever becomes of the
-    link, and ends with one of the two servers."""
+    """Build the steps of the cutover, which is short because everything else is ready.
+
+    The host continues by itself if the connection is lost, and ends with one of the two servers.
+    """
     forth_s = 2 * _WRITES_WITHIN_S + _STOPS_WITHIN_S + SERVES_WITHIN_S
     unit = f"""[Unit]
 Description=Flightmode takes over {old.unit}
@@ -169,8 +178,12 @@ done
 
 
 def script(config: Config, wanted: Wanted, old: DebianCluster) -> str:
-    """A shell script for root: `forth` fails unless ours serves; `back` comes after it, however it
-    has ended.  Its last line calls them: one that did not arrive whole does nothing."""
+    """Render the cutover script for root.
+
+    `forth` fails unless ours serves, and `back` always follows.
+
+    Only its last line calls them, so a truncated script does nothing.
+    """
     places, settings = locations_of(config, wanted.name), config.postgres
     asks = join(["runuser", "-u", settings.user, "--", "psql"])
     port = str(config.nodes[wanted.name].postgres_port)

@@ -20,17 +20,18 @@ _TAIL = 1200
 
 
 async def is_nobody_s(host: str, link: Remote) -> None:
-    """Raises NotAdoptable: it is a node, whose agent would next start with another release."""
+    """Raise NotAdoptable if the host is a node,
+    whose agent would next start with another release."""
     if (await link.run(f"[ ! -e {TOML} ] || echo node")).out.strip() == "node":
         text = f"{host} already belongs to a Flightmode cluster"
         raise NotAdoptable(text, hint="flightmode provision --help")
 
 
 async def look_from_afar(host: str, data_dir: str, login: Login, say: Say) -> dict[str, Any]:
-    """What `flightmode adoptable --json` says there.  Nothing that runs there is disturbed.
+    """Run `flightmode adoptable --json` on that host, without disturbing anything that runs there.
 
-    It brings Flightmode to the machine, into /opt/flightmode, and starts nothing.
-    Raises HostUnreachable, HostRefused, StepFailed; NotAdoptable with the reasons; DataUnreadable.
+    It installs Flightmode into /opt/flightmode, and starts nothing.  Raises HostUnreachable,
+    HostRefused, StepFailed, DataUnreadable, or NotAdoptable with the reasons.
     """
     login.known_hosts.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     release = await asyncio.to_thread(build)
@@ -44,7 +45,7 @@ async def look_from_afar(host: str, data_dir: str, login: Login, say: Say) -> di
         done = await link.run(f"{PROGRAM} adoptable {shlex.quote(data_dir)} --json")
         told = json.loads(done.out) if done.status == 0 else {}
         variables = told.get("environment_file")
-        # Apart: they may hold keys, and the answer is also for a person's screen.
+        # Fetch them separately: they may contain keys, and the JSON is also shown on screen.
         text = (await link.run(f"cat {shlex.quote(variables)}")).out if variables else ""
     finally:
         await link.close()

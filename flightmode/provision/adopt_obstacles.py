@@ -1,7 +1,7 @@
-"""Whether a Debian PostgreSQL becomes the first node, and what prevents that.  Pure.
+"""Decides whether a Debian PostgreSQL becomes the first node, and finds what prevents that.  Pure.
 
-It is stopped for good before the cluster is made of it, so everything that would keep the cluster
-from being made has to be found before (FM611: another node has data).
+It is stopped for good before the cluster is created from it.  So every obstacle must be found in
+advance (FM611: another node has data).
 """
 
 from collections.abc import Sequence
@@ -15,9 +15,9 @@ from flightmode.provision.facts import DebianCluster, Facts
 
 
 def taken_over(wanted: Wanted, facts: Facts) -> DebianCluster | None:
-    """Debian's own cluster whose data directory is to be ours, as long as Debian may start it.
+    """Return the Debian cluster whose data directory becomes ours, while Debian may still start it.
 
-    Only where the cluster is made: elsewhere its data would be in the way of that.
+    Only on the node that creates the cluster.  On any other, its data would be an obstacle.
     """
     if not wanted.bootstraps:
         return None
@@ -26,10 +26,10 @@ def taken_over(wanted: Wanted, facts: Facts) -> DebianCluster | None:
 
 
 def obstacles(config: Config, looked: Sequence[tuple[Wanted, Facts]]) -> list[tuple[str, str]]:
-    """Host and reason, for each that keeps a server from being taken over in this run."""
+    """Return the host and the reason of each obstacle to an adoption in this run."""
     for host, facts in looked:
         old = taken_over(host, facts)
-        # A fence that runs has its data already: nothing is stopped any more.
+        # If the fence runs, it already has the data, and nothing is left to stop.
         if old is not None and not facts.runs(FENCE):
             return [
                 *_unseen(config, host, old, looked),
@@ -40,7 +40,7 @@ def obstacles(config: Config, looked: Sequence[tuple[Wanted, Facts]]) -> list[tu
 
 
 def _without_return(host: Wanted, old: DebianCluster) -> list[tuple[str, str]]:
-    """It has to come back by itself, should ours not serve (`fallback`)."""
+    """Report an old server that could not restart by itself if the adoption fails."""
     if old.start != "disabled":
         return []
     start = start_conf(old)
@@ -92,7 +92,7 @@ def _in_its_way(first: str, old: DebianCluster, other: Wanted, facts: Facts) -> 
 
 
 def away(cluster: DebianCluster | None, data_dir: str) -> str:
-    """A command for a person that deletes nothing."""
+    """Return a command that moves the data away without deleting anything."""
     stop = (
         f"systemctl stop {quote(cluster.unit)} && "
         if cluster is not None and cluster.active

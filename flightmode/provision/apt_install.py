@@ -5,9 +5,9 @@ from collections.abc import Sequence
 
 
 def install_command(packages: Sequence[str]) -> str:
-    """A shell command that installs them.
+    """Return a shell command that installs the packages.
 
-    A run that was cut off has left a dpkg in the middle of its work, or one that still works.
+    It copes with an interrupted run, which may have left dpkg half done or still working.
     """
     known = " && ".join(_is_known(name) for name in packages if name.startswith("postgresql-"))
     install = f"install -q -y --no-install-recommends {' '.join(packages)}"
@@ -15,13 +15,13 @@ def install_command(packages: Sequence[str]) -> str:
 
 
 UPDATE = "update -q"
-"""The lists of packages, for `locked_apt`."""
+"""The verb that updates the package lists, for `locked_apt`."""
 
 
 def locked_apt(*verbs: str) -> str:
-    """A shell command: apt-get does these one after the other, and nobody else does meanwhile.
+    """Return a shell command that runs apt-get with each verb in turn, under a lock.
 
-    One with `apt-cache` in it is taken as it is.  Configuration files stay as they are.
+    A verb that contains `apt-cache` runs as it is.  Existing configuration files are kept.
     """
     options = "-o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold"
     commands = [

@@ -54,13 +54,16 @@ def bundle_of(config: Config, toml: Path, name: str) -> Bundle:
 
 
 def _of_clients(home: Path, ours: bytes) -> dict[str, bytes]:
-    """PostgreSQL ends a connection whose certificate nobody vouches for, whatever the password."""
+    """Add the adopted server's client CAs.
+
+    PostgreSQL rejects an unknown certificate, whatever the password.
+    """
     theirs = home / CLIENTS
     return {f"tls/{CLIENTS}": ours + theirs.read_bytes()} if theirs.exists() else {}
 
 
 def _of_backups(config: Config, secrets: Path) -> dict[str, bytes]:
-    """The keys of the storage, which a person puts there; the passphrase is made.
+    """Return the storage keys, which the operator provides, and the passphrase, which is generated.
 
     Raises BundleMissing, FileUnsafe.
     """
@@ -77,7 +80,7 @@ def _of_backups(config: Config, secrets: Path) -> dict[str, bytes]:
 
 
 def _of_alerts(config: Config, secrets: Path) -> dict[str, bytes]:
-    """How people are reached, on every node: each may be the last one that can call for help.
+    """Return people's addresses.  Every node gets them, since any may be the last that can call.
 
     Raises BundleMissing, FileUnsafe.
     """
@@ -95,8 +98,11 @@ def _of_alerts(config: Config, secrets: Path) -> dict[str, bytes]:
 
 
 def to_keep(config: Config, toml: Path) -> str | None:
-    """What a person has to do about the passphrase that `bundle_of` is about to make; None: there
-    is one already.  Call it before."""
+    """Return a warning about the passphrase that `bundle_of` is about to create,
+    or None if it exists.
+
+    Call it before `bundle_of`.
+    """
     path = toml.parent / "secrets" / PASSPHRASE
     if config.backup.kind is None or path.exists():
         return None
@@ -107,10 +113,10 @@ def to_keep(config: Config, toml: Path) -> str | None:
 
 
 def end_soon(config: Config, toml: Path, names: Iterable[str]) -> list[str]:
-    """Which of their certificates end soon, in words.  Call it after `bundle_of`.
+    """Return a warning for each certificate that expires soon.  Call it after `bundle_of`.
 
-    Raises CertificateInvalid, FileUnsafe: one is over, or was never good, or is for another
-    address than the node's: no host is to get it.
+    Raises CertificateInvalid or FileUnsafe if one is expired, invalid, or for another address than
+    the node's, so that no host gets it.
     """
     told = []
     for name in names:
@@ -126,7 +132,10 @@ def end_soon(config: Config, toml: Path, names: Iterable[str]) -> list[str]:
 
 
 def _serves(standing: Standing, host: str, toml: Path, name: str) -> None:
-    """Raises CertificateInvalid: everybody would refuse whoever shows it there."""
+    """Raise CertificateInvalid unless the certificate covers the host.
+
+    Every peer would refuse it.
+    """
     if str(ip_address(host)) not in standing.hosts:
         text = f"nodes/{name}/tls is not valid for {host}, the address of {name} in flightmode.toml"
         hint = f"flightmode init {typed(toml.parent)} --renew"

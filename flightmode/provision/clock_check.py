@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 CLOCK_OFF_S = 2.0
-"""Certificates and people go by wall clocks; leases do not."""
+"""Certificates and people depend on wall clocks.  Leases don't."""
 SYNCHRONISED = "timedatectl show --property=NTPSynchronized --value"
 """A shell command that prints `yes` where a time server keeps the clock right."""
 
@@ -13,7 +13,7 @@ SYNCHRONISED = "timedatectl show --property=NTPSynchronized --value"
 class Ahead:
     """How far a host's clock is ahead of ours.
 
-    It was read some time between our question and its answer: so only two bounds are known.
+    It was read at some time between our request and the answer, so only two bounds are known.
     """
 
     least_s: float
@@ -21,7 +21,7 @@ class Ahead:
 
     @property
     def surely_s(self) -> float:
-        """As near to nothing as may be."""
+        """The offset within the bounds that is closest to zero."""
         return min(max(0.0, self.least_s), self.most_s)
 
     @property
@@ -35,7 +35,7 @@ class Ahead:
 
 @dataclass(frozen=True, slots=True)
 class Clock:
-    """That of a host."""
+    """A host's clock."""
 
     name: str
     ahead: Ahead
@@ -43,10 +43,10 @@ class Clock:
 
 
 def right_ones(clocks: Sequence[Clock]) -> Sequence[Clock]:
-    """The hosts that show our own clock to be wrong; none: nothing shows that.
+    """Return the hosts that show that our own clock is wrong.  Empty if nothing shows that.
 
-    No host agrees with us.  Those that are synchronised agree with each other; or, where none is,
-    all hosts do, and they are more than one.
+    No host may agree with us, and the synchronised hosts must agree with each other.  If none is
+    synchronised, there must be several hosts, and all must agree.
     """
     if not all(each.ahead.differs for each in clocks):
         return ()
@@ -56,7 +56,7 @@ def right_ones(clocks: Sequence[Clock]) -> Sequence[Clock]:
 
 
 def ours_is_wrong(right: Sequence[Clock]) -> str:
-    """In words, with what to type.  `right`: as `right_ones` has them."""
+    """Build the message that our clock is wrong.  `right` comes from `right_ones`."""
     off_s, names = right[0].ahead.surely_s, ", ".join(each.name for each in right)
     why = "Their clocks agree"
     if right[0].synchronised:

@@ -1,7 +1,7 @@
-"""Edits of flightmode.toml that can't be applied to a running machine.  Pure.
+"""Finds edits of flightmode.toml that can't be applied to a running machine.  Pure.
 
-They would be found out one restart after the other: an agent that looks for its PostgreSQL, or its
-cluster, where there is none neither leads nor follows.
+Otherwise they would break one node after the other at each restart.  An agent that can't find its
+PostgreSQL or its cluster neither leads nor follows.
 """
 
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ from flightmode.repository.settings import PROGRAM
 
 
 def impossible(config: Config, wanted: Wanted, facts: Facts) -> Iterator[str]:
-    """Each with what to put back."""
+    """Yield a message for each impossible edit, with what to put back."""
     if config.backup.kind is Kind.SFTP and PROGRAM in wanted.packages and facts.version == "12":
         yield "has Debian 12, whose pgBackRest lacks SFTP: choose another backup.kind"
     if _serves_another(wanted, facts):
@@ -42,26 +42,32 @@ WHOSE = (
     "`flightmode regain` as root on a database node. If nobody needs that cluster, run "
     "`flightmode destroy --lost-directory` first"
 )
-"""Told once, for all machines that are another's."""
+"""Shown once for all machines that belong to another cluster."""
 
 
 def is_another_s(wanted: Wanted, authority: bytes) -> bool:
-    """`authority`: whom that host trusts.  Whether none of those is one of this directory."""
+    """Whether the CAs that the host trusts (`authority`) include none from this directory."""
     brought = next((file.content for file in wanted.files if file.path == AUTHORITY), b"")
     ours, theirs = keys_of(brought), keys_of(authority)
     return bool(ours and theirs) and not ours & theirs
 
 
 def _serves_another(wanted: Wanted, facts: Facts) -> bool:
-    """A host that another `init` had only begun with has nothing to lose."""
+    """Whether the host serves another cluster.
+
+    One that was only half set up has nothing to lose.
+    """
     enabled = [each for each in wanted.units if each in facts.units]
     in_use = facts.has_data or any(facts.units[each].enabled == "enabled" for each in enabled)
     return in_use and is_another_s(wanted, facts.authority)
 
 
 def _data_elsewhere(config: Config, wanted: Wanted, serves: tuple[str, str]) -> Iterator[str]:
-    """An agent with another data directory than its PostgreSQL can neither follow nor take over;
-    programs of another major version can't read what is there."""
+    """Refuse a changed data directory or major version.
+
+    An agent with the wrong data directory can neither follow nor take over, and another major
+    version can't read the data.
+    """
     there = (str(config.cluster.postgres_major), wanted.data_dir)
     if wanted.data_dir and serves != there:
         major, home = serves
@@ -73,7 +79,10 @@ def _data_elsewhere(config: Config, wanted: Wanted, serves: tuple[str, str]) -> 
 
 
 def _port(config: Config, wanted: Wanted, facts: Facts) -> Iterator[str]:
-    """PostgreSQL goes on at the old one, where its agent no longer looks."""
+    """Refuse a changed port.
+
+    PostgreSQL would stay on the old one, where its agent no longer looks.
+    """
     port = config.nodes[wanted.name].postgres_port
     if facts.member_of is not None and facts.member_of[1] != port:
         yield (
@@ -83,8 +92,10 @@ def _port(config: Config, wanted: Wanted, facts: Facts) -> Iterator[str]:
 
 
 def _agent(wanted: Wanted, facts: Facts) -> str | None:
-    """An agent that began as another user can't open what it has written, and never starts again.
-    What is left where none is to start is in nobody's way."""
+    """Refuse a changed user or kind, because the agent could not open its own files again.
+
+    Leftover files don't matter if the agent's unit is not enabled.
+    """
     unit, mine = facts.units.get(AGENT), facts.held.get(AGENT_S)
     if unit is None or unit.enabled != "enabled" or mine is None:
         return None

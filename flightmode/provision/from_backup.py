@@ -1,4 +1,4 @@
-"""A new cluster that begins with a backup, instead of an empty database."""
+"""Plans a new cluster that starts from a backup instead of an empty database."""
 
 import shlex
 from dataclasses import replace
@@ -12,9 +12,10 @@ from flightmode.provision.units import PROGRAM
 
 
 def from_backup(config: Config, plans: list[Plan], at: str | None) -> list[Plan]:
-    """The same plans, and the first database node restores the backup before its PostgreSQL starts.
+    """Add a restore to the first database node's plan, before its PostgreSQL starts.
 
-    `at`: a moment with its zone; None: the newest.  Raises RequestWrong: there is a cluster.
+    `at` is a time with its zone, or None for the newest.
+    Raises RequestWrong if a cluster already runs.
     """
     name = bootstrap_of(config)
     return [_restoring(config, each, at) if each.name == name else each for each in plans]
@@ -31,7 +32,10 @@ def _restoring(config: Config, plan: Plan, at: str | None) -> Plan:
 
 
 def restore_step(config: Config, name: str, at: str | None) -> Step:
-    """A run that was cut off after it goes on with what is there."""
+    """Build the restore step.
+
+    It keeps an existing database, so an interrupted run can continue.
+    """
     words = [PROGRAM, "restore", "--as-database", "--node", name]
     words += [] if at is None else ["--at", at]
     there = shlex.quote(str(locations_of(config, name).data_dir / "PG_VERSION"))

@@ -11,16 +11,19 @@ from flightmode.provision.facts import Above, DebianCluster, Facts
 from flightmode.provision.forbidden_edits import impossible
 
 SUPPORTED = {("debian", "12"): "15", ("debian", "13"): "17"}
-"""And the major version of PostgreSQL that each has itself."""
+"""The supported systems, each with the major version of PostgreSQL that it ships."""
 MACHINES = ("x86_64", "aarch64")
 FREE_MB = 2048
 ROOM_MB = 256
-"""For another release of Flightmode, on a machine that has one."""
+"""The free space that a further release needs, on a machine that already has one."""
 POSTGRESQL = "postgresql.service"
 
 
 def reasons_against(config: Config, wanted: Wanted, facts: Facts, now_s: float) -> tuple[str, ...]:
-    """Each is a sentence that begins after the name of the host, with what to do about it."""
+    """List the host's problems, each with its remedy.
+
+    Each sentence continues after the host's name.
+    """
     problems = []
     if (facts.distribution, facts.version) not in SUPPORTED:
         problems.append(
@@ -36,7 +39,7 @@ def reasons_against(config: Config, wanted: Wanted, facts: Facts, now_s: float) 
             "has an sshd that forbids port forwarding (AllowTcpForwarding, DisableForwarding in "
             "sshd_config): Flightmode reaches etcd through ssh. Allow forwarding for your login"
         )
-    # Who serves already goes on doing so: it must not be in the way of what helps the others.
+    # A host that already serves needs less, so that it doesn't block a run that helps the others.
     needed_mb = FREE_MB if not facts.release else ROOM_MB
     if facts.free_mb < needed_mb:
         problems.append(
@@ -74,7 +77,10 @@ def reasons_against(config: Config, wanted: Wanted, facts: Facts, now_s: float) 
 
 
 def _unknown(wanted: Wanted, facts: Facts) -> Iterator[str]:
-    """Before anything is done: apt would say so when the others have made room already."""
+    """Report a PostgreSQL version that apt lacks.
+
+    apt itself would fail after other hosts had changed.
+    """
     own = SUPPORTED.get((facts.distribution, facts.version))
     for name in wanted.packages:
         there = name in facts.packages or name in facts.offered
@@ -90,7 +96,8 @@ def _unknown(wanted: Wanted, facts: Facts) -> Iterator[str]:
 
 
 def _no_home(wanted: Wanted, facts: Facts) -> Iterator[str]:
-    """Copies are made beside the data, so their directory has to be PostgreSQL's."""
+    """Report a parent directory that PostgreSQL can't write,
+    because clones are made beside the data."""
     above, user = os.path.dirname(wanted.data_dir), wanted.postgres_user
     closed = facts.above_data is Above.CLOSED
     if facts.above_data is Above.ROOT_S:
@@ -117,14 +124,14 @@ def _somebody_s(cluster: DebianCluster, wanted: Wanted) -> str:
 
 
 def _in_the_way(wanted: Wanted, facts: Facts) -> list[DebianCluster]:
-    """Those that run, and that masking Debian's service would stop, now or at the next boot."""
+    """Return the running Debian clusters that masking would stop, now or at the next boot."""
     masks = POSTGRESQL in wanted.masked and POSTGRESQL in unmasked(wanted, facts)
     adopted = taken_over(wanted, facts)
     return [each for each in facts.clusters if masks and each.active and each != adopted]
 
 
 def _is_ours(facts: Facts, name: str, ours: set[str]) -> bool:
-    """A known program is ours once our units exist there; before that it is somebody's own."""
+    """Whether a listener is ours: a known program counts only once our units are enabled there."""
     return name in ours and any(unit.enabled == "enabled" for unit in facts.units.values())
 
 
@@ -134,5 +141,5 @@ def unmasked(wanted: Wanted, facts: Facts) -> list[str]:
 
 
 def has_own_home(wanted: Wanted) -> bool:
-    """PostgreSQL's data are to be where none of our directories are."""
+    """Whether the data directory lies outside the directories that we manage."""
     return wanted.data_dir != "" and os.path.dirname(wanted.data_dir) not in wanted.directories

@@ -23,14 +23,14 @@ sys.exit("\\n".join("[postgres.parameters]: " + each for each in complaints(aske
 
 
 def changes(wanted: Wanted, facts: Facts) -> bool:
-    """Whether this host has a PostgreSQL, or gets one, and another flightmode.toml."""
+    """Whether this is a database host whose flightmode.toml changes."""
     held = facts.held.get(TOML)
     new = (sha256(file.content).hexdigest() for file in wanted.files if file.path == TOML)
     return wanted.role is Role.DATABASE and any(held is None or held.digest != it for it in new)
 
 
 async def refusals(config: Config, wanted: Wanted, facts: Facts, remote: Remote) -> list[str]:
-    """What this host's PostgreSQL has against them, where it is there already.  Changes nothing.
+    """Return the errors of this host's PostgreSQL, if it is installed, about the new settings.
 
     Raises HostUnreachable.
     """
@@ -42,7 +42,7 @@ async def refusals(config: Config, wanted: Wanted, facts: Facts, remote: Remote)
 
 
 def question(config: Config, data_dir: str) -> dry_run.Question:
-    """Whether the PostgreSQL of a host would run with them."""
+    """Build the dry run of the configured settings for a host's PostgreSQL."""
     lines = (f"{name} = {quoted(value)}\n" for name, value in parameters_of(config))
     major = config.cluster.postgres_major
     databases = [each for each in config.nodes.values() if each.kind is NodeKind.DATABASE]
@@ -55,11 +55,13 @@ def question(config: Config, data_dir: str) -> dry_run.Question:
 
 
 def judged(config: Config, data_dir: str) -> bytes:
-    """What `judging` reads: a setting may hold what not everybody on the host should see."""
+    """Build the input of `judging`.  A setting may hold a secret, so it must not be an argument."""
     return json.dumps({"code": inspect.getsource(dry_run), **question(config, data_dir)}).encode()
 
 
 def judging(config: Config) -> str:
-    """A shell command, for root, that fails where PostgreSQL would not run with them, and says
-    which one it is.  It leaves nothing."""
+    """Return a shell command for root that fails, and names the setting, if PostgreSQL rejects one.
+
+    It leaves no files behind.
+    """
     return shlex.join(["runuser", "-u", config.postgres.user, "--", "python3", "-I", "-c", _RUN])

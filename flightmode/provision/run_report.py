@@ -8,8 +8,11 @@ from flightmode.model.progress import Progress, Timing
 def timing(
     steps: Iterable[Progress], *, began_s: float, stepped_s: float, settled_s: float, ended_s: float
 ) -> Timing:
-    """From the steps that were told of, and when the run began, took its first step, had taken its
-    last one, and ended: all by the clock of `Progress`."""
+    """Split a run's time into its phases.
+
+    The arguments are the reported steps, and the times of the run's start, first step, last step
+    and end, all on the clock of `Progress`.
+    """
     ended = [step for step in steps if step.ended and step.debian]
     packages_s = covered_s((step.ended_s - step.took_s, step.ended_s) for step in ended)
     return Timing(
@@ -18,7 +21,10 @@ def timing(
 
 
 def covered_s(stretches: Iterable[tuple[float, float]]) -> float:
-    """How long at least one of them lasted: hosts work side by side."""
+    """Return the total time that the stretches cover.
+
+    They overlap, because hosts work in parallel.
+    """
     covered_s, until_s = 0.0, float("-inf")
     for began_s, ended_s in sorted(stretches):
         covered_s += max(0.0, ended_s - max(began_s, until_s))

@@ -1,6 +1,6 @@
 """Checks that a host's services work, by asking systemd and the proxy there.  Pure.
 
-Of etcd, systemd knows no more than that it runs: its members are asked themselves, elsewhere.
+systemd only knows that etcd runs, so its members are asked directly, elsewhere.
 """
 
 import shlex
@@ -25,17 +25,17 @@ with socket.create_connection(({host!r}, {port}), 5) as there:
     there.recv(1) or exit("it closes whoever comes")
 """
 _TLS = b"\0\0\0\x08\x04\xd2\x16\x2f"
-"""May we speak by TLS?  Whatever it says, it is there; systemd alone takes the connection, and is
-silent.  Source: Postgres' manual, 55.7 Message Formats, SSLRequest."""
+"""An SSLRequest.  Any answer shows that the proxy is there, since systemd alone accepts the
+connection and stays silent.  Source: PostgreSQL's manual, 55.7 Message Formats."""
 _FROM_HERE = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"
-"""What a balancer puts before a connection of its own.  Source: HAProxy, "The PROXY protocol",
-version 2, LOCAL."""
+"""The header that a load balancer sends on its own connections.  Source: HAProxy, "The PROXY
+protocol", version 2, LOCAL."""
 _ANYWHERE = {"0.0.0.0": "127.0.0.1", "::": "::1", "*": "127.0.0.1"}
 
 
 def script(config: Config, wanted: Wanted) -> str:
     """A shell command that prints a line for each thing that does not serve, and then `end`."""
-    # A socket may wait until the proxy of before it has ended; that one is asked itself.
+    # Skip socket units: one may wait for the previous proxy to exit.  The proxy is probed directly.
     units = [name for name in wanted.units if not name.endswith(".socket")]
     lines = [
         f"for unit in {' '.join(map(shlex.quote, units))}; do",
@@ -52,10 +52,10 @@ def script(config: Config, wanted: Wanted) -> str:
 
 
 def probe(config: Config) -> str:
-    """A Python program that asks a server something through the proxy of its own machine.
+    """Return a Python program that queries a server through the proxy on its own machine.
 
-    Where the proxy has users or rules of its own nobody here knows who may come in, and behind a
-    balancer no driver of Postgres does: then it only looks whether somebody answers.
+    With custom users or rules we have no login, and behind a load balancer no driver can connect
+    directly.  Then it only checks that the proxy answers.
     """
     proxy = config.proxy
     host = _ANYWHERE.get(proxy.host, proxy.host)
@@ -67,6 +67,6 @@ def probe(config: Config) -> str:
 
 
 def read(answer: str) -> tuple[str, ...]:
-    """What does not serve, in words."""
+    """Parse the script's output into a list of problems."""
     *lines, last = answer.splitlines() or [""]
     return tuple(lines) if last == "end" else (*lines, "the check of its services did not finish")

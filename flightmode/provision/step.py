@@ -1,4 +1,4 @@
-"""What is to be done on hosts, as values."""
+"""The steps and plans of `provision`, as values."""
 
 from dataclasses import dataclass
 
@@ -13,28 +13,28 @@ class Step:
     command: str = ""
     """A shell command; empty for a step that writes `files` or brings the release."""
     stdin: bytes = b""
-    """What the command reads: its arguments can be seen by everybody on the host."""
+    """The command's input, for secrets: everybody on the host can see its arguments."""
     files: tuple[File, ...] = ()
-    """To be put in place at once, or none of them."""
+    """Files that are put in place together, or not at all."""
     release: bool = False
     in_turn: bool = False
-    """On a cluster that serves only when the host before is back (`turns`): two members of etcd
-    that restart together are no quorum, and agents that do renew no lease and tell no proxy who
-    leads."""
+    """Whether, on a serving cluster, it waits until the previous host is back.  Two etcd members
+    that restart together leave no quorum.
+    Agents that do so renew nothing, and tell no proxy the leader."""
     meets: bool = False
-    """It ends only when enough other hosts are as far: there is no etcd without a quorum."""
+    """Whether it ends only when enough other hosts have got as far, as etcd needs a quorum."""
     last: bool = False
-    """It begins only when nothing else is left to do on any host."""
+    """Whether it begins only when nothing else is left to do on any host."""
     reboots: bool = False
-    """The host is gone soon after it, and comes back."""
+    """Whether the host reboots soon after it."""
     tells: bool = False
-    """What it prints is for whoever typed the command."""
+    """Whether its output is shown to the operator."""
     debian: bool = False
-    """It installs packages of Debian's: how long that takes is not up to us."""
+    """Whether it installs Debian packages, whose duration is not up to us."""
     waits: bool = False
-    """Its status may be `NOT_YET`: then it is tried again, and people hear what it says."""
+    """Whether it may exit with `NOT_YET`.  It is then retried, and its message is shown."""
     lasts: bool = False
-    """It copies data: nobody knows how long that takes."""
+    """Whether it copies data, and so may take any time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +48,6 @@ class Plan:
     done: int = 0
     """How many of its steps were done before these."""
     of: int = 0
-    """How many there are with those before and after; 0: these are all."""
+    """The total number of steps, with those before and after.  0 means that these are all."""
     has_database: bool = False
-    """The host had a database of this cluster already when it was looked at."""
+    """Whether the host already had a database of this cluster when it was inspected."""

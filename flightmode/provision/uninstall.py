@@ -1,7 +1,7 @@
-"""Taking Flightmode off a host again.
+"""Removes Flightmode from a host.
 
-What may be a copy of data stays where it is, or beside it: also a directory that an older copy was
-put aside under (I10).  Deleted is only what is known by name to be ours, and nothing else.
+Anything that may be a copy of data is kept, including directories that were set aside earlier
+(I10).  Only files that are known by name to be ours are deleted.
 """
 
 from shlex import quote
@@ -31,19 +31,19 @@ KEPT = "what is kept"
 
 
 def removal(wanted: Wanted) -> Plan:
-    """Stop it, forget its files, keep the data of PostgreSQL under another name.
+    """Plan to stop Flightmode, delete its files, and keep PostgreSQL's data under another name.
 
-    The packages stay, and masked: whoever wants Debian's own service unmasks it.
+    The packages stay installed and masked.  To use Debian's own service, unmask it.
     """
     data_dir = wanted.data_dir
     units = _last_first(wanted.units)
     if wanted.role is not Role.APP:
-        # Before the agent: it would go on in its place.
+        # Stop it before the agent, or it would continue in the agent's place.
         units = (STAND_IN, *units)
     files = [f"{UNITS}/{name}" for name in sorted(units)]
     ours = [*files, ETCD_DROP_INS, KERNEL, LOGROTATE, LOGROTATE_TIMES, ETC, f"{STATE}-etcd"]
     ours += [f"{STATE}/backup", RELEASES, "/run/flightmode", "/usr/local/bin/flightmode"]
-    # Closed to the agent of the node that comes here next, if that runs as another user.
+    # A later agent on this machine could not open these if it runs as another user.
     ours += [AGENT_S, f"{STATE}/steward"]
     ours += [f"{UNITS}/{name}.d" for name in (FENCE, AGENT)]
     steps = [
@@ -60,13 +60,19 @@ def removal(wanted: Wanted) -> Plan:
 
 
 def _last_first(units: tuple[str, ...]) -> tuple[str, ...]:
-    """Sockets before all: who knocks at one starts its service again."""
+    """Order the units for stopping.
+
+    Sockets come first, because a connection restarts their service.
+    """
     sockets = [name for name in units if name.endswith(".socket")]
     return (*sockets, *(name for name in reversed(units) if name not in sockets))
 
 
 def _opening(wanted: Wanted) -> list[Step]:
-    """After everything has stopped: the firewall's unit leaves its rules in force when it stops."""
+    """Remove the firewall rules, once everything has stopped.
+
+    Stopping their unit leaves them loaded.
+    """
     if wanted.role is Role.APP:
         return []
     there = "nft list table inet flightmode_firewall >/dev/null 2>&1"
@@ -74,9 +80,10 @@ def _opening(wanted: Wanted) -> list[Step]:
 
 
 def stop_command(units: tuple[str, ...]) -> str:
-    """A shell command that fails, and says which, where one of them does not stop.
+    """Return a shell command that stops the units,
+    and fails with the name of one that doesn't stop.
 
-    One that does not exist is stopped: a host may have been left in the middle.
+    A missing unit counts as stopped, because a host may be only half set up.
     """
     return f"""set -e
 for unit in {" ".join(map(quote, units))}; do
@@ -96,9 +103,9 @@ done
 
 
 def aside_command(data_dir: str) -> str:
-    """A shell command that renames it.  Fails where a process still works in it.
+    """Return a shell command that renames the data directory.  It fails if a process still uses it.
 
-    Not that of a server of Debian's, which was to be taken over, and has come back.
+    It skips the directory of a Debian server that came back after a failed adoption.
     """
     data = quote(data_dir)
     return f"""set -e

@@ -1,4 +1,4 @@
-"""The units of systemd that run Flightmode on a host."""
+"""Renders the systemd units that run Flightmode on a host."""
 
 from collections.abc import Iterable
 from ipaddress import ip_address
@@ -16,8 +16,8 @@ _ETCD_DATA = Path("/var/lib/flightmode-etcd")
 _ETCD_TLS = Path("/etc/flightmode/etcd-tls")
 RETIRED = _ETCD_TLS / "retired.crl"
 
-# PostgreSQL may have its data, its socket and what COPY reads anywhere: no part of the file system
-# is taken from its parent, nor are control groups, which that one ends it by.
+# PostgreSQL may have its data, its socket and COPY's files anywhere, so its parent keeps the whole
+# file system.  It also keeps the cgroups, through which it kills PostgreSQL.
 _PARENT_OF_POSTGRES = """NoNewPrivileges=yes
 ProtectKernelTunables=yes
 ProtectKernelModules=yes
@@ -32,7 +32,7 @@ _SYSTEM = ("/usr", "/boot", "/efi", "/etc")
 
 
 def _hardened(reads: Iterable[Path] = (), writes: Iterable[Path] = ()) -> str:
-    """All that it does not need is taken away; not where flightmode.toml has put what it does.
+    """Render the sandbox options, with exceptions for the paths that flightmode.toml configures.
 
     Source: systemd.exec(5), ProtectHome, PrivateTmp, ProtectSystem.
     """
@@ -51,8 +51,8 @@ ProtectControlGroups=yes
 """
 
 
-# So whoever types `systemctl restart` has somebody renew meanwhile, too.  Not for a mere stop, as
-# at the end of a host, nor after a crash (no main process is left then), which must cost no time.
+# Starts the stand-in for a manual `systemctl restart` too.  It does not for a plain stop, as at
+# shutdown, or after a crash (no main process is left then), which must cost no time.
 _STANDS_IN = (
     "test $$MAINPID && systemctl list-jobs flightmode-agent.service | grep -q restart && "
     "systemctl start flightmode-agent-stand-in.service"
@@ -60,7 +60,7 @@ _STANDS_IN = (
 
 
 def _agents_means(config: Config, node: str) -> str:
-    """Also of what stands in for it."""
+    """Render the resource and sandbox options of the agent and its stand-in."""
     return f"""TimeoutStopSec=20
 OOMScoreAdjust=-900
 LimitNOFILE=65536
@@ -70,37 +70,37 @@ CPUWeight=1000
 
 
 def of_node(config: Config, node: str) -> str:
-    """What an agent or steward there may do, and see."""
+    """Render the sandbox options of an agent or steward on that node."""
     places = locations_of(config, node)
     # Copies are made beside the data.
     writes = (places.data_dir.parent, places.socket_dir, places.state_dir, places.run_dir)
     return _hardened((places.tls_dir, places.secrets_dir), writes)
 
 
-# Stopped before the network is, when a host goes down: the last WAL has to reach the standby.
+# Stops the unit before the network at shutdown, so that the last WAL reaches the standby.
 _AFTER_NETWORK = """After=network.target network-online.target
 Wants=network-online.target
 """
 
-# However often it has failed before, it is tried again.
+# Restarts the unit however often it has failed.
 _ALWAYS = "StartLimitIntervalSec=0\n"
 
 _LOAD = "/usr/sbin/nft -f /etc/flightmode/firewall.nft"
 
-# `Requires=` would stop it whenever somebody restarts the firewall; this acts only at its start,
-# and where the rules can't be loaded nothing that listens starts.  Loaded, and not only asked for:
-# whoever flushes all rules (Debian's /etc/nftables.conf begins with that) flushes ours too, and
-# their unit is as active as before.  The file is one transaction that replaces the same table, so
-# it may be loaded at any time, and by two at once: nftables has them one after the other.  Where
-# that fails (the name of an application's host does not resolve), the rules that are there hold.
+# Loads the firewall rules before a listening service starts, and fails its start without them.
+# `Requires=` would instead stop the service at each restart of the firewall.  The rules are loaded
+# again, because a flush of all rules (Debian's /etc/nftables.conf begins with one) removes ours
+# while their unit stays active.  The file is one transaction that replaces its table, so it can be
+# loaded at any time, even twice at once.  If that fails (an application's host name doesn't
+# resolve), the loaded rules stay.
 _THERE = "/usr/sbin/nft list table inet flightmode_firewall >/dev/null"
 _BEHIND_FIREWALL = f'ExecStartPre=+/bin/sh -c "{_LOAD} || {_THERE}"\n'
 
 
 def etcd_unit(config: Config, node: str, user: str, *, retired: bool = False) -> str:
-    """The only consensus.  It may wait for its neighbours for as long as they take.
+    """Render etcd's unit.  Its start may wait for the other members without a limit.
 
-    `retired`: whether the list of certificates that it refuses is there.
+    `retired` says whether there is a certificate revocation list.
     """
     argv = etcd_argv(config, node, _ETCD_DATA, _ETCD_TLS)
     argv += [f"--client-crl-file={RETIRED}"] if retired else []
@@ -129,7 +129,7 @@ WantedBy=multi-user.target
 
 
 def quoted(word: str) -> str:
-    """One word of a command line of systemd, whatever is in it (systemd.service(5), QUOTING)."""
+    """Quote one word for a systemd command line (systemd.service(5), QUOTING)."""
     escaped = literal(word).replace("$", "$$")
     if escaped and escaped.isprintable() and not any(mark in escaped for mark in " '\"\\;"):
         return escaped
@@ -138,25 +138,28 @@ def quoted(word: str) -> str:
 
 
 def literal(value: str) -> str:
-    """The value of a setting that is no command line: only `%` means something in it."""
+    """Escape the value of a setting that is not a command line.  Only `%` is special there."""
     return value.replace("%", "%%")
 
 
 def _on_one_line(character: str) -> str:
-    """A line break would end the setting, and begin another."""
+    """Escape a control character.  A line break would end the setting, and begin another."""
     return character if character >= " " else f"\\x{ord(character):02x}"
 
 
 def etcd_neighbours(config: Config) -> str:
-    """A file beside the unit: who else is in the cluster, which only a first start reads.
+    """Render the drop-in with etcd's initial cluster, which only a first start reads.
 
-    Apart, so that etcd is not restarted everywhere when a node is exchanged.
+    It is separate from the unit, so that replacing a node doesn't restart etcd everywhere.
     """
     return f'[Service]\nEnvironment="ETCD_INITIAL_CLUSTER={initial_cluster(config)}"\n'
 
 
 def fence_unit(config: Config, node: str) -> str:
-    """The parent of Postgres.  Stopped, it stops Postgres first; systemd kills what is left."""
+    """Render the fence's unit.
+
+    A stopping fence stops PostgreSQL first, and systemd kills the rest.
+    """
     watchdog = f" --watchdog {_WATCHDOG}" if config.provision.watchdog else ""
     return f"""[Unit]
 Description=Flightmode: fence, the parent of PostgreSQL
@@ -179,7 +182,10 @@ WantedBy=multi-user.target
 
 
 def agent_unit(config: Config, node: str, user: str, *, fenced: bool) -> str:
-    """It may stop and start at any time: Postgres goes on under its fence."""
+    """Render the agent's unit.
+
+    It may restart at any time, while PostgreSQL runs under its fence.
+    """
     after = "flightmode-firewall.service flightmode-etcd.service"
     after += " flightmode-fence.service" if fenced else ""
     return f"""[Unit]
@@ -205,8 +211,10 @@ STEWARD_WEIGHT = 10
 
 
 def steward_unit(config: Config, node: str, user: str) -> str:
-    """All that no failover needs: so it gives way to everything else.  So does a copy for staging,
-    which it runs, and ends itself (KillMode)."""
+    """Render the steward's unit, with a low priority because no failover needs it.
+
+    A staging copy shares that priority, and the steward stops it itself (KillMode).
+    """
     return f"""[Unit]
 Description=Flightmode: steward
 {_AFTER_NETWORK}After=flightmode-agent.service
@@ -230,9 +238,10 @@ WantedBy=multi-user.target
 
 
 def stand_in_unit(config: Config, node: str, user: str) -> str:
-    """Started before a restart of the agent, and ended by the new one (`daemon/agent_lock.py`).
+    """Render the stand-in's unit.  It starts before an agent's restart, and the new agent ends it.
 
-    It may wait as long as the machine has no time for a change of agents, and says why.
+    It may wait for as long as the machine is too slow for a change of agents, and says why.
+    See `daemon/agent_lock.py`.
     """
     return f"""[Unit]
 Description=Flightmode: does the agent's work while that restarts
@@ -246,19 +255,21 @@ TimeoutStartSec=infinity
 
 
 FIREWALL_OFF = "nft delete table inet flightmode_firewall"
-"""What takes the rules away: nothing but this does, and a reboot without the unit."""
+"""The command that removes the rules.  Otherwise only a reboot without the unit does."""
 
 
 def firewall_unit() -> str:
-    """Before anything of ours listens: etcd and the agent do not start without it, and without an
-    agent no Postgres does.  New rules replace the old ones in one transaction, or do not.
+    """Render the firewall's unit, which runs before any of our services listens.
 
-    Debian's own service flushes all rules when it starts, stops, or reloads: this comes after it at
-    boot, and again with its restart and its reload.  After a mere start of it the rules come with
-    the next start of etcd or the agent, or the next run of `provision`.
+    etcd and the agent don't start without the rules, and PostgreSQL doesn't start without an agent.
+    New rules replace the old ones in one transaction.
 
-    There is no `ExecStop=`: systemd runs it for a restart as well, and nothing tells it which of
-    the two it is, so that the ports of what goes on running would be open in between.
+    Debian's own service flushes all rules when it starts, stops or reloads.  So this unit runs
+    after it at boot, and again at its restart and reload.  After a plain start of it, the rules
+    return with the next start of etcd or the agent, or the next `provision`.
+
+    There is no `ExecStop=`: systemd also runs that for a restart, so the ports of running services
+    would be open in between.
     """
     return f"""# Stopping this leaves the rules in force: no restart opens a port.  They go by:
 # {FIREWALL_OFF}
@@ -285,11 +296,12 @@ WantedBy=multi-user.target
 
 
 def proxy_socket(config: Config) -> str | None:
-    """systemd listens for the proxy, so that its port is open also while it restarts or a machine
-    boots; who comes in between waits.  None where it listens at a name: systemd knows addresses.
+    """Render the proxy's socket unit, or return None for a host name,
+    which systemd can't listen on.
 
-    No limit of starts in vain: systemd would close the port after it.  A Unix socket stays the
-    proxy's own business.
+    The port stays open while the proxy restarts or the machine boots, and clients wait.  There is
+    no trigger limit, after which systemd would close the port.
+    The proxy opens its Unix socket itself.
     """
     try:
         address = ip_address(config.proxy.host)
@@ -309,10 +321,12 @@ WantedBy=sockets.target
 
 
 def proxy_unit(config: Config, user: str) -> str:
-    """Beside the application.  systemd waits longer for its end than it waits for its clients.
+    """Render the proxy's unit.
 
-    There are two processes while one follows the other, and each has clients: the service ends with
-    the last of them (ExitType), whichever dies first, and either may say who is the main one.
+    systemd's stop timeout is longer than the proxy's grace for clients.
+
+    During a takeover there are two processes, each with clients.  The service ends with the last of
+    them (ExitType), and either may name the main one.
     """
     sockets = "" if proxy_socket(config) is None else "Sockets=flightmode-proxy.socket\n"
     grace_s = ceil(config.proxy.stop_grace_s) + 20

@@ -1,7 +1,7 @@
 """Installs a release on a host.  The release counts only once it is complete.  Pure.
 
-A run may be cut off anywhere, by a lost link, after which its command goes on there, or by a loss
-of power, after which a file may have its name and no content; and two operators may run it at once.
+A run may be interrupted anywhere.  After a lost connection its command keeps running on the host,
+and after a power loss a file may exist without its content.  Two operators may also run it at once.
 """
 
 import shlex
@@ -12,8 +12,8 @@ _HELD = 75
 LOCK = "/run/flightmode-release.lock"
 _WAIT_S = 600
 COMES_WITHIN_S = 3600
-"""Longest that the wheels take to come: 23 MB, and to several hosts at once by one slow line.  A
-link that was lost may not be noticed for hours."""
+"""The time limit for the upload: 23 MB, to several hosts at once over one slow line.  Without it, a
+lost connection could go unnoticed for hours."""
 
 
 def unpack_command(release: str) -> str:

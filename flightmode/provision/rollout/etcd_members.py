@@ -1,9 +1,9 @@
-"""Keeps etcd's members in line with the nodes: removes old members, announces new ones first.
+"""Keeps etcd's members in line with the nodes: removes old members, and announces new ones.
 
-A member whose disk is gone is both: it gets a new life, and starts empty.
+A member whose disk is gone gets both: it is removed, and joins again empty.
 
-Who comes has no vote before it has started and has everything (a learner).  So etcd decides as long
-as a majority of those that run before does, whatever keeps the new machine from coming.
+A new member is a learner without a vote until it has started and caught up.  So etcd keeps its
+quorum as long as a majority of the old members runs, even if the new machine never comes.
 
 Source: etcd's operations guide, "Runtime reconfiguration": remove first, then add, so that the
 quorum is never larger than it has to be; etcd's "Learner" design.
@@ -41,12 +41,11 @@ async def announce(
     gone: int | None = None,
     held: int | None = None,
 ) -> int:
-    """Make etcd expect this node as a new member; its number.
+    """Make etcd expect this node as a new member, and return its ID.
 
-    `gone`: the member that goes; `held`: the one whose data the node's machine has.  A member that
-    has started and whose data are not there may never come back under its number: it would have
-    forgotten what it voted.  May be repeated: what is done already is left alone.  Raises
-    StoreUnknown, RequestRefused.
+    `gone` is the member to remove, and `held` the one whose data the node's machine has.  A member
+    that has started and lost its data must never return under its ID, because it has forgotten its
+    votes.  May be repeated.  Raises StoreUnknown, RequestRefused.
     """
     return await _until_known(lambda: _announce(members, config, name, {gone}, held))
 
@@ -76,10 +75,9 @@ async def _announce(
 async def get_votes(
     members: EtcdMembers, config: Config, names: Collection[str], within_s: float
 ) -> None:
-    """Wait until the members of these nodes have their votes: each gets its own once it has
-    started, and has what etcd has.
+    """Promote these nodes' members, each once it has started and caught up.
 
-    May be repeated.  Raises RequestUnfinished: etcd goes on without them.
+    May be repeated.  After RequestUnfinished, etcd continues without them.
     """
     urls, last = {_peer_url(config, name): name for name in names}, "etcd does not answer"
     until_s = time.monotonic() + within_s
@@ -109,19 +107,19 @@ async def get_votes(
 
 
 async def listed(members: EtcdMembers) -> Sequence[EtcdMember]:
-    """All members, also while etcd elects a leader.  Raises StoreUnknown."""
+    """List all members, retrying during an election.  Raises StoreUnknown."""
     return await _until_known(members.list)
 
 
 def number_of(known: Sequence[EtcdMember], name: str) -> int | None:
-    """The number of the member of that name; None: none has started."""
+    """Return the ID of the member with that name, or None if none has started."""
     return next((each.id for each in known if each.name == name), None)
 
 
 async def strike_off(members: EtcdMembers, config: Config) -> None:
-    """Strike off the member that is none of flightmode.toml's nodes.
+    """Remove the member that is none of flightmode.toml's nodes.
 
-    May be repeated.  Raises StoreUnknown, RequestRefused: two have changed at once.
+    May be repeated.  Raises StoreUnknown, or RequestRefused if there are two such members.
     """
     await _until_known(lambda: _strike_off(members, config))
 
@@ -141,9 +139,9 @@ async def _strike_off(members: EtcdMembers, config: Config) -> None:
 
 
 def memberless(known: Sequence[EtcdMember], config: Config) -> frozenset[str]:
-    """The nodes that etcd goes on without: a person has made it, for their machines are lost.
+    """Return the nodes that the operator has removed from etcd because their machines are lost.
 
-    None, where a member is of no node of flightmode.toml: that one has another name or address.
+    Empty if a member matches no node of flightmode.toml: then a node has another name or address.
     """
     urls = {_peer_url(config, name): name for name in config.nodes}
     have = {each.name or _at(each, urls) for each in known}
@@ -152,15 +150,16 @@ def memberless(known: Sequence[EtcdMember], config: Config) -> frozenset[str]:
 
 
 def _at(member: EtcdMember, urls: Mapping[str, str]) -> str:
-    """The node at whose address it was announced; empty: none."""
+    """Return the node at whose address the member was announced, or an empty string."""
     return next((urls[url] for url in member.peer_urls if url in urls), "")
 
 
 def moved(known: Sequence[EtcdMember], config: Config) -> Mapping[str, str]:
-    """The nodes that are another machine by flightmode.toml than by etcd, with how, in words.
+    """Describe each node whose name or address differs between flightmode.toml and etcd.
 
-    A member that has not started yet has no name, and is known by its address alone.  Of no
-    members at all nothing is known.  Who has none has not moved, if no other is left over.
+    A member that has not started has no name yet, and is known only by its address.  An empty
+    member list proves nothing.
+    A node without a member has not moved, unless another member is left over.
     """
     if not known:
         return {}
@@ -187,16 +186,16 @@ def _peer_url(config: Config, name: str) -> str:
 
 
 async def _lead_elsewhere(members: EtcdMembers, gone: EtcdMember, stay: list[EtcdMember]) -> None:
-    """A leader that is struck off takes with it what the others forward to it meanwhile."""
+    """Move etcd's leadership away first.  A removed leader loses the requests forwarded to it."""
     said = [each for each in (await members.health()).values() if isinstance(each, EtcdHealth)]
     if stay and any(each.leader_id == gone.id for each in said):
         await members.move_leader(stay[0].id)
 
 
 async def _until_known(act: Callable[[], Awaitable[T]]) -> T:
-    """Again, while etcd does not answer: the list tells by then what was done.
+    """Retry `act` while etcd doesn't answer.  The member list shows each attempt what was done.
 
-    For a moment it elects a leader, or refuses a change ("unhealthy cluster") because a member has
+    etcd may be electing a leader, or may refuse a change ("unhealthy cluster") because a member has
     been connected for less than 5 s.
     """
     until_s = time.monotonic() + _KNOWN_WITHIN_S
@@ -210,11 +209,10 @@ async def _until_known(act: Callable[[], Awaitable[T]]) -> T:
 
 
 def existing(member: int, known: Sequence[EtcdMember], config: Config) -> File:
-    """Tells etcd, when it starts without data, that the others are there already, and who they are:
-    it ends unless it is told of just the members that there are.  And whoever comes by later,
-    which member these data are of.
+    """Build the drop-in that makes an empty etcd join the existing members.
 
-    With data it means nothing to etcd, so it may stay.
+    etcd exits unless the list matches the actual members.  The file also records which member the
+    data belongs to, for later commands.  etcd ignores it once it has data, so it may stay.
     """
     urls = {_peer_url(config, name): name for name in config.nodes}
     others = ",".join(f"{_at(each, urls) or each.name}={each.peer_urls[0]}" for each in known)
@@ -227,10 +225,9 @@ Environment="ETCD_INITIAL_CLUSTER={others}"
 
 
 def clearing(name: str, member: int) -> Plan:
-    """Before a member starts anew: data of one that was struck off keep etcd from starting.
+    """Plan to move a removed member's data aside, because it would keep etcd from starting.
 
-    They are kept under another name; those of this very member are left alone, so it may be
-    repeated, also once it has started.
+    The data of this very member is left alone, so the step may be repeated after it has started.
     """
     command = f"""set -e
 grep -qsx {shlex.quote(f"# {_of(member)}")} {DROP_IN} && exit 0
@@ -255,7 +252,7 @@ echo "${known:-$usual}" | head -n 1
 
 
 def too_old(offered: str, members: Iterable[str]) -> str | None:
-    """Why etcd of that version can't become a member beside these; None: it can.
+    """Return why etcd of that version can't join these members, or None if it can.
 
     etcd starts only where its minor version is no less than that of the cluster, which is the least
     of its members' (membership/cluster.go, version/version.go).
@@ -270,17 +267,20 @@ def too_old(offered: str, members: Iterable[str]) -> str | None:
 
 
 def _minor(version: str) -> tuple[int, int]:
-    """Of what is no version: later than all, for nothing is known against it."""
+    """Parse major and minor version.
+
+    An unknown version counts as the newest, so it blocks nothing.
+    """
     found = re.match(r"(\d+)\.(\d+)", version.strip())
     return (int(found[1]), int(found[2])) if found else (99, 0)
 
 
 HELD = f"[ ! -e {ETCD_DATA}/member ] || cat {DROP_IN} 2>/dev/null || true"
-"""A shell command; `held_in` reads what it prints."""
+"""A shell command whose output `held_in` parses."""
 
 
 def held_in(printed: str) -> int | None:
-    """The member whose data a machine has, as far as it was announced by a command of ours."""
+    """Return the ID of the member whose data a machine has, if one of our commands announced it."""
     first, _, _ = printed.partition("\n")
     _, said, number = first.partition(_MEMBER)
     return int(number, 16) if said else None

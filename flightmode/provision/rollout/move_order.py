@@ -1,8 +1,8 @@
 """The order in which machines are replaced when a cluster moves.  Pure.
 
-A cluster is three nodes before, between and after each exchange, as [three_voters] of
-flightmode.toml has it.  The witness goes first, for a database node: until the last exchange
-there are three of those, and so two complete copies also while one is being made.
+A cluster has three nodes before, between and after the replacements, as the check `three_voters`
+requires.  The witness is replaced first, by a database node.  So there are three database nodes
+until the last replacement, and two complete copies even while one is being cloned.
 """
 
 from collections.abc import Mapping
@@ -27,9 +27,9 @@ class Exchange:
 
 
 def next_exchange(now: Nodes, wanted: Nodes, primary: str) -> Exchange | None:
-    """The first of those that lead from one to the other; None: nothing is left to exchange.
+    """Return the next replacement on the way from `now` to `wanted`, or None if none is left.
 
-    The primary's turn is the last: the writes move once.  Raises RequestWrong.
+    The primary is replaced last, so that the writes move only once.  Raises RequestWrong.
     """
     for name in now.keys() & wanted.keys():
         if now[name] != wanted[name]:

@@ -32,19 +32,22 @@ WHERE s.pending_restart AND s.name IN ({", ".join(f"'{name}'" for name in FLOORS
 class Turn(StrEnum):
     RESTART = "restart"
     SWITCH_OVER = "switch over"
-    """Away from this node; it restarts when it begins to follow."""
+    """Switch over away from this node, which restarts when it begins to follow."""
 
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """One thing to do, with the cluster whole before and after it."""
+    """One step.  The cluster is healthy before and after it."""
 
     turn: Turn
     node: str
 
 
 def shrinks(directions: Mapping[str, int]) -> bool:
-    """Whether the primary goes first.  Raises RequestWrong: one grows while another shrinks."""
+    """Whether the primary goes first.
+
+    Raises RequestWrong if one setting grows and another shrinks.
+    """
     up = sorted(name for name, sign in directions.items() if sign > 0)
     down = sorted(name for name, sign in directions.items() if sign < 0)
     if up and down:
@@ -58,7 +61,7 @@ def shrinks(directions: Mapping[str, int]) -> bool:
 
 
 def not_taken(status: Mapping[str, Any], name: str) -> tuple[str, ...]:
-    """What that node's PostgreSQL has against its settings, by an answer of /status."""
+    """Return the errors of that node's PostgreSQL about its settings, from an answer of /status."""
     nodes = (node for node in status["nodes"] if node["name"] == name)
     return tuple(each for node in nodes for each in node["warnings"] if each.endswith(KEPT))
 
@@ -66,7 +69,7 @@ def not_taken(status: Mapping[str, Any], name: str) -> tuple[str, ...]:
 def order(
     waiting: Mapping[str, Sequence[str]], primary: str, *, primary_first: bool
 ) -> list[Restart]:
-    """`waiting`: for each database node the settings that wait for its restart."""
+    """Order the restarts.  `waiting` has each database node's settings that wait for a restart."""
     others = [
         Restart(Turn.RESTART, name) for name, names in waiting.items() if names and name != primary
     ]
