@@ -10,7 +10,7 @@ from flightmode.model.duration import duration
 
 _NOTHING: Final = "Your customers notice nothing."
 _FIRST_S: Final = 3600.0
-"""A large database takes so long to be stored for the first time."""
+"""The time that the first backup of a large database may take."""
 
 
 def backup_signals(
@@ -20,9 +20,9 @@ def backup_signals(
     late_s: float,
     wall_s: float,
 ) -> tuple[Signal, ...]:
-    """What is wrong with the backups of a cluster that wants some.
+    """Return the signals about the backups, for a cluster that has them configured.
 
-    `late_s`: how old the newest moment that can be restored may be.
+    `late_s` is the highest allowed age of the latest restorable point.
     """
     return (
         *_damaged(kept),
@@ -44,7 +44,7 @@ def _damaged(kept: BackupReport | None) -> tuple[Signal, ...]:
 def _late(
     stored: WalReport | None, kept: BackupReport | None, late_s: float, wall_s: float
 ) -> tuple[Signal, ...]:
-    """A steward that says nothing is late too: what it said last grows old."""
+    """Signal late backups.  This covers a silent steward too, because its last report ages."""
     newest_s = None if stored is None else stored.newest_wall_s
     if newest_s is None:
         cause, after_s = "There is no backup yet", _FIRST_S

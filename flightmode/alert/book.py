@@ -20,7 +20,7 @@ SOON_S: Final = 30.0
 KEPT: Final = 200
 """At most this many alerts are kept: the book is one record in etcd."""
 _AHEAD_S: Final = 10.0
-"""The clocks of two nodes may differ by less."""
+"""The tolerance for differences between the nodes' clocks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,9 +30,9 @@ class Sent:
     person: str
     wall_s: float
     cleared: bool = False
-    """It said that the alert is over."""
+    """Whether it said that the alert is over."""
     address: int = 0
-    """Which of the person's addresses."""
+    """The index of the person's address."""
     receipt: str = ""
     """What the channel needs to look for an answer."""
 
@@ -44,12 +44,12 @@ class Alert:
     id: str
     """Short and unique in the book: people type it."""
     signal: Signal
-    """As it was seen last."""
+    """The signal as it was last seen."""
     raised_wall_s: float
     seen_wall_s: float
     cleared_wall_s: float | None = None
     count: int = 1
-    """How often it came back, and the first time."""
+    """How often it was raised, including the first time."""
     acknowledged_by: str | None = None
     acknowledged_wall_s: float | None = None
     sent: tuple[Sent, ...] = ()
@@ -58,23 +58,26 @@ class Alert:
 
     @property
     def began_wall_s(self) -> float:
-        """Since when it has been so without a pause."""
+        """When it began, or last came back."""
         return self.raised_wall_s if self.again_wall_s is None else self.again_wall_s
 
     @property
     def question(self) -> str:
-        """What an answer from a phone names: not only the id, for a new book begins at A1 again,
-        and what comes back has been answered by nobody yet."""
+        """The ID that a button acknowledges.
+
+        It is more than the alert's ID, because a new book starts at A1 again, and an alert that
+        came back needs a new acknowledgement.
+        """
         return f"{self.id}-{int(self.began_wall_s)}-{self.signal.level}"
 
     @property
     def ripe(self) -> bool:
-        """It has lasted long enough to be told."""
+        """Whether it has lasted long enough to be sent."""
         return self.seen_wall_s - self.began_wall_s >= self.signal.after_s
 
     @property
     def soon_ripe(self) -> bool:
-        """It is worth waiting for: an outage must be told within seconds."""
+        """Whether it is due soon enough to wait for.  An outage must be sent within seconds."""
         return self.open and not self.ripe and self.signal.after_s <= SOON_S
 
     @property
@@ -82,12 +85,12 @@ class Alert:
         return self.cleared_wall_s is None
 
     def last_sent_s(self, person: str) -> float | None:
-        """When the person last got a message that it is so."""
+        """Return when the person was last told that the alert is open."""
         times = [each.wall_s for each in self.sent if each.person == person and not each.cleared]
         return max(times, default=None)
 
     def believes_it(self, person: str) -> bool:
-        """Whether the last that they have heard is that it is so."""
+        """Whether the person's last message said that the alert is open."""
         mine = [each for each in self.sent if each.person == person]
         return bool(mine) and not max(mine, key=lambda each: each.wall_s).cleared
 
@@ -103,28 +106,31 @@ class Book:
     week_wall_s: float = 0.0
     """When the last weekly mail was sent."""
     term: int = 0
-    """The newest term that has been looked at: a failover is news once."""
+    """The newest term that was seen, so that a failover is reported only once."""
     joined: tuple[str, ...] = ()
-    """What nodes have said alone and is in here: see `offline.py`."""
+    """The IDs of the offline books that are merged into this one.  See `offline.py`."""
     looked_wall_s: float = 0.0
     """When the cluster was last looked at while there were alerts."""
     troubles: tuple[Trouble, ...] = ()
     """People whose first address did not take the last message."""
 
     def at_term(self, term: int) -> "Book":
-        """After a look at that term."""
+        """Return the book with `term` as the newest one seen."""
         return replace(self, term=term)
 
     def is_so(self, alert: Alert) -> bool:
-        """Whether the last look has found it; no look finds a test."""
+        """Whether the last check found the alert.
+
+        A test always counts, since no check can find it.
+        """
         return bool(alert.signal.person) or alert.seen_wall_s >= self.looked_wall_s
 
     def after_digest(self, wall_s: float) -> "Book":
-        """After the daily digest."""
+        """Return the book with the daily digest recorded as sent."""
         return replace(self, digest_wall_s=wall_s)
 
     def after_week(self, wall_s: float) -> "Book":
-        """After the weekly mail."""
+        """Return the book with the weekly mail recorded as sent."""
         return replace(self, week_wall_s=wall_s)
 
     def find(self, id_or_key: str) -> Alert | None:
@@ -138,10 +144,10 @@ class Book:
 
 
 def as_of_now(book: Book, wall_s: float) -> Book:
-    """The book after the clock was set back, or of a node whose clock was ahead.
+    """Move the book's future times back, after the clock was set back or another node's was ahead.
 
-    An alarm that began in the future would not be told, repeated or ended before that has come.  So
-    all that lies ahead moves by as much as the newest of it does: what lasted longer, still does.
+    An alarm that began in the future would not be sent, repeated or cleared until then.  All future
+    times move by the same amount, which keeps their order and durations.
     """
     ahead_s = max(_times(book)) - wall_s
     if ahead_s < _AHEAD_S:
@@ -173,7 +179,7 @@ def as_of_now(book: Book, wall_s: float) -> Book:
 
 
 def _times(book: Book) -> Iterator[float]:
-    """The newest of each kind: the others are older."""
+    """Yield the book's times that can be the newest one."""
     yield from (book.digest_wall_s, book.week_wall_s, book.looked_wall_s)
     for alert in book.alerts:
         yield from (alert.raised_wall_s, alert.seen_wall_s, alert.cleared_wall_s or 0.0)
@@ -181,9 +187,10 @@ def _times(book: Book) -> Iterator[float]:
 
 
 def noted(book: Book, signals: Iterable[Signal], wall_s: float, *, sure: bool = True) -> Book:
-    """The book after a look at the cluster.
+    """Update the book with the current signals.
 
-    `sure`: everything could be seen.  Without it nothing is cleared: silence is no proof of health.
+    `sure` means that everything could be checked.  Without it nothing is cleared, because silence
+    is no proof of health.
     """
     now = {signal.key: signal for signal in signals}
     # What went away before anybody was told has healed by itself, and leaves no trace.
@@ -202,14 +209,14 @@ def noted(book: Book, signals: Iterable[Signal], wall_s: float, *, sure: bool = 
 
 
 def with_alert(book: Book, signal: Signal, wall_s: float) -> Book:
-    """The book with an alert that no look at the cluster will find again."""
+    """Add an alert that doesn't come from a check of the cluster."""
     alert = Alert(f"A{book.next_id}", signal, wall_s, wall_s)
     return replace(book, alerts=(*book.alerts, alert), next_id=book.next_id + 1)
 
 
 def _seen(alert: Alert, now: Mapping[str, Signal], wall_s: float, *, sure: bool) -> Alert:
     if alert.signal.person:
-        # A test: no look at the cluster finds it, and `proof.with_tests` ends it.
+        # A test alert: no check finds it, and `trial_alarm.with_tests` ends it.
         return alert
     signal = now.get(alert.signal.key)
     if signal is None:
@@ -220,7 +227,8 @@ def _seen(alert: Alert, now: Mapping[str, Signal], wall_s: float, *, sure: bool)
         now_s = wall_s - alert.began_wall_s
         grown = signal.alarm_after_s and now_s >= signal.alarm_after_s and not alert.acknowledged_by
         if grown or alert.signal.level is Level.ALARM:
-            # Until it is over, whoever takes care of it: who was called hears of its end.
+            # An alarm stays one until it is over,
+            # so that the people who were called hear of its end.
             signal = replace(signal, level=Level.ALARM)
         return _louder(replace(alert, signal=signal, seen_wall_s=wall_s), alert.signal.level)
     if wall_s - alert.seen_wall_s > FLAP_S:
@@ -232,7 +240,7 @@ def _seen(alert: Alert, now: Mapping[str, Signal], wall_s: float, *, sure: bool)
         cleared_wall_s=None,
         count=alert.count + 1,
         again_wall_s=wall_s - signal.lasted_s,
-        # Whoever has taken care of it believes that it is over.
+        # The person who acknowledged it believes that it is over.
         acknowledged_by=None,
         acknowledged_wall_s=None,
     )
@@ -240,7 +248,7 @@ def _seen(alert: Alert, now: Mapping[str, Signal], wall_s: float, *, sure: bool)
 
 
 def news(book: Book, signal: Signal, wall_s: float) -> Book:
-    """The book with something that happened, and is over: the daily digest tells of it."""
+    """Add an event that is already over, for the daily digest."""
     alert = Alert(f"A{book.next_id}", signal, wall_s, wall_s, cleared_wall_s=wall_s)
     return replace(book, alerts=(*book.alerts, alert), next_id=book.next_id + 1)
 
@@ -253,7 +261,7 @@ def _louder(alert: Alert, before: Level) -> Alert:
 
 
 def _kept(alerts: list[Alert], wall_s: float) -> tuple[Alert, ...]:
-    """Of each person the last answer to a test stays: a month later it is still a proof."""
+    """Drop old alerts.  Each person's last acknowledged test stays, as proof even a month later."""
     tests = (each for each in alerts if each.signal.person and each.acknowledged_by is not None)
     proofs = {each.signal.person: each.id for each in tests}.values()
     fresh = [
@@ -267,7 +275,7 @@ def _kept(alerts: list[Alert], wall_s: float) -> tuple[Alert, ...]:
 
 
 def acknowledged(book: Book, alert_id: str, by: str, wall_s: float) -> Book:
-    """The book after a person said: I have it.  A second one changes nothing."""
+    """Record an acknowledgement.  A second one changes nothing."""
 
     def mark(alert: Alert) -> Alert:
         if alert.id != alert_id or alert.acknowledged_by is not None:
@@ -278,7 +286,7 @@ def acknowledged(book: Book, alert_id: str, by: str, wall_s: float) -> Book:
 
 
 def sent(book: Book, alert_id: str, message: Sent) -> Book:
-    """The book after a message reached a channel."""
+    """Record that a message reached a channel."""
 
     def mark(alert: Alert) -> Alert:
         if alert.id != alert_id:
@@ -289,6 +297,9 @@ def sent(book: Book, alert_id: str, message: Sent) -> Book:
 
 
 def worth_keeping(messages: tuple[Sent, ...]) -> tuple[Sent, ...]:
-    """The first of all, and the last of each kind to each person: an alarm may last for days."""
+    """Keep only the first message, and the last of each kind to each address.
+
+    An alarm may last for days.
+    """
     last = {(each.person, each.cleared, each.address): each for each in messages}
     return tuple(each for each in messages if each is messages[0] or each in last.values())

@@ -11,7 +11,7 @@ from flightmode.model.plural import counted
 from flightmode.model.status import Status
 
 LONG_S: Final = 10.0
-"""How long a client waits for a server before that is worth a word."""
+"""How long a client must wait for a server before that is reported."""
 _SOME: Final = "Some of your customers have to wait a long time, or can't save anything."
 _ALL_AFTER_S: Final = 30.0
 """A failover, or a switchover, is over by then."""
@@ -20,13 +20,13 @@ _ALARM_S: Final = 1800.0
 
 
 def serves(status: Status) -> bool:
-    """Whether the cluster itself is well: else its own alarm says that customers are stopped."""
+    """Whether the cluster itself serves.  If not, its own alarm says that customers are stopped."""
     codes = {each.code for each in status.findings or ()}
     return status.writes is not None and not codes & STOPS_CUSTOMERS
 
 
 def client_signals(told: Sequence[Mapping[str, Any]]) -> Iterator[Signal]:
-    """`told`: of each proxy what it said last; a proxy whose clients are served says nothing."""
+    """Yield a signal for each proxy whose last report shows waiting or refused clients."""
     for each in told:
         if not each["turned_away"] and each["waits_s"] < LONG_S:
             continue
@@ -56,6 +56,6 @@ def _cause(each: Mapping[str, Any]) -> str:
 
 
 def newest(told: Collection[Mapping[str, Any]]) -> Sequence[Mapping[str, Any]]:
-    """One of each proxy: it tells whichever node answers."""
+    """Keep the newest report of each proxy.  A proxy reports to whichever node answers."""
     by_age = sorted(told, key=lambda each: float(each["ago_s"]), reverse=True)
     return tuple({each["proxy"]: each for each in by_age}.values())

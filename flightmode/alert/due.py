@@ -1,4 +1,4 @@
-"""Which messages to send next.  Pure: the same book gives the same messages, whoever sends them."""
+"""Decides which messages to send next.  Pure: the same book gives the same messages on any node."""
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ from flightmode.alert.unreachable_people import deaf
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Who is told, and how patiently."""
+    """The people to alert, and the delays of the escalation."""
 
     people: tuple[str, ...]
     """In the order in which they are called."""
@@ -48,10 +48,10 @@ class Message:
 def due(
     book: Book, plan: Plan, wall_s: float, unreached: Collection[str] = ()
 ) -> tuple[Message, ...]:
-    """All messages that should have been sent by now, loudest alerts first.
+    """Return all messages that are due, alarms first.
 
-    What is over before its first message could leave, as on a node that was cut off, wakes nobody.
-    `unreached`: people whom nothing reaches now.  An alarm waits for none of them.
+    An alert that ended before its first message could leave, as on a node that was cut off, wakes
+    nobody.  An alarm doesn't wait for the people in `unreached`.
     """
     ripe = [each for each in book.alerts if each.ripe and (each.sent or book.is_so(each))]
     alarms = [each for each in ripe if each.signal.level is Level.ALARM]
@@ -59,7 +59,7 @@ def due(
     found = [message for alert in alarms for message in _of_alarm(alert, plan, wall_s, unreached)]
     lost = deaf(book.troubles)
     found += [message for alert in warnings for message in _of_warning(alert, plan, lost)]
-    # Whoever is no longer in the file may still have an open test, or believe that something is so.
+    # A person who was removed from the file may still have an open test or alert.
     return tuple(each for each in found if each.person in plan.people)
 
 
@@ -82,10 +82,10 @@ def _of_alarm(
 def called(
     alert: Alert, plan: Plan, wall_s: float, unreached: Collection[str] = ()
 ) -> Sequence[str]:
-    """Everybody whose turn has come: one more person for each `escalate_after_s`.
+    """Return everybody whose turn has come: one more person for each `escalate_after_s`.
 
-    The time counts from the first message that was sent, not from the alarm: a person can only
-    answer what has reached them.  In the place of one whom nothing reaches the next is called too.
+    The time counts from the first message that was sent, not from the alarm, because a person can
+    only answer what has reached them.  If a person can't be reached, the next one is called too.
     """
     first_s = min((each.wall_s for each in alert.sent if not each.cleared), default=None)
     waited_s = 0.0 if first_s is None else wall_s - max(first_s, alert.began_wall_s)
@@ -100,10 +100,10 @@ def called(
 
 
 def _of_warning(alert: Alert, plan: Plan, lost: Collection[str]) -> Iterator[Message]:
-    """One push, to the first person; a flapping warning stays one message.
+    """Yield one message to the first person.  A flapping warning stays one message.
 
-    That somebody can't be reached is told to the first one who can.  Where nobody can, it is not
-    sent: it would fail as all others do.
+    A warning about an unreachable person goes to the first reachable one.  If there is none, it is
+    not sent, because it would fail too.
     """
     people = plan.order
     if alert.signal.code == UNREACHED:
@@ -114,7 +114,7 @@ def _of_warning(alert: Alert, plan: Plan, lost: Collection[str]) -> Iterator[Mes
 
 
 def _over(alert: Alert) -> Iterator[Message]:
-    """Whoever was called hears once that it is over."""
+    """Tell each person who was called, once, that the alert is over."""
     for person in dict.fromkeys(each.person for each in alert.sent):
         raised_s = alert.last_sent_s(person)
         ends = (each.wall_s for each in alert.sent if each.cleared and each.person == person)

@@ -15,7 +15,7 @@ BLIND: Final = AgentsSilent.code
 
 STOPPED: Final = "Your customers can't save anything."
 PERHAPS: Final = "Your customers probably can't save anything."
-"""Whoever is cut off sees the same as the last one that is left."""
+"""For a node that can't tell whether it is cut off, or is the last one left."""
 _NEXT: Final = "Your customers are served, but the next failure would stop them."
 _NOTHING: Final = "Your customers notice nothing."
 
@@ -24,20 +24,20 @@ FAILOVER_S: Final = 8.0
 _HEALS_S: Final = 120.0
 """A machine that reboots, or a standby that catches up, is back by then."""
 _ALARM_S: Final = 1800.0
-"""What a next failure would turn into an outage, and does not heal by itself, is an alarm."""
+"""After this time, a warning that the next failure would turn into an outage becomes an alarm."""
 
 _MISSED_S: Final = 3.0
-"""After so long without etcd a node misses the others (`Policy.member_fresh_s`)."""
+"""After this time without etcd, a node counts the others as silent (`Policy.member_fresh_s`)."""
 _LATE_S: Final = 6.0
-"""A steward looks at most so late, and it is never sure of more than that: etcd may be away for
-hours while the database nodes serve, and then a node is cut off from them for a moment."""
+"""The most time that a problem is backdated by, which is how late a steward may check.  More is not
+certain: etcd may be down for hours while the nodes serve, and one is then cut off briefly."""
 
 STOPS_CUSTOMERS: Final = frozenset({lacks.NobodyServes.code, lacks.PrimaryLost.code})
 _WANTED: Final = frozenset({lacks.Paused.code, lacks.RestartPending.code})
 """A person has paused the cluster, or has left a restart for later: they know it."""
 _WANTED_FOR_S: Final = 4 * 3600.0
 _NOT_YET: Final = frozenset({lacks.NoCluster.code})
-"""There is no cluster yet: nobody's customers are there."""
+"""There is no cluster yet, so no customers are affected."""
 
 
 def signals_of(status: Status) -> tuple[Signal, ...]:
@@ -90,7 +90,7 @@ def _signal(finding: StatusFinding, *, stopped: bool) -> Signal:
 
 
 def sooner(signal: Signal) -> Signal:
-    """The same while the owner flies: others need longer to help, so they are told earlier."""
+    """Shorten a signal's delays during a flight, because deputies need longer to help."""
     return replace(
         signal,
         after_s=min(signal.after_s, max(signal.after_s / 2, FAILOVER_S)),
@@ -99,7 +99,7 @@ def sooner(signal: Signal) -> Signal:
 
 
 def blind(nodes: Sequence[str]) -> Signal:
-    """No agent answers, not even the one beside this steward."""
+    """Build the signal that no agent answers, not even the one beside this steward."""
     cause = f"None of the agents of {', '.join(nodes)} answers."
     command = (
         f"ssh root@{nodes[0]} systemctl status flightmode-agent" if nodes else "flightmode status"

@@ -13,12 +13,12 @@ from typing import Final
 PATH: Final = "/acknowledge/"
 LASTS_S: Final = 86400.0
 _PURPOSE: Final = b"flightmode: a link that acknowledges an alarm"
-"""The secret opens other doors too; what it signs here is good for nothing else."""
+"""The secret has other uses too.  This label makes the signatures valid only for links."""
 
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """What it is good for."""
+    """What a link authorizes."""
 
     question: str
     """The alarm, as its buttons name it."""
@@ -28,13 +28,13 @@ class Link:
 
 
 def signed(secret: str, link: Link) -> str:
-    """The part of the address behind `PATH`."""
+    """Encode and sign a link, as the part of the URL after `PATH`."""
     text = f"{link.question}\n{link.who}\n{link.until_wall_s:.0f}".encode()
     return f"{_text(text)}.{_text(_signature(secret, text))}"
 
 
 def opened(secret: str, given: str, wall_s: float) -> Link | None:
-    """None: nobody of ours has signed it, or its time is over."""
+    """Verify and decode a link.  Returns None if its signature is wrong or it has expired."""
     said, _, signature = given.partition(".")
     try:
         text, shown = _bytes(said), _bytes(signature)

@@ -13,7 +13,7 @@ _NOTHING: Final = "Your customers notice nothing."
 SILENT_S: Final = 1800.0
 """A steward says how its machine is every five minutes."""
 _TREND_S: Final = 3600.0
-"""A trend has to last: an import is none."""
+"""How long a trend must last, so that one import doesn't count."""
 _ASKED_S: Final = 600.0
 _AWAY_S: Final = 120.0
 
@@ -21,10 +21,10 @@ _AWAY_S: Final = 120.0
 def machine_signals(
     readings: Sequence[Readings], heard: Collection[str], wall_s: float, until_wall_s: float
 ) -> Iterator[Signal]:
-    """What is wrong with the machines.
+    """Yield the signals about the machines.
 
-    `heard`: nodes whose agent speaks; of a machine that is down the status tells.
-    `until_wall_s`: until when a disk has to last: now, or the landing; and three days more.
+    `heard` are the nodes whose agent publishes.  The status reports machines that are down.  A disk
+    must last until three days after `until_wall_s`, which is now or the landing.
     """
     for each in readings:
         silent_s = wall_s - each.wall_s
@@ -54,7 +54,10 @@ def machine_signals(
 
 
 def service_signals(found: Dependencies | None, wall_s: float) -> Iterator[Signal]:
-    """News: nobody here can help, and everybody should know whose fault it is."""
+    """Yield news about failing third-party services.
+
+    Nobody here can fix them, but all should know.
+    """
     if found is None or wall_s - found.wall_s > _ASKED_S:
         return
     for each in found.services:

@@ -1,6 +1,6 @@
-"""Alerts that one node sent while etcd did not answer, and how the others learn of them.
+"""Merges the alerts that a node sent while etcd did not answer into the shared book.
 
-Without it the alarm of a total outage would never be over: the book in etcd does not have it.
+Otherwise the alarm of a total outage would never be cleared, because the book in etcd lacks it.
 """
 
 from collections.abc import Sequence
@@ -10,7 +10,7 @@ from flightmode.alert.book import FLAP_S, Alert, Book, worth_keeping
 
 
 def name_of(node: str) -> str:
-    """Under which a node leaves it in etcd."""
+    """Return the report name under which a node stores its offline book in etcd."""
     return f"alerts-{node}"
 
 
@@ -24,12 +24,12 @@ class OfflineBook:
 
     @property
     def id(self) -> str:
-        """The same one is joined once."""
+        """Identifies this book, so that it is merged only once."""
         return f"{self.node} {self.wall_s:.3f}"
 
 
 def joined(book: Book, spoken: OfflineBook) -> Book:
-    """The book with the alerts that people have already been told of."""
+    """Merge the alerts that were already sent from an offline book into the book."""
     if spoken.id in book.joined:
         return book
     alerts = {each.id: each for each in book.alerts}
@@ -39,7 +39,7 @@ def joined(book: Book, spoken: OfflineBook) -> Book:
             continue
         same = _same(tuple(alerts.values()), theirs)
         if same is not None:
-            # People answer to the name that is on their phones.
+            # Keep the offline alert's ID, because that is the one on people's phones.
             del alerts[same.id]
         name = theirs.id
         if name in alerts:
@@ -51,10 +51,10 @@ def joined(book: Book, spoken: OfflineBook) -> Book:
 
 
 def continued(book: Book, said: Sequence[OfflineBook]) -> Book:
-    """The book of the node that speaks now, with what others have just told of the same things.
+    """Merge what other nodes have just sent about the same open alerts into this node's book.
 
-    So nobody is called again for what they know, or have in hand.  What others had seen long ago is
-    no reason to be silent: without etcd they can't tell that it was over in between.
+    So nobody is called again about something that they know.  Alerts that others saw long ago are
+    ignored: without etcd, they can't tell whether it ended in between.
     """
     mine = {each.signal.key: each.seen_wall_s for each in book.alerts if each.open}
     for each in said:
@@ -72,7 +72,7 @@ def continued(book: Book, said: Sequence[OfflineBook]) -> Book:
 
 
 def _same(alerts: Sequence[Alert], theirs: Alert) -> Alert | None:
-    """The alert of the same thing, unless one of the two was over before the other began."""
+    """Find the alert about the same problem, unless one of the two ended before the other began."""
     for mine in reversed(alerts):
         if mine.signal.key == theirs.signal.key and _lasted(mine, theirs) and _lasted(theirs, mine):
             return mine
@@ -103,5 +103,5 @@ def _both(theirs: Alert, mine: Alert | None) -> Alert:
 
 
 def _is_in_hand(alert: Alert, back_since_s: float) -> bool:
-    """Whether somebody has taken care of it since it came back last."""
+    """Whether somebody has acknowledged the alert since it last came back."""
     return alert.acknowledged_wall_s is not None and alert.acknowledged_wall_s >= back_since_s

@@ -5,9 +5,9 @@ from typing import Final
 
 DUTY: Final = "alerts"
 COPY: Final = "alerts.json"
-"""The alert book in the steward's own directory, for when etcd does not answer …"""
+"""The file with the steward's copy of the alert book, for when etcd doesn't answer."""
 ANSWER: Final = "acknowledged.json"
-"""… and what somebody has acknowledged meanwhile."""
+"""The file with the acknowledgements that were made meanwhile."""
 LOOKS: Final = "looks"
 """A file that the steward touches while it looks for alerts and can deliver them."""
 _UNSEEN_S: Final = 600.0
@@ -19,7 +19,7 @@ SERVICES: Final = "dependencies"
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """One of them, among others."""
+    """One acknowledgement in a list of them."""
 
     alert: str
     by: str
@@ -38,7 +38,7 @@ class Acknowledgement:
     """Others of the last minutes, which the steward may not have seen yet."""
 
     def after(self, before: "Acknowledgement | None") -> "Acknowledgement":
-        """This one, in the place of the one before."""
+        """Return this acknowledgement together with the recent ones that `before` holds."""
         if before is None:
             return self
         fresh = (each for each in before.every if self.wall_s - each.wall_s < _UNSEEN_S)
@@ -46,13 +46,13 @@ class Acknowledgement:
 
     @property
     def every(self) -> tuple[Answer, ...]:
-        """In the order in which they were given."""
+        """All acknowledgements, in the order in which they were given."""
         return (*self.earlier, Answer(self.alert, self.by, self.wall_s))
 
 
 @dataclass(frozen=True, slots=True)
 class ReachTest:
-    """Everybody gets an alarm that has to be acknowledged, and that means nothing."""
+    """A request for a test alarm, which everybody gets and must acknowledge."""
 
     id: str
     wall_s: float
@@ -68,5 +68,5 @@ class Flight:
     landed_wall_s: float | None = None
 
     def flying(self, wall_s: float) -> bool:
-        """Until the owner lands; a late one still flies."""
+        """Whether the owner is flying.  A flight lasts until the landing, even if that is late."""
         return self.landed_wall_s is None and wall_s >= self.began_wall_s

@@ -36,13 +36,13 @@ class Signal:
     after_s: float = 0.0
     """How long it must last before anybody is told: most things heal by themselves."""
     person: str = ""
-    """Only for that one, as a test; empty: for whoever is called."""
+    """The only recipient of a test alert.  Empty for an ordinary alert."""
     alarm_after_s: float = 0.0
     """How long a warning may last, unacknowledged, before it becomes an alarm; 0: for ever."""
     lasted_s: float = 0.0
-    """How long it has been so already: who looks late does not begin to count then."""
+    """How long it has already lasted, so that a late check doesn't restart the delay."""
 
     @property
     def key(self) -> str:
-        """The same for the same thing, however its words change."""
+        """Identifies the problem, however its wording changes."""
         return f"{self.code} {self.subject}".rstrip()

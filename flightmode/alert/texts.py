@@ -12,17 +12,17 @@ from flightmode.model.plural import counted
 
 @dataclass(frozen=True, slots=True)
 class Text:
-    """A message in words."""
+    """The text of one message."""
 
     title: str
     body: str
     loud: bool
     question: str
-    """What an answer names; empty: there is nothing to acknowledge."""
+    """The ID that a button acknowledges.  Empty if there is nothing to acknowledge."""
 
 
 def text_of(message: Message, cluster: str, zone: tzinfo) -> Text:
-    """For one person's phone."""
+    """Render a message for a person's phone."""
     alert = message.alert
     if message.kind is Kind.CLEARED:
         return Text(f"{cluster}: resolved", _over(alert, zone), loud=False, question="")
@@ -55,5 +55,5 @@ def digest(alerts: tuple[Alert, ...], zone: tzinfo) -> str:
 
 
 def clock(wall_s: float, zone: tzinfo) -> str:
-    """A moment as the reader's clock shows it, with its zone: they may be travelling."""
+    """Format a time with its zone, because the reader may be travelling."""
     return datetime.fromtimestamp(wall_s, zone).strftime("%d %b %H:%M %Z")

@@ -34,10 +34,10 @@ def with_tests(
     wall_s: float,
     marks: Mapping[str, str] = MappingProxyType({}),
 ) -> Book:
-    """The book with a test for each person; each test once, and it ends with its answer or in time.
+    """Add a test alert for each person, once, and clear those that are answered or have expired.
 
-    Looks at the cluster do not find a test, so it is ended here.  `marks`: of each person, what
-    changes with their addresses: that an old one was good proves nothing of a new one.
+    No check of the cluster finds a test, so it is cleared here.  `marks` has a fingerprint of each
+    person's addresses, because a test of an old address proves nothing about a new one.
     """
     alerts = tuple(
         replace(each, cleared_wall_s=wall_s)
@@ -58,7 +58,10 @@ def with_tests(
 
 
 def _is_outdated(alert: Alert, marks: Mapping[str, str]) -> bool:
-    """A test of addresses that its person no longer has.  Older versions did not note which."""
+    """Whether it is a test of addresses that have changed since.
+
+    Older versions didn't record them.
+    """
     person, words = alert.signal.person, alert.signal.subject.split()
     of_test = alert.signal.code == CODE and len(words) == _WITH_MARK
     return of_test and person in marks and words[-1] != marks[person]
@@ -77,7 +80,7 @@ def _signal(person: str, subject: str) -> Signal:
 
 
 def proof(book: Book, person: str) -> Proof:
-    """What the tests say of that person."""
+    """Return when that person was last tested, and when they last answered."""
     tests = [
         each for each in book.alerts if each.signal.code == CODE and each.signal.person == person
     ]

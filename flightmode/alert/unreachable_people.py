@@ -1,4 +1,4 @@
-"""People whom messages do not reach, as the last message to each of them showed.  Pure."""
+"""Tracks the people whom the last message did not reach.  Pure."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -19,20 +19,20 @@ class Trouble:
     person: str
     since_wall_s: float
     why: str
-    """Empty: there is no trouble."""
+    """The error.  Empty if the first address worked."""
     by: str = ""
-    """What took the message instead; empty: no other address did."""
+    """The channel that took the message instead.  Empty if none did."""
     sure: bool = False
-    """It is the address, and not the network of one node: a provider refused it, or another
-    address or another node has shown it."""
+    """Whether the address is at fault, and not one node's network: a provider refused it, or
+    another address or another node has shown it."""
     node: str = ""
-    """Who tried last."""
+    """The node that tried last."""
 
 
 def after(before: tuple[Trouble, ...], last: Iterable[Trouble], node: str) -> tuple[Trouble, ...]:
-    """What is wrong after that node's messages, the last one to each person.
+    """Update the troubles with that node's last message to each person.
 
-    A trouble that goes on keeps its begin.
+    A trouble that continues keeps its start time.
     """
     known = {each.person: each for each in before}
     for each in last:
@@ -48,17 +48,17 @@ def after(before: tuple[Trouble, ...], last: Iterable[Trouble], node: str) -> tu
 
 
 def unreached(troubles: Iterable[Trouble]) -> dict[str, str]:
-    """People of whom no address took the last message, and why."""
+    """Return the people whose addresses all failed, each with the reason."""
     return {each.person: each.why for each in troubles if not each.by}
 
 
 def deaf(troubles: Iterable[Trouble]) -> frozenset[str]:
-    """Those of them whom no other node could reach either."""
+    """Return the people who are certainly unreachable, and not only from one node."""
     return frozenset(each.person for each in troubles if each.sure and not each.by)
 
 
 def reach_signals(troubles: Iterable[Trouble], names: Mapping[str, str]) -> Iterator[Signal]:
-    """A warning for each of them.  `names`: how the people of flightmode.toml are called."""
+    """Yield a warning for each person with a bad address.  `names` has the display names."""
     for each in troubles:
         if each.person not in names or not each.sure:
             continue
