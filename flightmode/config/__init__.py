@@ -1,6 +1,7 @@
-"""flightmode.toml: one typed page from which the parser, the sample and the reference are made.
+"""The typed schema of flightmode.toml, from which the parser,
+the sample and the reference are made.
 
-Pure: text goes in, a frozen `Config` or a `ConfigInvalid` that lists every mistake comes out.
+Pure: text goes in, and a frozen `Config` comes out, or a `ConfigInvalid` that lists every mistake.
 """
 
 from importlib import import_module

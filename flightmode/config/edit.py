@@ -1,4 +1,4 @@
-"""Changes of a flightmode.toml that keep its comments and its order."""
+"""Edits flightmode.toml, and keeps its comments and its order."""
 
 from collections.abc import Mapping
 from typing import cast

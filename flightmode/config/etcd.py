@@ -1,4 +1,4 @@
-"""How a member of etcd is started.
+"""Builds the command line of an etcd member.
 
 `--pre-vote`: a member that comes back must not disturb the others (off by default in etcd
 3.4).  Timings: heartbeat 100 ms, election 1 s.  Source: etcd's operations guide,

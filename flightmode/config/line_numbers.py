@@ -1,8 +1,8 @@
 """Finds the line number of a setting in a TOML text.
 
-TOML parsers give values without positions, so each line that could be a table's
-header or a key is parsed by itself.  A line inside a multi-line string may fool
-this; the number is a help for the eye and nothing depends on it.
+TOML parsers give values without positions, so each line that could be a table's header or a key is
+parsed by itself.  A line inside a multi-line string may fool this.  The number only helps the
+reader, and nothing depends on it.
 """
 
 import tomllib

@@ -1,4 +1,4 @@
-"""Text -> `Config`, or every mistake in it at once."""
+"""Parses text into a `Config`, or reports all of its mistakes at once."""
 
 import datetime
 import json

@@ -1,7 +1,7 @@
-"""The kinds of text in flightmode.toml: a pattern and a description for each.
+"""The kinds of text in flightmode.toml, with a pattern and a description for each.
 
-These texts end up in places that obey them: rules of access, units, root's shell, file names.
-Patterns are Rust's (pydantic), where `$` is the end of the text and never the end of a line.
+These texts end up where they are interpreted: in access rules, units, root's shell and file names.
+Patterns use Rust's syntax (pydantic), where `$` is the end of the text and never the end of a line.
 """
 
 from collections.abc import Mapping

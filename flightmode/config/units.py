@@ -1,4 +1,4 @@
-"""Settings of PostgreSQL that are an amount of memory or of time, and how such a value is written.
+"""Checks the values of PostgreSQL settings that are an amount of memory or of time.
 
 Sources: `pg_settings.unit` of PostgreSQL 14 to 18; its manual, "Parameter Names and Values".
 """
