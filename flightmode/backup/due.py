@@ -1,4 +1,4 @@
-"""Whether a backup is to be made now, and of which kind."""
+"""Decides whether a backup is due, and of which kind."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,6 +1,6 @@
-"""A moment as a person writes it: "2026-12-21 14:03", "5 minutes ago".
+"""Parses a time as a person writes it: "2026-12-21 14:03", "5 minutes ago".
 
-Nothing is guessed: what can be read in two ways is an error that names both.
+Nothing is guessed.  An ambiguous time is an error that names both readings.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""A Debian machine, by /proc and apt."""
+"""Reads a Debian machine's load and pending updates from /proc and apt."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""What was decided, and why."""
+"""A decision: its rule, its reason and its actions."""
 
 from dataclasses import dataclass
 

@@ -1,6 +1,6 @@
-"""Makes untrusted text safe to print: a name can contain terminal control characters.
+"""Makes untrusted text safe to print, because a name can contain terminal control characters.
 
-An escape code clears the screen, a line break forges a line, and a mark of direction turns the
+An escape code clears the screen, a line break forges a line, and a direction mark reverses the
 words around it.
 """
 

@@ -1,8 +1,8 @@
-"""A host over SSH.
+"""Runs commands on a host over SSH.
 
-The first contact writes the host's key down in a file of known hosts beside flightmode.toml;
-from then on a host with another key is refused: it is another machine, or somebody in between.
-Commands go through one connection; secrets go through standard input, never through arguments.
+The first contact pins the host's key in a known-hosts file beside flightmode.toml.  From then on
+another key is refused, because it means another machine or a man in the middle.  All commands share
+one connection.  Secrets go through standard input, never through arguments.
 """
 
 import asyncio
