@@ -20,7 +20,7 @@ from flightmode.proxy.client_reports import Complaint, told
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.test_app import NAMES, TOKEN, Face
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 
 @pytest.fixture(scope="module")
@@ -47,7 +47,7 @@ async def url(tls: Path) -> AsyncIterator[str]:
     serving = asyncio.create_task(server.run())
     yield f"https://127.0.0.1:{port}"
     server.stop()
-    await asyncio.wait_for(serving, 10)
+    await asyncio.wait_for(serving, WAIT_S)
 
 
 def anonymous(tls: Path) -> ssl.SSLContext:
@@ -57,7 +57,7 @@ def anonymous(tls: Path) -> ssl.SSLContext:
 async def ask(
     method: str, url: str, tls: ssl.SSLContext, **options: object
 ) -> tuple[int, str, bytes]:
-    timeout = aiohttp.ClientTimeout(10)
+    timeout = aiohttp.ClientTimeout(WAIT_S)
     async with (
         aiohttp.ClientSession(timeout=timeout) as session,
         session.request(method, url, ssl=tls, **options) as reply,  # type: ignore[arg-type]
@@ -166,7 +166,7 @@ async def test_an_agent_that_ends_gives_its_port_back(tls: Path) -> None:
     assert (await ask("GET", f"https://127.0.0.1:{port}/health", anonymous(tls)))[0] == 200
     serving.cancel()
     with pytest.raises(asyncio.CancelledError):
-        await asyncio.wait_for(serving, 10)
+        await asyncio.wait_for(serving, WAIT_S)
     bind("127.0.0.1", port).close()
 
 

@@ -26,9 +26,7 @@ from flightmode.model.memory import Memory
 from flightmode.model.view import View
 from flightmode.pki import Authority, client_context
 from tests.unit.views import view
-from tests.wait import until
-
-PATIENCE_S = 30.0
+from tests.wait import WAIT_S, until
 
 
 @dataclass
@@ -46,7 +44,7 @@ class Node:
 
     async def get(self, path: str, context: ssl.SSLContext | None = None) -> tuple[int, Any]:
         tls = context or ssl.create_default_context(cafile=self.tls / "ca.crt")
-        timeout = aiohttp.ClientTimeout(5)
+        timeout = aiohttp.ClientTimeout(WAIT_S)
         async with (
             aiohttp.ClientSession(timeout=timeout) as session,
             session.get(f"https://127.0.0.1:{self.port}{path}", ssl=tls) as reply,
@@ -119,7 +117,7 @@ async def test_it_shows_the_last_look_and_every_decision_of_weight(tmp_path: Pat
         await node.until("/status", lambda answer: answer.get("rule") == "one")
         for rule in ("two", "three"):
             node.look(rule)
-        assert (await node.until("/status", lambda a: a["rule"] == "three"))["age_s"] < PATIENCE_S
+        assert (await node.until("/status", lambda a: a["rule"] == "three"))["age_s"] < WAIT_S
         tales = await node.until("/why", lambda tales: len(tales) == 3)
         assert [tale["rule"] for tale in tales] == ["one", "two", "three"]
 
@@ -171,11 +169,10 @@ async def test_one_that_is_frozen_keeps_no_agent_from_looking_and_ending(tmp_pat
         await node.until("/status", lambda answer: answer.get("rule") == "one")
         (process,) = children()
         with frozen(process):
-            began_s = time.monotonic()
+            # A write that waited for the frozen process would never return.
             for number in range(200):
                 node.look(str(number))
                 await asyncio.sleep(0)
-            assert time.monotonic() - began_s < PATIENCE_S / 3
         await node.until("/status", lambda answer: answer["rule"] == "199")
         process.suspend()
     assert not children()

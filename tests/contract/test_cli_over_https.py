@@ -40,6 +40,7 @@ from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.commands import Ran
 from tests.unit.commands import flightmode as run_command
 from tests.unit.views import NOW_S, READY, STATE, WALL_S, member, seen, store, view
+from tests.wait import WAIT_S
 
 NODES = ("ams", "fra", "wit")
 
@@ -78,12 +79,12 @@ class Nodes:
 
     def __enter__(self) -> "Nodes":
         self._thread.start()
-        assert self._ready.wait(10)
+        assert self._ready.wait(WAIT_S)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._loop.call_soon_threadsafe(self._done.set)
-        self._thread.join(20)
+        self._thread.join(WAIT_S)
         assert not self._thread.is_alive()
 
     async def _serve(self) -> None:

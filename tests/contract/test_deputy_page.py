@@ -26,6 +26,7 @@ from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.browser import browser
 from tests.unit.api.test_app import NAMES, TOKEN, Face
 from tests.unit.views import WALL_S, store, view
+from tests.wait import WAIT_S
 
 DOWN = Signal("FM652", "", Level.ALARM, "Nothing works.", "<img src=x> is down.", "x")
 BOOK = noted(Book(), [DOWN], WALL_S)
@@ -76,7 +77,7 @@ async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
     serving = asyncio.create_task(server.run())
     yield Desk(url, kept, tmp_path / "anna.p12", given)
     server.stop()
-    await asyncio.wait_for(serving, 10)
+    await asyncio.wait_for(serving, WAIT_S)
 
 
 async def test_a_deputy_sees_how_it_is_and_does_what_a_deputy_may(desk: Desk) -> None:

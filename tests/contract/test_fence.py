@@ -16,12 +16,10 @@ from flightmode.fence.port import Exited, Fence, Fenced, FenceEvent, StartReques
 from flightmode.model.server import FenceView, Role
 from simulator.memory.fence import MemoryFence
 from tests.integration.fence_process import FenceProcess, Program, boottime_s, proc
-from tests.wait import until
+from tests.wait import NEVER_S, WAIT_S, until
 
 PLAIN = "exec sleep 600"
 STUBBORN = "trap '' INT QUIT TERM; while :; do sleep 600; done"
-# How late this process may notice what the fence has done, on a busy machine.
-SLOW_S = 1.0
 WITH_CHILD = "sleep 600 & exec sleep 601"
 
 
@@ -166,8 +164,18 @@ async def world(request: pytest.FixtureRequest) -> AsyncIterator[World]:
         yield RealWorld(process)
 
 
+def ends_within(limit_s: float, *, untimed: bool = True) -> pytest.MarkDecorator:
+    """The limit holds in virtual time, and for the real fence when the test runs alone.
+
+    `untimed`: also run the real fence without the limit. False if a slow test could miss a step.
+    """
+    runs = [("memory", limit_s), pytest.param("real", limit_s, marks=pytest.mark.timing)]
+    runs += [("real", WAIT_S)] if untimed else []
+    return pytest.mark.parametrize(("world", "limit_s"), runs, indirect=["world"])
+
+
 async def pass_time_until(
-    world: World, what: str, holds: Callable[[], Awaitable[bool]], within_s: float = 10.0
+    world: World, what: str, holds: Callable[[], Awaitable[bool]], within_s: float = WAIT_S
 ) -> float:
     """Let time pass until it is so; when that was."""
     end_s = world.now_s() + within_s
@@ -178,7 +186,7 @@ async def pass_time_until(
 
 
 async def until_view(
-    world: World, what: str, holds: Callable[[FenceView], bool], within_s: float = 10.0
+    world: World, what: str, holds: Callable[[FenceView], bool], within_s: float = WAIT_S
 ) -> float:
     async def seen() -> bool:
         return holds(await world.fence.status())
@@ -270,36 +278,41 @@ async def test_there_is_one_postgres_at_a_time(world: World) -> None:
 async def test_older_terms_are_refused(world: World) -> None:
     await world.fence.lift(5)
     assert await refusal(world.fence.lift(4)) == "older_term"
-    assert await refusal(world.fence.extend(4, world.now_s() + 60)) == "older_term"
+    assert await refusal(world.fence.extend(4, world.now_s() + NEVER_S)) == "older_term"
     assert await refusal(start(world, term=4)) == "older_term"
-    assert await refusal(start(world, term=4, deadline_s=world.now_s() + 60)) == "older_term"
+    assert await refusal(start(world, term=4, deadline_s=world.now_s() + NEVER_S)) == "older_term"
 
 
 # ---------------------------------------------------------------- ending
 
 
-async def test_a_primary_ends_at_its_deadline_and_not_before(world: World) -> None:
-    await start(world, deadline_s=world.now_s() + 60)
+@ends_within(0.3)
+async def test_a_primary_ends_at_its_deadline_and_not_before(world: World, limit_s: float) -> None:
+    await start(world, deadline_s=world.now_s() + NEVER_S)
     deadline_s = await ends_in(world, 0.4)
     ended_s = await until_view(world, "it has ended", lambda view: not view.running)
-    assert deadline_s <= ended_s < deadline_s + 0.3 + SLOW_S
+    assert deadline_s <= ended_s < deadline_s + limit_s
     await until_empty(world)
     report = await world.fence.report()
     assert (report.verdict, report.ended_by) == ("expired", "deadline")
     assert (report.view.expired, report.view.deadline_s) == (True, None)
 
 
-async def test_a_deadline_moves_either_way(world: World) -> None:
-    await start(world, deadline_s=world.now_s() + 60)
+@ends_within(0.3, untimed=False)
+async def test_a_deadline_moves_either_way(world: World, limit_s: float) -> None:
+    await start(world, deadline_s=world.now_s() + NEVER_S)
     first_s = await ends_in(world, 0.5)
-    await world.fence.extend(1, first_s + 60)
+    await world.fence.extend(1, first_s + NEVER_S)
     await world.fence.extend(1, first_s + 0.3)
     ended_s = await until_empty(world)
-    assert first_s + 0.3 <= ended_s < first_s + 0.6 + SLOW_S
+    assert first_s + 0.3 <= ended_s < first_s + 0.3 + limit_s
 
 
+@pytest.mark.parametrize(
+    "world", ["memory", pytest.param("real", marks=pytest.mark.timing)], indirect=True
+)
 async def test_a_lifted_deadline_ends_nothing(world: World) -> None:
-    pid = await start(world, deadline_s=world.now_s() + 60)
+    pid = await start(world, deadline_s=world.now_s() + NEVER_S)
     deadline_s = await ends_in(world, 1.0)
     await world.fence.lift(1)
 
@@ -312,27 +325,29 @@ async def test_a_lifted_deadline_ends_nothing(world: World) -> None:
 
 async def test_a_standby_goes_on_after_a_deadline(world: World) -> None:
     pid = await start(world, role=Role.STANDBY)
-    await world.fence.extend(1, world.now_s() + 0.2)
+    await ends_in(world, NEVER_S)
+    await ends_in(world, 0.2)
     await until_view(world, "it has expired", lambda view: view.expired)
     await world.pass_time()
     assert (await world.fence.report()).pid == pid
-    await world.fence.extend(1, world.now_s() + 60)
+    await world.fence.extend(1, world.now_s() + NEVER_S)
     assert not (await world.fence.status()).expired
 
 
+@ends_within(0.4, untimed=False)
 async def test_a_stubborn_primary_is_killed_two_seconds_later_and_nothing_revives_it(
-    world: World,
+    world: World, limit_s: float
 ) -> None:
-    await start(world, STUBBORN, deadline_s=world.now_s() + 60)
+    await start(world, STUBBORN, deadline_s=world.now_s() + NEVER_S)
     deadline_s = await ends_in(world, 0.3)
     await until_view(world, "it has expired", lambda view: view.expired)
     assert (await world.fence.status()).running
-    assert await refusal(world.fence.extend(1, world.now_s() + 60)) == "not_stopped"
+    assert await refusal(world.fence.extend(1, world.now_s() + NEVER_S)) == "not_stopped"
     assert await refusal(world.fence.lift(2)) == "not_stopped"
     ended_s = await until_empty(world)
-    assert deadline_s + 2.0 <= ended_s < deadline_s + 2.4 + SLOW_S
+    assert deadline_s + 2.0 <= ended_s < deadline_s + 2.0 + limit_s
     assert await refusal(start(world)) == "no_permission"
-    await world.fence.extend(2, world.now_s() + 60)
+    await world.fence.extend(2, world.now_s() + NEVER_S)
     await start(world, term=2)
 
 
@@ -346,7 +361,8 @@ async def test_void_ends_whatever_runs(world: World) -> None:
         assert (await world.fence.report()).ended_by == "void"
 
 
-async def test_asking_again_to_void_gives_no_more_time(world: World) -> None:
+@ends_within(0.4)
+async def test_asking_again_to_void_gives_no_more_time(world: World, limit_s: float) -> None:
     await world.fence.lift(1)
     await start(world, STUBBORN)
     began_s = world.now_s()
@@ -356,7 +372,7 @@ async def test_asking_again_to_void_gives_no_more_time(world: World) -> None:
         return (await world.fence.status()).tree_empty
 
     ended_s = await pass_time_until(world, "nothing is left", asked_again)
-    assert began_s + 2.0 <= ended_s < began_s + 2.4 + SLOW_S
+    assert began_s + 2.0 <= ended_s < began_s + 2.0 + limit_s
 
 
 async def test_a_stop_ends_the_postmaster_and_keeps_the_permission(world: World) -> None:
@@ -414,13 +430,14 @@ async def test_a_standby_becomes_a_primary_only_with_a_permission(world: World) 
     assert await refusal(world.fence.set_role(Role.STANDBY, 2)) == "still_primary"
 
 
-async def test_a_promoted_standby_ends_at_its_deadline(world: World) -> None:
+@ends_within(0.3)
+async def test_a_promoted_standby_ends_at_its_deadline(world: World, limit_s: float) -> None:
     await start(world, role=Role.STANDBY)
-    await world.fence.extend(2, world.now_s() + 60)
+    await world.fence.extend(2, world.now_s() + NEVER_S)
     await world.fence.set_role(Role.PRIMARY, 2)
     deadline_s = await ends_in(world, 0.3, term=2)
     ended_s = await until_empty(world)
-    assert deadline_s <= ended_s < deadline_s + 0.3 + SLOW_S
+    assert deadline_s <= ended_s < deadline_s + limit_s
 
 
 # ---------------------------------------------------------------- events
@@ -439,7 +456,8 @@ async def test_events_come_in_the_order_of_what_happened(world: World) -> None:
         return (await world.fence.report()).subscribers == 1
 
     await pass_time_until(world, "subscribed", subscribed)
-    pid = await start(world, term=7, deadline_s=world.now_s() + 0.2)
+    pid = await start(world, term=7, deadline_s=world.now_s() + NEVER_S)
+    await ends_in(world, 0.2, term=7)
 
     async def complete() -> bool:
         return len(heard) >= 3
@@ -453,7 +471,7 @@ async def test_events_come_in_the_order_of_what_happened(world: World) -> None:
 
     await world.lose()
     with pytest.raises(FenceUnreachable):
-        await asyncio.wait_for(task, 5)
+        await asyncio.wait_for(task, WAIT_S)
     with pytest.raises(FenceUnreachable):
         await world.fence.status()
 

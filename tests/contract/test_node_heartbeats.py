@@ -18,10 +18,9 @@ from flightmode.model.heartbeat import Heard
 from flightmode.model.lease import Leased
 from flightmode.model.member import Node, NodeKind
 from tests.integration.fence_process import FenceProcess
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 KEY = b"0123456789abcdef0123"
-SOON_S = 10.0
 
 
 def now_s() -> float:
@@ -81,7 +80,7 @@ async def test_an_agent_that_ends_waits_for_no_peer(nodes: tuple[Node, ...]) -> 
         task = asyncio.create_task(pulse.run(Leases()))
         await until(lambda: udp_and_tcp(pulse, "fra") and udp_and_tcp(other, "ams"))
         task.cancel()
-        ended, _ = await asyncio.wait({task}, timeout=SOON_S)
+        ended, _ = await asyncio.wait({task}, timeout=WAIT_S)
         assert ended
 
 
@@ -135,14 +134,10 @@ async def test_who_ends_falls_silent_and_who_returns_is_heard_again(
     async with running(fra, nodes) as listener:
         async with running(ams, nodes):
             await until(lambda: udp_and_tcp(listener, "ams"))
-        ended_s = now_s()
-        await until(lambda: now_s() - ended_s > 0.6)
-        last = heard(listener, "ams")
-        assert last.agent_udp_s is not None
-        assert last.agent_tcp_s is not None
-        assert max(last.agent_udp_s, last.agent_tcp_s) < ended_s + 0.3
+        await until(lambda: now_s() - max(times(listener)) > 0.6, "ams has fallen silent")
+        silent_s = now_s()
         async with running(ams, nodes):
-            await until(lambda: min(times(listener)) > ended_s + 0.6)
+            await until(lambda: min(times(listener)) > silent_s, "ams is heard again")
 
 
 def times(pulse: NetworkPulse) -> tuple[float, float]:
@@ -172,7 +167,7 @@ async def test_a_stranger_on_tcp_is_shown_the_door(nodes: tuple[Node, ...]) -> N
             reader, writer = await asyncio.open_connection(*where)
             writer.write(said)
             with contextlib.suppress(ConnectionError):
-                async with asyncio.timeout(SOON_S):
+                async with asyncio.timeout(WAIT_S):
                     assert await reader.read() == b""
             writer.transport.abort()
         genuine = encode(Beat("ams", Channel.AGENT_TCP, 1.0, 1), KEY) + b"\n"

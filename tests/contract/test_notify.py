@@ -15,6 +15,7 @@ from flightmode.notify.port import Channel, Note
 from flightmode.notify.pushover import Pushover
 from flightmode.notify.telegram import Telegram
 from tests.contract.notify_servers import NtfyServer, Provider, PushoverServer, TelegramServer
+from tests.wait import WAIT_S, also_timed
 
 ALARM = Note("Nothing can be saved", "since 14:03", loud=True, question="A1-5-alarm")
 SECRET = "s3cret-token"
@@ -60,7 +61,7 @@ async def test_each_of_several_alarms_can_be_answered(side: Side) -> None:
         asked.append((question, await side.channel.send(replace(ALARM, question=question))))
         side.provider.press(question)
     found = set[str]()
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(WAIT_S):
         while len(found) < len(asked):
             found |= set(await side.channel.answers(asked))
 
@@ -219,7 +220,8 @@ async def test_an_answer_to_something_else_is_none(side: Side) -> None:
     assert list(await side.channel.answers([("A1-5-alarm", receipt)])) == []
 
 
-async def test_a_provider_that_does_not_answer_holds_nobody_up_for_long() -> None:
+@also_timed(30)
+async def test_a_provider_that_does_not_answer_holds_nobody_up_for_long(limit_s: float) -> None:
     """All three at once: each has ten seconds."""
 
     async def waits(kind: str) -> None:
@@ -235,7 +237,7 @@ async def test_a_provider_that_does_not_answer_holds_nobody_up_for_long() -> Non
 
     began_s = asyncio.get_running_loop().time()
     await asyncio.gather(*map(waits, KINDS))
-    assert asyncio.get_running_loop().time() - began_s < 30
+    assert asyncio.get_running_loop().time() - began_s < limit_s
 
 
 async def test_two_people_with_one_bot_both_get_their_answers() -> None:

@@ -14,8 +14,9 @@ from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import MAX_OPS, Change, Compare, Delete, Put, Store
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
+from tests.wait import WAIT_S
 
-PATIENCE_S = 15.0
+PATIENCE_S = WAIT_S
 """For each call.  These tests ask what a store answers, not when: a sync of a busy disk may take
 longer than the second that an agent allows."""
 
@@ -86,7 +87,7 @@ async def world(backend: MemoryCluster | EtcdCluster) -> AsyncIterator[World]:
 async def take(stream: AsyncIterator[tuple[Change, ...]], count: int) -> list[Change]:
     """The next `count` changes."""
     found: list[Change] = []
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(WAIT_S):
         while len(found) < count:
             found += await anext(stream)
     return found
@@ -295,7 +296,7 @@ async def test_a_watch_tells_one_transactions_changes_together(world: World) -> 
     store = world.client()
     names = [world.key(f"{i}") for i in range(20)]
     done = await store.commit((), tuple(Put(name, b"x") for name in names))
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(WAIT_S):
         changes = await anext(store.watch(world.prefix, done.revision))
     assert [change.key for change in changes] == names
     assert {change.mod_revision for change in changes} == {done.revision}
@@ -307,7 +308,7 @@ async def test_a_watch_from_the_next_revision_tells_only_what_is_new(world: Worl
     stream = store.watch(world.prefix, old + 1)
     waiting = asyncio.ensure_future(anext(stream))
     new = await world.set(store, "k", b"new")
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(WAIT_S):
         assert await waiting == (Change(world.key("k"), b"new", new),)
 
 
@@ -326,7 +327,7 @@ async def test_a_watch_that_a_compaction_passed_by_says_read_again_and_goes_on(
     revisions = [await world.set(store, "k", str(i).encode()) for i in range(6)]
     await world.compact(revisions[3])
     stream = store.watch(world.prefix, revisions[0])
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(WAIT_S):
         assert await anext(stream) == ()
     found = await take(stream, 3)
     assert [change.mod_revision for change in found] == revisions[3:]
@@ -382,7 +383,7 @@ async def test_closing_the_client_ends_its_watches(world: World) -> None:
     waiting = asyncio.ensure_future(anext(stream, None))
     await asyncio.sleep(0)
     await store.close()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(WAIT_S):
         assert await waiting is None
 
 
@@ -393,5 +394,5 @@ async def test_a_client_is_closed_while_its_watch_waits_for_nothing(world: World
     stream = store.watch(world.prefix, start)
     await take(stream, 1)
     await store.close()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(WAIT_S):
         assert await anext(stream, None) is None

@@ -24,10 +24,9 @@ import psutil
 
 from flightmode.errors import FenceUnreachable
 from flightmode.fence.client import FenceClient
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 ROOT = Path(__file__).parents[2]
-ENDS_S = 15.0
 
 
 def binary() -> str:
@@ -77,7 +76,7 @@ class FenceProcess:
         if os.geteuid() == 0:
             os.chown(self.work, self.user.pw_uid, self.user.pw_gid)
         self.socket = self.home / "fence.sock"
-        self.client = FenceClient(self.socket)
+        self.client = FenceClient(self.socket, timeout_s=WAIT_S)
         self._options = options
         self._environment = {**os.environ, **(environment or {})}
         self._processes: list[subprocess.Popen[bytes]] = []
@@ -138,7 +137,7 @@ class FenceProcess:
 
     def wait(self) -> int:
         """Until it has ended; its exit status."""
-        return self._processes[-1].wait(ENDS_S)
+        return self._processes[-1].wait(WAIT_S)
 
     def program(self, *argv: str) -> Program:
         """A command with the right user and places."""
@@ -154,7 +153,7 @@ class FenceProcess:
                 if process.poll() is None:
                     process.send_signal(signal.SIGCONT)
                     process.kill()
-                    process.wait(ENDS_S)
+                    process.wait(WAIT_S)
                 for child in below:
                     _kill(child)
         finally:

@@ -325,7 +325,7 @@ class Node:
             user=role,
             password=(self.config.secrets_dir / secret).read_text().strip(),
             dbname="postgres",
-            connect_timeout=5,
+            connect_timeout=WAIT_S,
             **mode,
         )
 
@@ -334,5 +334,5 @@ class Node:
         await self.server.close()
         if self.process is not None:
             kill_until_none(lambda: (each.pid for each in self.living()))
-            self.process.wait(20)
+            self.process.wait(WAIT_S)
             await self.gone()

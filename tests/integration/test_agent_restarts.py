@@ -25,6 +25,7 @@ RESTARTS = 6
 """At most.  Whatever else this machine does can only make one longer, so the quickest counts."""
 
 pytestmark = [
+    pytest.mark.timing,
     pytest.mark.integration,
     pytest.mark.slow,
     pytest.mark.timeout(900),

@@ -1,5 +1,6 @@
 """Alerts of a real cluster, on phones that speak a provider's protocol."""
 
+import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
@@ -12,10 +13,15 @@ from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.preflight.shortfalls import NobodyServes, PrimaryLost
 from tests.contract.notify_servers import NtfyServer
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
-from tests.stopwatch import Stopwatch
 from tests.wait import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(300), needs_servers]
+pytestmark = [
+    pytest.mark.timing,
+    pytest.mark.integration,
+    pytest.mark.slow,
+    pytest.mark.timeout(300),
+    needs_servers,
+]
 
 REACHES_WITHIN_S = 15.0
 
@@ -53,11 +59,11 @@ async def test_the_witness_calls_for_help_when_both_database_hosts_lose_their_po
     live = bed.live
     ran = await live.types("alerts", "--json")
     assert (ran.status, bed.phones.messages) == (0, [])
-    watch = Stopwatch()
+    began_s = time.monotonic()
     for name in ("ams", "fra"):
         await live.lab.power_loss(name)
     await until(lambda: bool(bed.alarms("owner")), "an alarm for the owner", 60)
-    assert watch.ours_s < REACHES_WITHIN_S
+    assert time.monotonic() - began_s < REACHES_WITHIN_S
     first = bed.alarms("owner")[0]
     assert "customers probably can't save anything" in first["title"], "it can't know"
     await until(lambda: bool(bed.alarms(DEPUTY)), "an alarm for the deputy", 90)

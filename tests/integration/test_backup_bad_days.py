@@ -74,6 +74,7 @@ async def test_a_storage_that_is_full_is_told_and_what_it_missed_is_stored_later
         assert len(found["spans"]) == 1, found
 
 
+@pytest.mark.timing
 async def test_a_storage_that_hangs_delays_no_failover() -> None:
     with ObjectStorage() as storage:
         place = storage.section()

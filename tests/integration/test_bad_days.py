@@ -42,9 +42,10 @@ from tests.integration.live_cluster import (
     unborn,
 )
 from tests.integration.postgres_server import FLAVOURS, need
-from tests.wait import until, until_blocking
+from tests.wait import WAIT_S, until, until_blocking
 
 pytestmark = [
+    pytest.mark.timing,
     pytest.mark.integration,
     pytest.mark.slow,
     pytest.mark.timeout(150),
@@ -79,7 +80,7 @@ async def test_an_agent_whose_port_is_taken_says_so_and_ends(here: Live) -> None
     settings = here.cluster.config.nodes["wit"]
     with taken(settings.host, settings.api_port):
         agent = await here.cluster.start_agent("wit")
-        assert await asyncio.wait_for(agent.wait(), 30) == 69
+        assert await asyncio.wait_for(agent.wait(), WAIT_S) == 69
     told = here.log("wit").strip().splitlines()[-2:]
     assert "FM511" in told[0]
     assert str(settings.api_port) in told[0]
@@ -93,7 +94,7 @@ async def test_an_agent_refuses_a_key_that_others_can_read(here: Live) -> None:
     key = here.home("wit") / "tls" / "node.key"
     key.chmod(0o644)
     agent = await here.cluster.start_agent("wit")
-    assert await asyncio.wait_for(agent.wait(), 30) == 77
+    assert await asyncio.wait_for(agent.wait(), WAIT_S) == 77
     told = here.log("wit").strip().splitlines()[-2:]
     assert "FM410" in told[0]
     assert told[1].strip() == f"hint: chmod 600 {key}"

@@ -18,7 +18,7 @@ from flightmode.demo.lab.namespaces import NamespaceLab
 from flightmode.demo.lab.sweep import dead_runs, sweep
 from flightmode.errors import RehearsalFailed
 from tests.integration.live_cluster import needs_servers
-from tests.wait import until_blocking
+from tests.wait import WAIT_S, until_blocking
 
 ROOT = Path(__file__).parents[2]
 MISSING = NamespaceLab.missing() or disks.missing()
@@ -161,7 +161,7 @@ def test_a_stalled_disk_lets_writers_wait_and_readers_go_on(disk: tuple[Disks, P
         assert (home / "seed").read_text() == "was there before"
     finally:
         made.thaw("ams")
-    assert writer.wait(5) == 0
+    assert writer.wait(WAIT_S) == 0
 
 
 def test_the_disk_of_this_machine_is_never_harmed(disk: tuple[Disks, Path]) -> None:

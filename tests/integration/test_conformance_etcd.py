@@ -21,6 +21,7 @@ from simulator.world import NODES, World
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
 
 pytestmark = [
+    pytest.mark.timing,
     pytest.mark.integration,
     pytest.mark.skipif(not ETCD, reason="etcd is not installed"),
 ]

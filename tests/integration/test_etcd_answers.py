@@ -13,8 +13,10 @@ from aiohttp import web
 from flightmode.errors import StoreUnknown
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.port import Change, Compare, Put
-from tests.stopwatch import Stopwatch
-from tests.wait import until
+from tests.wait import WAIT_S, until
+
+# Each call has less than half a second.
+pytestmark = pytest.mark.timing
 
 HEADER = {"cluster_id": "7", "member_id": "8", "revision": "42", "raft_term": "3"}
 COMPARES, OPS = (Compare("k", 5),), (Put("k", b"v"),)
@@ -135,10 +137,10 @@ async def test_whatever_is_not_an_answer_leaves_a_write_unknown_and_sent_once(
 ) -> None:
     for liar in liars:
         liar.will(NONSENSE[what])
-    watch = Stopwatch()
+    began_s = time.monotonic()
     with pytest.raises(StoreUnknown):
         await store.commit(COMPARES, OPS)
-    assert watch.ours_s < DEADLINE_S + 0.2
+    assert time.monotonic() - began_s < DEADLINE_S + 0.2
     assert sum(liar.asked for liar in liars) == 1
 
 
@@ -212,7 +214,7 @@ async def test_closing_the_client_ends_the_calls_that_are_under_way(liars: list[
     calls = [asyncio.create_task(call) for call in (store.read("k"), store.commit(COMPARES, OPS))]
     await until(lambda: liars[0].asked >= 2, "both calls have arrived")
     await store.close()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(WAIT_S):
         outcomes = await asyncio.gather(*calls, return_exceptions=True)
     assert [type(outcome) for outcome in outcomes] == [StoreUnknown, StoreUnknown]
 
@@ -256,7 +258,7 @@ async def starts(liar: Liar, stream: AsyncIterator[tuple[Change, ...]]) -> list[
         return noted
 
     liar.will(*map(noting, wanted))
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(WAIT_S):
         while await anext(stream) != change(9):
             pass
     return seen
@@ -309,7 +311,7 @@ async def test_a_watch_reads_lines_that_come_in_pieces_and_several_at_once(
 
     liars[0].will(slowly)
     stream = store.watch("k", 3)
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(WAIT_S):
         assert [await anext(stream) for _ in range(5)] == [change(i) for i in range(5, 10)]
 
 

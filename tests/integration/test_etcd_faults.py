@@ -19,10 +19,10 @@ from flightmode.store.etcd_members import EtcdHealth
 from flightmode.store.etcd_placement import EtcdPlacement
 from flightmode.store.port import Change, Compare, Put, Store, Txn
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
-from tests.stopwatch import Stopwatch
 from tests.wait import until
 
 pytestmark = [
+    pytest.mark.timing,
     pytest.mark.integration,
     pytest.mark.skipif(not ETCD, reason="etcd is not installed"),
 ]
@@ -95,12 +95,12 @@ async def soon(what: str, ask: Callable[[], Awaitable[object]]) -> object:
 
 async def seconds(call: Awaitable[object]) -> tuple[float, BaseException | None]:
     """How long the call took, and the StoreUnknown that it ended in."""
-    watch = Stopwatch()
+    began_s = time.monotonic()
     try:
         await call
     except StoreUnknown as unknown:
-        return watch.ours_s, unknown
-    return watch.ours_s, None
+        return time.monotonic() - began_s, unknown
+    return time.monotonic() - began_s, None
 
 
 @dataclass
@@ -180,10 +180,9 @@ async def test_a_frozen_member_delays_the_first_read_a_little_and_the_next_not_a
     store = new_store()
     await store.read(prefix)
     etcd.stop(0)
-    watch = Stopwatch()
+    began_s = time.monotonic()
     await store.read(prefix)
-    assert watch.elapsed_s >= 0.2
-    assert watch.ours_s < 0.8
+    assert 0.2 <= time.monotonic() - began_s < 0.8
     later = [await seconds(store.read(prefix)) for _ in range(5)]
     assert min(took_s for took_s, _ in later) < 0.15
     assert all(unknown is None for _, unknown in later)
@@ -535,21 +534,21 @@ class Tally:
 
     async def increment(self, store: Store, key: str) -> None:
         """Add one to the counter by compare-and-swap, and note how it ended."""
-        watch, writing = Stopwatch(), False
+        began_s, writing = time.monotonic(), False
         try:
             entry = (await store.read(key)).entries.get(key)
             revision, count = (entry.mod_revision, int(entry.value)) if entry else (0, 0)
-            self._took(watch)
-            watch, writing = Stopwatch(), True
+            self._took(began_s)
+            began_s, writing = time.monotonic(), True
             txn = await store.commit((Compare(key, revision),), (Put(key, b"%d" % (count + 1)),))
             self.acknowledged += txn.succeeded
             self.lost += not txn.succeeded
         except StoreUnknown:
             self.unknown += writing
-        self._took(watch)
+        self._took(began_s)
 
-    def _took(self, watch: Stopwatch) -> None:
-        self.longest_s = max(self.longest_s, watch.ours_s)
+    def _took(self, began_s: float) -> None:
+        self.longest_s = max(self.longest_s, time.monotonic() - began_s)
 
 
 async def torment(etcd: EtcdCluster, chance: random.Random, for_s: float) -> None:

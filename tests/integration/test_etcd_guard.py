@@ -33,7 +33,7 @@ from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.etcd_cluster import ETCD
 from tests.unit.api.test_app import Face
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 pytestmark = [
     pytest.mark.integration,
@@ -147,7 +147,7 @@ async def _answers(store: EtcdStore) -> bool:
 
 
 async def post(url: str, body: object, tls: ssl.SSLContext) -> tuple[int, str]:
-    timeout = aiohttp.ClientTimeout(5)
+    timeout = aiohttp.ClientTimeout(WAIT_S)
     async with (
         aiohttp.ClientSession(timeout=timeout) as session,
         session.post(url, json=body, ssl=tls) as reply,
@@ -207,7 +207,7 @@ async def test_a_proxy_reads_who_leads_and_hears_of_a_change_by_way_of_a_node(
         changes = proxy.watch(keys.prefix("main"), found.revision + 1)
         heard = asyncio.ensure_future(anext(changes))
         await own.commit((), (Put(member, b"fra speaks"),))
-        ((change,),) = [await asyncio.wait_for(heard, 10)]
+        ((change,),) = [await asyncio.wait_for(heard, WAIT_S)]
         assert (change.key, change.value) == (member, b"fra speaks")
         await changes.aclose()  # type: ignore[attr-defined]
         with pytest.raises(StoreUnknown):
@@ -248,7 +248,7 @@ async def test_a_proxy_asks_etcd_where_no_node_tells(place: Place) -> None:
         found = await proxy.read(keys.prefix("main"))
         changes = proxy.watch(keys.prefix("main"), 1)
         assert found.revision > 0
-        assert await asyncio.wait_for(anext(changes), 10)
+        assert await asyncio.wait_for(anext(changes), WAIT_S)
         await changes.aclose()  # type: ignore[attr-defined]
     finally:
         await proxy.close()

@@ -13,6 +13,7 @@ from flightmode.store.port import Put
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
 
 pytestmark = [
+    pytest.mark.timing,
     pytest.mark.integration,
     pytest.mark.skipif(not ETCD, reason="etcd is not installed"),
 ]

@@ -28,8 +28,7 @@ from tests.integration.fence_process import (
     postgres_user,
     proc,
 )
-from tests.stopwatch import Stopwatch
-from tests.wait import NEVER_S, until
+from tests.wait import NEVER_S, WAIT_S, also_timed, until
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 
@@ -139,7 +138,7 @@ def control_state(data: Path) -> str:
     return lines["Database cluster state"].strip()
 
 
-async def is_gone(process: psutil.Process, within_s: float = 10.0) -> float:
+async def is_gone(process: psutil.Process, within_s: float = WAIT_S) -> float:
     """When it was seen gone."""
 
     async def seen() -> float:
@@ -184,7 +183,7 @@ class Listener:
         async for event in self._client.events():
             self.heard.append((boottime_s(), event))
 
-    async def until(self, kind: type[FenceEvent], within_s: float = 5.0) -> float:
+    async def until(self, kind: type[FenceEvent], within_s: float = WAIT_S) -> float:
         """When the first event of this kind was heard."""
 
         async def heard() -> float:
@@ -301,7 +300,7 @@ async def test_the_death_of_a_client_disturbs_nobody_and_another_adopts(node: No
         await until(nobody, "the fence has seen the agent go")
         again = await (await connection.execute("SELECT pg_postmaster_start_time()")).fetchone()
         assert again == row
-    adopted = await FenceClient(node.fence.socket).report()
+    adopted = await FenceClient(node.fence.socket, timeout_s=WAIT_S).report()
     assert adopted.pid == postmaster.pid
     assert adopted.view.running
 
@@ -309,29 +308,30 @@ async def test_the_death_of_a_client_disturbs_nobody_and_another_adopts(node: No
 # ---------------------------------------------------------------- the deadline
 
 
-async def test_at_the_deadline_and_not_before_postgres_is_gone(node: Node) -> None:
+@also_timed(0.3)
+async def test_at_the_deadline_and_not_before_postgres_is_gone(node: Node, limit_s: float) -> None:
     postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
     async with Listener(node.client) as listener:
-        watch = Stopwatch()
         deadline_s = await node.ends_in(0.5)
         fenced_s = await listener.until(Fenced)
         gone_s = await exited_s(node)
         await listener.until(TreeEmpty)
     assert gone(postmaster)
     assert deadline_s <= fenced_s
-    assert deadline_s <= gone_s < deadline_s + 0.3 + watch.stalled_s
+    assert deadline_s <= gone_s < deadline_s + limit_s
     assert (await node.client.status()).expired
 
 
+@pytest.mark.timing
 async def test_an_extension_moves_the_deadline(node: Node) -> None:
     await node.start(deadline_s=boottime_s() + NEVER_S)
-    watch = Stopwatch()
     first_s = await node.ends_in(1.0)
     await node.client.extend(1, first_s + 0.5)
     gone_s = await exited_s(node)
-    assert first_s + 0.5 <= gone_s < first_s + 0.8 + watch.stalled_s
+    assert first_s + 0.5 <= gone_s < first_s + 0.8
 
 
+@pytest.mark.timing
 async def test_a_lifted_permission_outlives_its_old_deadline(node: Node) -> None:
     postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
     deadline_s = await node.ends_in(1.0)
@@ -351,14 +351,16 @@ async def test_a_standby_is_not_stopped_at_a_deadline(node: Node) -> None:
     as_postgres("touch", str(node.data / "standby.signal"))
     standby = await node.start(Role.STANDBY)
     async with Listener(node.client) as listener:
-        await node.client.extend(1, boottime_s() + 0.2)
+        await node.ends_in(NEVER_S)
+        await node.ends_in(0.2)
         await listener.until(Fenced)
         assert await node.answers()
         assert not gone(standby)
     assert (await node.client.status()).role is Role.STANDBY
 
 
-async def test_a_promoted_standby_is_stopped_at_its_deadline(node: Node) -> None:
+@also_timed(0.3)
+async def test_a_promoted_standby_is_stopped_at_its_deadline(node: Node, limit_s: float) -> None:
     as_postgres("touch", str(node.data / "standby.signal"))
     await node.start(Role.STANDBY)
     with pytest.raises(FenceRefused) as refused:
@@ -366,10 +368,9 @@ async def test_a_promoted_standby_is_stopped_at_its_deadline(node: Node) -> None
     assert refused.value.reason == "no_permission"
     await node.client.extend(2, boottime_s() + NEVER_S)
     await node.client.set_role(Role.PRIMARY, 2)
-    watch = Stopwatch()
     deadline_s = await node.ends_in(0.5, term=2)
     gone_s = await exited_s(node)
-    assert deadline_s <= gone_s < deadline_s + 0.3 + watch.stalled_s
+    assert deadline_s <= gone_s < deadline_s + limit_s
 
 
 async def test_a_fenced_primary_comes_back_only_by_a_new_permission(node: Node) -> None:
@@ -379,16 +380,16 @@ async def test_a_fenced_primary_comes_back_only_by_a_new_permission(node: Node) 
     with pytest.raises(FenceRefused) as refused:
         await node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 1, None))
     assert refused.value.reason == "no_permission"
-    await node.start(deadline_s=boottime_s() + 30)
+    await node.start(deadline_s=boottime_s() + NEVER_S)
 
 
+@pytest.mark.timing
 async def test_a_hung_postmaster_is_killed_two_seconds_after_the_deadline(node: Node) -> None:
     postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
     async with await node.connect():
         children = postmaster.children(recursive=True)
         assert children
         postmaster.suspend()
-        watch = Stopwatch()
         deadline_s = await node.ends_in(0.3)
 
         async def past() -> bool:
@@ -400,21 +401,24 @@ async def test_a_hung_postmaster_is_killed_two_seconds_after_the_deadline(node: 
         assert refused.value.reason == "not_stopped"
         await until(node.empty, "nothing is left")
         gone_s = boottime_s()
-    assert deadline_s + 2.0 <= gone_s < deadline_s + 2.5 + watch.stalled_s
+    assert deadline_s + 2.0 <= gone_s < deadline_s + 2.5
     assert all(gone(process) for process in (postmaster, *children))
 
 
-async def test_void_stops_postgres_at_once_and_asking_again_gives_no_more_time(node: Node) -> None:
+@also_timed(0.5)
+async def test_void_stops_postgres_at_once_and_asking_again_gives_no_more_time(
+    node: Node, limit_s: float
+) -> None:
     postmaster = await node.start()
     postmaster.suspend()
-    watch = Stopwatch()
+    began_s = boottime_s()
 
     async def asked_again() -> bool:
         await node.client.void()
         return await node.empty()
 
     await until(asked_again, "nothing is left")
-    assert 2.0 <= watch.elapsed_s < 2.5 + watch.stalled_s
+    assert 2.0 <= boottime_s() - began_s < 2.0 + limit_s
     with pytest.raises(FenceRefused):
         await node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 1, None))
 
@@ -445,14 +449,15 @@ async def test_a_primary_does_not_start_without_permission(node: Node) -> None:
 # ---------------------------------------------------------------- deaths
 
 
-async def test_when_the_fence_is_killed_postgres_ends_with_it(node: Node) -> None:
+@also_timed(1.0)
+async def test_when_the_fence_is_killed_postgres_ends_with_it(node: Node, limit_s: float) -> None:
     postmaster = await node.start()
     async with await node.connect():
         everything = [postmaster, *postmaster.children(recursive=True)]
         node.fence.signal(signal.SIGKILL)
         node.fence.wait()
         for process in everything:
-            await is_gone(process, 1.0)
+            await is_gone(process, limit_s)
     with pytest.raises(FenceUnreachable):
         await node.client.status()
     await node.fence.start()
@@ -468,20 +473,20 @@ async def test_asked_to_end_the_fence_stops_postgres_first(node: Node) -> None:
     assert control_state(node.data) == "shut down"
 
 
+@also_timed(0.05)
 async def test_the_death_of_the_postmaster_is_told_at_once_and_its_orphans_block_a_start(
-    node: Node,
+    node: Node, limit_s: float
 ) -> None:
     postmaster = await node.start()
     async with Listener(node.client) as listener, await node.connect() as connection:
         backend = psutil.Process(connection.info.backend_pid)
         backend.suspend()
-        watch = Stopwatch()
         postmaster.kill()
         killed_s = boottime_s()
         await listener.until(Exited)
         status = await node.client.status()
         assert status.exited_s is not None
-        assert status.exited_s - killed_s < 0.05 + watch.stalled_s
+        assert status.exited_s - killed_s < limit_s
         assert not status.running
         assert not status.tree_empty
         with pytest.raises(FenceRefused) as refused:
@@ -498,16 +503,16 @@ async def test_the_death_of_the_postmaster_is_told_at_once_and_its_orphans_block
     await node.start()
 
 
+@pytest.mark.timing
 async def test_at_the_deadline_orphans_of_a_dead_postmaster_are_killed_too(node: Node) -> None:
     postmaster = await node.start(deadline_s=boottime_s() + NEVER_S)
     async with await node.connect() as connection:
         backend = psutil.Process(connection.info.backend_pid)
         backend.suspend()
-        watch = Stopwatch()
         deadline_s = await node.ends_in(0.5)
         postmaster.kill()
         gone_s = await is_gone(backend)
-    assert deadline_s <= gone_s < deadline_s + 0.3 + watch.stalled_s
+    assert deadline_s <= gone_s < deadline_s + 0.3
 
 
 @pytest.mark.parametrize("linked", [False, True])
@@ -530,7 +535,7 @@ async def test_a_postgres_of_nobody_in_the_same_directory_blocks_a_start(
             await node.client.start(StartRequest(node.postgres(), Role.PRIMARY, 1, None))
         assert refused.value.reason == "remnants"
         await node.client.kill()
-        assert await asyncio.wait_for(stranger.wait(), 5) == -signal.SIGKILL
+        assert await asyncio.wait_for(stranger.wait(), WAIT_S) == -signal.SIGKILL
     finally:
         if stranger.returncode is None:
             stranger.kill()
@@ -546,7 +551,7 @@ async def test_somebody_else_may_not_speak_to_the_fence(node: Node) -> None:
     node.fence.socket.chmod(0o666)
     script = (
         "import socket, sys; s = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET);"
-        "s.connect(sys.argv[1]); s.settimeout(5); print(s.recv(9999).decode());"
+        "s.connect(sys.argv[1]); s.settimeout(60); print(s.recv(9999).decode());"
         "print(repr(s.recv(9999)))"
     )
     said = await asyncio.create_subprocess_exec(

@@ -25,7 +25,7 @@ from flightmode.fence.client import FenceClient
 from flightmode.fence.port import StartRequest
 from flightmode.model.server import Role
 from tests.integration.fence_process import FenceProcess, boottime_s, proc
-from tests.wait import until, until_blocking
+from tests.wait import WAIT_S, also_timed, until, until_blocking
 
 SLEEP = ("/bin/sleep", "600")
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
@@ -40,7 +40,7 @@ async def start(fence: FenceProcess, *argv: str, deadline_s: float | None = None
     return psutil.Process(await fence.client.start(request))
 
 
-async def until_empty(fence: FenceProcess, within_s: float = 5.0) -> float:
+async def until_empty(fence: FenceProcess, within_s: float = WAIT_S) -> float:
     async def empty() -> bool:
         return (await fence.client.status()).tree_empty
 
@@ -174,6 +174,7 @@ async def connects(port: int) -> bool:
     return True
 
 
+@pytest.mark.timing
 async def test_the_port_of_what_outlives_sigkill_is_cut_until_it_is_gone(
     table: str, freezer: Path
 ) -> None:
@@ -354,7 +355,7 @@ async def receiver() -> AsyncIterator[socket.socket]:
 
 async def heard(receiver: socket.socket) -> dict[str, object]:
     """The next heartbeat, its signature verified."""
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(WAIT_S):
         datagram = await asyncio.get_running_loop().sock_recv(receiver, 2048)
     body, tag = datagram.split(b"\n")
     assert hmac.new(KEY, body, hashlib.sha256).hexdigest() == tag.decode()
@@ -426,8 +427,9 @@ def shim(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return built
 
 
+@also_timed(1.0)
 async def test_when_the_clocks_move_apart_a_deadline_is_earlier_by_as_much(
-    shim: Path, tmp_path: Path
+    shim: Path, tmp_path: Path, limit_s: float
 ) -> None:
     clock = tmp_path / "clock"
     environment = {"LD_PRELOAD": str(shim), "FENCE_CLOCK": str(clock)}
@@ -443,7 +445,7 @@ async def test_when_the_clocks_move_apart_a_deadline_is_earlier_by_as_much(
         await until(earlier, "the deadline is earlier")
         assert program.is_running()
         clock.write_text("700")
-        await until_empty(fence, within_s=1.0)
+        await until_empty(fence, limit_s)
         assert not program.is_running()
         assert (await fence.client.report()).ended_by == "clock jump"
 
@@ -522,7 +524,7 @@ async def test_nonsense_is_answered(tmp_path: Path) -> None:
     async with FenceProcess() as fence:
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as door:
             door.connect(str(fence.socket))
-            door.settimeout(5)
+            door.settimeout(WAIT_S)
             for packet in (b"nonsense", b"[]", b'{"id": 1}', b"\0" * 65536 + b"x"):
                 door.send(packet)
                 reply = json.loads(await asyncio.to_thread(door.recv, 65536))

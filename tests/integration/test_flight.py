@@ -177,6 +177,7 @@ DEFECTS = (
 )
 
 
+@pytest.mark.timing
 async def test_each_of_ten_defects_is_a_no_go_for_its_reason_and_mended_it_is_go(bed: Bed) -> None:
     print("\n| what was broken | after | answer in | what `flightmode preflight` said |")
     for defect in DEFECTS:

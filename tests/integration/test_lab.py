@@ -143,6 +143,7 @@ async def test_two_labs_live_side_by_side(make: type[LoopbackLab]) -> None:
 
 @pytest.mark.hosts
 @needs_root
+@pytest.mark.timing
 class TestCables:
     async def test_a_cut_host_hears_nobody_and_a_healed_one_everybody(self) -> None:
         async with NamespaceLab(["ams", "fra", "wit"]) as lab:

@@ -25,7 +25,7 @@ async def test_a_number_that_somebody_else_has_by_now_is_no_postmaster(machine: 
     left = config.data_dir / "postmaster.pid"
     of_the_dead = left.read_text().splitlines()
     somebody = await asyncio.create_subprocess_exec(
-        "sleep", "60", user=config.uid, group=config.gid
+        "sleep", "600", user=config.uid, group=config.gid
     )
     try:
         files.write(config, left, "\n".join([str(somebody.pid), *of_the_dead[1:], ""]))

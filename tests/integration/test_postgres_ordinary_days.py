@@ -14,12 +14,9 @@ from flightmode.postgres import roles
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.sql import connection as connections
 from tests.integration.postgres_server import SMALL, Machine, Node
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 pytestmark = pytest.mark.integration
-
-HOLDS_UP_S = 10.0
-"""PostgreSQL lets a reader hold up a recovery for three times as long."""
 
 
 def is_primary(seen: Server) -> bool:
@@ -37,7 +34,7 @@ async def outgrown(node: Node) -> bool:
 
 async def takes_over(standby: Node) -> None:
     await standby.server.promote()
-    await standby.until("it is promoted", is_primary, within_s=HOLDS_UP_S)
+    await standby.until("it is promoted", is_primary)
     await standby.server.prepare(tuple(peer.name for peer in standby.config.peers))
 
 
@@ -81,7 +78,9 @@ async def test_who_waits_for_a_lost_standby_may_hold_every_connection(machine: M
 async def test_a_reader_holds_up_no_promotion(machine: Machine) -> None:
     """And who is not in the way goes on."""
     ams = await machine.primary()
-    fra = await machine.standby("fra", ams)
+    # PostgreSQL itself would wait for the reader for ever.
+    patient = (*SMALL, ("max_standby_streaming_delay", "-1"))
+    fra = await machine.standby("fra", ams, parameters=patient)
     await ams.sql("CREATE TABLE bookings (id int)")
     there = "SELECT to_regclass('bookings') IS NOT NULL"
     await until(lambda: _told(fra, there), "it is there too")
@@ -202,7 +201,7 @@ async def test_nothing_stops_when_somebody_drops_the_database_postgres(machine: 
     before = await ams.observe()
     assert before.prepared
     async with connections.local(ams.config, database="template1") as tidy:
-        await connections.fetch(tidy, "DROP DATABASE postgres WITH (FORCE)", within_s=5)
+        await connections.fetch(tidy, "DROP DATABASE postgres WITH (FORCE)", within_s=WAIT_S)
     seen = await ams.observe()
     assert seen.run is Run.PRIMARY
     assert not seen.prepared
@@ -211,14 +210,14 @@ async def test_nothing_stops_when_somebody_drops_the_database_postgres(machine: 
     assert (await ams.observe()).prepared
     async with connections.local(ams.config, database="postgres") as home:
         # With one of ours in template1 this would fail.
-        await connections.fetch(home, "CREATE DATABASE shop", within_s=10)
+        await connections.fetch(home, "CREATE DATABASE shop", within_s=WAIT_S)
 
 
 async def test_a_database_postgres_that_takes_no_logins_is_opened(machine: Machine) -> None:
     ams = await machine.primary()
     async with connections.local(ams.config, database="template1") as strict:
         closes = "ALTER DATABASE postgres WITH ALLOW_CONNECTIONS false"
-        await connections.fetch(strict, closes, within_s=5)
+        await connections.fetch(strict, closes, within_s=WAIT_S)
     anew = PostgresServer(ams.config)
     try:
         assert (await ams.observe(anew)).run is Run.PRIMARY

@@ -10,6 +10,7 @@ from flightmode.pki.passwords import new_secret
 from flightmode.postgres.settings import MONITOR
 from flightmode.postgres.system.password_files import OWN
 from tests.integration.postgres_server import Machine, Node
+from tests.wait import WAIT_S
 
 pytestmark = pytest.mark.integration
 
@@ -36,7 +37,7 @@ async def test_a_standby_streams_on_while_its_password_changes(machine: Machine)
         await enters(ams, before)
     await enters(ams, (secrets / "monitor").read_text().strip())
     receiver.send_signal(signal.SIGTERM)
-    receiver.wait(10)
+    receiver.wait(WAIT_S)
     await fra.until(
         "it streams again", lambda seen: bool(seen.receiver and seen.receiver.streaming)
     )

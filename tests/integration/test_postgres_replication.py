@@ -19,7 +19,7 @@ from flightmode.model.server import Role, Run, Server
 from flightmode.model.timeline import Switch
 from flightmode.postgres.server import PostgresServer
 from tests.integration.postgres_server import SMALL, Machine, Node
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 pytestmark = pytest.mark.integration
 
@@ -228,7 +228,7 @@ async def test_after_the_proof_every_commit_waits_also_in_old_sessions(machine: 
         await eventually_waits(ams)
         assert not inserting.done()
         await ams.server.set_sync_names(())
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(WAIT_S):
             await inserting
 
 
@@ -244,7 +244,7 @@ async def test_our_own_acts_do_not_wait_for_a_standby_that_is_gone(machine: Mach
     ams = await machine.primary()
     await ams.server.set_sync_names(("fra",))
     (ams.config.secrets_dir / "monitor").write_text("another")
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(WAIT_S):
         await ams.server.prepare(("fra",))
 
 
@@ -389,7 +389,7 @@ async def test_a_rewind_from_a_server_that_hangs_is_given_up(machine: Machine) -
     await promoted(fra)
     os.kill(fra.pid, signal.SIGSTOP)
     try:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(WAIT_S):
             with pytest.raises(SourceNotReady):
                 await ams.server.rewind("fra")
     finally:
@@ -442,9 +442,7 @@ async def test_a_planned_stop_leaves_less_than_the_standby_received(machine: Mac
     stopped = await ams.stop()
     assert stopped.data is not None
     assert stopped.data.control_state == "shut down"
-    seen = await fra.until(
-        "it has all of it", lambda seen: seen.position > stopped.position, within_s=5
-    )
+    seen = await fra.until("it has all of it", lambda seen: seen.position > stopped.position)
     after = await promoted(fra)
     assert after.history is not None
     assert after.history.contains(1, stopped.position)
@@ -496,6 +494,7 @@ async def test_a_stopped_standby_tells_how_far_it_was_and_goes_on(machine: Machi
     assert await rows(fra) == [1, 2]
 
 
+@pytest.mark.timing
 async def test_a_planned_stop_is_not_held_up_by_a_receiver_that_hangs(machine: Machine) -> None:
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)

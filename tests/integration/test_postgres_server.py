@@ -26,10 +26,9 @@ from flightmode.postgres.sql import drain as settling
 from flightmode.postgres.system import files
 from flightmode.provision.rollout.postgres_order import DIRECTIONS
 from tests.integration.postgres_server import Machine, Node
-from tests.wait import until
+from tests.wait import NEVER_S, WAIT_S, also_timed, until
 
 pytestmark = pytest.mark.integration
-LOOK_S = 1.0
 
 
 async def test_a_new_server_is_made_started_and_prepared(machine: Machine) -> None:
@@ -73,7 +72,10 @@ async def test_prepare_can_be_repeated_and_drops_slots_of_former_members(machine
     assert await ams.sql(slots) == [("backup",), ("flightmode_fra",)]
 
 
-async def test_prepare_does_not_wait_for_a_users_open_transaction(machine: Machine) -> None:
+@also_timed(6.0)
+async def test_prepare_does_not_wait_for_a_users_open_transaction(
+    machine: Machine, limit_s: float
+) -> None:
     """At most one job runs at a time: this one would hold up a switchover and a restart."""
     ams = await machine.primary()
     async with connections.local(ams.config) as user, user.transaction():
@@ -81,23 +83,22 @@ async def test_prepare_does_not_wait_for_a_users_open_transaction(machine: Machi
         began_s = time.monotonic()
         with pytest.raises(ServerUnwilling):
             await ams.server.prepare(("fra",))
-        assert time.monotonic() - began_s < 6.0
+        assert time.monotonic() - began_s < limit_s
     await ams.server.prepare(("fra",))
     assert (await ams.observe()).prepared
 
 
 async def test_a_planned_stop_waits_for_transactions_that_are_under_way(machine: Machine) -> None:
     ams = await machine.primary()
-    began_s = time.monotonic()
-    await ams.server.settle(30.0)
-    assert time.monotonic() - began_s < 15.0, "nobody was there to wait for"
+    # Nobody is there to wait for.
+    await asyncio.wait_for(ams.server.settle(NEVER_S), WAIT_S)
     user = await psycopg.AsyncConnection.connect(ams.client())
     await user.execute("SELECT 1")
-    settling = asyncio.create_task(ams.server.settle(30.0))
+    settling = asyncio.create_task(ams.server.settle(NEVER_S))
     done, _ = await asyncio.wait({settling}, timeout=QUIET_S * 5)
     assert not done, "a transaction is open"
     await user.commit()
-    await asyncio.wait_for(settling, 15.0)
+    await asyncio.wait_for(settling, WAIT_S)
     await user.close()
 
 
@@ -105,7 +106,7 @@ async def test_a_transaction_that_does_not_end_is_not_waited_for_longer(machine:
     ams = await machine.primary()
     user = await psycopg.AsyncConnection.connect(ams.client())
     await user.execute("SELECT 1")
-    async with asyncio.timeout(15.0):
+    async with asyncio.timeout(WAIT_S):
         await ams.server.settle(0.3)
     await user.close()
 
@@ -115,7 +116,7 @@ async def test_a_commit_that_waits_for_the_standby_is_waited_for_longer(
     machine: Machine, autocommit: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A stop would leave its client in doubt, and a slow disk is not the client's fault."""
-    monkeypatch.setattr(settling, "COMMITS_S", 60.0)
+    monkeypatch.setattr(settling, "COMMITS_S", NEVER_S)
     ams = await machine.primary()
     await ams.server.set_sync_names(("fra",))
     async with await psycopg.AsyncConnection.connect(ams.client(), autocommit=autocommit) as user:
@@ -134,7 +135,7 @@ async def test_a_commit_that_waits_for_the_standby_is_waited_for_longer(
         stop = asyncio.create_task(ams.server.settle(0.1))
         done, _ = await asyncio.wait({stop}, timeout=1.0)
         await ams.server.set_sync_names(())
-        await asyncio.wait_for(asyncio.gather(writing, stop), 15.0)
+        await asyncio.wait_for(asyncio.gather(writing, stop), WAIT_S)
     assert not done, "a commit was under way"
 
 
@@ -424,7 +425,7 @@ async def test_timeouts_of_a_user_do_not_end_our_connections(machine: Machine) -
         await ams.sql(sql.SQL("ALTER ROLE postgres SET {} = '300ms'").format(sql.Identifier(name)))
     query: Final = "SELECT name, setting FROM pg_settings WHERE name = ANY(%s)"
     async with connections.local(ams.config) as opened:
-        rows = await connections.fetch(opened, query, (names,), within_s=2)
+        rows = await connections.fetch(opened, query, (names,), within_s=WAIT_S)
     assert dict(rows) == dict.fromkeys(names, "0")
 
 

@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import socket
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from functools import partial
@@ -20,34 +21,38 @@ from flightmode.postgres.port import AT_ONCE_S, PROBE_S
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.sql import connection as connections
 from tests.integration.postgres_server import Machine, Node
-from tests.stopwatch import Stopwatch
+from tests.wait import NEVER_S, WAIT_S, also_timed
 
 LOOK_S = 1.0
 Test = Callable[..., Awaitable[None]]
 
 
-async def test_a_stopped_postmaster_does_not_hold_up_a_look(machine: Machine) -> None:
+@also_timed(LOOK_S)
+async def test_a_stopped_postmaster_does_not_hold_up_a_look(
+    machine: Machine, limit_s: float
+) -> None:
     ams = await machine.primary()
     await ams.observe()
     os.kill(ams.pid, signal.SIGSTOP)
     try:
         # The kept connection goes on; a new one is not accepted by anybody.
         other = PostgresServer(ams.config)
-        watch = Stopwatch()
+        began_s = time.monotonic()
         seen = await other.observe(ams.view())
-        assert watch.ours_s < LOOK_S
+        assert time.monotonic() - began_s < limit_s
         assert seen.run is Run.STARTING, "this hand never had an answer"
-        watch = Stopwatch()
+        began_s = time.monotonic()
         await ams.look()
-        assert watch.ours_s < LOOK_S
+        assert time.monotonic() - began_s < limit_s
         await other.close()
     finally:
         os.kill(ams.pid, signal.SIGCONT)
     await ams.until("it answers again", lambda seen: seen.run is Run.PRIMARY)
 
 
+@also_timed(LOOK_S)
 async def test_a_probe_finds_a_stopped_postmaster_and_leaves_nothing_behind(
-    machine: Machine,
+    machine: Machine, limit_s: float
 ) -> None:
     ams = await machine.primary()
     before = await ams.observe()
@@ -55,10 +60,10 @@ async def test_a_probe_finds_a_stopped_postmaster_and_leaves_nothing_behind(
     assert (await ams.observe()).position > before.position, "it has to reach the disk"
     os.kill(ams.pid, signal.SIGSTOP)
     try:
-        watch = Stopwatch()
+        began_s = time.monotonic()
         with pytest.raises(ServerDeaf):
             await ams.server.probe()
-        assert watch.ours_s < PROBE_S + LOOK_S
+        assert time.monotonic() - began_s < PROBE_S + limit_s
         assert (await ams.observe()).run is Run.PRIMARY, "sessions that stand go on"
     finally:
         os.kill(ams.pid, signal.SIGCONT)
@@ -106,7 +111,7 @@ async def test_a_server_without_a_connection_left_is_not_one_that_starts(machine
         assert kept is not None
         assert await take_all(ams, taken) > 10
         kept.terminate()
-        kept.wait(5)
+        kept.wait(WAIT_S)
         assert await take_all(ams, taken) == 1
         assert (await ams.look()).run is Run.SILENT
     await ams.until("it answers again", lambda seen: seen.run is Run.PRIMARY)
@@ -174,7 +179,8 @@ async def test_a_stalled_disk_is_asked_by_one_backend_at_a_time(machine: Machine
         await ams.stop()
 
 
-async def test_a_stopped_backend_does_not_hold_up_a_look(machine: Machine) -> None:
+@also_timed(LOOK_S)
+async def test_a_stopped_backend_does_not_hold_up_a_look(machine: Machine, limit_s: float) -> None:
     ams = await machine.primary()
     await ams.observe()
     backend = ams.backend("postgres postgres [local] idle")
@@ -185,10 +191,10 @@ async def test_a_stopped_backend_does_not_hold_up_a_look(machine: Machine) -> No
     asyncio.get_running_loop().set_exception_handler(lambda _, told: loop_said.append(told))
     try:
         for expected in (Run.SILENT, Run.SILENT):
-            watch = Stopwatch()
+            began_s = time.monotonic()
             seen = await ams.look()
             assert seen.run is expected
-            assert watch.ours_s < LOOK_S
+            assert time.monotonic() - began_s < limit_s
     finally:
         backend.resume()
         os.kill(ams.pid, signal.SIGCONT)
@@ -204,10 +210,10 @@ async def test_a_query_that_was_abandoned_is_over_before_its_connection_is_close
     before = asyncio.all_tasks()
     for how in ("by its own time", "by its caller's"):
         opened = await connections.open_local(ams.config)
-        own_s, outer_s = (0.05, 5.0) if how == "by its own time" else (5.0, 0.05)
+        own_s, outer_s = (0.05, NEVER_S) if how == "by its own time" else (NEVER_S, 0.05)
         with pytest.raises((ServerSilent, TimeoutError)):
             async with asyncio.timeout(outer_s):
-                await connections.fetch(opened, "SELECT pg_sleep(60)", within_s=own_s)
+                await connections.fetch(opened, "SELECT pg_sleep(600)", within_s=own_s)
         assert asyncio.all_tasks() == before, how
         await opened.close()
 
@@ -236,16 +242,19 @@ async def test_a_crash_of_a_backend_ends_the_server(machine: Machine) -> None:
 
 
 @on_a_disk
-async def test_the_loop_waits_for_no_disk_to_take_its_settings(machine: Machine) -> None:
+@also_timed(LOOK_S)
+async def test_the_loop_waits_for_no_disk_to_take_its_settings(
+    machine: Machine, limit_s: float
+) -> None:
     """It has to renew meanwhile."""
     async with disk_of_its_own(machine) as (made, ams):
         await ams.server.set_sync_names(("fra",))
         made.freeze("ams")
         for act in (partial(ams.server.set_sync_names, ()), ams.server.admit, ams.server.detach):
-            watch = Stopwatch()
+            began_s = time.monotonic()
             with pytest.raises(DiskSilent):
                 await act()
-            assert watch.ours_s < AT_ONCE_S + LOOK_S
+            assert time.monotonic() - began_s < AT_ONCE_S + limit_s
         made.thaw("ams")
         await ams.server.set_sync_names(("fra",))
         assert await ams.sql("SHOW synchronous_standby_names") == [('ANY 1 ("flightmode_fra")',)]

@@ -43,6 +43,7 @@ from tests.integration.postgres_server import FLAVOURS, need
 MISSING = NamespaceLab.missing()
 
 pytestmark = [
+    pytest.mark.timing,
     pytest.mark.integration,
     pytest.mark.slow,
     pytest.mark.timeout(150),

@@ -14,7 +14,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from flightmode.config import locations_of
 from flightmode.demo.lab.loopback import LoopbackLab
 from tests.integration.live_cluster import Live, Shared, needs_servers
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 pytestmark = [
     pytest.mark.integration,
@@ -60,7 +60,7 @@ async def customers(live: Live) -> str:
 
 
 async def asked(url: str, query: str) -> list[tuple[Any, ...]]:
-    async with await psycopg.AsyncConnection.connect(url, connect_timeout=5) as link:
+    async with await psycopg.AsyncConnection.connect(url, connect_timeout=WAIT_S) as link:
         return await (await link.execute(query.encode())).fetchall()
 
 

@@ -25,6 +25,7 @@ from tests.integration.live_cluster import Live, Shared, needs_servers
 from tests.wait import until
 
 pytestmark = [
+    pytest.mark.timing,
     pytest.mark.integration,
     pytest.mark.slow,
     pytest.mark.timeout(240),

@@ -23,7 +23,7 @@ from flightmode.demo.load.connection import Link
 from flightmode.demo.load.direct import Workload
 from flightmode.demo.load.ledger import Attempt, Outcome, check, write_gap
 from flightmode.errors import RehearsalFailed
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 pytestmark = pytest.mark.integration
 
@@ -99,10 +99,10 @@ class Server:
         children = self.children()
         self.process.send_signal(number)
         self.process.send_signal(signal.SIGCONT)
-        self.process.wait(20)
+        self.process.wait(WAIT_S)
         self.process = None
         # The data directory's shared memory is in use until the last of them is gone.
-        _, left = psutil.wait_procs(children, timeout=10)
+        _, left = psutil.wait_procs(children, timeout=WAIT_S)
         assert not left
 
     def query(self, query: str) -> None:
@@ -254,12 +254,13 @@ async def test_a_server_that_turns_read_only_rejects_and_is_no_primary(server: S
         assert check(workload.history, await workload.rows()).sound
 
 
+@pytest.mark.timing
 async def test_clients_write_again_soon_after_the_server_takes_writes(server: Server) -> None:
     async with writing(server) as workload:
         await more_answers(workload)
         await asyncio.to_thread(server.end, signal.SIGINT)
         server.start()
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(WAIT_S):
             while True:
                 with contextlib.suppress(psycopg.Error):
                     link = await Link.open("ams", server.conninfo, deadline_s=0.5)

@@ -22,6 +22,7 @@ from flightmode.pki import (
     server_context,
     write_private,
 )
+from tests.wait import WAIT_S
 
 
 @pytest.fixture(scope="module")
@@ -143,7 +144,7 @@ def handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> dict
             secure.send(b"x")
     finally:
         here.close()
-        thread.join(10)
+        thread.join(WAIT_S)
     if isinstance(seen[0], BaseException):
         raise seen[0]
     return seen[0]

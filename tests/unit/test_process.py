@@ -8,7 +8,7 @@ import pytest
 
 from flightmode import process
 from flightmode.demo.lab.kill import alive
-from tests.wait import until_blocking
+from tests.wait import WAIT_S, until_blocking
 
 ENVIRONMENT = {"LC_ALL": "C", "PATH": "/usr/bin:/bin"}
 
@@ -46,15 +46,19 @@ async def test_a_cancel_during_the_start_leaves_no_program_behind(tmp_path: Path
         await asyncio.sleep(0)
         time.sleep(0.2)  # noqa: ASYNC251 - the busy machine
     running.cancel()
-    await asyncio.wait({running}, timeout=20)
+    await asyncio.wait({running}, timeout=WAIT_S)
     assert running.cancelled(), "it waits for a child that has its pipes"
     until_blocking(lambda: not alive(child_in(note)))
 
 
 async def test_a_deadline_ends_the_program_and_its_children(tmp_path: Path) -> None:
     note = tmp_path / "child"
-    with pytest.raises(TimeoutError):
-        await process.run(leaving_a_child(note), ENVIRONMENT, within_s=1.0)
+    within_s = 0.25
+    # On a busy machine the deadline may come before the program has a child.
+    while not note.exists():
+        with pytest.raises(TimeoutError):
+            await process.run(leaving_a_child(note), ENVIRONMENT, within_s=within_s)
+        within_s *= 2
     child = child_in(note)
     until_blocking(lambda: not alive(child))
 

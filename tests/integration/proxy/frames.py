@@ -7,6 +7,8 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
+from tests.wait import NEVER_S, WAIT_S
+
 HOST = "127.0.0.1"
 SSL_REQUEST = struct.pack("!II", 8, 80877103)
 SYNC = b"S\0\0\0\x04"
@@ -63,7 +65,7 @@ class Wire:
 
     def __init__(self, connection: socket.socket) -> None:
         self.socket = connection
-        self.socket.settimeout(20)
+        self.socket.settimeout(WAIT_S)
         self.unread = b""
 
     def send(self, *messages: bytes) -> None:
@@ -135,7 +137,7 @@ def _row(body: bytes) -> str:
 @contextmanager
 def client(port: int, **parameters: str) -> Iterator[Wire]:
     """Logged in by trust."""
-    with socket.create_connection((HOST, port), timeout=20) as connection:
+    with socket.create_connection((HOST, port), timeout=WAIT_S) as connection:
         wire = Wire(connection)
         wire.send(startup(**parameters))
         wire.until_ready()
@@ -178,7 +180,7 @@ class Sham:
             opening = wire.opening()
             if opening[:4] == struct.pack("!I", 80877102):
                 self.cancels += 1
-                self.cancels_end.wait(60)
+                self.cancels_end.wait(NEVER_S)
                 return
             self.sessions += 1
             time.sleep(self.hesitates_s)

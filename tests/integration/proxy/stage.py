@@ -2,18 +2,22 @@
 
 import json
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import psycopg
 from postgres_servers import HOST, Server, give, room
 from proxy_peers import Flightmode, Front
 from psycopg.rows import dict_row
 
+from tests.wait import NEVER_S, WAIT_S, until_blocking
+
 Rows = list[dict[str, Any]]
+PATIENT = {"hold_for_s": NEVER_S, "query_wait_s": NEVER_S}
+"""A proxy with these times gives up on nobody: an answer shows that the client was not held."""
 
 
 @dataclass
@@ -24,7 +28,7 @@ class Stage:
 
     def connect(self, **options: Any) -> psycopg.Connection[tuple[Any, ...]]:
         address: dict[str, Any] = {"host": HOST, "port": self.proxy.port, "user": "postgres"}
-        address |= {"dbname": "postgres", "autocommit": True, "connect_timeout": 10}
+        address |= {"dbname": "postgres", "autocommit": True, "connect_timeout": WAIT_S}
         return psycopg.connect(**(address | options))
 
     @contextmanager
@@ -41,10 +45,7 @@ class Stage:
 
     def tell(self, line: dict[str, object]) -> None:
         """As the launcher would: a command, or other settings."""
-        assert self.proxy.process is not None
-        assert self.proxy.process.stdin is not None
-        self.proxy.process.stdin.write(json.dumps(line).encode() + b"\n")
-        self.proxy.process.stdin.flush()
+        _tell(self.proxy, line)
 
     def sql(self, text: str) -> object:
         """The first value that the server itself says."""
@@ -68,6 +69,38 @@ class Console:
         found = [row for row in self(text) if where.items() <= row.items()]
         assert len(found) == 1, found
         return found[0]
+
+
+@contextmanager
+def reloaded(proxy: Flightmode, **sections: Mapping[str, object]) -> Iterator[None]:
+    """Change some of the proxy's settings for the length of a block.
+
+    A short timeout then applies only to the step that must run into it, and not to the logins and
+    queries around it, which a busy machine may delay.
+    """
+    before = proxy.changed
+    merged = {name: {**cast("Any", before.get(name, {})), **new} for name, new in sections.items()}
+    _reload(proxy, before | merged)
+    try:
+        yield
+    finally:
+        _reload(proxy, before)
+
+
+def _reload(proxy: Flightmode, changed: dict[str, object]) -> None:
+    def reloads() -> int:
+        return (proxy.base / "log").read_text(errors="replace").count("reloaded, for")
+
+    proxy.changed, before = changed, reloads()
+    _tell(proxy, {"config": proxy.config()})
+    until_blocking(reloads, "the proxy has its new settings", equals=before + 1)
+
+
+def _tell(proxy: Flightmode, line: dict[str, object]) -> None:
+    assert proxy.process is not None
+    assert proxy.process.stdin is not None
+    proxy.process.stdin.write(json.dumps(line).encode() + b"\n")
+    proxy.process.stdin.flush()
 
 
 def resident_kb(made: Flightmode) -> int:
@@ -112,7 +145,7 @@ def staged(
         proxy = Flightmode(front, shards=shards)
         admin = {"unix": str(proxy.base / ".s.PGSQL.1"), "users": ["ops"], "stats_users": ["watch"]}
         made = {name: of(base) if callable(of) else of for name, of in changed.items()}
-        proxy.changed |= {"admin": admin} | made
+        proxy.changed |= {"admin": admin, "times": PATIENT} | made
         stack.callback(proxy.stop)
         proxy.start()
         yield Stage(server, proxy, base)

@@ -9,8 +9,8 @@ import pytest
 from psycopg import errors
 
 from tests.integration.proxy.frames import client, query
-from tests.integration.proxy.stage import Stage, staged
-from tests.wait import until_blocking
+from tests.integration.proxy.stage import Stage, reloaded, staged
+from tests.wait import WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -155,7 +155,7 @@ def test_paused_clients_wait_and_go_on_when_resumed(stage: Stage):
             until_blocking(lambda: is_paused(other), "it is paused")
         assert paused.is_alive(), "it ends before the transaction does"
         busy.execute("COMMIT")
-        paused.join(timeout=10)
+        paused.join(timeout=WAIT_S)
         assert not paused.is_alive()
         count = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'postgres'"
         until_blocking(lambda: stage.sql(count), "only we are left", equals=1)
@@ -165,20 +165,21 @@ def test_paused_clients_wait_and_go_on_when_resumed(stage: Stage):
         until_blocking(lambda: waiting(console), "it waits", equals=1)
         assert told == []
         console("RESUME postgres")
-        asks.join(timeout=10)
+        asks.join(timeout=WAIT_S)
         assert told == [(7,)]
 
 
 def test_who_waits_in_vain_for_a_paused_database_hears_what_to_say():
     """Not that the pool is too small: somebody has forgotten the RESUME."""
     times = {"hold_for_s": 0.5, "query_wait_s": 0.5}
-    with staged(times=times) as stage, stage.console() as console, stage.connect() as client:
+    with staged() as stage, stage.console() as console, stage.connect() as client:
         client.execute("SELECT 1")
         console("PAUSE postgres")
-        with pytest.raises(errors.CannotConnectNow, match='"postgres" is paused: run RESUME'):
-            client.execute("SELECT 1")
-        with pytest.raises(psycopg.OperationalError, match="is paused: run RESUME"):
-            stage.connect(user="newcomer")
+        with reloaded(stage.proxy, times=times):
+            with pytest.raises(errors.CannotConnectNow, match='"postgres" is paused: run RESUME'):
+                client.execute("SELECT 1")
+            with pytest.raises(psycopg.OperationalError, match="is paused: run RESUME"):
+                stage.connect(user="newcomer")
         console("RESUME postgres")
         assert client.execute("SELECT 1").fetchone() == (1,)
 
@@ -228,7 +229,7 @@ def test_kill_ends_clients_and_new_ones_wait_for_resume(stage: Stage):
         again.start()
         until_blocking(lambda: waiting(console), "it waits", equals=1)
         console("RESUME killed")
-        again.join(timeout=10)
+        again.join(timeout=WAIT_S)
         assert come == [(1,)]
 
 
@@ -328,6 +329,7 @@ def test_one_client_is_sent_away_by_its_number():
             console("KILL_CLIENT 77777")
 
 
+@pytest.mark.timing
 def test_what_a_client_runs_that_is_sent_away_has_no_time_to_end():
     """A client that leaves by itself would get a second."""
     with staged() as stage, stage.console() as console, stage.server.connect() as direct:

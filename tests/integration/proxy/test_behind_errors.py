@@ -34,7 +34,7 @@ NO_ROWS = frame(b"f", b"no\0")
 def stage() -> Iterator[Stage]:
     """All clients share one server."""
     pool = {"pool_mode": "transaction", "pool_size": 1}
-    with staged(databases={"*": pool}, times={"hold_for_s": 3}) as stage:
+    with staged(databases={"*": pool}) as stage:
         stage.server.sql("CREATE TABLE t (n int)")
         yield stage
 

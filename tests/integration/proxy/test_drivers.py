@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.proxy.stage import Stage, staged
-from tests.wait import until_blocking
+from tests.wait import WAIT_S, until_blocking
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -51,8 +51,7 @@ NODE_PATH = f"/usr/share/nodejs:{UNPACKED}/share/nodejs:{UNPACKED}/lib/nodejs"
 
 @pytest.fixture(scope="module")
 def stage() -> Iterator[Stage]:
-    times = {"query_wait_s": 20.0}
-    with staged(databases={"*": {"pool_size": 2}}, times=times) as made:
+    with staged(databases={"*": {"pool_size": 2}}) as made:
         made.server.sql(
             "CREATE TYPE mood AS ENUM ('sad', 'happy')",
             "CREATE TYPE pair AS (a int, b text)",
@@ -97,6 +96,6 @@ def test_twenty_clients_of_a_driver_share_two_servers(stage: Stage, driver: str)
             until_blocking(keeps, "nobody keeps a server", equals=0)
             running.stdin.write("\n")
             running.stdin.flush()
-            assert running.wait(20) == 0
+            assert running.wait(WAIT_S) == 0
         finally:
             running.kill()

@@ -13,7 +13,7 @@ from postgres_servers import HOST
 from flightmode import _native
 from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.test_takeover import Hall, count, hall
-from tests.wait import until_blocking
+from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -25,7 +25,7 @@ ASLEEP = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 
 def is_shut(here: Hall) -> bool:
     try:
-        with closing(socket.create_connection((HOST, here.port), 5)):
+        with closing(socket.create_connection((HOST, here.port), WAIT_S)):
             return False
     except ConnectionRefusedError:
         return True
@@ -57,13 +57,13 @@ def test_who_waits_for_a_primary_gets_one_that_comes_before_the_end():
         proxy.topology(json.dumps({"term": 1, "revision": 2, "primary": None}))
         asking, told = in_thread(client, "SELECT 1")
         until_blocking(lambda: waiting(proxy), "it waits", equals=1)
-        stopping = threading.Thread(target=proxy.stop, args=(20.0,))
+        stopping = threading.Thread(target=proxy.stop, args=(NEVER_S,))
         stopping.start()
         until_blocking(lambda: is_shut(here), "nobody is let in")
         proxy.topology(json.dumps({"term": 2, "revision": 3, "primary": "ams"}))
-        asking.join(10)
+        asking.join(WAIT_S)
         assert told == [(1,)]
-        stopping.join(10)
+        stopping.join(WAIT_S)
         assert not stopping.is_alive()
 
 
@@ -73,6 +73,6 @@ def test_who_is_in_the_middle_at_the_end_hears_why_and_its_server_stops():
         asking, told = in_thread(client, "SELECT pg_sleep(600)")
         until_blocking(lambda: count(here, ASLEEP), "it sleeps", equals=1)
         proxy.stop(0.3)
-        asking.join(10)
+        asking.join(WAIT_S)
         assert [type(each) for each in told] == [psycopg.errors.AdminShutdown]
         until_blocking(lambda: count(here, ASLEEP), "nothing goes on at the server", equals=0)

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.integration.proxy.stage import Stage, staged
+from tests.wait import WAIT_S
 
 # A client that gets no processor asks less often, however fair the proxy is.
 pytestmark = [pytest.mark.integration, pytest.mark.timing]
@@ -21,7 +22,7 @@ def stage() -> Iterator[Stage]:
 def test_pitfall_55_who_waits_is_served_in_turn(stage: Stage):
     """One server, eight clients that always want it: nobody gets much more than another."""
     counts = [0] * 8
-    all_are_in = threading.Barrier(len(counts), timeout=30)
+    all_are_in = threading.Barrier(len(counts), timeout=WAIT_S)
 
     def work(number: int) -> None:
         with stage.connect() as connection:

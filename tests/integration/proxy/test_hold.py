@@ -23,7 +23,7 @@ from psycopg.rows import dict_row
 
 from tests.integration.proxy import frames
 from tests.integration.proxy.frames import query, words
-from tests.wait import until_blocking
+from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -66,7 +66,7 @@ class Stage:
             sslmode="disable",
             autocommit=True,
             prepare_threshold=None,
-            connect_timeout=30,
+            connect_timeout=WAIT_S,
             application_name="mine",
         )
 
@@ -164,7 +164,7 @@ def _data_of(pid: int) -> Path | None:
 
 
 @contextmanager
-def stage(*, hold_for_s: float = 30.0) -> Iterator[Stage]:
+def stage(*, hold_for_s: float = NEVER_S) -> Iterator[Stage]:
     with room("fm-hold-") as base, ExitStack() as stack:
         servers = {name: Server(base, name) for name in ("ams", "fra")}
         for server in servers.values():
@@ -401,7 +401,7 @@ async def test_what_only_looks_like_a_read_does_not_write_twice():
             assert made.running("SELECT who") == 1, "it waits for a standby that never confirms"
             await asyncio.to_thread(made.kill)
             await asyncio.to_thread(made.promote)
-            assert await asyncio.wait_for(lost, 20) == "08007"
+            assert await asyncio.wait_for(lost, WAIT_S) == "08007"
             assert made.counted("view") == 1
             await connection.execute("SET synchronous_commit = local")
             await connection.execute("INSERT INTO told VALUES ('after')")
@@ -439,6 +439,7 @@ async def test_what_is_sent_behind_a_read_that_runs_again_may_write():
         assert made.counted("behind") == 1
 
 
+@pytest.mark.timing
 async def test_a_vanished_host_is_noticed_without_any_news():
     with stage(hold_for_s=12) as made:
         async with await made.connect() as connection:
@@ -450,6 +451,7 @@ async def test_a_vanished_host_is_noticed_without_any_news():
             await connection.execute("INSERT INTO told VALUES ('back')")
 
 
+@pytest.mark.timing
 async def test_a_budget_that_is_over_keeps_the_connection():
     with stage(hold_for_s=2) as made:
         async with (
@@ -479,6 +481,7 @@ async def test_a_budget_that_is_over_keeps_the_connection():
         assert made.counted("open") == 0
 
 
+@pytest.mark.timing
 def test_what_was_sent_behind_a_begin_that_nobody_took_is_not_carried_out_alone():
     with stage(hold_for_s=1) as made, frames.client(made.proxy.port) as wire:
         made.kill()
@@ -499,7 +502,7 @@ async def test_a_statement_that_is_held_can_be_cancelled():
             held = asyncio.create_task(refusal(connection, "INSERT INTO told VALUES ('held')"))
             await asyncio.to_thread(until_blocking, made.waiting, "it is held", equals=1)
             connection.cancel()
-            assert await asyncio.wait_for(held, 5) == "57014"
+            assert await asyncio.wait_for(held, WAIT_S) == "57014"
             await asyncio.to_thread(made.promote)
             await connection.execute("INSERT INTO told VALUES ('after')")
         assert (made.counted("held"), made.counted("after")) == (0, 1)
@@ -516,7 +519,7 @@ async def test_a_write_that_meets_a_standby_under_promotion_waits_for_its_end():
             done, _ = await asyncio.wait([write], timeout=1.5)
             assert not done, "there is nobody who takes writes"
             await asyncio.to_thread(made.servers["fra"].promote)
-            await asyncio.wait_for(write, 20)
+            await asyncio.wait_for(write, WAIT_S)
         assert made.counted("early") == 1
 
 
@@ -532,7 +535,7 @@ async def test_a_write_at_a_promoted_session_is_never_run_twice():
                 until_blocking, lambda: made.running(LONG_WRITE, "fra"), "the write", equals=1
             )
             made.servers["fra"].kill()
-            assert await asyncio.wait_for(lost, 20) == "08007"
+            assert await asyncio.wait_for(lost, WAIT_S) == "08007"
 
 
 async def test_a_commit_whose_wait_for_its_standby_is_cancelled_is_no_success():
@@ -547,7 +550,7 @@ async def test_a_commit_whose_wait_for_its_standby_is_cancelled_is_no_success():
                 await asyncio.to_thread(until_blocking, made.unconfirmed, "it waits", equals=1)
                 connection.cancel()
                 with pytest.raises(psycopg.Error) as caught:
-                    await asyncio.wait_for(task, 20)
+                    await asyncio.wait_for(task, WAIT_S)
                 assert caught.value.sqlstate == "08007", name
                 await connection.execute("SET synchronous_commit = local")
                 await connection.execute("INSERT INTO told VALUES ('next')", prepare=False)

@@ -34,8 +34,14 @@ from tests.integration.proxy.frames import (
     startup,
     words,
 )
-from tests.integration.proxy.stage import certificate, most_resident_kb, resident_kb
-from tests.wait import until_blocking
+from tests.integration.proxy.stage import (
+    PATIENT,
+    certificate,
+    most_resident_kb,
+    reloaded,
+    resident_kb,
+)
+from tests.wait import NEVER_S, WAIT_S, also_timed, until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -45,11 +51,14 @@ pytestmark = [
 ]
 
 
+HASTY = {"hold_for_s": 1, "query_wait_s": 0, "server_connect_s": 0.5}
+
+
 @contextmanager
 def proxy(base: Path, port: int, **changed: object) -> Iterator[Flightmode]:
     front = Front(base, {"ams": port}, "ams", pool_size=2, secrets={"postgres": ""})
-    times = {"hold_for_s": 1, "query_wait_s": 0, "server_connect_s": 0.5}
-    defaults = {"times": times, "limits": {"preauth_s": 1, "max_clients": 5000}}
+    times = PATIENT | {"server_connect_s": WAIT_S}
+    defaults = {"times": times, "limits": {"preauth_s": NEVER_S, "max_clients": 5000}}
     made = Flightmode(front, **(defaults | changed))
     with ExitStack() as stack:
         stack.callback(made.stop)
@@ -75,7 +84,7 @@ def real() -> Iterator[Flightmode]:
         stack.callback(server.kill)
         server.create()
         server.start()
-        with proxy(base, server.port, times=LONG_HOLD) as made:
+        with proxy(base, server.port) as made:
             yield made
 
 
@@ -85,7 +94,7 @@ def is_well(made: Flightmode) -> bool:
 
 
 def raw(made: Flightmode, sent: bytes) -> Wire:
-    wire = Wire(socket.create_connection((HOST, made.port), timeout=20))
+    wire = Wire(socket.create_connection((HOST, made.port), timeout=WAIT_S))
     wire.send(sent)
     return wire
 
@@ -108,20 +117,23 @@ GREETINGS = {
 
 
 @pytest.mark.parametrize("greeting", GREETINGS)
-def test_pitfall_34_whoever_does_not_log_in_is_closed_in_time(greeting: str, real: Flightmode):
-    wire = raw(real, GREETINGS[greeting])
-    began_s = time.monotonic()
-    with wire.socket:
-        wire.socket.settimeout(5)
-        assert wire.is_closed()
-    assert time.monotonic() - began_s < 4
+@also_timed(4)
+def test_pitfall_34_whoever_does_not_log_in_is_closed_in_time(
+    greeting: str, real: Flightmode, limit_s: float
+):
+    with reloaded(real, limits={"preauth_s": 1}):
+        wire = raw(real, GREETINGS[greeting])
+        began_s = time.monotonic()
+        with wire.socket:
+            assert wire.is_closed()
+        assert time.monotonic() - began_s < limit_s
     assert is_well(real)
 
 
 def test_pitfall_34_a_login_byte_by_byte_is_closed_by_its_deadline(real: Flightmode):
     """Each byte is in time; all of them take twice as long as a login may."""
     told = b"nothing"
-    with raw(real, b"").socket as connection:
+    with reloaded(real, limits={"preauth_s": 1}), raw(real, b"").socket as connection:
         connection.settimeout(0.05)
         with suppress(ConnectionError):
             for byte in startup():
@@ -189,7 +201,7 @@ def test_pitfall_39_answers_of_our_own_that_nobody_reads_cost_no_memory(real: Fl
         assert sent < most, "it is made to wait"
         assert resident_kb(real) - before_kb < 5000
         assert is_well(real), "and nobody else is"
-        wire.socket.settimeout(20)
+        wire.socket.settimeout(WAIT_S)
         answers = sent // len(SYNC) * len(READY_IDLE)
         while answers > 0:
             answers -= len(wire.socket.recv(min(answers, 1 << 20)))
@@ -199,7 +211,7 @@ def test_pitfall_40_both_sides_full_is_no_deadlock(real: Flightmode):
     """It sends megabytes before it reads any of the megabytes that come back."""
     count = 3000
     with client(real.port) as wire:
-        wire.socket.settimeout(40)
+        wire.socket.settimeout(WAIT_S)
         asked = extended(f"SELECT repeat('y', 5000), '{'z' * 3000}'") * count
         sending = threading.Thread(target=wire.send, args=(asked,))
         sending.start()
@@ -210,7 +222,7 @@ def test_pitfall_40_both_sides_full_is_no_deadlock(real: Flightmode):
         until_blocking(lambda: is_full() or not sending.is_alive(), "no more can be sent")
         for _ in range(count):
             assert wire.until_ready()[-1] == ("Z", b"I")
-        sending.join(10)
+        sending.join(WAIT_S)
         assert not sending.is_alive()
 
 
@@ -219,11 +231,11 @@ def test_a_thousand_half_open_clients_are_gone_after_their_deadline(real: Flight
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(4096, hard), hard))
     try:
         before_kb = resident_kb(real)
-        crowd = [raw(real, startup()[:9]) for _ in range(1000)]
+        with reloaded(real, limits={"preauth_s": 3}):
+            crowd = [raw(real, startup()[:9]) for _ in range(1000)]
         assert is_well(real), "they keep nobody out"
         assert resident_kb(real) - before_kb < 30_000
         for wire in crowd:
-            wire.socket.settimeout(8)
             assert wire.is_closed()
             wire.socket.close()
     finally:
@@ -240,7 +252,7 @@ def test_a_crowd_that_never_logs_in_leaves_descriptors_for_servers_and_room_for_
         few.write_text(f'#!/bin/sh\nulimit -n 128\nexec {flightmode_binary()} "$@"\n')
         few.chmod(0o755)
         front = Front(base, {"ams": server.port}, "ams", secrets={"postgres": ""})
-        made = Flightmode(front, program=few, limits={"preauth_s": 60})
+        made = Flightmode(front, program=few, limits={"preauth_s": NEVER_S})
         stack.callback(made.stop)
         made.start()
         wire = stack.enter_context(client(made.port))
@@ -251,7 +263,7 @@ def test_a_crowd_that_never_logs_in_leaves_descriptors_for_servers_and_room_for_
         server.kill()
         server.start()
         assert wire.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
-        elsewhere = socket.create_connection((HOST, made.port), 20, ("127.0.0.2", 0))
+        elsewhere = socket.create_connection((HOST, made.port), WAIT_S, ("127.0.0.2", 0))
         other = Wire(stack.enter_context(elsewhere))
         other.send(startup())
         assert other.until_ready()[-1] == ("Z", b"I")
@@ -284,12 +296,12 @@ def test_garbage_in_place_of_a_handshake_is_closed_in_time():
         server.start()
         made = stack.enter_context(proxy(base, server.port, client_tls=tls))
         for garbage in (b"", b"\x16", b"\x16\x03\x01\xff\xff" + bytes(100), startup(), bytes(3000)):
-            wire = raw(made, SSL_REQUEST)
-            assert wire.socket.recv(1) == b"S"
-            with wire.socket, suppress(ConnectionError):
-                wire.send(garbage)
-                wire.socket.settimeout(5)
-                assert wire.is_closed()
+            with reloaded(made, limits={"preauth_s": 1}):
+                wire = raw(made, SSL_REQUEST)
+                assert wire.socket.recv(1) == b"S"
+                with wire.socket, suppress(ConnectionError):
+                    wire.send(garbage)
+                    assert wire.is_closed()
         wire = raw(made, SSL_REQUEST)
         assert wire.socket.recv(1) == b"S"
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -385,17 +397,18 @@ def test_pitfall_54_a_server_that_stops_inside_a_row_never_makes_an_error_a_part
         assert got.endswith(bytes(1000)), "the row, and nothing behind it"
 
 
-def test_a_server_that_accepts_and_says_nothing_costs_a_deadline_and_no_more():
+@also_timed(5)
+def test_a_server_that_accepts_and_says_nothing_costs_a_deadline_and_no_more(limit_s: float):
     with (
         room("fm-hostile-") as base,
         socket.create_server((HOST, 0)) as listener,
-        proxy(base, listener.getsockname()[1]) as made,
+        proxy(base, listener.getsockname()[1], times=HASTY) as made,
     ):
         wire = raw(made, startup())
         began_s = time.monotonic()
         tag, body = wire.next()
         assert (tag, fields(body)["C"]) == ("E", "57P03")
-        assert time.monotonic() - began_s < 5
+        assert time.monotonic() - began_s < limit_s
         wire.socket.close()
 
 
@@ -404,13 +417,12 @@ def test_pitfall_38_a_server_that_sends_for_ever_without_being_asked_is_left():
         while True:
             wire.send(frame(b"1") * 100)
 
-    with before(talkative) as (made, _):
+    with before(talkative, times=HASTY) as (made, _):
         before_kb = resident_kb(made)
         wire = raw(made, startup())
         with wire.socket:
             assert wire.next()[0] in "RE", "it may get in between two of them"
             wire.send(query("SELECT 1"))
-            wire.socket.settimeout(6)
             told = words(wire.until_ready() + wire.until_ready())
             assert {"57P03", "08006", "40001"} & set(told), told
         assert resident_kb(made) - before_kb < 10_000
@@ -444,11 +456,13 @@ def test_a_server_that_dies_of_its_clients_settings_is_not_asked_without_end():
 
     with before(fragile) as (made, server), client(made.port, application_name="a") as wire:
         sessions = server.sessions
-        assert wire.ask(query("SELECT 1")) == ["57P03", "I"]
+        with reloaded(made, times=HASTY):
+            assert wire.ask(query("SELECT 1")) == ["57P03", "I"]
         assert server.sessions - sessions < 40
 
 
-def test_who_kills_its_servers_is_given_up_in_time_also_while_they_serve_others():
+@also_timed(5)
+def test_who_kills_its_servers_is_given_up_in_time_also_while_they_serve_others(limit_s: float):
     def fragile(wire: Wire, _: Sham) -> None:
         while b"'bad'" not in (said := wire.next())[1]:
             status = b"T" if b"BEGIN" in said[1] else b"I"
@@ -458,9 +472,10 @@ def test_who_kills_its_servers_is_given_up_in_time_also_while_they_serve_others(
         good = stack.enter_context(client(made.port))
         bad = stack.enter_context(client(made.port, application_name="bad"))
         assert good.ask(query("BEGIN")) == ["DONE", "T"]
-        began = time.monotonic()
-        assert bad.ask(query("SELECT 1")) == ["57P03", "I"]
-        assert time.monotonic() - began < 5
+        with reloaded(made, times=HASTY):
+            began_s = time.monotonic()
+            assert bad.ask(query("SELECT 1")) == ["57P03", "I"]
+            assert time.monotonic() - began_s < limit_s
         assert good.ask(query("COMMIT")) == ["DONE", "I"]
 
 
@@ -500,11 +515,8 @@ def refusing(wire: Wire, server: Sham) -> None:
         wire.send(answer, frame(b"Z", state))
 
 
-LONG_HOLD = {"hold_for_s": 20, "query_wait_s": 0, "server_connect_s": 2}
-
-
 def test_pitfall_52_a_write_refused_by_a_standby_is_held_and_runs_again():
-    with before(refusing, times=LONG_HOLD) as (made, server):
+    with before(refusing) as (made, server):
         server.reported.pop(b"in_hot_standby")
         with client(made.port) as wire:
             wire.send(query("INSERT INTO t VALUES (1)"))
@@ -514,7 +526,7 @@ def test_pitfall_52_a_write_refused_by_a_standby_is_held_and_runs_again():
 
 
 def test_pitfall_52_a_transaction_refused_by_a_standby_is_to_be_retried():
-    with before(refusing, times=LONG_HOLD) as (made, server):
+    with before(refusing) as (made, server):
         server.reported.pop(b"in_hot_standby")
         with client(made.port) as wire:
             assert wire.ask(query("BEGIN")) == ["BEGIN", "T"]
@@ -541,14 +553,13 @@ def test_pitfall_23_a_server_is_not_reused_until_the_cancel_for_it_has_come_thro
                 wire.send(frame(b"C", b"SELECT 0\0"), READY_IDLE)
 
     one = {"*": {"pool_mode": "transaction", "pool_size": 1}}
-    times = {"hold_for_s": 20, "query_wait_s": 0, "server_connect_s": 2}
-    with before(slow, databases=one, times=times) as (made, server), ExitStack() as stack:
+    with before(slow, databases=one) as (made, server), ExitStack() as stack:
         server.cancels_end.clear()
         wire = raw(made, startup())
         stack.callback(wire.socket.close)
         key = next(body for tag, body in wire.until_ready() if tag == "K")
         wire.send(query("SELECT 1"))
-        assert asked.wait(20)
+        assert asked.wait(WAIT_S)
         cancel = raw(made, struct.pack("!II", 8 + len(key), 80877102) + key)
         stack.callback(cancel.socket.close)
         assert words(wire.until_ready()) == ["SELECT 0", "I"]
@@ -559,7 +570,7 @@ def test_pitfall_23_a_server_is_not_reused_until_the_cancel_for_it_has_come_thro
             other.next()
         assert server.sessions == 1
         server.cancels_end.set()
-        other.socket.settimeout(20)
+        other.socket.settimeout(WAIT_S)
         assert words(other.until_ready()) == ["SELECT 0", "I"]
         assert server.sessions == 1
 

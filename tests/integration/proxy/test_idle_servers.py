@@ -6,8 +6,8 @@ import psycopg
 import pytest
 from postgres_servers import Server
 
-from tests.integration.proxy.stage import Stage, staged
-from tests.wait import until_blocking
+from tests.integration.proxy.stage import Stage, reloaded, staged
+from tests.wait import WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -22,7 +22,7 @@ def sessions(server: Server, database: str) -> int:
 
 def test_servers_that_are_idle_end_on_the_primary_and_on_the_standby():
     settings = "max_wal_senders = 5\n"
-    with staged(settings=settings, times={"server_idle_s": 1.0}) as stage, ExitStack() as stack:
+    with staged(settings=settings) as stage, ExitStack() as stack:
         standby = Server(stage.base, "fra", settings=settings)
         standby.copy(stage.server)
         stack.callback(standby.kill)
@@ -32,14 +32,9 @@ def test_servers_that_are_idle_end_on_the_primary_and_on_the_standby():
         stage.proxy.news("ams")
         with stage.connect() as client:
             client.execute("SELECT 1")
-            both, met = (stage.server, standby), set[int]()
-
-            def each_was_there() -> bool:
-                # They end within a second, whichever is looked at first.
-                met.update(each.port for each in both if sessions(each, "postgres"))
-                return len(met) == len(both)
-
-            until_blocking(each_was_there, "one is there, on each")
+            both = (stage.server, standby)
+            until_blocking(lambda: all(sessions(s, "postgres") for s in both), "each has one")
+            stack.enter_context(reloaded(stage.proxy, times={"server_idle_s": 1.0}))
             until_blocking(lambda: not any(sessions(s, "postgres") for s in both), "none is left")
             assert client.execute("SELECT 1").fetchone() == (1,)
 
@@ -78,7 +73,7 @@ def test_tenants_are_served_who_are_more_than_the_server_takes():
 
 
 def visit(stage: Stage, database: str) -> None:
-    with stage.connect(dbname=database, user="tenant", connect_timeout=5) as client:
+    with stage.connect(dbname=database, user="tenant", connect_timeout=WAIT_S) as client:
         client.execute("SET statement_timeout = '5s'")
         assert client.execute("SELECT current_database()").fetchone() == (database,)
 
@@ -88,7 +83,7 @@ def test_a_role_at_its_limit_gets_the_place_of_its_own_idle_server():
         stage.server.sql("CREATE ROLE two LOGIN CONNECTION LIMIT 2")
         for each in range(4):
             stage.server.sql(f"CREATE DATABASE d{each}")
-            with stage.connect(dbname=f"d{each}", user="two", connect_timeout=5) as client:
+            with stage.connect(dbname=f"d{each}", user="two", connect_timeout=WAIT_S) as client:
                 assert client.execute("SELECT 1").fetchone() == (1,)
         assert sessions(stage.server, "d0") == 0, "the longest idle has not come back"
         with pytest.raises(psycopg.OperationalError, match="does not exist"):

@@ -32,7 +32,7 @@ WHO = query("SELECT current_user")
 def stage() -> Iterator[Stage]:
     """All clients share one server."""
     pool = {"pool_mode": "transaction", "pool_size": 1}
-    with staged(databases={"*": pool}, times={"hold_for_s": 3}) as stage:
+    with staged(databases={"*": pool}) as stage:
         stage.server.sql("CREATE ROLE limited", "CREATE TABLE users (n int)")
         yield stage
 

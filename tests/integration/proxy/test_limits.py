@@ -15,9 +15,9 @@ import pytest
 from postgres_servers import HOST, give
 from psycopg import errors
 
-from tests.integration.proxy.frames import client, extended, fields, query
-from tests.integration.proxy.stage import Stage, certificate, staged
-from tests.wait import until_blocking
+from tests.integration.proxy.frames import client, extended, fields, query, startup
+from tests.integration.proxy.stage import Stage, certificate, reloaded, staged
+from tests.wait import WAIT_S, also_timed, until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -33,8 +33,8 @@ def hasty() -> Iterator[Stage]:
 
 def ended_with(stage: Stage, *statements: str) -> str:
     """What a client that then says nothing is told, read from its socket as it is."""
-    with socket.create_connection((HOST, stage.proxy.port), timeout=10) as raw:
-        raw.sendall(startup("postgres"))
+    with socket.create_connection((HOST, stage.proxy.port), timeout=WAIT_S) as raw:
+        raw.sendall(startup())
         for statement in statements:
             raw.sendall(b"Q" + struct.pack("!i", len(statement) + 5) + statement.encode() + b"\0")
         told = b""
@@ -42,12 +42,6 @@ def ended_with(stage: Stage, *statements: str) -> str:
             told += data
     code = told.rindex(b"C", 0, told.rindex(b"M"))
     return told[code + 1 : code + 6].decode()
-
-
-def startup(user: str, **more: str) -> bytes:
-    words = {"user": user, "database": "postgres"} | more
-    pairs = b"".join(f"{name}\0{value}\0".encode() for name, value in words.items())
-    return struct.pack("!ii", len(pairs) + 9, 196608) + pairs + b"\0"
 
 
 def test_an_idle_client_is_ended_with_a_code_of_its_own(hasty: Stage):
@@ -60,6 +54,7 @@ def test_a_client_idle_in_its_transaction_is_ended_and_its_server_too(hasty: Sta
     until_blocking(lambda: hasty.sql(count), "nothing is left open", equals=0)
 
 
+@pytest.mark.timing
 def test_a_statement_that_takes_too_long_is_cancelled_and_the_client_stays(hasty: Stage):
     with hasty.connect() as client:
         began = time.monotonic()
@@ -99,14 +94,15 @@ def test_statement_mode_refuses_a_transaction_block_and_says_what_to_do():
 @pytest.mark.parametrize("mode", ["statement", "transaction"])
 def test_what_follows_a_begin_that_was_refused_at_once_is_not_carried_out(mode: str):
     pool = {"pool_mode": mode, "pool_size": 1}
-    with staged(times={"query_wait_s": 0.1}, databases={"*": pool}) as stage, ExitStack() as stack:
+    with staged(databases={"*": pool}) as stage, ExitStack() as stack:
         with stage.server.connect() as direct:
             direct.execute("CREATE TABLE t (a int)")
         one, other = (stack.enter_context(client(stage.proxy.port)) for _ in range(2))
         if mode == "transaction":
             other.ask(query("BEGIN"))
-        one.send(query("BEGIN"))
-        tag, body = one.next()
+        with reloaded(stage.proxy, times={"query_wait_s": 0.1}):
+            one.send(query("BEGIN"))
+            tag, body = one.next()
         assert (tag, fields(body)["S"]) == ("E", "FATAL")
         if mode == "transaction":
             other.ask(query("ROLLBACK"))
@@ -119,11 +115,12 @@ def test_what_follows_a_begin_that_was_refused_at_once_is_not_carried_out(mode: 
 
 def test_who_has_waited_for_the_answer_to_its_begin_stays():
     pool = {"pool_size": 1}
-    with staged(times={"query_wait_s": 0.8}, databases={"*": pool}) as stage, ExitStack() as stack:
+    with staged(databases={"*": pool}) as stage, ExitStack() as stack:
         one, other = (stack.enter_context(client(stage.proxy.port)) for _ in range(2))
         other.ask(query("BEGIN"))
-        for begin in (query("BEGIN"), extended("BEGIN")):
-            assert one.ask(begin) == ["57P03", "I"]
+        with reloaded(stage.proxy, times={"query_wait_s": 0.8}):
+            for begin in (query("BEGIN"), extended("BEGIN")):
+                assert one.ask(begin) == ["57P03", "I"]
 
 
 def test_a_refused_block_leaves_a_server_with_state_to_its_client():
@@ -137,6 +134,7 @@ def test_a_refused_block_leaves_a_server_with_state_to_its_client():
         assert other.ask(query(seen))[1] == "of nobody"
 
 
+@pytest.mark.timing
 def test_a_login_that_waited_takes_nothing_from_the_patience_of_what_follows():
     pool = {"pool_size": 1}
     with staged(times={"hold_for_s": 1.0}, databases={"*": pool}) as stage, ExitStack() as stack:
@@ -149,34 +147,38 @@ def test_a_login_that_waited_takes_nothing_from_the_patience_of_what_follows():
         with stage.console() as console:
             until_blocking(lambda: console("SHOW POOLS")[0]["cl_waiting"], "it waits", equals=1)
         other.execute("COMMIT")
-        asks.join(timeout=10)
+        asks.join(timeout=WAIT_S)
         assert told == [(7,)]
 
 
 def test_who_waits_too_long_for_a_full_pool_is_told_so_and_stays():
     pool = {"pool_size": 1}
-    with staged(times={"query_wait_s": 0.5}, databases={"*": pool}) as stage, ExitStack() as stack:
+    with staged(databases={"*": pool}) as stage, ExitStack() as stack:
         first, other = (stack.enter_context(stage.connect()) for _ in range(2))
         other.execute("BEGIN")
-        with pytest.raises(errors.CannotConnectNow, match="all servers of this pool"):
+        with (
+            reloaded(stage.proxy, times={"query_wait_s": 0.5}),
+            pytest.raises(errors.CannotConnectNow, match="all servers of this pool"),
+        ):
             first.execute("SELECT 1")
         other.execute("COMMIT")
         assert first.execute("SELECT 1").fetchone() == (1,)
 
 
 def test_a_full_pool_is_waited_for_longer_than_a_primary_that_is_not_there():
-    times = {"hold_for_s": 0.5, "query_wait_s": 30.0}
-    with staged(times=times, databases={"*": {"pool_size": 1}}) as stage, ExitStack() as stack:
+    with staged(databases={"*": {"pool_size": 1}}) as stage, ExitStack() as stack:
         first, other = (stack.enter_context(stage.connect()) for _ in range(2))
         other.execute("BEGIN")
         told: list[Any] = []
         asks = threading.Thread(target=lambda: told.extend(first.execute("SELECT 7").fetchall()))
+        stack.enter_context(reloaded(stage.proxy, times={"hold_for_s": 0.5}))
         asks.start()
-        other.execute("SELECT pg_sleep(1.5)")
         with stage.console() as console:
+            until_blocking(lambda: console("SHOW POOLS")[0]["cl_waiting"], "it waits", equals=1)
+            other.execute("SELECT pg_sleep(1.5)")
             assert console("SHOW POOLS")[0]["cl_waiting"] == 1
         other.execute("COMMIT")
-        asks.join(timeout=10)
+        asks.join(timeout=WAIT_S)
         assert told == [(7,)]
 
 
@@ -256,7 +258,7 @@ def test_a_database_has_no_more_servers_than_it_may_whoever_its_users_are():
                 lambda: sum(r["cl_waiting"] for r in console("SHOW POOLS")), "it waits", equals=1
             )
         second.execute("COMMIT")
-        third.join(timeout=10)
+        third.join(timeout=WAIT_S)
         assert come == [("app",)]
         ours = "SELECT count(*) FROM pg_stat_activity WHERE client_port <> -1"
         until_blocking(lambda: stage.sql(ours), "two are open", equals=3)
@@ -282,7 +284,7 @@ def test_who_has_a_server_keeps_it_when_nobody_waits_for_another():
             return len(seen) == 1 and len(seen.pop().split()) == 2
 
         # An evicted server or an abandoned login may not have ended yet.
-        until_blocking(the_same_two_stay, "the same two stay", within_s=20)
+        until_blocking(the_same_two_stay, "the same two stay")
 
 
 def ask_as(stage: Stage, user: str) -> object:
@@ -290,14 +292,15 @@ def ask_as(stage: Stage, user: str) -> object:
         return client.execute("SELECT current_user").fetchone()
 
 
-def test_a_pool_has_a_reserve_for_those_who_wait_for_long():
+@also_timed(15)
+def test_a_pool_has_a_reserve_for_those_who_wait_for_long(limit_s: float):
     database = {"pool_size": 1, "reserve": 1}
     with staged(databases={"*": database}) as stage, ExitStack() as stack:
         first, second = (stack.enter_context(stage.connect()) for _ in range(2))
         first.execute("BEGIN")
         began = time.monotonic()
         assert second.execute("SELECT 1").fetchone() == (1,)
-        assert 4 < time.monotonic() - began < 15
+        assert 4 < time.monotonic() - began < limit_s
         ours = "SELECT count(*) FROM pg_stat_activity WHERE client_port <> -1"
         until_blocking(lambda: stage.sql(ours), "the reserve is given back", equals=2)
 
@@ -363,7 +366,8 @@ def test_a_wrong_word_or_name_is_refused_alike(asking: Stage, user: str):
         asking.connect(user=user, password="wrong")
 
 
-def test_a_changed_password_is_known_soon(asking: Stage):
+@also_timed(5)
+def test_a_changed_password_is_known_soon(asking: Stage, limit_s: float):
     def comes_in(word: str) -> bool:
         try:
             asking.connect(user="carl", password=word).close()
@@ -375,12 +379,13 @@ def test_a_changed_password_is_known_soon(asking: Stage):
         host=str(asking.base), port=asking.server.port, user="postgres", autocommit=True
     ) as direct:
         direct.execute("CREATE ROLE carl LOGIN PASSWORD 'old'")
-        until_blocking(lambda: comes_in("old"), "the new user comes in", within_s=5)
+        until_blocking(lambda: comes_in("old"), "the new user comes in", limit_s)
         direct.execute("ALTER ROLE carl PASSWORD 'new'")
-        until_blocking(lambda: comes_in("new"), "the new word is known", within_s=5)
+        until_blocking(lambda: comes_in("new"), "the new word is known", limit_s)
         assert not comes_in("old")
 
 
+@pytest.mark.timing
 def test_who_is_known_comes_in_while_the_database_can_not_be_asked():
     with asking_stage(limits={"preauth_s": 3.0}) as stage:
         with stage.connect(user="bob", password="first") as client:
@@ -470,22 +475,22 @@ def test_the_header_of_a_balancer_says_whom_a_client_is():
     rule = {"type": "host", "address": "10.9.0.0/16", "method": "trust"}
     with staged(auth={"rules": [rule]}, proxy_protocol=True) as stage:
         address = (HOST, stage.proxy.port)
-        with socket.create_connection(address, timeout=10) as raw, stage.console() as console:
-            raw.sendall(proxied("10.9.8.7", 777) + startup("postgres"))
+        with socket.create_connection(address, timeout=WAIT_S) as raw, stage.console() as console:
+            raw.sendall(proxied("10.9.8.7", 777) + startup())
             assert raw.recv(9, socket.MSG_WAITALL) == b"R\0\0\0\x08\0\0\0\0"
             row = console.one("SHOW CLIENTS", database="postgres")
             assert (row["addr"], row["port"]) == ("10.9.8.7", 777)
-        with socket.create_connection(address, timeout=10) as raw:
-            raw.sendall(proxied("10.8.8.7", 777) + startup("postgres"))
+        with socket.create_connection(address, timeout=WAIT_S) as raw:
+            raw.sendall(proxied("10.8.8.7", 777) + startup())
             assert b"no rule" in raw.recv(4096)
-        with socket.create_connection(address, timeout=10) as raw:
-            raw.sendall(startup("postgres")[:16])
+        with socket.create_connection(address, timeout=WAIT_S) as raw:
+            raw.sendall(startup()[:16])
             assert raw.recv(4096) == b"", "nobody without a header is spoken to"
 
 
 def test_a_header_is_not_believed_where_none_is_expected():
-    with staged() as stage, socket.create_connection((HOST, stage.proxy.port), 10) as raw:
-        raw.sendall(proxied("10.9.8.7", 777) + startup("postgres"))
+    with staged() as stage, socket.create_connection((HOST, stage.proxy.port), WAIT_S) as raw:
+        raw.sendall(proxied("10.9.8.7", 777) + startup())
         assert b"FATAL" in raw.recv(4096)
 
 
@@ -496,7 +501,7 @@ def test_a_cancel_finds_its_client_in_another_shard():
             sleeps = "SELECT count(*) FROM pg_stat_activity WHERE query ~ '^SELECT pg_sleep'"
             active = f"{sleeps} AND state = 'active'"
             until_blocking(lambda ask=active: stage.sql(ask) == 1, "it runs")
-            client.cancel_safe(timeout=10)
+            client.cancel_safe(timeout=WAIT_S)
             results = [client.pgconn.get_result(), client.pgconn.get_result()]
             code = psycopg.pq.DiagnosticField.SQLSTATE
             assert results[0] is not None
@@ -520,8 +525,9 @@ def test_limits_are_those_of_the_whole_proxy_however_many_threads_it_has(shards:
             client.pgconn.send_query(b"SELECT pg_sleep(0.3)")
         servers = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'postgres'"
         mine = f"{servers} AND backend_type = 'client backend' AND query !~ 'pg_stat_activity'"
-        most = 0
-        while not all(is_over(client) for client in clients):
+        most, all_are_over = 0, False
+        while not all_are_over:
+            all_are_over = all(is_over(client) for client in clients)
             most = max(most, int(str(stage.sql(mine))))
         for client in clients:
             while client.pgconn.get_result() is not None:
@@ -568,7 +574,7 @@ def presented(stage: Stage) -> str:
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        timeout=20,
+        timeout=WAIT_S,
     )
     subject = next(line for line in done.stdout.splitlines() if line.startswith("subject="))
     return subject.split("=")[-1].strip()
@@ -577,9 +583,9 @@ def presented(stage: Stage) -> str:
 def test_a_login_that_the_server_refuses_for_good_hears_the_servers_own_words():
     with staged() as stage, stage.connect() as other:
         with pytest.raises(psycopg.OperationalError, match='database "nowhere" does not exist'):
-            stage.connect(dbname="nowhere", connect_timeout=5)
+            stage.connect(dbname="nowhere", connect_timeout=WAIT_S)
         with pytest.raises(psycopg.OperationalError, match='role "app" does not exist'):
-            stage.connect(user="app", connect_timeout=5)
+            stage.connect(user="app", connect_timeout=WAIT_S)
         assert other.execute("SELECT 1").fetchone() == (1,)
         stage.server.sql("CREATE DATABASE nowhere")
         until_blocking(lambda: is_there(stage, "nowhere"), "it is there")

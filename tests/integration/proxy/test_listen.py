@@ -28,7 +28,7 @@ from tests.integration.proxy.stage import Stage, staged
 from tests.integration.proxy.test_hold import Stage as Failover
 from tests.integration.proxy.test_hold import stage as failover
 from tests.integration.proxy.test_takeover import hall, hand_over
-from tests.wait import until_blocking
+from tests.wait import WAIT_S, until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -305,7 +305,7 @@ def test_a_client_knows_its_own_notifications_by_the_number_that_it_was_given(st
         for connection in (own, other) * 20:
             connection.execute("NOTIFY mine, 'hello'")
             for each in (own, other):
-                (note,) = each.notifies(timeout=10, stop_after=1)
+                (note,) = each.notifies(timeout=WAIT_S, stop_after=1)
                 is_own = note.pid == each.info.backend_pid
                 assert is_own == (each is connection)
 
@@ -380,7 +380,7 @@ def test_psycopg_hears(stage: Stage):
         connection.execute("LISTEN drivers")
         for _ in range(3):
             notify(stage, "drivers", "a", "b")
-            told = [note.payload for note in connection.notifies(timeout=10, stop_after=2)]
+            told = [note.payload for note in connection.notifies(timeout=WAIT_S, stop_after=2)]
             assert told == ["a", "b"]
             assert connection.execute("SELECT 1").fetchone() == (1,)
 
@@ -396,7 +396,7 @@ def test_asyncpg_hears_and_gives_its_connection_back_clean(stage: Stage):
             )
             for payload in ("a", "b"):
                 await connection.execute("SELECT pg_notify('drivers', $1)", payload)
-                assert await asyncio.wait_for(heard_of.get(), 10) == payload
+                assert await asyncio.wait_for(heard_of.get(), WAIT_S) == payload
             await connection.reset()
         async with pool.acquire() as connection:
             await connection.execute("SELECT pg_notify('drivers', 'late')")
@@ -555,14 +555,14 @@ def test_who_listens_stays_with_its_proxy_until_it_listens_no_more():
         listens.execute("LISTEN news")
         handing = hand_over(here, old)
         here.server.sql("NOTIFY news, 'during'")
-        (note,) = listens.notifies(timeout=10, stop_after=1)
+        (note,) = listens.notifies(timeout=WAIT_S, stop_after=1)
         assert note.payload == "during"
         assert not handing.done()
         listens.execute("UNLISTEN *")
         until_blocking(handing.done, "it is done")
         listens.execute("LISTEN news")
         here.server.sql("NOTIFY news, 'after'")
-        (note,) = listens.notifies(timeout=10, stop_after=1)
+        (note,) = listens.notifies(timeout=WAIT_S, stop_after=1)
         assert note.payload == "after"
 
 

@@ -30,7 +30,7 @@ from tests.integration.proxy.frames import (
     startup,
 )
 from tests.unit.provision.test_plan import TEXT
-from tests.wait import until_blocking
+from tests.wait import WAIT_S, also_timed, until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -42,7 +42,7 @@ class Comer(Wire):
     """A client that has said its name."""
 
     def __init__(self, proxy: Flightmode, user: str) -> None:
-        super().__init__(socket.create_connection((HOST, proxy.port), timeout=20))
+        super().__init__(socket.create_connection((HOST, proxy.port), timeout=WAIT_S))
         self.send(startup(user=user))
 
     def __enter__(self) -> "Comer":
@@ -143,7 +143,7 @@ def test_who_comes_before_the_first_news_waits_for_them():
             client.socket.settimeout(0.5)
             with pytest.raises(TimeoutError):
                 client.is_asked()
-            client.socket.settimeout(20)
+            client.socket.settimeout(WAIT_S)
             here.proxy.news("ams")
             assert client.is_asked() == "SCRAM"
 
@@ -156,7 +156,7 @@ def test_who_has_waited_in_vain_for_somebody_to_ask_is_told_so():
 
 
 def test_who_was_known_is_still_known_after_a_reload_without_a_primary():
-    with asking(preauth_s=2.0) as here:
+    with asking() as here:
         with here.comes("bob") as client:
             assert client.is_asked() == "SCRAM"
         here.ams.hangs.set()
@@ -166,7 +166,8 @@ def test_who_was_known_is_still_known_after_a_reload_without_a_primary():
             assert client.is_asked() == "SCRAM"
 
 
-def test_names_that_nobody_has_keep_no_user_out_while_the_primary_hangs():
+@also_timed(8)
+def test_names_that_nobody_has_keep_no_user_out_while_the_primary_hangs(limit_s: float):
     with asking() as here, ExitStack() as stack:
         with here.comes("bob") as client:
             assert client.is_asked() == "SCRAM"
@@ -177,10 +178,10 @@ def test_names_that_nobody_has_keep_no_user_out_while_the_primary_hangs():
         until_blocking(lambda: time.monotonic() > doubted_s + 1.1, "the answer is too old")
         here.ams.hangs.set()
         strangers = [stack.enter_context(here.comes(f"x{number}")) for number in range(3)]
-        assert here.ams.is_asked.wait(10)
+        assert here.ams.is_asked.wait(WAIT_S)
         with here.comes("bob") as client:
             # In less than a login may take.
-            client.socket.settimeout(8)
+            client.socket.settimeout(limit_s)
             assert client.is_asked() == "SCRAM"
         here.proxy.primary("fra")
         for stranger in strangers:

@@ -22,7 +22,7 @@ from flightmode.demo.cluster.names import APP, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.proxy.takeover import path_of, peer_of
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 pytestmark = [
     pytest.mark.integration,
@@ -178,6 +178,7 @@ async def followed(here: Live) -> AsyncIterator[None]:
         await until(lambda: heirs_pid(here) == process.pid, "the next proxy to serve")
 
 
+@pytest.mark.timing
 async def test_a_proxy_that_is_told_to_end_cuts_no_transaction_off(here: Live) -> None:
     process = here.cluster.process(APP, "proxy")
     async with followed(here), await connect(here) as idle, await connect(here) as busy:
@@ -261,7 +262,7 @@ async def hand_over(here: Live, how: str, busy: Link) -> int:
         assert old.returncode is None, "it has a client in a transaction"
         await busy.execute("INSERT INTO handed VALUES (-2)")
         await busy.execute("COMMIT")
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(WAIT_S):
             assert await old.wait() == 0
         told.set()
     wrote = sum([await task for task in writers])

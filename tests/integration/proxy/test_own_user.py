@@ -13,8 +13,8 @@ import pytest
 from postgres_servers import give
 from psycopg import errors
 
-from tests.integration.proxy.stage import Stage, staged
-from tests.wait import until_blocking
+from tests.integration.proxy.stage import Stage, reloaded, staged
+from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -149,7 +149,7 @@ def test_a_user_has_no_more_servers_than_it_may_in_all_databases():
             )
         assert stage.sql(SERVERS.format("app")) == 2
         second.execute("COMMIT")
-        third.join(timeout=10)
+        third.join(timeout=WAIT_S)
         assert come == [("template1",)]
         # An evicted server may not have ended yet.
         until_blocking(lambda: stage.sql(SERVERS.format("app")), "two are left", equals=2)
@@ -168,7 +168,7 @@ def test_a_user_has_a_pool_of_its_own_size():
             )
             assert console.one("SHOW USERS", name="app")["pool_size"] == "1"
         clients[0].execute("COMMIT")
-        asks.join(timeout=10)
+        asks.join(timeout=WAIT_S)
         assert stage.sql(SERVERS.format("app")) == 1
 
 
@@ -214,7 +214,7 @@ def test_the_console_lists_who_is_at_it():
 
 def test_a_user_has_limits_of_time_of_its_own_and_the_log_tells_whom_they_end():
     own = {"query_s": 1.0, "idle_in_transaction_s": 0.3}
-    with staged(users={"app": own}, times={"query_s": 60}) as stage:
+    with staged(users={"app": own}, times={"query_s": NEVER_S}) as stage:
         stage.server.sql("CREATE ROLE app LOGIN")
         with stage.connect() as other, stage.connect(user="app") as client:
             other.execute("BEGIN")
@@ -230,10 +230,14 @@ def test_a_user_has_limits_of_time_of_its_own_and_the_log_tells_whom_they_end():
 
 
 def test_a_user_waits_for_a_server_no_longer_than_its_own_limit():
-    with staged(users={"app": {"query_wait_s": 0.3, "pool_size": 1}}) as stage:
+    with staged(users={"app": {"pool_size": 1}}) as stage:
         stage.server.sql("CREATE ROLE app LOGIN")
         with stage.connect(user="app") as has, stage.connect(user="app") as waits:
             has.execute("BEGIN")
-            with pytest.raises(errors.CannotConnectNow, match="have been in use"):
+            hasty = {"app": {"query_wait_s": 0.3, "pool_size": 1}}
+            with (
+                reloaded(stage.proxy, users=hasty),
+                pytest.raises(errors.CannotConnectNow, match="have been in use"),
+            ):
                 waits.execute("SELECT 1")
             assert has.execute("SELECT 1").fetchone() == (1,)

@@ -12,10 +12,11 @@ import psycopg
 import pytest
 from postgres_servers import HOST
 
+from tests.integration.proxy.frames import startup
 from tests.integration.proxy.stage import Console, Stage, staged
-from tests.integration.proxy.test_limits import asked, asking_stage, startup
+from tests.integration.proxy.test_limits import asked, asking_stage
 from tests.integration.proxy.test_own_user import SCRAM, private, scram_secret
-from tests.wait import until_blocking
+from tests.wait import WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -94,7 +95,7 @@ def test_nobody_is_sent_away_for_an_old_password_while_a_server_is_left():
         # There are ten in a second.
         until_blocking(lambda: refusals(stage) >= 25, "it was refused for long")
         busy.execute("COMMIT")
-        asks.join(timeout=10)
+        asks.join(timeout=WAIT_S)
         assert told == [(7,)]
 
 
@@ -118,8 +119,8 @@ def test_a_crowd_of_made_up_names_lets_nobody_in_by_an_old_password():
         time.sleep(1.1)
         for number in range(60):
             address = (HOST, stage.proxy.port)
-            raw = crowd.enter_context(socket.create_connection(address, timeout=10))
-            raw.sendall(startup(f"nobody{number}"))
+            raw = crowd.enter_context(socket.create_connection(address, timeout=WAIT_S))
+            raw.sendall(startup(user=f"nobody{number}"))
         with pytest.raises(psycopg.OperationalError):
             stage.connect(user="bob", password="first")
         stage.connect(user="bob", password="second").close()

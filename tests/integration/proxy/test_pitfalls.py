@@ -31,7 +31,8 @@ from tests.integration.proxy.frames import (
     startup,
     words,
 )
-from tests.wait import until_blocking
+from tests.integration.proxy.stage import PATIENT, reloaded
+from tests.wait import WAIT_S, also_timed, until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -71,7 +72,7 @@ def stage() -> Iterator[Stage]:
         server.start()
         server.sql("CREATE ROLE limited", "CREATE TABLE t (n int)", "CREATE TABLE shape (n int)")
         front = Front(base, {"ams": server.port}, "ams", pool_size=1, secrets={"postgres": ""})
-        proxy = Flightmode(front, times={"hold_for_s": 5, "query_wait_s": 5})
+        proxy = Flightmode(front, times=PATIENT)
         stack.callback(proxy.stop)
         proxy.start()
         yield Stage(server, proxy)
@@ -337,7 +338,7 @@ def test_pitfall_25_a_cancel_finds_its_client_at_whichever_shard_it_is(stage: St
                 asking.start()
                 until_blocking(lambda: made.running("SELECT pg_sleep(600)"), "it runs", equals=1)
                 connection.cancel()
-                asking.join(5)
+                asking.join(WAIT_S)
                 assert not asking.is_alive()
 
 
@@ -347,7 +348,7 @@ def _is_cancelled(connection: psycopg.Connection[tuple[object, ...]]) -> None:
 
 
 def test_pitfall_28_29_30_what_comes_before_the_login_is_answered_in_turn(stage: Stage):
-    with socket.create_connection((HOST, stage.port), timeout=10) as connection:
+    with socket.create_connection((HOST, stage.port), timeout=WAIT_S) as connection:
         wire = Wire(connection)
         wire.send(struct.pack("!II", 8, 80877104))
         assert connection.recv(1) == b"N"
@@ -393,17 +394,21 @@ def test_pitfall_41_what_a_client_says_before_it_leaves_is_carried_out(stage: St
     )
 
 
-def test_pitfall_04_a_server_that_never_takes_the_settings_holds_nobody_for_ever(stage: Stage):
+@also_timed(6)
+def test_pitfall_04_a_server_that_never_takes_the_settings_holds_nobody_for_ever(
+    stage: Stage, limit_s: float
+):
     with client(stage.port) as wire:
         pid = int(wire.ask(query("SELECT pg_backend_pid()"))[1])
     os.kill(pid, signal.SIGSTOP)
     try:
         with client(stage.port, timezone="Asia/Tokyo") as wire:
-            began_s = time.monotonic()
-            told = wire.ask(query("SHOW timezone"))
+            with reloaded(stage.proxy, times={"hold_for_s": 1, "query_wait_s": 1}):
+                began_s = time.monotonic()
+                told = wire.ask(query("SHOW timezone"))
             assert told[0][:2] in ("57", "08")
             assert told[1] == "I"
-            assert time.monotonic() - began_s < 10
+            assert time.monotonic() - began_s < limit_s
             os.kill(pid, signal.SIGCONT)
             assert wire.ask(query("SHOW timezone"))[1] == "Asia/Tokyo", "by another server"
     finally:

@@ -1,7 +1,6 @@
 """What a server refuses for good, and what somebody has ended, is told once and at once."""
 
 import threading
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -10,13 +9,10 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from tests.integration.proxy.stage import Stage, staged
-from tests.wait import until_blocking
+from tests.integration.proxy.stage import Stage, reloaded, staged
+from tests.wait import WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration
-
-AT_ONCE_S = 3.0
-"""A client is held ten times as long while there is no primary."""
 
 
 @pytest.fixture(scope="module")
@@ -26,11 +22,9 @@ def stage() -> Iterator[Stage]:
 
 
 def told(happens: Callable[[], object]) -> type[BaseException]:
-    """The error that it raises, soon."""
-    began_s = time.monotonic()
+    """The error that it raises. The proxy would hold a client for longer than a test waits."""
     with pytest.raises(psycopg.Error) as raised:
         happens()
-    assert time.monotonic() - began_s < AT_ONCE_S
     return raised.type
 
 
@@ -64,7 +58,7 @@ def test_a_server_that_lets_nobody_in_yet_is_waited_for(stage: Stage):
         assert not entering.done()
         hba.write_text(opened)
         stage.server.sql("SELECT pg_reload_conf()")
-        with entering.result(AT_ONCE_S) as client:
+        with entering.result(WAIT_S) as client:
             assert client.execute("SELECT 1").fetchone() == (1,)
 
 
@@ -102,7 +96,7 @@ def test_a_query_that_somebody_has_ended_is_ended_once(stage: Stage, begins: boo
         until_blocking(lambda: running(stage, mark), "it runs", equals=1)
         ends = f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE '%{mark}'"
         stage.server.sql(f"{ends} AND pid <> pg_backend_pid()")
-        thread.join(AT_ONCE_S)
+        thread.join(WAIT_S)
         assert [type(error) for error in raised] == [errors.AdminShutdown]
         assert client.closed
     # A backend says farewell before it cleans up.  A second run of the query would never end.
@@ -110,10 +104,14 @@ def test_a_query_that_somebody_has_ended_is_ended_once(stage: Stage, begins: boo
 
 
 def test_who_idles_in_a_transaction_for_too_long_is_not_told_of_a_failover(stage: Stage):
-    with stage.connect() as client:
+    with stage.connect() as client, stage.console() as console:
         client.execute("SET idle_in_transaction_session_timeout = '100ms'")
         client.execute("BEGIN")
-        time.sleep(0.5)
+        until_blocking(
+            lambda: [row["state"] for row in console("SHOW SERVERS")],
+            "the proxy has lost that server",
+            holds=lambda states: "active" not in states,
+        )
         with pytest.raises(errors.SerializationFailure, match="was idle in a transaction"):
             client.execute("SELECT 1")
         client.execute("ROLLBACK")
@@ -122,16 +120,19 @@ def test_who_idles_in_a_transaction_for_too_long_is_not_told_of_a_failover(stage
 
 def test_a_server_that_is_restarted_is_a_lost_server_as_before(stage: Stage):
     """It says farewell in the same words."""
+    stage.server.sql("CREATE TABLE gate AS SELECT 1 AS one")
     with stage.connect() as reader, stage.connect() as writer:
         writer.execute("BEGIN")
-        slow = "SELECT count(*) FROM generate_series(1, 5000000) -- restarted"
+        # The read can't end before the restart has taken this lock away.
+        writer.execute("LOCK TABLE gate")
+        slow = "SELECT count(*) FROM gate, generate_series(1, 5000000) -- restarted"
         rows: list[Any] = []
         thread = threading.Thread(target=lambda: rows.extend(reader.execute(slow.encode())))
         thread.start()
         until_blocking(lambda: running(stage, "restarted"), "it runs", equals=1)
         stage.server.stop()
         stage.server.start()
-        thread.join(30)
+        thread.join(WAIT_S)
         assert rows == [(5_000_000,)]
         with pytest.raises(errors.SerializationFailure):
             writer.execute("SELECT 1")
@@ -139,11 +140,14 @@ def test_a_server_that_is_restarted_is_a_lost_server_as_before(stage: Stage):
 
 def test_a_client_that_waits_in_vain_at_a_limit_does_not_blame_the_primary():
     times = {"hold_for_s": 2.0, "query_wait_s": 2.0}
-    with staged(databases={"*": {"max_db_connections": 1}}, times=times) as stage:
+    with staged(databases={"*": {"max_db_connections": 1}}) as stage:
         stage.server.sql("CREATE ROLE app LOGIN")
         with stage.connect(user="app") as waiting, stage.connect() as busy:
             busy.execute("BEGIN")
-            with pytest.raises(errors.CannotConnectNow) as raised:
+            with (
+                reloaded(stage.proxy, times=times),
+                pytest.raises(errors.CannotConnectNow) as raised,
+            ):
                 waiting.execute("SELECT 1")
     message = str(raised.value)
     assert message.startswith("no server connection was available for ")

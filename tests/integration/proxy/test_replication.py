@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 from tests.integration.proxy.stage import Console, Stage, staged
-from tests.wait import until_blocking
+from tests.wait import WAIT_S, until_blocking
 
 
 @contextmanager
@@ -36,7 +36,7 @@ def test_who_comes_to_replicate_is_held_until_there_is_a_primary():
         coming = comes(beside, stage, console)
         assert not coming.done()
         stage.proxy.primary("ams")
-        with coming.result(timeout=10) as replica:
+        with coming.result(timeout=WAIT_S) as replica:
             assert replica.execute("IDENTIFY_SYSTEM").fetchone() is not None
 
 
@@ -54,4 +54,4 @@ def test_who_waits_to_replicate_is_sent_away():
         row = console.one("SHOW CLIENTS", database="postgres")
         console(f"KILL_CLIENT {row['id']}")
         with pytest.raises(psycopg.OperationalError, match="administrator"):
-            coming.result(timeout=10)
+            coming.result(timeout=WAIT_S)

@@ -25,8 +25,8 @@ from tests.integration.proxy.frames import (
     startup,
     words,
 )
-from tests.integration.proxy.test_hostile import LONG_HOLD, before, raw
-from tests.wait import until_blocking
+from tests.integration.proxy.test_hostile import before, raw
+from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -162,7 +162,7 @@ def test_pitfall_23_who_cancels_hears_of_its_end_when_the_server_has_struck(mode
         stack.callback(wire.socket.close)
         key = next(body for tag, body in wire.until_ready() if tag == "K")
         wire.send(query("SELECT 1"))
-        assert asked.wait(20)
+        assert asked.wait(WAIT_S)
         cancel = raw(made, struct.pack("!II", 8 + len(key), 80877102) + key)
         stack.callback(cancel.socket.close)
         assert words(wire.until_ready()) == ["SELECT 0", "I"]
@@ -170,7 +170,7 @@ def test_pitfall_23_who_cancels_hears_of_its_end_when_the_server_has_struck(mode
         with pytest.raises(TimeoutError):
             cancel.socket.recv(1)
         server.cancels_end.set()
-        cancel.socket.settimeout(20)
+        cancel.socket.settimeout(WAIT_S)
         assert cancel.socket.recv(1) == b""
 
 
@@ -185,7 +185,7 @@ def test_who_asks_by_a_flush_is_answered_by_the_server_after_the_one_that_was_lo
             if tag == "H":
                 wire.send(frame(b"1"), frame(b"t", bytes(2)), frame(b"n"))
 
-    with before(describes, times=LONG_HOLD) as (made, _), client(made.port) as wire:
+    with before(describes) as (made, _), client(made.port) as wire:
         wire.send(parse("SELECT 1", "s"), frame(b"D", b"Ss\0"), frame(b"H"))
         assert [wire.next()[0] for _ in range(3)] == ["1", "t", "n"]
 
@@ -196,7 +196,7 @@ def test_answers_that_wait_for_their_turn_do_not_pile_up():
 
     def busy(wire: Wire, server: Sham) -> None:
         wire.next()
-        ends.wait(60)
+        ends.wait(NEVER_S)
 
     closes = frame(b"C", b"S" + b"x" * 9000 + b"\0") * 12_000
     with before(busy) as (made, _), client(made.port) as wire:
@@ -226,6 +226,7 @@ def test_many_answers_that_wait_come_all_the_same(server: Server):
 PATIENCE = {"hold_for_s": 2.0, "query_wait_s": 20.0}
 
 
+@pytest.mark.timing
 def test_each_outage_is_waited_for_with_all_the_patience_there_is(server: Server):
     with front_of(server, "session", 2, times=PATIENCE) as made, client(made.port) as wire:
         for _ in range(3):
@@ -237,6 +238,7 @@ def test_each_outage_is_waited_for_with_all_the_patience_there_is(server: Server
             assert words(wire.until_ready()) == ["T", "1", "SELECT 1", "I"]
 
 
+@pytest.mark.timing
 def test_the_queue_of_a_full_pool_takes_nothing_from_the_patience_with_an_outage(server: Server):
     read = "SELECT count(*) FROM generate_series(1, 3000000)"
     runs = f"SELECT count(*) FROM pg_stat_activity WHERE query = '{read}'"

@@ -22,7 +22,7 @@ from flightmode.demo.cluster.names import APP, DATABASES, NODES
 from flightmode.demo.lab.commands import run_beside
 from flightmode.demo.lab.namespaces import NamespaceLab
 from tests.integration.live_cluster import BIN, TIMING, Live, Ran, needs_servers
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 MISSING = NamespaceLab.missing()
 
@@ -229,7 +229,7 @@ async def test_a_proxy_on_each_node_leads_to_the_primary_and_holds_through_its_l
         async with await site.connect(stays, **site.app()) as link:
             await asks(link)
 
-    async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:
+    async with asyncio.timeout(WAIT_S), asyncio.TaskGroup() as tasks:
         for link in idle:
             tasks.create_task(asks(link))
         tasks.create_task(comes())

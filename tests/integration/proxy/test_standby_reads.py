@@ -15,7 +15,8 @@ from postgres_servers import HOST, Server, room
 from proxy_peers import Flightmode, Front
 from psycopg import errors
 
-from tests.wait import until_blocking
+from tests.integration.proxy.stage import PATIENT, reloaded
+from tests.wait import WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -37,7 +38,7 @@ class Pair:
             dbname="postgres",
             options=options,
             autocommit=True,
-            connect_timeout=10,
+            connect_timeout=WAIT_S,
         )
 
     def news(self, primary: str | None, **lag_s: float) -> None:
@@ -66,7 +67,7 @@ def made() -> Iterator[Pair]:
         fra.copy(ams)
         fra.start()
         front = Front(base, {"ams": ams.port, "fra": fra.port}, "ams", secrets={"postgres": "any"})
-        proxy = Flightmode(front, times={"hold_for_s": 3.0, "query_wait_s": 0})
+        proxy = Flightmode(front, times=PATIENT)
         stack.callback(proxy.stop)
         proxy.start()
         yield Pair(proxy, ams, fra)
@@ -159,7 +160,7 @@ def test_what_a_standby_that_leaves_has_not_answered_is_answered_by_the_primary(
             until_blocking(lambda: has_lock(pair.fra, granted=False), "it waits at the standby")
             pair.news("ams")
             until_blocking(lambda: has_lock(pair.ams, granted=False), "it waits at the primary")
-        assert answer.result(timeout=10).fetchone() == (False, True)
+        assert answer.result(timeout=WAIT_S).fetchone() == (False, True)
 
 
 def test_old_data_are_given_without_a_primary_to_who_takes_them_and_are_named(pair: Pair):
@@ -170,7 +171,10 @@ def test_old_data_are_given_without_a_primary_to_who_takes_them_and_are_named(pa
         said: list[str] = []
         takes.add_notice_handler(lambda notice: said.append(notice.message_primary or ""))
         pair.news(None, fra=42.0)
-        with pytest.raises(errors.CannotConnectNow):
+        with (
+            reloaded(pair.proxy, times={"hold_for_s": 1.0}),
+            pytest.raises(errors.CannotConnectNow),
+        ):
             read_until_refused(other)
         assert is_at_standby(takes)
         assert said == ["there is no primary: the data are 42.0 s old"]

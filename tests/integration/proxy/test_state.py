@@ -22,7 +22,7 @@ Connection = psycopg.Connection[tuple[Any, ...]]
 @pytest.fixture(scope="module")
 def stage() -> Iterator[Stage]:
     """A pool with one server, so that a client that keeps it blocks the others."""
-    with staged(databases={"*": {"pool_size": 1}}, times={"query_wait_s": 3.0}) as made:
+    with staged(databases={"*": {"pool_size": 1}}) as made:
         made.server.sql("CREATE ROLE tenant_a", "CREATE ROLE tenant_b", "CREATE ROLE app LOGIN")
         yield made
 

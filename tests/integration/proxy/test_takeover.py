@@ -24,7 +24,7 @@ from flightmode.errors import TakeOverFailed
 from flightmode.proxy.takeover import Giver, Heir, listen, path_of
 from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.stage import certificate
-from tests.wait import until_blocking
+from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -53,7 +53,7 @@ class Hall:
         address |= {
             "dbname": "postgres",
             "autocommit": True,
-            "connect_timeout": 10,
+            "connect_timeout": WAIT_S,
             "sslmode": "disable",
         }
         return self.stack.enter_context(psycopg.connect(**(address | options)))
@@ -111,7 +111,7 @@ def hand_over(here: Hall, old: _native.Proxy, before: Handing | None = None) -> 
         threading.Thread(target=heir.adopt_all, args=(new, _native.check_parcel)),
     )
     threads[1].start()
-    here.stack.callback(lambda: [thread.join(10) for thread in threads])
+    here.stack.callback(lambda: [thread.join(WAIT_S) for thread in threads])
     return Handing(new, giver, heir, threads)
 
 
@@ -195,7 +195,7 @@ def test_a_statement_can_be_cancelled_on_both_sides_of_it():
 
             def strike(client: psycopg.Connection[Any] = client, asleep: str = asleep) -> None:
                 until_blocking(lambda: count(here, asleep), "it sleeps", equals=1)
-                client.cancel_safe(timeout=10)
+                client.cancel_safe(timeout=WAIT_S)
                 for each in json.loads(handing.new.events(1)):
                     if each["event"] == "cancel_unknown":
                         handing.heir.cancel(each["client"], each["secret"])
@@ -243,15 +243,15 @@ def test_a_stop_of_both_lets_a_client_of_tls_end_its_transaction():
         until_blocking(lambda: clients_of(handing.new), "it went", equals=1)
         client.execute("BEGIN")
         handing.giver.link.shutdown(socket.SHUT_RDWR)
-        handing.threads[0].join(10)
-        stopping = threading.Thread(target=old.stop, args=(20.0,))
+        handing.threads[0].join(WAIT_S)
+        stopping = threading.Thread(target=old.stop, args=(NEVER_S,))
         stopping.start()
         stopping.join(1.0)
         assert stopping.is_alive()
         assert client.execute("SELECT 1").fetchone() == (1,)
         client.execute("COMMIT")
         client.close()
-        stopping.join(10)
+        stopping.join(WAIT_S)
         assert not stopping.is_alive()
 
 
@@ -293,7 +293,7 @@ def test_a_heir_that_dies_leaves_every_client_where_it_was():
         for number in (*numbers, *sockets):
             os.close(number)
         to_old.close()
-        thread.join(20)
+        thread.join(WAIT_S)
         assert outcome == [False]
         for client in idle:
             assert client.execute("SELECT 1").fetchone() == (1,)
@@ -324,8 +324,8 @@ def test_a_client_that_the_heir_cannot_read_stays():
         until_blocking(lambda: clients_of(old), "it is back", equals=1)
         assert (giver.given, clients_of(new)) == (0, 0)
         client.close()
-        thread.join(10)
-        taking.join(10)
+        thread.join(WAIT_S)
+        taking.join(WAIT_S)
         assert not thread.is_alive()
         assert not taking.is_alive()
 

@@ -13,7 +13,7 @@ from postgres_servers import HOST, Server, room
 from proxy_peers import ROOT, Flightmode, Front
 
 from tests.integration.postgres_server import FLAVOURS, installed
-from tests.wait import until_blocking
+from tests.wait import WAIT_S, until_blocking
 
 pytestmark = [
     pytest.mark.integration,
@@ -171,7 +171,7 @@ def test_a_query_is_cancelled_and_nobody_elses(stage: Stage):
         one.execute("BEGIN")
         one.pgconn.send_query(b"SELECT pg_sleep(600)")
         until_blocking(lambda: sleepers(stage.server), "it runs", equals=1)
-        one.cancel_safe(timeout=10)
+        one.cancel_safe(timeout=WAIT_S)
         result = one.pgconn.get_result()
         assert result is not None
         assert result.error_field(psycopg.pq.DiagnosticField.SQLSTATE) == b"57014"

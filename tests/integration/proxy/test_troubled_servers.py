@@ -3,6 +3,7 @@
 import pytest
 
 from tests.integration.proxy.frames import READY_IDLE, Sham, Wire, client, frame, query
+from tests.integration.proxy.stage import PATIENT
 from tests.integration.proxy.test_hostile import before
 
 pytestmark = pytest.mark.integration
@@ -57,7 +58,7 @@ def test_a_server_that_is_busy_gets_the_time_that_it_needs_for_a_login():
             if wire.next()[0] == "Q":
                 wire.send(DONE)
 
-    times = {"hold_for_s": 20, "query_wait_s": 0, "server_connect_s": 0.2}
+    times = PATIENT | {"server_connect_s": 0.2}
     with before(works, times=times) as (made, server):
         server.hesitates_s = 1.0
         with client(made.port) as wire:

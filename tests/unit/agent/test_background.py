@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from flightmode.agent.background import keep_up
+from tests.wait import WAIT_S
 
 
 async def test_work_that_breaks_is_reported_and_begins_again() -> None:
@@ -23,7 +24,7 @@ async def test_work_that_breaks_is_reported_and_begins_again() -> None:
     async def broken() -> None:
         b"caf\xe9".decode()
 
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(WAIT_S):
         await keep_up(work)
     assert lives == 2
     (context,) = told

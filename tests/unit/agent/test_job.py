@@ -10,6 +10,7 @@ from flightmode.decide.builders import answer
 from flightmode.model.action import Clone
 from tests.unit.agent.test_lease import CLUSTER, Node
 from tests.unit.decide.views import follower
+from tests.wait import WAIT_S
 
 
 class Waiting:
@@ -33,5 +34,5 @@ async def test_who_copies_a_leader_does_not_wait_for_it_once_another_one_leads()
     await asyncio.sleep(0)
     assert jobs.running is not None
     jobs.give_up("ber")
-    await bell.wait(5.0)
+    await bell.wait(WAIT_S)
     assert ["ams no longer leads" in (result.error or "") for result in jobs.results] == [True]

@@ -27,6 +27,7 @@ from flightmode.store import codec
 from tests.unit.commands import flightmode, local
 from tests.unit.views import NOW_S, member, store, view
 from tests.unit.views import seen as seen_in_etcd
+from tests.wait import WAIT_S
 
 Capsys = pytest.CaptureFixture[str]
 
@@ -215,6 +216,6 @@ def test_logs_that_are_followed_can_be_read_by_a_program(made: Path) -> None:
                 log.write("two\n")
             assert json.loads(following.stdout.readline())["line"] == "two"
             following.send_signal(signal.SIGINT)
-            assert following.wait(10) == 130
+            assert following.wait(WAIT_S) == 130
         finally:
             following.kill()

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.daemon.agent_lock import Turn
+from tests.wait import WAIT_S
 
 OTHER = """
 import signal, sys, time
@@ -47,7 +48,7 @@ async def test_who_waits_has_the_turn_when_the_other_one_crashes(tmp_path: Path)
         await asyncio.sleep(0.05)
         assert not waiting.done()
         agent.kill()
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(WAIT_S):
             await waiting
 
 
@@ -55,7 +56,7 @@ def test_a_stand_in_is_told_to_end(tmp_path: Path) -> None:
     with Turn(tmp_path) as mine, another(tmp_path, "stand_in", "take") as stand_in:
         assert mine.has_stand_in()
         mine.dismiss()
-        assert stand_in.wait(timeout=5) == -15
+        assert stand_in.wait(timeout=WAIT_S) == -15
         assert not mine.has_stand_in()
         assert mine.take()
 

@@ -17,6 +17,7 @@ from flightmode.errors import PortTaken
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.daemon.test_agent_lock import another
 from tests.unit.decide.views import POLICY
+from tests.wait import WAIT_S
 
 HOST = "127.0.0.1"
 
@@ -40,7 +41,7 @@ async def test_a_stand_in_waits_for_an_agent_that_knows_no_turn(tmp_path: Path) 
         await asyncio.sleep(0.1)
         assert not waiting.done()
         old.close()
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(WAIT_S):
             listening = await waiting
         assert isinstance(listening, socket.socket)
         listening.close()
@@ -51,7 +52,7 @@ async def test_a_new_agent_ends_the_stand_in_and_goes_on(tmp_path: Path) -> None
         port = partial(bind, HOST, free_port())
         listening = await agents_turn(turn, hands(), POLICY, port, load)
         listening.close()
-        assert stand_in.wait(timeout=5) == -15
+        assert stand_in.wait(timeout=WAIT_S) == -15
 
 
 async def test_without_anybody_there_an_agent_begins_at_once_or_says_who_has_its_port(

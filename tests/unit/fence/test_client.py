@@ -11,6 +11,7 @@ import pytest
 
 from flightmode.errors import FenceRefused, FenceUnreachable
 from flightmode.fence.client import FenceClient
+from tests.wait import WAIT_S
 
 
 class Odd:
@@ -19,7 +20,7 @@ class Odd:
     def __init__(self, path: Path) -> None:
         self.answer: bytes | None = b""
         self.asked = 0
-        self.client = FenceClient(path, timeout_s=10)
+        self.client = FenceClient(path, timeout_s=WAIT_S)
         self._door = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._door.setblocking(False)
         self._door.bind(str(path))

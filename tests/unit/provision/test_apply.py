@@ -7,13 +7,14 @@ import pytest
 
 from flightmode.errors import HostUnreachable, StepFailed
 from flightmode.model.progress import Progress
-from flightmode.provision.apply import TOLD_AFTER_S, carry_out, look
+from flightmode.provision.apply import carry_out, look
 from flightmode.provision.desired import File, Owned, wanted
 from flightmode.provision.plan import Plan, Step
 from flightmode.provision.release.wheels import Release
 from flightmode.provision.restart_commands import NOT_YET
 from flightmode.remote.port import Ran
 from tests.unit.provision.test_plan import BUNDLE, CONFIG
+from tests.wait import WAIT_S
 
 RELEASE = Release("0.1.0-abc")
 
@@ -79,7 +80,7 @@ async def test_a_step_that_takes_long_is_told_of_before_it_has_ended() -> None:
 
     host = Lasting({"busy": 0, "most": 0})
     steps = (Step("install", "apt-get install"), Step("what is kept", "ls", tells=True))
-    async with asyncio.timeout(TOLD_AFTER_S * 10):
+    async with asyncio.timeout(WAIT_S):
         await carry_out([Plan("ams", (), steps)], {"ams": host}, RELEASE, say)
     assert [(each.title, each.ended, each.said) for each in said] == [
         ("install", False, ""),
@@ -108,7 +109,7 @@ async def test_nobody_waits_for_a_host_that_has_failed() -> None:
         Plan("wit", (), (Step("start", "systemctl restart agent", meets=True),)),
     ]
     with pytest.raises(StepFailed, match="ams: install: status 1: no room"):
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(WAIT_S):
             await carry_out(plans, {"ams": bad, "wit": good}, RELEASE, lambda step: None)
     assert bad.ran == ["apt-get install"]
     assert good.ran == ["systemctl restart agent"]
@@ -135,7 +136,7 @@ async def test_what_comes_last_begins_when_nothing_else_is_left_anywhere() -> No
     assert order[-1] == "last"
     assert len(order) == 22
     with pytest.raises(StepFailed):
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(WAIT_S):
             await carry_out(
                 plans,
                 {"ams": Noting(shared), "fra": Noting(shared, "slow 3")},

@@ -13,6 +13,7 @@ from flightmode.config import parse
 from flightmode.operations.checks.health import lacks
 from flightmode.provision.service_check import PYTHON, probe, read, script
 from tests.unit.provision.test_plan import CONFIG, TEXT, want
+from tests.wait import WAIT_S
 
 
 def node(name: str, **more: object) -> dict[str, Any]:
@@ -113,6 +114,6 @@ def test_the_probe_asks_through_the_proxy_and_knocks_where_it_has_no_name() -> N
                 with there:
                     assert there.recv(8) == struct.pack("!II", 8, 80877103)
                     there.sendall(answer)
-                assert (knocks.wait(10) == 0) == is_well
+                assert (knocks.wait(WAIT_S) == 0) == is_well
     refused = subprocess.run(knock, capture_output=True, check=False)
     assert refused.returncode != 0

@@ -15,6 +15,7 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Change, Put, Snapshot
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.views import NODES, NOW_S, POLICY, STATE, member
+from tests.wait import WAIT_S
 
 CLUSTER = "main"
 
@@ -37,7 +38,7 @@ class Listener:
         self._told.set()
 
     async def hears_of(self, *standbys: str) -> None:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(WAIT_S):
             while not self.news or [each.node for each in self.news[-1].standbys] != [*standbys]:
                 self._told.clear()
                 await self._told.wait()
@@ -102,7 +103,7 @@ async def test_a_watch_that_misses_a_renewal_is_not_waited_for() -> None:
     async with watching(Hanging(cluster), listener, lambda: moment_s):
         await listener.hears(1)
         moment_s += POLICY.renew_every_s + 0.3
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(WAIT_S):
             # At one look a second it would take 20 s.
             await listener.hears(20)
 

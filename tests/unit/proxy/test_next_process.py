@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 from flightmode.daemon.proxy_takeover import installed_now
+from tests.wait import WAIT_S
 
 _TELLS = "import json, sys\nprint(json.dumps([sys.orig_argv, sys.argv[0]]))\n"
 
@@ -26,7 +27,7 @@ def install(home: Path, release: str) -> Path:
 
 def started(command: list[str]) -> tuple[list[str], str]:
     """What the process knows of how it was started."""
-    ran = subprocess.run(command, capture_output=True, text=True, check=True, timeout=30)
+    ran = subprocess.run(command, capture_output=True, text=True, check=True, timeout=WAIT_S)
     argv, program = json.loads(ran.stdout)
     return argv, program
 

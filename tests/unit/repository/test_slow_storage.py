@@ -1,4 +1,4 @@
-"""A storage that needs a moment for each file, as over SFTP, and holds the WAL of many weeks."""
+"""A storage that is slow to list many files, as over SFTP, and holds the WAL of many weeks."""
 
 import asyncio
 import json
@@ -12,7 +12,7 @@ from flightmode.config.storage import Kind
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 
-ANSWER_S = 2.0
+ANSWER_S = 5.0
 FOLDERS, FILES = 3, 100
 PROGRAM = """#!{python} -IS
 import json, sys, time
@@ -20,9 +20,10 @@ from pathlib import Path
 place = Path({files!r}, sys.argv[-1])
 listed = {{".": {{"type": "path"}}}}
 for each in place.rglob("*") if "--recurse" in sys.argv else place.glob("*"):
-    time.sleep(0.01)
     about = {{"type": "path"}} if each.is_dir() else {{"type": "file", "size": 1, "time": 1}}
     listed[str(each.relative_to(place))] = about
+if len(listed) > {files_in_time}:
+    time.sleep({late_s})
 print(json.dumps(listed))
 """
 
@@ -61,7 +62,9 @@ def test_a_list_that_grows_for_weeks_does_not_run_into_the_deadline_of_one_quest
             (wal / f"{wal.name}{number:08X}-{'0' * 40}.zst").touch()
     (tmp_path / "files" / "backup" / "main").mkdir(parents=True)
     program = tmp_path / "pgbackrest"
-    program.write_text(PROGRAM.format(python=sys.executable, files=str(tmp_path / "files")))
+    # The list of one folder comes at once, and a longer list only after the deadline.
+    slow = {"files_in_time": 2 * FILES, "late_s": ANSWER_S + 0.1}
+    program.write_text(PROGRAM.format(python=sys.executable, files=str(tmp_path / "files"), **slow))
     program.chmod(0o755)
     code = f"from pathlib import Path; from {__name__} import main; main(Path({str(tmp_path)!r}))"
     ran = subprocess.run(

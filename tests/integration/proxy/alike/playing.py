@@ -16,8 +16,8 @@ from tests.integration.proxy.alike.spoken import Said, Session, pieces, turns
 from tests.integration.proxy.alike.talking import Direct, Proxied
 from tests.integration.proxy.frames import SYNC, frame, query
 from tests.integration.proxy.stage import Console, Stage, staged
+from tests.wait import WAIT_S
 
-PATIENCE_S = 5.0
 MOST_SERVERS = 2
 MOST_PREPARED = 4
 """Statements of ours at each server: few, so that some have to make room for others."""
@@ -135,7 +135,7 @@ class Scene:
         self.voids = 0
         self._file = stage.base / f".s.PGSQL.{stage.server.port}"
 
-    def play(self, session: Session, patience_s: float = PATIENCE_S) -> Parted | None:
+    def play(self, session: Session, patience_s: float = WAIT_S) -> Parted | None:
         """The first client that heard something else; `None`: all is as it should be."""
         database = f"servers_{session.servers}"
         self.console(f"RECONNECT {database}")

@@ -9,6 +9,7 @@ import pytest
 
 from flightmode.api.server.admission import FROM_ONE_ADDRESS, IN_ALL, Door, Guest
 from flightmode.pki import Authority, server_context
+from tests.wait import WAIT_S
 
 
 @pytest.mark.parametrize(
@@ -31,9 +32,14 @@ def test_where_networks_are_named_others_do_not_come_in(address: str, comes: boo
 class Speaker:
     def __init__(self, silent_s: float | None) -> None:
         """`silent_s` is how long it has been idle.  With None, it waits for an answer."""
-        now_s = asyncio.get_running_loop().time()
-        self.silent_since_s = None if silent_s is None else now_s - silent_s
+        self._silent_s = silent_s
         self.is_gone = False
+
+    @property
+    def silent_since_s(self) -> float | None:
+        """Its silence does not grow while the test runs."""
+        now_s = asyncio.get_running_loop().time()
+        return None if self._silent_s is None else now_s - self._silent_s
 
     def hang_up(self) -> None:
         self.is_gone = True
@@ -96,7 +102,7 @@ async def test_who_is_not_named_is_sent_away_before_any_tls(tmp_path: Path) -> N
     receiving = asyncio.create_task(Shut().receive(listening, tls, lambda _: asyncio.Protocol()))
     try:
         reader, writer = await asyncio.open_connection(*listening.getsockname())
-        assert await asyncio.wait_for(reader.read(), 10) == b""
+        assert await asyncio.wait_for(reader.read(), WAIT_S) == b""
         writer.close()
     finally:
         receiving.cancel()

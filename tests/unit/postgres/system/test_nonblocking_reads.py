@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import time
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
@@ -10,7 +9,7 @@ import pytest
 
 from flightmode.errors import DataUnreadable
 from flightmode.postgres.system.nonblocking_reads import WITHIN_S, Disk
-from tests.stopwatch import Stopwatch
+from tests.wait import until
 
 
 @pytest.fixture
@@ -24,7 +23,7 @@ async def hanging(tmp_path: Path) -> AsyncIterator[Path]:
 
 async def test_what_answers_is_told(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("here")
-    assert await Disk().ask("a file", (tmp_path / "file").read_text) == "here"
+    assert await answer(Disk(), "a file", (tmp_path / "file").read_text) == "here"
 
 
 async def test_what_hangs_is_left_and_not_asked_again_before_it_has_answered(
@@ -36,29 +35,25 @@ async def test_what_hangs_is_left_and_not_asked_again_before_it_has_answered(
         asked.append(1)
         return hanging.read_text()
 
-    watch = Stopwatch()
-    for _ in range(3):
-        with pytest.raises(DataUnreadable):
+    with pytest.raises(DataUnreadable, match=f"did not answer within {WITHIN_S:g} s"):
+        await disk.ask("a file", read)
+    await until(lambda: asked, "the thread reads")
+    for _ in range(2):
+        with pytest.raises(DataUnreadable, match="has not answered yet"):
             await disk.ask("a file", read)
-    assert watch.ours_s < 2 * WITHIN_S
     assert len(asked) == 1
-    assert await disk.ask("another", lambda: "there") == "there"
+    assert await answer(disk, "another", lambda: "there") == "there"
 
     await asyncio.to_thread(hanging.write_text, "late")
-    answered = await _until_answered(disk, lambda: "now")
+    answered = await answer(disk, "a file", lambda: "now")
     assert answered == "now", "the late answer is of a question of before"
 
 
-async def _until_answered(disk: Disk, call: Callable[[], str]) -> str:
-    until_s = time.monotonic() + 5.0
-    while True:
-        try:
-            return await disk.ask("a file", call)
-        except DataUnreadable:
-            assert time.monotonic() < until_s
-            await asyncio.sleep(0.01)
+async def answer(disk: Disk, what: str, call: Callable[[], str]) -> str:
+    """Ask again after silence, as the agent does: a busy machine may be late to run the thread."""
+    return await until(lambda: disk.ask(what, call), f"{what} answers", not_yet=DataUnreadable)
 
 
 async def test_what_goes_wrong_is_told(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
-        await Disk().ask("a file", (tmp_path / "none").read_text)
+        await answer(Disk(), "a file", (tmp_path / "none").read_text)

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.errors import DiskSilent
 from flightmode.postgres.system.nonblocking_writes import Writing
-from tests.stopwatch import Stopwatch
+from tests.wait import NEVER_S
 
 SOON_S = 0.05
 
@@ -38,11 +38,11 @@ async def test_what_is_written_in_time_is_done_and_its_errors_are_told() -> None
 
 async def test_what_is_late_holds_up_the_loop_no_longer_and_is_done_before_a_job_writes() -> None:
     writing, file = Writing(), File()
-    watch = Stopwatch()
-    for _ in range(3):
-        with pytest.raises(DiskSilent):
-            await writing.at_once("a file", file.late, SOON_S)
-    assert watch.ours_s < 1.0
+    with pytest.raises(DiskSilent, match=f"within {SOON_S:g} s"):
+        await writing.at_once("a file", file.late, SOON_S)
+    for _ in range(2):
+        with pytest.raises(DiskSilent, match="an earlier write"):
+            await writing.at_once("a file", file.late, NEVER_S)
     job = asyncio.create_task(writing.over())
     await asyncio.sleep(0)
     assert not job.done()

@@ -6,6 +6,7 @@ import threading
 import pytest
 
 from flightmode.postgres.system.threads import in_thread
+from tests.wait import WAIT_S
 
 
 async def test_who_is_cancelled_waits_until_the_thread_has_ended() -> None:
@@ -13,7 +14,7 @@ async def test_who_is_cancelled_waits_until_the_thread_has_ended() -> None:
 
     def rename() -> None:
         begun.set()
-        go_on.wait(10)
+        go_on.wait(WAIT_S)
         done.set()
 
     job = asyncio.create_task(in_thread(rename))

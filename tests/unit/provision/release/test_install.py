@@ -12,6 +12,7 @@ import pytest
 from flightmode.provision.facts import CURRENT, RELEASES, Facts, read, script
 from flightmode.provision.release.install import LOCK, unpack_command
 from tests.unit.provision.test_plan import RELEASE, want
+from tests.wait import WAIT_S
 
 PYTHON = """#!/bin/sh
 # As /usr/bin/python3 it makes an environment, and inside of one it imports what is there.
@@ -64,7 +65,7 @@ class Host:
 
     def installs(self, release: str = RELEASE, **environment: str) -> int:
         run = self.begins(release, **environment)
-        run.communicate(wheels(), timeout=30)
+        run.communicate(wheels(), timeout=WAIT_S)
         return run.returncode
 
     @property
@@ -163,7 +164,7 @@ def test_wheels_that_do_not_come_whole_are_told_of_and_keep_nobody_waiting(host:
     slow.stdin.write(wheels()[:2000])
     slow.stdin.flush()
     assert host.installs() == 0, "the other has no lock before all is there"
-    _, said = slow.communicate(timeout=30)
+    _, said = slow.communicate(timeout=WAIT_S)
     assert slow.returncode == 1
     assert b"the wheels did not arrive complete" in said
     assert list(host.opt.glob(".coming.*")) == []

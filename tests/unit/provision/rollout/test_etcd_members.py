@@ -29,6 +29,7 @@ from flightmode.provision.rollout.etcd_members import (
 from flightmode.store.etcd_members import EtcdHealth, EtcdMember, EtcdMembers
 from tests.unit.provision.test_plan import CONFIG, TEXT
 from tests.unit.provision.test_uninstall import SYSTEMCTL
+from tests.wait import WAIT_S
 
 AWAY = parse(TEXT.replace("10.0.0.2", "10.0.0.77"), name="it")
 """With fra at another address."""
@@ -149,7 +150,7 @@ async def test_who_comes_has_no_vote_before_it_has_started() -> None:
     assert [each.learner for each in members.known] == [False, False, True]
     *others, new = members.known
     members.known, members.unsettled = (*others, replace(new, name="fra")), 1
-    await get_votes(members.calls, CONFIG, ["fra"], within_s=5.0)
+    await get_votes(members.calls, CONFIG, ["fra"], within_s=WAIT_S)
     assert not any(each.learner for each in members.known)
     await get_votes(members.calls, CONFIG, ["fra"], within_s=0.0)
 

@@ -23,6 +23,7 @@ from flightmode.provision.rollout.host_order import (
 )
 from tests.unit.provision.test_plan import BARE, CONFIG, TEXT, done, planned, want
 from tests.unit.provision.test_service_check import node, status, with_node
+from tests.wait import WAIT_S
 
 AGENT = "restart flightmode-agent.service"
 STEWARD = "restart flightmode-steward.service"
@@ -237,8 +238,9 @@ def test_a_proxy_s_step_ends_when_another_one_is_the_service_or_says_that_none_i
     (tmp_path / "pid").write_text("1\n")
     command = proxy_takeover().command
     assert f"timeout {TAKEN_OVER_S} " in command
+    within_s = 1 if heir == "none" else WAIT_S
     told = subprocess.run(
-        ["sh", "-c", command.replace(f"timeout {TAKEN_OVER_S} ", "timeout 1 ")],
+        ["sh", "-c", command.replace(f"timeout {TAKEN_OVER_S} ", f"timeout {within_s} ")],
         capture_output=True,
         text=True,
         env={"PATH": f"{tmp_path}:{os.environ['PATH']}", "HERE": str(tmp_path), "HEIR": heir},

@@ -18,6 +18,7 @@ from simulator.memory.repository import MemoryArchive, MemoryRepository
 from simulator.memory.store import MemoryStore
 from tests.unit.backup.test_due import FIRST, PLAN
 from tests.unit.steward.test_duties import DAY, Server, Stage, World, looks
+from tests.wait import WAIT_S
 
 
 class Slow(Server):
@@ -80,7 +81,7 @@ async def test_a_planned_backup_takes_its_time_until_a_person_asks(
     assert await server.backup_waits()
     assert server.fast == 1, "that of the first backup"
     await ask_for_backup(MemoryStore(stage.world.cluster), "main", BackupWish(full=False), "ada")
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(WAIT_S):
         for _ in range(2):
             await stage.stored()
     assert stage.repository.spreads_s == [None, 600.0, None]
@@ -89,7 +90,7 @@ async def test_a_planned_backup_takes_its_time_until_a_person_asks(
 async def test_after_a_backup_that_was_cut_off_the_next_one_does_not_wait(stage: Stage) -> None:
     stage.world.now += DAY
     stage.repository.cut_short = 1
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(WAIT_S):
         for _ in range(3):
             await stage.stored()
     assert stage.repository.spreads_s == [None, 600.0, None]
