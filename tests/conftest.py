@@ -11,6 +11,8 @@ from hypothesis import settings
 from tests.tiers import durations
 from tests.tiers.marks import CORE, only_core_programs, tier_of
 
+pytest_plugins = ["tests.failure_logs"]
+
 # A shell's background job ignores SIGINT, and whatever it starts inherits that: programs that the
 # tests interrupt would go on.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

@@ -16,7 +16,7 @@ import signal
 import ssl
 import subprocess
 import tempfile
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -26,6 +26,7 @@ import trustme
 from ports import free_port
 
 from flightmode.demo.lab.cpu_priority import prefer
+from tests.failure_logs import keep_logs
 from tests.wait import until
 
 ETCD = os.environ.get("FLIGHTMODE_TEST_ETCD") or shutil.which("etcd")
@@ -40,6 +41,8 @@ class EtcdCluster:
         self.tls = tls
         self._args = args
         self._home = Path(tempfile.mkdtemp(prefix="etcd-test-"))
+        self._logs = ExitStack()
+        self._logs.enter_context(keep_logs(self._home))
         self._client_ports = [free_port() for _ in range(size)]
         self._peer_ports = [free_port() for _ in range(size)]
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
@@ -170,6 +173,7 @@ class EtcdCluster:
         await self.close_links()
         for i in list(self._processes):
             self.kill(i)
+        self._logs.close()
         shutil.rmtree(self._home, ignore_errors=True)
 
     # ------------------------------------------------------------- faults

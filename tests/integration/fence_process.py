@@ -15,6 +15,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Mapping
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
@@ -24,6 +25,7 @@ import psutil
 
 from flightmode.errors import FenceUnreachable
 from flightmode.fence.client import FenceClient
+from tests.failure_logs import keep_logs
 from tests.wait import WAIT_S, until
 
 ROOT = Path(__file__).parents[2]
@@ -70,6 +72,8 @@ class FenceProcess:
     def __init__(self, *options: str, environment: Mapping[str, str] | None = None) -> None:
         self.user = postgres_user()
         self.home = Path(tempfile.mkdtemp(prefix="fence-test-"))
+        self._logs = ExitStack()
+        self._logs.enter_context(keep_logs(self.home))
         self.home.chmod(0o755)
         self.work = self.home / "work"
         self.work.mkdir(mode=0o700)
@@ -157,6 +161,7 @@ class FenceProcess:
                 for child in below:
                     _kill(child)
         finally:
+            self._logs.close()
             shutil.rmtree(self.home, ignore_errors=True)
 
 

@@ -30,6 +30,7 @@ from flightmode.store.port import Delete, Put, Store
 from tests.apt import Apt
 from tests.contract.notify_servers import NtfyServer
 from tests.integration.live_cluster import BIN, TIMING, Live, Ran
+from tests.integration.server_dirs import with_logs
 from tests.wait import until
 
 GIB = 1 << 30
@@ -159,7 +160,11 @@ async def flight_bed(room: Path) -> AsyncIterator[Bed]:
     with pytest.MonkeyPatch.context() as patch, Apt(room) as apt:
         patch.setenv("APT_CONFIG", str(apt.config))
         patch.setenv("SSL_CERT_FILE", str(authorities))
-        async with phones.serve() as push, site.serve() as shop, LoopbackLab(NODES) as lab:
+        async with (
+            phones.serve() as push,
+            site.serve() as shop,
+            with_logs(LoopbackLab(NODES)) as lab,
+        ):
             server = push.replace("http://", "ntfy://")
             cluster = DemoCluster(
                 lab,

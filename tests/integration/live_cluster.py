@@ -29,6 +29,7 @@ from flightmode.demo.load.direct import Workload
 from flightmode.demo.load.ledger import Outcome, Verdict, check
 from flightmode.pki import client_context
 from tests.integration.postgres_server import FLAVOURS, Flavour
+from tests.integration.server_dirs import with_logs
 from tests.wait import until
 
 BIN = Path("/usr/lib/postgresql/15/bin")
@@ -291,7 +292,7 @@ async def unborn(
 ) -> AsyncIterator[Live]:
     """Three nodes with their files, and nothing started; everything is removed at the end."""
     async with (
-        make_lab(NODES) as lab,
+        with_logs(make_lab(NODES)) as lab,
         DemoCluster(
             lab,
             flavour.bin_dir,

@@ -13,6 +13,7 @@ import os
 import shutil
 import signal
 import subprocess
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 from types import TracebackType
@@ -33,6 +34,7 @@ from flightmode.pki import Authority, make_secrets
 from flightmode.postgres.port import StartCommand
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.settings import Peer, PostgresConfig
+from tests.failure_logs import keep_logs
 from tests.integration.fence_process import postgres_user
 from tests.wait import WAIT_S, until
 
@@ -78,6 +80,8 @@ class Machine:
     def __init__(self, flavour: str) -> None:
         self.flavour = FLAVOURS[flavour]
         self.base = scratch_dir("fm-pg-")
+        self._logs = ExitStack()
+        self._logs.enter_context(keep_logs(self.base))
         self.user = postgres_user()
         self.base.chmod(0o755)
         self._own(self.base)
@@ -106,6 +110,7 @@ class Machine:
     ) -> None:
         for node in self.nodes.values():
             await node.end()
+        self._logs.close()
         remove(self.base)
 
     def config(self, name: str) -> PostgresConfig:

@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from postgres_servers import room
 
 from flightmode.errors import DataUnreadable, NotAdoptable
 from flightmode.operations.local.cluster_dir import place
 from flightmode.postgres.adopt.obstacles import inspect
 from flightmode.postgres.adopt.old_config import config_of, rules_in
+from tests.integration.server_dirs import room
 from tests.unit.commands import flightmode
 
 BIN = Path("/usr/lib/postgresql/15/bin")

@@ -13,6 +13,7 @@ from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.preflight.shortfalls import NobodyServes, PrimaryLost
 from tests.contract.notify_servers import NtfyServer
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
+from tests.integration.server_dirs import with_logs
 from tests.wait import until
 
 pytestmark = [
@@ -44,7 +45,7 @@ async def bed() -> AsyncIterator[Bed]:
         people = {"owner": f"{server}/owner", DEPUTY: f"{server}/{DEPUTY}"}
         alerts = {"escalate_after_s": 30, "repeat_every_s": 30}
         async with (
-            LoopbackLab(NODES) as lab,
+            with_logs(LoopbackLab(NODES)) as lab,
             DemoCluster(lab, BIN, timing=TIMING, people=people, alerts=alerts) as made,
         ):
             live = Live(made, lab, made.operator_toml())

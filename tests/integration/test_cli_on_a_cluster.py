@@ -20,6 +20,7 @@ from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.operations.local.cluster_dir import place
 from flightmode.postgres.adopt.obstacles import inspect
 from tests.integration.live_cluster import Ran, command
+from tests.integration.server_dirs import with_logs
 from tests.wait import until
 
 BIN = Path("/usr/lib/postgresql/15/bin")
@@ -73,7 +74,7 @@ class Person:
 @pytest_asyncio.fixture
 async def unborn() -> AsyncIterator[Person]:
     """Three nodes with their files, and nothing started."""
-    async with LoopbackLab(NODES) as lab:
+    async with with_logs(LoopbackLab(NODES)) as lab:
         cluster = DemoCluster(lab, BIN, timing={"stable_after_flap_s": 1.0})
         try:
             yield Person(cluster, lab, cluster.operator_toml())

@@ -14,6 +14,7 @@ from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.demo.load.ledger import check
 from flightmode.demo.load.proxied import Application
 from tests.integration.live_cluster import BIN
+from tests.integration.server_dirs import with_logs
 
 pytestmark = [pytest.mark.integration, pytest.mark.alone, pytest.mark.timeout(600)]
 
@@ -38,7 +39,7 @@ PATIENT = {
 async def test_a_cluster_survives_three_failures_and_restores_a_table() -> None:
     clock = SystemClock()
     async with (
-        LoopbackLab((*NODES, APP)) as lab,
+        with_logs(LoopbackLab((*NODES, APP))) as lab,
         DemoCluster(lab, BIN, backups=True, timing=PATIENT) as cluster,
     ):
         await cluster.start()

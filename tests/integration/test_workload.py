@@ -17,12 +17,12 @@ import psutil
 import psycopg
 import pytest
 from ports import free_port
-from postgres_servers import room
 
 from flightmode.demo.load.connection import Link
 from flightmode.demo.load.direct import Workload
 from flightmode.demo.load.ledger import Attempt, Outcome, check, write_gap
 from flightmode.errors import RehearsalFailed
+from tests.integration.server_dirs import room
 from tests.wait import WAIT_S, until
 
 pytestmark = pytest.mark.integration

@@ -9,10 +9,11 @@ from pathlib import Path
 from typing import Any, cast
 
 import psycopg
-from postgres_servers import HOST, Server, give, room
+from postgres_servers import HOST, Server, give
 from proxy_peers import Flightmode, Front
 from psycopg.rows import dict_row
 
+from tests.integration.server_dirs import room
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 Rows = list[dict[str, Any]]

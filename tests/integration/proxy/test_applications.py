@@ -21,6 +21,7 @@ from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.demo.lab.namespaces import NamespaceLab
 from flightmode.demo.load.proxied import Application, Seen
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
+from tests.integration.server_dirs import with_logs
 from tests.wait import until
 
 HOW_TO = Path(__file__).parents[3] / "docs" / "how-to"
@@ -43,7 +44,7 @@ async def here() -> AsyncIterator[Live]:
     """
     make_lab = LoopbackLab if NamespaceLab.missing() else NamespaceLab
     async with (
-        make_lab((*NODES, APP)) as lab,
+        with_logs(make_lab((*NODES, APP))) as lab,
         DemoCluster(lab, BIN, timing={**TIMING, "settle_s": 5.0}) as cluster,
     ):
         await cluster.start()

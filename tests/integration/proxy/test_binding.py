@@ -8,11 +8,12 @@ from pathlib import Path
 import proxy_load as load
 import psycopg
 import pytest
-from postgres_servers import HOST, Server, give, room
+from postgres_servers import HOST, Server, give
 from proxy import trusting
 from proxy_peers import Flightmode, Front
 
 from tests.integration.proxy.stage import staged
+from tests.integration.server_dirs import room
 
 pytestmark = pytest.mark.integration
 

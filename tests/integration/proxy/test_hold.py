@@ -16,13 +16,14 @@ from pathlib import Path
 import psycopg
 import pytest
 from hold_setup import dropping
-from postgres_servers import HOST, Server, room
+from postgres_servers import HOST, Server
 from proxy_peers import ROOT, Flightmode, Front
 from psycopg.pq import ExecStatus
 from psycopg.rows import dict_row
 
 from tests.integration.proxy import frames
 from tests.integration.proxy.frames import query, words
+from tests.integration.server_dirs import room
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = [

@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
-from postgres_servers import HOST, Server, room
+from postgres_servers import HOST, Server
 from proxy_peers import ROOT, Flightmode, Front, flightmode_binary
 
 from tests.integration.proxy.frames import (
@@ -41,6 +41,7 @@ from tests.integration.proxy.stage import (
     reloaded,
     resident_kb,
 )
+from tests.integration.server_dirs import room
 from tests.wait import NEVER_S, WAIT_S, also_timed, until_blocking
 
 pytestmark = [

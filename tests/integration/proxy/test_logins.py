@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from postgres_servers import HOST, give, room
+from postgres_servers import HOST, give
 from proxy_peers import Flightmode, Front
 
 from flightmode.config import parse
@@ -29,6 +29,7 @@ from tests.integration.proxy.frames import (
     sham,
     startup,
 )
+from tests.integration.server_dirs import room
 from tests.unit.provision.test_plan import TEXT
 from tests.wait import WAIT_S, also_timed, until_blocking
 

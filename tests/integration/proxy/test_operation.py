@@ -22,6 +22,7 @@ from flightmode.demo.cluster.names import APP, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.proxy.takeover import path_of, peer_of
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
+from tests.integration.server_dirs import with_logs
 from tests.wait import WAIT_S, until
 
 pytestmark = [
@@ -39,7 +40,7 @@ Link = psycopg.AsyncConnection[tuple[object, ...]]
 async def here() -> AsyncIterator[Live]:
     """A cluster and a proxy, on loopback, so that its ports can be asked from here."""
     async with (
-        LoopbackLab((*NODES, APP)) as lab,
+        with_logs(LoopbackLab((*NODES, APP))) as lab,
         DemoCluster(lab, BIN, timing=TIMING) as cluster,
     ):
         toml = cluster.directory / "app.toml"

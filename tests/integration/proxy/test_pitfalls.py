@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server, room
+from postgres_servers import HOST, Server
 from proxy_peers import ROOT, Flightmode, Front
 
 from tests.integration.proxy.frames import (
@@ -32,6 +32,7 @@ from tests.integration.proxy.frames import (
     words,
 )
 from tests.integration.proxy.stage import PATIENT, reloaded
+from tests.integration.server_dirs import room
 from tests.wait import WAIT_S, also_timed, until_blocking
 
 pytestmark = [

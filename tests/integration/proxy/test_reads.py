@@ -3,7 +3,9 @@
 from pathlib import Path
 
 import pytest
-from postgres_servers import Server, room
+from postgres_servers import Server
+
+from tests.integration.server_dirs import room
 
 pytestmark = pytest.mark.integration
 

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server, room
+from postgres_servers import HOST, Server
 from proxy_peers import ROOT, Flightmode, Front
 
 from tests.integration.proxy.frames import (
@@ -26,6 +26,7 @@ from tests.integration.proxy.frames import (
     words,
 )
 from tests.integration.proxy.test_hostile import before, raw
+from tests.integration.server_dirs import room
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = [

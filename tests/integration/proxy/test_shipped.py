@@ -22,6 +22,7 @@ from flightmode.demo.cluster.names import APP, DATABASES, NODES
 from flightmode.demo.lab.commands import run_beside
 from flightmode.demo.lab.namespaces import NamespaceLab
 from tests.integration.live_cluster import BIN, TIMING, Live, Ran, needs_servers
+from tests.integration.server_dirs import with_logs
 from tests.wait import WAIT_S, until
 
 MISSING = NamespaceLab.missing()
@@ -114,7 +115,7 @@ class Site:
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def site() -> AsyncIterator[Site]:
     async with (
-        NamespaceLab((*NODES, APP)) as lab,
+        with_logs(NamespaceLab((*NODES, APP))) as lab,
         DemoCluster(lab, BIN, timing=TIMING) as cluster,
     ):
         made = Site(Live(cluster, lab, cluster.operator_toml()))

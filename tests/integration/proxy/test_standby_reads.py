@@ -11,11 +11,12 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server, room
+from postgres_servers import HOST, Server
 from proxy_peers import Flightmode, Front
 from psycopg import errors
 
 from tests.integration.proxy.stage import PATIENT, reloaded
+from tests.integration.server_dirs import room
 from tests.wait import WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration

@@ -16,7 +16,7 @@ from typing import Any
 
 import psycopg
 import pytest
-from postgres_servers import HOST, Server, room
+from postgres_servers import HOST, Server
 from proxy_peers import Flightmode, Front
 
 from flightmode import _native
@@ -24,6 +24,7 @@ from flightmode.errors import TakeOverFailed
 from flightmode.proxy.takeover import Giver, Heir, listen, path_of
 from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.stage import certificate
+from tests.integration.server_dirs import room
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = [
