@@ -86,7 +86,7 @@ class Pair:
             raise Void from error
         for piece in pieces(turn):
             self.proxied.wire.send(piece)
-        self.proxied.hear_up_to(len(self.direct.heard))
+        self.proxied.hear_up_to(self.direct.heard)
         self.keeps |= any(said.pins for said in turn)
         ends = [said for said in turn if said.raw[:1] not in b"Hdcf"]
         if ends:

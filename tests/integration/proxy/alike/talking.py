@@ -47,9 +47,12 @@ class Talk:
         else:
             self.heard.append(f"{tag} {body!r}" if body else tag)
 
-    def hear_up_to(self, count: int) -> None:
-        """Raises TimeoutError, or ConnectionResetError."""
-        while len(self.heard) < count:
+    def hear_up_to(self, expected: list[str]) -> None:
+        """Stop at the first difference: what is missing after it might never come.
+
+        Raises TimeoutError, or ConnectionResetError.
+        """
+        while len(self.heard) < len(expected) and self.heard == expected[: len(self.heard)]:
             self._keep(self.wire.next())
 
     def hear_out(self, last: str) -> None:
