@@ -7,7 +7,7 @@ import ssl
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -22,6 +22,10 @@ from flightmode.config import etcd_endpoints
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import DEPUTY, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.errors import FlightmodeError
+from flightmode.operations.backups.parse_time import ahead
+from flightmode.operations.flight import preflight
+from flightmode.operations.local.cluster_dir import place
 from flightmode.pki import client_context
 from flightmode.preflight.machine_load import HOUR_S, Hour, Readings
 from flightmode.store import codec, keys
@@ -92,19 +96,15 @@ class Bed:
         assert ran.status == (1 if found else 0)
         return found
 
+    async def no_goes(self) -> list[dict[str, Any]]:
+        """The checks that `flightmode preflight` would fail, asked from this process."""
+        found = await preflight(place(self.live.toml), ahead("1 day"))
+        return [asdict(each) for each in found if not each.go]
+
     async def goes(self, within_s: float = 180.0) -> None:
-        """Until it says GO."""
-        last: list[dict[str, Any]] = []
-
-        async def go() -> bool:
-            last[:] = await self.against()
-            return not last
-
-        try:
-            await until(go, "GO", within_s)
-        except AssertionError:
-            lines = [f"{each['name']}: {each['evidence']}" for each in last]
-            raise AssertionError("no GO: " + "; ".join(lines)) from None
+        """Wait for GO from this process, and then see the command say it."""
+        await until(self.no_goes, "GO", within_s, equals=[], not_yet=FlightmodeError)
+        await until(self.against, "the command says GO", within_s, equals=[])
 
     async def restart_stewards(self, *names: str) -> None:
         for name in names or NODES:

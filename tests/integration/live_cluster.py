@@ -13,6 +13,7 @@ import sys
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
+from io import StringIO
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
@@ -20,13 +21,19 @@ from typing import Any
 import aiohttp
 import psycopg
 import pytest
+from rich.console import Console
 
+from flightmode.cli.show import status_view
 from flightmode.config.derive import api_url
 from flightmode.demo.cluster.cluster import DemoCluster, Picture
 from flightmode.demo.cluster.names import NODES
 from flightmode.demo.lab.port import Lab
 from flightmode.demo.load.direct import Workload
 from flightmode.demo.load.ledger import Outcome, Verdict, check
+from flightmode.errors import FlightmodeError
+from flightmode.operations.clients.requests import by_operator
+from flightmode.operations.local.node_addresses import Glance
+from flightmode.operations.status import status_of
 from flightmode.pki import client_context
 from tests.integration.postgres_server import FLAVOURS, Flavour
 from tests.integration.server_dirs import with_logs
@@ -37,6 +44,18 @@ CLIENTS = 8
 TIMING = MappingProxyType({"stable_after_flap_s": 1.0})
 """The demo's, but a standby that comes back is trusted again sooner: tests take turns on it."""
 
+SLOW_DETECTION = MappingProxyType(
+    {
+        **TIMING,
+        "ttl_s": 30.0,
+        "suspect_after_s": 0.0,
+        "standby_silent_s": 25.0,
+        "standby_lost_s": 0.0,
+        "hang_after_s": 0.0,
+    }
+)
+"""For tests that are not about failure detection: a starved node does not look like a dead one."""
+
 FORGETFUL = MappingProxyType({"wal_keep_size": "0", "min_wal_size": "8MB"})
 """Servers that remove WAL as soon as they may: only what holds it keeps it."""
 
@@ -46,6 +65,8 @@ needs_servers = pytest.mark.skipif(
 )
 
 _TABLES = "DROP TABLE IF EXISTS ledger, account"
+_COMMAND_S = 240.0
+"""A command may wait for a whole copy of a node."""
 _WHOLE_S = 120.0
 """A node may have to be rewound and then copied, while other clusters use the processors."""
 
@@ -99,7 +120,7 @@ class Live:
 
     # ---------------------------------------------------------------- a person
 
-    async def types(self, verb: str, *words: object, within_s: float = 60.0) -> Ran:
+    async def types(self, verb: str, *words: object, within_s: float = _COMMAND_S) -> Ran:
         argv = [verb, *map(str, words)]
         if verb != "replay":
             argv += ["--config", str(self.toml)]
@@ -111,23 +132,66 @@ class Live:
         assert ran.status == 0, f"{verb}: {ran.out}{ran.err}"
         return ran
 
-    async def tells(self, words: str) -> None:
-        """Until `flightmode status` says so: what a node answers may be a look older than etcd."""
+    async def tells(self, words: str, *, node: str | None = None, exits: int | None = None) -> Ran:
+        """Wait until `flightmode status` prints these words. `shows` explains the arguments."""
+        what = f"status tells: {words}"
 
-        async def told() -> bool:
-            return words in " ".join((await self.types("status")).out.split())
+        async def text() -> str:
+            return _printed(await self.status(node))
 
-        await until(told, f"status to tell: {words}")
+        await until(text, what, holds=lambda seen: words in seen, not_yet=FlightmodeError)
+        return await self._confirm(lambda ran: words in _one_line(ran.out), what, node, exits)
 
-    async def status(self) -> Any:
-        """What `flightmode status --json` shows, whether writes are accepted or not."""
-        ran = await self.types("status", "--json")
-        assert ran.out, ran.err
+    async def shows(
+        self,
+        holds: Callable[[Any], object],
+        what: str,
+        *,
+        node: str | None = None,
+        exits: int | None = None,
+    ) -> Any:
+        """Wait until `holds` accepts what `flightmode status --json` prints, and return that.
+
+        `node`: ask only that node. `exits`: the exit status that the command must have.
+        The wait asks the API from this process, because each command would cost a start of Python.
+        """
+        await until(lambda: self.status(node), what, holds=holds, not_yet=FlightmodeError)
+        ran = await self._confirm(
+            lambda ran: ran.out and holds(ran.json), what, node, exits, "--json"
+        )
         return ran.json
+
+    async def _confirm(
+        self,
+        holds: Callable[[Ran], object],
+        what: str,
+        node: str | None,
+        exits: int | None,
+        *words: str,
+    ) -> Ran:
+        """Run the command: usually once, but it may believe a node that is one look behind."""
+        words += () if node is None else ("--node", node)
+        return await until(
+            lambda: self.types("status", *words),
+            what,
+            holds=lambda ran: exits in (None, ran.status) and holds(ran),
+        )
+
+    async def status(self, node: str | None = None) -> Any:
+        """What `flightmode status --json` would show, asked from this process."""
+        here = Glance(self.toml)
+        async with by_operator(here, here.tls(None, node), node) as cluster:
+            return await status_of(here, cluster)
+
+    async def printed(self) -> str:
+        """What `flightmode status` would print, as one line, asked from this process."""
+        return _printed(await self.status())
 
     async def node(self, name: str) -> Any:
         """One node, as `flightmode status --json` shows it."""
-        return next(each for each in (await self.status())["nodes"] if each["name"] == name)
+        ran = await self.types("status", "--json")
+        assert ran.out, ran.err
+        return next(each for each in ran.json["nodes"] if each["name"] == name)
 
     # ---------------------------------------------------------------- a program
 
@@ -197,6 +261,16 @@ class Live:
         return (self.home(node) / f"{what}.log").read_text()
 
 
+def _printed(status: Any) -> str:
+    text = StringIO()
+    Console(file=text, width=200).print(status_view(status))
+    return _one_line(text.getvalue())
+
+
+def _one_line(text: str) -> str:
+    return " ".join(text.split())
+
+
 FAILED = pytest.StashKey[bool]()
 """Whether a test has, when its fixtures end."""
 
@@ -208,8 +282,13 @@ class Shared:
     """
 
     def __init__(
-        self, make_lab: Callable[[tuple[str, ...]], Lab], *, backups: bool = False
+        self,
+        make_lab: Callable[[tuple[str, ...]], Lab],
+        *,
+        backups: bool = False,
+        timing: Mapping[str, float] = TIMING,
     ) -> None:
+        self._timing = timing
         self._make_lab = make_lab
         self._backups = backups
         self._open = AsyncExitStack()
@@ -220,7 +299,7 @@ class Shared:
         """Each test finds it whole, and leaves it whole."""
         if self._live is None:
             self._live = await self._open.enter_async_context(
-                live(self._make_lab, backups=self._backups)
+                live(self._make_lab, backups=self._backups, timing=self._timing)
             )
         yield self._live
         if test.stash.get(FAILED, False):
@@ -289,6 +368,7 @@ async def unborn(
     flavour: Flavour = FLAVOURS["15"],
     *,
     backups: bool | str = False,
+    timing: Mapping[str, float] = TIMING,
 ) -> AsyncIterator[Live]:
     """Three nodes with their files, and nothing started; everything is removed at the end."""
     async with (
@@ -296,7 +376,7 @@ async def unborn(
         DemoCluster(
             lab,
             flavour.bin_dir,
-            timing=TIMING,
+            timing=timing,
             parameters=FORGETFUL if backups else {},
             tls=flavour.tls,
             backups=backups,
@@ -311,9 +391,10 @@ async def live(
     flavour: Flavour = FLAVOURS["15"],
     *,
     backups: bool = False,
+    timing: Mapping[str, float] = TIMING,
 ) -> AsyncIterator[Live]:
     """Start a healthy cluster with the application's database."""
-    async with unborn(make_lab, flavour, backups=backups) as made:
+    async with unborn(make_lab, flavour, backups=backups, timing=timing) as made:
         await made.cluster.start()
         await made.cluster.make_database()
         yield made

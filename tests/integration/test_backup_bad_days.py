@@ -15,7 +15,7 @@ import pytest
 from chaos import disks
 from flightmode.demo.cluster.names import DATABASES, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
-from tests.integration.live_cluster import Live, live, needs_servers, unborn
+from tests.integration.live_cluster import SLOW_DETECTION, Live, live, needs_servers, unborn
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.test_backups import backed_up, by_superuser, listed
 from tests.wait import until
@@ -39,7 +39,7 @@ longer."""
 @asynccontextmanager
 async def with_small_disks(size_mb: int, *names: str) -> AsyncIterator[tuple[Live, disks.Disks]]:
     """A cluster with backups, and disks for some of its directories; nothing runs at the end."""
-    async with unborn(LoopbackLab, backups=True) as here:
+    async with unborn(LoopbackLab, backups=True, timing=SLOW_DETECTION) as here:
         made = disks.Disks(here.lab.scratch, names, size_mb)
         try:
             for name in names:

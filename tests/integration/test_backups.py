@@ -21,12 +21,15 @@ from flightmode.config import etcd_endpoints, locations_of
 from flightmode.demo.cluster.names import NODES
 from flightmode.demo.lab.commands import run, run_beside
 from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.operations.backups.backup import backups_of
+from flightmode.operations.clients.requests import by_operator
+from flightmode.operations.local.cluster_dir import place
 from flightmode.pki import client_context
 from flightmode.postgres.settings import name_of
 from flightmode.postgres.system import files
 from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
-from tests.integration.live_cluster import Live, Ran, Shared, live, needs_servers
+from tests.integration.live_cluster import SLOW_DETECTION, Live, Ran, Shared, live, needs_servers
 from tests.wait import until
 
 pytestmark = [
@@ -63,16 +66,19 @@ def set_writable(live: Live, writable: bool) -> None:
 
 async def listed(live: Live, holds: Any, what: str, within_s: float = 90.0) -> Any:
     """What `flightmode backup list` shows, once it is as wanted."""
-    until_s = time.monotonic() + within_s
-    while True:
+    here = place(live.toml)
+
+    async def asked() -> Any:
+        async with by_operator(here, here.tls(None, None)) as cluster:
+            return await backups_of(cluster)
+
+    async def typed() -> Any:
         ran = await live.types("backup", "list", "--json")
         assert ran.out, ran.err
-        if holds(ran.json):
-            return ran.json
-        if time.monotonic() > until_s:
-            logs = "\n".join(live.log(node, "steward") for node in ("ams", "fra"))
-            raise AssertionError(f"waited for {what}: {ran.json}\n{logs}")
-        await asyncio.sleep(0.5)
+        return ran.json
+
+    await until(asked, what, within_s, holds=holds)
+    return await until(typed, what, within_s, holds=holds)
 
 
 async def by_superuser(live: Live, node: str, *queries: str) -> None:
@@ -282,7 +288,7 @@ async def shows(here: Live, node: str, query: str) -> bool:
 async def test_a_new_cluster_begins_from_the_repository_alone() -> None:
     """All machines are lost, and with them etcd; what is left is flightmode.toml, the secrets and
     the backups."""
-    async with live(LoopbackLab, backups=True) as old:
+    async with live(LoopbackLab, backups=True, timing=SLOW_DETECTION) as old:
         await backed_up(old)
         leader = (await old.whole()).state.leader
         await old.sql(leader, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")

@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 import psutil
 import pytest
@@ -86,7 +87,7 @@ async def test_an_agent_whose_port_is_taken_says_so_and_ends(here: Live) -> None
     assert str(settings.api_port) in told[0]
     assert told[1].strip() == f"hint: ss -ltnp 'sport = :{settings.api_port}'"
     await here.cluster.start_agent("wit")
-    await until(lambda: well(here, "wit"), "the witness's agent to be well")
+    await until_well(here, "wit")
 
 
 async def test_an_agent_refuses_a_key_that_others_can_read(here: Live) -> None:
@@ -100,7 +101,7 @@ async def test_an_agent_refuses_a_key_that_others_can_read(here: Live) -> None:
     assert told[1].strip() == f"hint: chmod 600 {key}"
     key.chmod(0o600)
     await here.cluster.start_agent("wit")
-    await until(lambda: well(here, "wit"), "the witness's agent to be well")
+    await until_well(here, "wit")
 
 
 async def test_an_agent_does_not_start_with_another_version_of_postgres(here: Live) -> None:
@@ -334,8 +335,11 @@ async def test_nobody_notices_that_etcd_refuses_writes(here: Live) -> None:
     async def told() -> bool:
         await raise_alarm(here.cluster)
         await acknowledged(workload)
-        shown = " ".join((await here.types("status")).out.split())
-        return "etcd answers but accepts no writes" in shown
+        words = "etcd answers but accepts no writes"
+        if words not in await here.printed():
+            return False
+        await raise_alarm(here.cluster)
+        return words in " ".join((await here.types("status")).out.split())
 
     async def taken_back() -> bool:
         await acknowledged(workload)
@@ -383,14 +387,13 @@ async def test_a_cluster_comes_back_after_a_power_cut_everywhere(here: Live, etc
             await asyncio.gather(*(here.cluster.start_fence(name) for name in DATABASES))
             await asyncio.gather(*(here.cluster.start_agent(name) for name in NODES))
             for name in NODES:
-                await until(lambda name=name: waits_for_etcd(here, name), "FM101")
+                await here.shows(waits_for_etcd, "FM101", node=name, exits=1)
             await asyncio.gather(*(here.cluster.start_etcd(name) for name in NODES))
         await here.whole()
 
 
-async def waits_for_etcd(here: Live, node: str) -> bool:
-    ran = await here.types("status", "--node", node, "--json")
-    return ran.status == 1 and (ran.json["problem"] or "").startswith("FM101")
+def waits_for_etcd(status: Any) -> bool:
+    return (status["problem"] or "").startswith("FM101")
 
 
 # ------------------------------------------------------------------ Postgres dies
@@ -405,13 +408,7 @@ async def test_while_paused_a_dead_primary_stays_down_until_it_is_resumed(here: 
         await here.cluster.until(
             lambda p: (p.members[leader].problem or "").startswith("FM604"), "FM604"
         )
-
-        async def told() -> bool:
-            shown = await here.types("status")
-            assert shown.status == 1
-            return "FM604" in shown.out and "PAUSED" in shown.out
-
-        await until(told, "status to tell it")
+        assert "PAUSED" in (await here.tells("FM604", exits=1)).out
         assert "FM604" in (await here.done("why", "--node", leader)).out
         down = await here.picture()
         assert (down.state.term, down.state.leader) == (before.state.term, leader)
@@ -462,12 +459,7 @@ async def test_a_standby_that_somebody_has_set_otherwise_still_takes_over(here: 
         before = await here.whole()
         wrong = "ALTER SYSTEM SET primary_conninfo = 'host=192.0.2.1'"
         await as_superuser(here, before.standby, wrong)
-
-        async def follows_again() -> bool:
-            shown = " ".join((await here.types("status")).out.split())
-            return "removed a manual setting of primary_conninfo" in shown
-
-        await until(follows_again, "the standby to follow its primary again")
+        await here.tells("removed a manual setting of primary_conninfo")
         await here.whole()
         wrong = "ALTER SYSTEM SET synchronous_standby_names = '*'"
         await as_superuser(here, before.standby, wrong)
@@ -512,9 +504,8 @@ async def end_postgres(here: Live, node: str) -> None:
     await until(lambda: not any(map(alive, pids)), "all processes of PostgreSQL to be gone")
 
 
-async def well(here: Live, node: str) -> bool:
-    ran = await here.types("status", "--node", node, "--json")
-    return ran.status == 0
+async def until_well(here: Live, node: str) -> None:
+    await here.shows(lambda status: status["writes"], f"{node} is well", node=node, exits=0)
 
 
 @contextmanager

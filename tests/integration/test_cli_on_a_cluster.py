@@ -7,21 +7,18 @@ import re
 import shutil
 import subprocess
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from pathlib import Path
 
 import asyncssh
 import pytest
 import pytest_asyncio
 
-from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import NODES
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.operations.local.cluster_dir import place
 from flightmode.postgres.adopt.obstacles import inspect
-from tests.integration.live_cluster import Ran, command
-from tests.integration.server_dirs import with_logs
-from tests.wait import until
+from tests.integration import live_cluster
+from tests.integration.live_cluster import SLOW_DETECTION, TIMING, Live
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 
@@ -36,59 +33,35 @@ pytestmark = [
 ]
 
 
-@dataclass(frozen=True)
-class Person:
-    """Somebody with the operator's certificate and a shell."""
+detects_failures = pytest.mark.parametrize(
+    "unborn", [TIMING], indirect=True, ids=["fast detection"]
+)
 
-    cluster: DemoCluster
-    lab: LoopbackLab
-    toml: Path
 
-    async def types(self, verb: str, *words: object) -> Ran:
-        argv = [verb, *map(str, words)]
-        if "replay" not in argv:
-            argv += ["--config", str(self.toml)]
-        return await command(*argv, within_s=240)
+async def misses(person: Live, leader: str, words: str) -> None:
+    """Until each of the other nodes says so: whichever is asked next knows it then.
 
-    async def done(self, verb: str, *words: object) -> Ran:
-        """Run a command, and assert that it succeeded."""
-        ran = await self.types(verb, *words)
-        assert ran.status == 0, f"{verb}: {ran.out}{ran.err}"
-        return ran
-
-    async def misses(self, leader: str, words: str) -> None:
-        """Until each of the other nodes says so: whichever is asked next knows it then.
-
-        Its last word may be read only when etcd has its quorum again, and by one of them only.
-        """
-        for node in sorted({*NODES} - {leader}):
-
-            async def is_missed(node: str = node) -> bool:
-                shown = await self.types("status", "--node", node)
-                said = f"the primary {leader}{words}" in shown.out
-                return shown.status == 1 and said
-
-            await until(is_missed, f"{leader} not to be heard any more by {node}")
+    Its last word may be read only when etcd has its quorum again, and by one of them only.
+    """
+    for node in sorted({*NODES} - {leader}):
+        await person.tells(f"the primary {leader}{words}", node=node, exits=1)
 
 
 @pytest_asyncio.fixture
-async def unborn() -> AsyncIterator[Person]:
+async def unborn(request: pytest.FixtureRequest) -> AsyncIterator[Live]:
     """Three nodes with their files, and nothing started."""
-    async with with_logs(LoopbackLab(NODES)) as lab:
-        cluster = DemoCluster(lab, BIN, timing={"stable_after_flap_s": 1.0})
-        try:
-            yield Person(cluster, lab, cluster.operator_toml())
-        finally:
-            await cluster.close()
+    timing = getattr(request, "param", SLOW_DETECTION)
+    async with live_cluster.unborn(LoopbackLab, timing=timing) as made:
+        yield made
 
 
 @pytest_asyncio.fixture
-async def person(unborn: Person) -> Person:
+async def person(unborn: Live) -> Live:
     await unborn.cluster.start()
     return unborn
 
 
-async def test_every_verb_does_what_it_says(person: Person) -> None:
+async def test_every_verb_does_what_it_says(person: Live) -> None:
     status = (await person.done("status", "--json")).json
     assert (status["writes"], status["reads"]) == ("ams", ["fra"])
 
@@ -130,14 +103,15 @@ async def test_every_verb_does_what_it_says(person: Person) -> None:
         assert "0 would be different today" in (await person.done("replay", journal)).out
 
 
-async def test_a_person_may_accept_a_loss_that_the_machine_must_not(person: Person) -> None:
+@detects_failures
+async def test_a_person_may_accept_a_loss_that_the_machine_must_not(person: Live) -> None:
     await person.lab.power_loss("fra")
     await person.cluster.until(lambda picture: picture.state.mode == "solo", "ams to go solo")
     await person.lab.power_loss("ams")
     await person.cluster.power_on("fra")
 
     # As long as it may be alive, this is refused, rightly.
-    await person.misses("ams", ", which ran alone, is silent")
+    await misses(person, "ams", ", which ran alone, is silent")
     refused = await person.types("failover")
     assert (refused.status, "--accept-data-loss" in refused.err) == (64, True)
     forced = await person.done("failover", "--accept-data-loss", "--yes", "--to", "fra")
@@ -147,11 +121,12 @@ async def test_a_person_may_accept_a_loss_that_the_machine_must_not(person: Pers
     assert "operator accepted a loss of data" in json.dumps(told)
 
 
-async def test_in_a_pause_a_person_can_replace_a_primary_whose_host_is_gone(person: Person) -> None:
+@detects_failures
+async def test_in_a_pause_a_person_can_replace_a_primary_whose_host_is_gone(person: Live) -> None:
     """Only that host could end the pause early; the other one lacks nothing."""
     await person.done("pause", "--for", "2h")
     await person.lab.power_loss("ams")
-    await person.misses("ams", " is silent")
+    await misses(person, "ams", " is silent")
     forced = await person.done("failover", "--accept-data-loss", "--yes")
     assert "fra has every acknowledged commit: nothing is lost" in " ".join(forced.err.split())
     await person.done("resume")
@@ -166,7 +141,7 @@ def as_postgres(program: str, *words: object) -> str:
     return done.stdout.decode()
 
 
-async def test_a_database_that_others_made_is_taken_over_with_its_rows(unborn: Person) -> None:
+async def test_a_database_that_others_made_is_taken_over_with_its_rows(unborn: Live) -> None:
     home = unborn.cluster.directory / "ams"
     data, sockets = home / "data", home / "run"
     as_postgres("initdb", "--pgdata", data, "--username=postgres", "--no-sync")
@@ -201,7 +176,7 @@ class Door(asyncssh.SSHServer):
 
 
 async def test_a_node_whose_address_was_edited_is_refused_before_anything_is_changed(
-    person: Person,
+    person: Live,
 ) -> None:
     """Two machines of one name could both take writes."""
     key = asyncssh.generate_private_key("ssh-ed25519")

@@ -194,20 +194,19 @@ async def test_each_of_ten_defects_is_a_no_go_for_its_reason_and_mended_it_is_go
 
 
 async def _told(bed: Bed, defect: Defect) -> tuple[str, float]:
-    """The line that tells it, with its remedy."""
-    found: list[tuple[str, float]] = []
+    """The line that tells it, with its remedy, and how long the command took."""
+    what = f"{defect.line}: {defect.says}"
 
-    async def told() -> bool:
-        ran, took_s = await bed.preflight()
-        for each in ran.json["checks"]:
-            if not each["go"] and each["name"] == defect.line and defect.says in each["evidence"]:
-                assert ran.status == 1
-                assert each["remedy"]
-                found.append((f"NO-GO {each['evidence']}; type: {each['remedy']}", took_s))
-        return bool(found)
+    def about_it(checks: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        named = (each for each in checks if not each["go"] and each["name"] == defect.line)
+        return [each for each in named if defect.says in each["evidence"]]
 
-    await until(told, f"{defect.line}: {defect.says}", _SEEN_S)
-    return found[0]
+    await until(bed.no_goes, what, _SEEN_S, holds=about_it)
+    ran, took_s = await until(bed.preflight, what, holds=lambda it: about_it(it[0].json["checks"]))
+    check = about_it(ran.json["checks"])[0]
+    assert ran.status == 1
+    assert check["remedy"]
+    return f"NO-GO {check['evidence']}; type: {check['remedy']}", took_s
 
 
 # ------------------------------------------------------------------------- the manual's page

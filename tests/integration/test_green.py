@@ -7,7 +7,7 @@ import pytest
 import pytest_asyncio
 
 from flightmode.demo.lab.loopback import LoopbackLab
-from tests.integration.live_cluster import Live, Shared, needs_servers
+from tests.integration.live_cluster import SLOW_DETECTION, Live, Shared, needs_servers
 from tests.wait import until
 
 pytestmark = [
@@ -16,29 +16,21 @@ pytestmark = [
     needs_servers,
     pytest.mark.asyncio(loop_scope="module"),
 ]
-_SEEN_S = 45.0
-"""Longest until a defect is told: each thing is looked at twice a minute."""
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def shared() -> AsyncIterator[Shared]:
-    cluster = Shared(LoopbackLab)
+    cluster = Shared(LoopbackLab, timing=SLOW_DETECTION)
     yield cluster
     await cluster.close()
 
 
-async def _codes(here: Live) -> set[str]:
-    return {each["code"] for each in (await here.status())["findings"]}
-
-
 async def _tells(here: Live, *codes: str) -> Any:
     """Until the status lacks just these; returns it."""
-
-    async def so() -> bool:
-        return await _codes(here) == set(codes)
-
-    await until(so, f"status to tell {codes or 'nothing'}", _SEEN_S)
-    return await here.status()
+    return await here.shows(
+        lambda status: {each["code"] for each in status["findings"]} == set(codes),
+        f"status tells {codes or 'nothing'}",
+    )
 
 
 async def test_a_member_of_etcd_that_is_down_is_told_before_the_next_failure(here: Live) -> None:
@@ -57,6 +49,6 @@ async def test_a_member_of_etcd_that_is_down_is_told_before_the_next_failure(her
     async def fra_measures_it() -> bool:
         return 'flightmode_lacking{code="FM661"' in (await here.asks("fra", "/metrics")).text
 
-    await until(fra_measures_it, "fra to find it too", _SEEN_S)
+    await until(fra_measures_it, "fra to find it too")
     await here.cluster.start_etcd("wit")
     await _tells(here)

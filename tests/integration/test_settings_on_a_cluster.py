@@ -7,7 +7,7 @@ import pytest
 import pytest_asyncio
 
 from flightmode.demo.lab.loopback import LoopbackLab
-from tests.integration.live_cluster import Live, Shared, needs_servers
+from tests.integration.live_cluster import SLOW_DETECTION, Live, Shared, needs_servers
 
 pytestmark = [
     pytest.mark.integration,
@@ -20,7 +20,7 @@ pytestmark = [
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def shared() -> AsyncIterator[Shared]:
-    made = Shared(LoopbackLab)
+    made = Shared(LoopbackLab, timing=SLOW_DETECTION)
     yield made
     await made.close()
 

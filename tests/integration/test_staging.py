@@ -13,7 +13,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flightmode.config import locations_of
 from flightmode.demo.lab.loopback import LoopbackLab
-from tests.integration.live_cluster import Live, Shared, needs_servers
+from tests.integration.live_cluster import SLOW_DETECTION, Live, Shared, needs_servers
 from tests.wait import WAIT_S, until
 
 pytestmark = [
@@ -37,7 +37,7 @@ KNOWS_OTHERS = (
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def shared() -> AsyncIterator[Shared]:
-    made = Shared(LoopbackLab, backups=True)
+    made = Shared(LoopbackLab, backups=True, timing=SLOW_DETECTION)
     yield made
     await made.close()
 

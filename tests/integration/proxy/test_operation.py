@@ -21,7 +21,8 @@ from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import APP, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.proxy.takeover import path_of, peer_of
-from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
+from tests.failure_logs import logs_below
+from tests.integration.live_cluster import BIN, SLOW_DETECTION, Live, needs_servers
 from tests.integration.server_dirs import with_logs
 from tests.wait import WAIT_S, until
 
@@ -41,7 +42,7 @@ async def here() -> AsyncIterator[Live]:
     """A cluster and a proxy, on loopback, so that its ports can be asked from here."""
     async with (
         with_logs(LoopbackLab((*NODES, APP))) as lab,
-        DemoCluster(lab, BIN, timing=TIMING) as cluster,
+        DemoCluster(lab, BIN, timing=SLOW_DETECTION) as cluster,
     ):
         toml = cluster.directory / "app.toml"
         port, metrics = free_port(), free_port()
@@ -66,6 +67,19 @@ async def connect(here: Live, dbname: str = "ledger") -> Link:
 
 def proxy_pid(here: Live) -> int:
     return here.pid(APP, "proxy")
+
+
+async def test_a_failed_test_would_keep_the_log_of_each_process(here: Live) -> None:
+    kept = {str(path) for path in logs_below(here.cluster.directory)}
+    of_a_database = (
+        "agent.log",
+        "fence.log",
+        "etcd.log",
+        "state/postgres.log",
+        "state/journal.jsonl",
+    )
+    assert kept >= {f"{node}/{log}" for node in ("ams", "fra") for log in of_a_database}
+    assert kept >= {"wit/agent.log", "wit/etcd.log", f"{APP}/proxy.log"}
 
 
 async def test_metrics_tell_what_clients_did(here: Live) -> None:
