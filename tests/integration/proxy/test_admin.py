@@ -10,7 +10,7 @@ from psycopg import errors
 
 from tests.integration.proxy.frames import client, query
 from tests.integration.proxy.stage import Stage, reloaded, staged
-from tests.wait import WAIT_S, until_blocking
+from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration
 
@@ -110,7 +110,7 @@ def test_the_topology_is_shown(stage: Stage):
 def test_settings_are_shown_with_their_defaults(stage: Stage):
     with stage.console() as console:
         row = console.one("SHOW CONFIG", key="times.hold_for_s")
-    assert (row["value"], row["default"], row["changeable"]) == ("30.0", "30.0", "yes")
+    assert (row["value"], row["default"], row["changeable"]) == (f"{NEVER_S}.0", "30.0", "yes")
 
 
 def test_pitfall_37_who_may_do_what(stage: Stage):

@@ -567,8 +567,9 @@ def _comes_in(stage: Stage) -> bool:
 def test_pitfall_56_who_waits_and_gets_nothing_hears_why_and_stays(stage: Stage):
     with driver(stage) as holder, client(stage.port) as wire:
         holder.execute("BEGIN")
-        wire.send(query("SELECT 1"))
-        told = wire.until_ready()
+        with reloaded(stage.proxy, times={"query_wait_s": 1}):
+            wire.send(query("SELECT 1"))
+            told = wire.until_ready()
         assert [tag for tag, _ in told][-2:] == ["E", "Z"]
         holder.execute("ROLLBACK")
         assert wire.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
