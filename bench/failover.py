@@ -1,14 +1,17 @@
-"""Measures how long clients can't write, for each fault many times, in one run on one machine.
+"""Measures how long clients can't write after each kind of fault.
 
-    ./dev run python bench/failover.py [--times 10] [--clients 16] [--only kill,power,etcd,…]
+    ./dev bench failover [--namespaces] [--direct] [--times 10] [--only kill,power,etcd,…]
 
-Prints for each fault the median, the spread and every single figure of the write gap: from
-the last acknowledged commit before to the first after, over all clients.  The faults take
-turns, so that a slow stretch of a shared machine touches them all.  Exits 1 when an
-acknowledged row is missing.  With namespaces each node has a disk of its own too (chaos/disks.py),
-as hosts have: on a shared one the old primary's rewind holds up the commits of the new one for up
-to a second.  `stall` needs that, for then it takes no write.  The clients log in on the nodes
-themselves, three at a time to one node as the workers of a pool do; the proxy is in bench/hold.py.
+The clients connect through the proxy, as an application does.  With `--direct` they connect to the
+nodes and find the primary themselves, which shows the share of the cluster alone.
+
+The write gap is the longest time in which no client gets a commit acknowledged.  The bench prints
+its median, its spread and every single figure, and the errors that clients of the proxy saw.  The
+faults take turns, so that a slow stretch of a shared machine affects them all.  It exits 1 if an
+acknowledged row is missing.
+
+With `--namespaces` each node has its own network and disk (chaos/disks.py), as real hosts do.  On a
+shared disk, the old primary's rewind delays the new primary's commits for up to a second.
 """
 
 import asyncio
@@ -26,7 +29,7 @@ from rich.table import Table
 from chaos.lab import ChaosLab
 from flightmode.agent.clock import SystemClock
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import NODES
+from flightmode.demo.cluster.names import APP, NODES
 from flightmode.demo.failures import (
     AGENT_LOST,
     ETCD_LOST,
@@ -46,6 +49,7 @@ from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.demo.lab.port import Lab
 from flightmode.demo.load.direct import Workload
 from flightmode.demo.load.ledger import Verdict, check
+from flightmode.demo.load.proxied import Application
 
 
 async def stall(stage: Stage, primary: str) -> str:
@@ -101,18 +105,25 @@ def main(
     clients: Annotated[int, typer.Option(min=1, max=200)] = 16,
     only: Annotated[str, typer.Option(help="Comma-separated.")] = "kill,switchover,power",
     namespaces: Annotated[bool, typer.Option(help="Else three nodes on loopback.")] = False,
+    direct: Annotated[bool, typer.Option(help="Connect to the nodes, without the proxy.")] = False,
 ) -> None:
     """Write gaps of rehearsed failures."""
     chosen = [name.strip() for name in only.split(",")]
+    if unknown := [name for name in chosen if name not in FAULTS]:
+        raise typer.BadParameter(f"no fault is named {unknown[0]!r}: use {', '.join(FAULTS)}")
     if "stall" in chosen and not namespaces:
         raise typer.BadParameter("a disk that stalls needs --namespaces")
+    hosts = NODES if direct else (*NODES, APP)
     with TemporaryDirectory(prefix="flightmode-bench-") as logs:
-        lab: Lab = LoopbackLab(NODES)
+        lab: Lab = LoopbackLab(hosts)
         if namespaces:
-            lab = ChaosLab(NODES, with_disks=NODES, logs=Path(logs))
+            lab = ChaosLab(hosts, with_disks=NODES, logs=Path(logs))
         gaps, verdict = asyncio.run(_measure(lab, chosen, times, clients))
     console = Console()
-    console.print(_table(gaps))
+    console.print(_table(gaps, direct))
+    if not direct:
+        for name, results in gaps.items():
+            console.print(f"{name}: {_errors(results)}")
     console.print(
         f"ledger: {verdict.acknowledged} acknowledged, {len(verdict.lost)} lost, "
         f"{verdict.unknown} unknown, {verdict.rejected} refused"
@@ -132,8 +143,8 @@ async def _measure(
                 await asyncio.to_thread(lab.disks.put_under, name, cluster.directory / name)
         await cluster.start()
         await cluster.make_database()
-        nodes = {name: cluster.conninfo(name) for name in cluster.policy.databases}
-        async with Workload(nodes, clients=clients, clock=clock) as workload:
+        workload = _clients(cluster, clients, clock)
+        async with workload:
             await workload.prepare()
             workload.start()
             stage = Stage(cluster, workload, clock, _silent)
@@ -148,12 +159,33 @@ async def _measure(
     return results, verdict
 
 
+def _clients(cluster: DemoCluster, clients: int, clock: SystemClock) -> Application | Workload:
+    """Writers behind the proxy if the lab has a host for it, else directly on the nodes."""
+    if APP in cluster.lab.hosts:
+        return Application(cluster.proxied(), writers=clients, clock=clock)
+    nodes = {name: cluster.conninfo(name) for name in cluster.policy.databases}
+    return Workload(nodes, clients=clients, clock=clock)
+
+
+def _errors(results: list[Result]) -> str:
+    """The errors that clients of the proxy saw in all rounds of one fault."""
+    seen = [result.errors for result in results if result.errors is not None]
+    others = sorted({message for each in seen for message in each.others})
+    return (
+        f"{sum(each.between for each in seen)} errors between transactions, "
+        f"{sum(each.rolled_back for each in seen)} rolled back, "
+        f"{sum(each.not_known for each in seen)} with unknown outcome, "
+        f"others: {'; '.join(others) or 'none'}"
+    )
+
+
 def _silent(text: str) -> None:
     """The table tells it."""
 
 
-def _table(gaps: dict[str, list[Result]]) -> Table:
-    table = Table(title="write gap as the clients saw it, in seconds", title_justify="left")
+def _table(gaps: dict[str, list[Result]], direct: bool) -> Table:
+    way = "without the proxy" if direct else "through the proxy"
+    table = Table(title=f"write gap {way}, in seconds", title_justify="left")
     for heading in ("fault", "n", "goal", "median", "max", "min", "old primary back", "each"):
         table.add_column(heading, justify="left" if heading in ("fault", "each") else "right")
     for name, results in gaps.items():
