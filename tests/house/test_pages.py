@@ -55,6 +55,21 @@ def test_every_source_file_that_a_page_names_exists(page: Path) -> None:
     assert [name for name in named if not any((home / name).exists() for home in homes)] == []
 
 
+def test_the_figures_of_the_readme_are_those_of_the_page_that_has_their_method() -> None:
+    figures = (ROOT / "README.md").read_text().partition("## Figures")[2].partition("\n## ")[0]
+    table = "\n".join(line for line in figures.splitlines() if line.startswith("|"))
+    assert re.search(r"\d s", table)
+    assert table in (ROOT / "docs" / "guarantees.md").read_text()
+
+
+@pytest.mark.parametrize("page", PAGES, ids=[str(page.relative_to(ROOT)) for page in PAGES])
+def test_every_link_to_a_heading_finds_it(page: Path) -> None:
+    for file, anchor in re.findall(r"\]\((?!https?:)([^)#\s]*)#([^)\s]+)\)", page.read_text()):
+        text = (page.parent / file if file else page).read_text()
+        headings = re.findall(r"^#+ (.+)$", text.lower(), re.MULTILINE)
+        assert anchor in [re.sub(r"[^\w -]", "", each).replace(" ", "-") for each in headings]
+
+
 def test_the_second_link_of_the_readme_is_what_the_product_exists_for() -> None:
     links = re.findall(r"\]\(([^)]+)\)", (ROOT / "README.md").read_text())
     assert links[1] == "docs/how-to/board-a-plane.md"
