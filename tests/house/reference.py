@@ -50,7 +50,7 @@ def pages() -> dict[str, str]:
 
 
 def known_errors() -> list[type[FlightmodeError]]:
-    """The whole tree, also what the rooms add to it."""
+    """The whole tree, also what other packages add to it."""
     for module in pkgutil.walk_packages(flightmode.__path__, "flightmode."):
         if not module.name.endswith("__main__"):
             importlib.import_module(module.name)

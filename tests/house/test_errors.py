@@ -59,7 +59,7 @@ def test_an_error_has_a_code_of_its_branch_and_a_command_as_its_hint(
 
 
 @pytest.mark.parametrize("error", known_errors(), ids=lambda error: error.__name__)
-def test_an_error_of_any_room_has_a_command_as_its_hint(error: type[FlightmodeError]) -> None:
+def test_an_error_of_any_package_has_a_command_as_its_hint(error: type[FlightmodeError]) -> None:
     assert is_a_command(error.hint), error.hint
 
 

@@ -15,8 +15,8 @@ from flightmode.errors import FlightmodeError, NodeProblem, NodeWarning, Request
 from flightmode.operations.explain import page, spelled_out
 from flightmode.preflight.shortfalls import Shortfall
 
-ROOM = Path(__file__).parents[2] / "docs" / "runbook"
-PAGES = sorted(ROOM.glob("*.md"))
+RUNBOOK = Path(__file__).parents[2] / "docs" / "runbook"
+PAGES = sorted(RUNBOOK.glob("*.md"))
 COMMAND = re.compile(r"(?:^|`|sudo )(flightmode [^`\n|;#]+)", re.MULTILINE)
 
 
@@ -26,10 +26,10 @@ TOLD = [kind for base in (NodeProblem, NodeWarning, Shortfall) for kind in base.
 
 @pytest.mark.parametrize("kind", TOLD, ids=lambda kind: kind.code)
 def test_each_problem_has_its_page_and_a_line_in_the_index(kind: type[FlightmodeError]) -> None:
-    text = (ROOM / f"{kind.code}.md").read_text()
+    text = (RUNBOOK / f"{kind.code}.md").read_text()
     assert text.startswith(f"# {kind.code}: ")
     assert "Your customers notice" in text
-    assert f"[{kind.code}]({kind.code}.md)" in (ROOM / "README.md").read_text()
+    assert f"[{kind.code}]({kind.code}.md)" in (RUNBOOK / "README.md").read_text()
 
 
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: path.stem)
@@ -49,12 +49,12 @@ def test_in_a_terminal_each_link_says_where_it_leads(path: Path) -> None:
     text = spelled_out(path.read_text())
     assert "](" not in text
     for name in re.findall(r"`flightmode explain ([a-z][\w-]+)`", text):
-        assert page(name) == (ROOM / f"{name}.md").read_text()
+        assert page(name) == (RUNBOOK / f"{name}.md").read_text()
 
 
 def test_each_code_of_the_reference_is_explained_by_a_program_that_has_just_started() -> None:
     """Other tests have loaded every module that defines an error."""
-    listed = (ROOM.parent / "reference" / "errors.md").read_text()
+    listed = (RUNBOOK.parent / "reference" / "errors.md").read_text()
     codes = re.findall(r"^- `(FM\d+)`", listed, re.MULTILINE)
     program = "import sys; from flightmode.operations.explain import page; "
     program += "[page(code) for code in sys.argv[1:]]"
@@ -63,7 +63,7 @@ def test_each_code_of_the_reference_is_explained_by_a_program_that_has_just_star
 
 
 def test_a_page_is_found_as_people_type_its_name() -> None:
-    assert page("fm602") == page("FM602") == (ROOM / "FM602.md").read_text()
+    assert page("fm602") == page("FM602") == (RUNBOOK / "FM602.md").read_text()
     assert page("FM102").startswith("# FM102\n")
     with pytest.raises(RequestWrong, match="FM602"):
         page("FM9")

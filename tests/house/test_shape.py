@@ -1,4 +1,4 @@
-"""The shape of the house: sizes, names, and that nothing lies about."""
+"""The shape of the code: sizes, names, and no dead modules."""
 
 import ast
 import re
@@ -14,7 +14,7 @@ import pytest
 from flightmode.cli.verbs import VERBS
 
 ROOT = Path(__file__).parents[2]
-DOORS = (
+ENTRY_POINTS = (
     "flightmode.cli.main",
     "flightmode.cli.steward",
     "flightmode.daemon.api",
@@ -35,7 +35,7 @@ FILE_LINES = 500
 RUST_LINES = 600
 # The story of one real thing and its faults is told in one place.
 TEST_LINES = 600
-NO_ROOMS = {"utils", "util", "common", "helpers", "helper", "types", "misc"}
+VAGUE_NAMES = {"utils", "util", "common", "helpers", "helper", "types", "misc"}
 # Spelled so that this file does not find itself.
 LEFTOVERS = re.compile(r"\b(TO" + r"DO|FIX" + r"ME|X" + r"XX|HA" + r"CK)\b")
 
@@ -95,13 +95,17 @@ def test_rust_modules_need_only_what_is_below_them(sources: Path) -> None:
         module = path.relative_to(sources).parts[0].removesuffix(".rs")
         code = re.sub(r"//.*", "", path.read_text())
         needs[module] |= set(re.findall(r"\bcrate::(\w+)", code)) - {module}
-    doors = {"lib", "main"}
+    entries = {"lib", "main"}
     # Raises with the circle, if there is one.
-    TopologicalSorter({name: below for name, below in needs.items() if name not in doors}).prepare()
+    TopologicalSorter(
+        {name: below for name, below in needs.items() if name not in entries}
+    ).prepare()
 
 
-def test_no_room_has_a_name_without_a_meaning() -> None:
-    named = [path for path in tracked("flightmode") if NO_ROOMS & set(path.with_suffix("").parts)]
+def test_no_package_or_module_has_a_name_without_a_meaning() -> None:
+    named = [
+        path for path in tracked("flightmode") if VAGUE_NAMES & set(path.with_suffix("").parts)
+    ]
     assert named == []
 
 
@@ -139,10 +143,12 @@ def with_packages(modules: set[str]) -> set[str]:
 def test_every_module_of_the_wheel_is_reached_from_an_entry_point() -> None:
     """Code that only tests use belongs in simulator/, chaos/ or tests/, which users don't get."""
     graph = grimp.build_graph("flightmode", cache_dir=None)
-    doors = {module for module in graph.modules if module.endswith(".__main__")} | set(DOORS)
-    doors |= {verb.module for verb in VERBS.values()}
-    assert doors <= graph.modules, "a door is missing"
-    reached = with_packages(doors)
+    entries = {module for module in graph.modules if module.endswith(".__main__")} | set(
+        ENTRY_POINTS
+    )
+    entries |= {verb.module for verb in VERBS.values()}
+    assert entries <= graph.modules, "an entry point is missing"
+    reached = with_packages(entries)
     fresh = reached
     while fresh:
         found = {one for module in fresh for one in graph.find_modules_directly_imported_by(module)}
