@@ -30,6 +30,8 @@ from flightmode.api.routes.backups import (
 )
 from flightmode.api.routes.consumers import consumers_of
 from flightmode.api.routes.metrics import Metrics
+from flightmode.api.routes.processes import PATH as PROCESSES
+from flightmode.api.routes.processes import Processes
 from flightmode.api.routes.proxy_reads import ForProxies
 from flightmode.api.routes.proxy_reports import PATH as CLIENTS
 from flightmode.api.routes.proxy_reports import Clients
@@ -79,19 +81,23 @@ def make_app(
     access: Access,
     records: Records | None = None,
     beside: Beside | None = None,
+    processes: Processes | None = None,
 ) -> Starlette:
     """Build one node's ASGI application.
 
     Without `records`, proxies must ask another node.  `beside` reads the local steward's files.
+    Without `processes`, the node reports no proxy's release.
     """
     sources = of_alerts.Sources(store, cluster, beside)
     handlers, kept = _Handlers(face, store, cluster, access, sources), Kept(face)
-    proxies, linked = ForProxies(records, cluster, access), Linked(face, sources, access.token)
+    processes = processes or Processes(access, face.now_s, apps=())
+    proxies = ForProxies(records, cluster, access, processes.note)
+    linked = Linked(face, sources, access.token)
     clients = Clients(access, face.now_s)
 
     def handler_of(one: Endpoint) -> Handler:
         home: object = linked if one.signed else proxies if one.reads else handlers
-        home = clients if one.path == CLIENTS else home
+        home = {CLIENTS: clients, PROCESSES: processes}.get(one.path, home)
         handler: Handler = getattr(home, one.name)
         return kept.once(handler, access.is_ours) if one.kept else handler
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from pydantic import BaseModel
 
-from flightmode.api.routes import alerts, bodies, proxy_reports
+from flightmode.api.routes import alerts, bodies, processes, proxy_reports
 from flightmode.api.routes.backups import BackupAccepted, Backups, BackupWish, RehearsalBody
 from flightmode.api.routes.consumers import ConsumersAnswer
 from flightmode.api.routes.status import ClusterStatus
@@ -310,6 +310,14 @@ ENDPOINTS: Final = (
         "The reports that proxies sent to this node about waiting or refused clients.",
         {200: "The reports. A proxy with no entry has reported no trouble.", 403: _STRANGER},
         proxy_reports.ClientsAnswer,
+    ),
+    Endpoint(
+        "GET",
+        processes.PATH,
+        "processes",
+        "The release that each process on this node runs, and each proxy that asks this node.",
+        {200: "The releases.", 403: _STRANGER},
+        processes.ProcessesAnswer,
     ),
     _ask("/switchover", "Make another node the leader, without data loss.", bodies.Switchover),
     _ask("/failover", "Promote a node even if it may lack commits.", bodies.Failover),

@@ -13,6 +13,7 @@ from flightmode.cli.terminal import err, out
 from flightmode.errors import PagesDamaged
 from flightmode.model.duration import duration
 from flightmode.model.printable import all_printable
+from flightmode.operations.checks.behind import not_current
 from flightmode.operations.checks.not_green import concerns, silent_leader
 from flightmode.operations.local.formatting import size, when
 
@@ -45,7 +46,15 @@ def status_view(status: dict[str, Any]) -> RenderableType:
     status = all_printable(status)
     backups = backups_view(status["backups"]) if "backups" in status else []
     notes = (*_notes(status), *backups, *map(_mute, status.get("mute", ())))
-    return Group(_headline(status), *_findings(status), _nodes(status), *notes)
+    return Group(_headline(status), *_findings(status), *_behind(status), _nodes(status), *notes)
+
+
+def _behind(status: dict[str, Any]) -> Iterable[Text]:
+    """The processes that run another release, or an unknown one."""
+    for _, text, remedy in not_current(status):
+        yield Text(f"- {text}", style="yellow" if remedy else "dim")
+        if remedy:
+            yield Text("    next: ", style="dim").append(remedy, style="not dim")
 
 
 def _mute(node: str) -> Text:

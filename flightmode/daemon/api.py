@@ -15,6 +15,7 @@ import sys
 import structlog
 
 from flightmode.api.app import make_app
+from flightmode.api.routes.processes import Processes
 from flightmode.api.server.admission import Door
 from flightmode.api.server.auth import Access
 from flightmode.api.server.https import ApiServer
@@ -67,7 +68,8 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         access = Access(_token(places), names, deputies, *owners[:1])
         name = config.cluster.name
         beside = Beside(places.state_dir / "steward")
-        app = make_app(mirror, store, name, access, store.relay(name), beside)
+        processes = Processes(access, mirror.now_s, tuple(config.provision.apps))
+        app = make_app(mirror, store, name, access, store.relay(name), beside, processes)
         known = [node.host for node in config.nodes.values()]
         known += [app.host for app in config.provision.apps.values()]
         tls = server_context(places.tls_dir, client_required=False)

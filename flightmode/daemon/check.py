@@ -20,6 +20,7 @@ from flightmode.pki import SECRETS, check_certificate, read_secret
 from flightmode.postgres.conf import dry_run as trial
 from flightmode.postgres.system.bin_dir import find_bin_dir
 from flightmode.postgres.system.os_user import system_user
+from flightmode.provision.node_secrets import withheld_from
 from flightmode.provision.parameter_check import question
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.port import Archive
@@ -63,15 +64,20 @@ def certificates(place: ClusterDir, node: str) -> Iterator[Finding]:
 def passwords(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check that the secrets exist and are private."""
     directory = place.locations(node).secrets_dir
-    wrong = []
-    for name in SECRETS:
+    withheld = withheld_from(place.config.nodes[node].kind)
+    needed, wrong = [name for name in SECRETS if name not in withheld], []
+    for name in needed:
         try:
             read_secret(directory, name)
         except FlightmodeError as failure:
             wrong.append(_wrong(failure))
     yield from wrong
     if not wrong:
-        yield Finding("ok", f"all {counted(len(SECRETS), 'secret')} exist and are private")
+        yield Finding("ok", f"all {counted(len(needed), 'secret')} exist and are private")
+    # `os.path.exists` is false where this user may not look, which is reported above.
+    if needless := [name for name in withheld if os.path.exists(directory / name)]:
+        text = f"a witness does not need these secrets in {directory}: {', '.join(needless)}"
+        yield Finding("warning", text, "flightmode provision")
 
 
 def programs(place: ClusterDir, node: str) -> Iterator[Finding]:

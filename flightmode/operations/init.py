@@ -23,6 +23,7 @@ from flightmode.pki.files import APPS, CLIENTS, write_private, write_public
 from flightmode.postgres.adopt.obstacles import Adoptable, inspect
 from flightmode.postgres.system.environment import ENVIRONMENT, environment_text
 from flightmode.provision.adopt_inspect import look_from_afar
+from flightmode.provision.node_secrets import share_secrets
 from flightmode.remote.ssh import Login
 
 _TOML: Final = "flightmode.toml"
@@ -203,13 +204,11 @@ def _certificates(directory: Path, config: Config, *, renew: bool) -> None:
 
 
 def _share(directory: Path, config: Config) -> None:
-    """Copy flightmode.toml and the passwords into each node's directory."""
-    shared = directory / "secrets"
-    make_secrets(shared)
-    for name in config.nodes:
-        home = directory / "nodes" / name
-        shutil.copytree(shared, home / "secrets", dirs_exist_ok=True)
-        shutil.copy(directory / _TOML, home / _TOML)
+    """Give every node flightmode.toml and the secrets that it needs."""
+    make_secrets(directory / "secrets")
+    for name, node in config.nodes.items():
+        share_secrets(directory, name, node.kind)
+        shutil.copy(directory / _TOML, directory / "nodes" / name / _TOML)
 
 
 def as_told(found: Adoptable) -> dict[str, Any]:

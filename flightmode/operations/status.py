@@ -6,6 +6,7 @@ from typing import Any
 
 from flightmode.errors import FlightmodeError
 from flightmode.operations.backups.backup import backups_of
+from flightmode.operations.checks.behind import releases_of
 from flightmode.operations.clients.api import Cluster
 from flightmode.operations.clients.requests import freshness
 from flightmode.operations.local.node_addresses import Glance
@@ -15,15 +16,17 @@ async def status_of(here: Glance, cluster: Cluster) -> dict[str, Any]:
     """Return the best informed node's status.  Raises NodeUnreachable and related errors.
 
     Adds `backups` if they are configured and a node reports them.  If people are configured, adds
-    `mute`: the nodes that could not alert them.
+    `mute`: the nodes that could not alert them.  If `provision` installed the nodes, adds
+    `release` and `processes`.
     """
     answers, _ = await cluster.all("/status")
     seen: dict[str, Any] = min(answers, key=freshness).body
+    nodes = [each.node for each in answers]
+    seen |= await releases_of(cluster, nodes, seen["nodes"])
     if here.makes_backups:
         with suppress(FlightmodeError):
             seen["backups"] = await backups_of(cluster)
     if here.calls_people:
-        nodes = [each.node for each in answers]
         found = await asyncio.gather(*(_is_mute(cluster, node) for node in nodes))
         seen["mute"] = [node for node, mute in zip(nodes, found, strict=True) if mute]
     return seen

@@ -71,7 +71,7 @@ async def plan_all(
     plans = [
         plan(
             config,
-            each,
+            replace(each, unwanted=()) if release is None else each,
             facts,
             facts.release if release is None else release.name,
             facts.clock_s - clock.ahead.beyond(true).surely_s,

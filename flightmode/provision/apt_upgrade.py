@@ -20,6 +20,7 @@ from flightmode.provision.plan import (
     fence_restart,
     proxy_takeover,
 )
+from flightmode.provision.processes import PIDS_OF
 from flightmode.remote.port import Remote
 
 LOOK_WITHIN_S = 600.0
@@ -52,23 +53,30 @@ newest=$(dpkg-query -W -f '${db:Status-Status} ${Depends}\n' "linux-image-$flavo
 /boot others may lie, of other flavours and of earlier days, with higher numbers."""
 
 
+def stale_units(units: Sequence[str]) -> str:
+    """A shell script that names each unit which runs replaced files.  It exits if it can't tell."""
+    return f"""{PIDS_OF}
+old=' /(usr|lib|lib64|bin|sbin)/.*\\(deleted\\)$'
+unknown() {{ echo "it is unknown whether $unit runs replaced files: $1" >&2; exit 1; }}
+for unit in {shlex.join(units)}; do
+    pids_of "$unit" || unknown "its processes could not be listed"
+    for pid in $pids; do
+        grep -qE "$old" "/proc/$pid/maps" 2>/dev/null
+        case $? in
+            0) echo "stale $unit"; break ;;
+            1) ;;
+            *) [ ! -e "/proc/$pid" ] || unknown "/proc/$pid/maps can't be read" ;;
+        esac
+    done
+done"""
+
+
 def script(wanted: Wanted) -> str:
     """A shell command that fetches the lists of packages and says what is old."""
-    listed = " ".join(shlex.quote(name) for name in wanted.units)
     return f"""
 {locked_apt(UPDATE)} >/dev/null || exit 1
 apt-get -s -q {_UPGRADE} | awk '$1 == "Inst" {{ print "package " $2 }}'
-old=' /(usr|lib|lib64|bin|sbin)/.*\\(deleted\\)$'
-for unit in {listed}; do
-    group=$(systemctl show --property=ControlGroup --value "$unit")
-    [ -n "$group" ] || continue
-    for pid in $(find "/sys/fs/cgroup$group" -name cgroup.procs -exec cat {{}} + 2>/dev/null); do
-        if grep -qE "$old" "/proc/$pid/maps" 2>/dev/null; then
-            echo "stale $unit"
-            break
-        fi
-    done
-done
+{stale_units(wanted.units)}
 [ ! -e /run/reboot-required ] || echo reboot
 systemd-detect-virt --container --quiet || {{
 {NEWER_KERNEL}}}
@@ -129,5 +137,5 @@ async def look(remote: Remote, wanted: Wanted) -> Age:
     age = read(answer.out)
     if age is None:
         said = answer.err.strip()[-_TAIL:]
-        raise StepFailed(f"{wanted.name}: could not list the outdated packages: {said}")
+        raise StepFailed(f"{wanted.name}: could not find out what is outdated: {said}")
     return age

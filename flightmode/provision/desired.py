@@ -11,6 +11,7 @@ from flightmode.config.derive import bootstrap_of
 from flightmode.model.member import NodeKind
 from flightmode.pki.files import APPS, CLIENTS
 from flightmode.postgres.system.password_files import OWN
+from flightmode.provision.node_secrets import withheld_from
 from flightmode.provision.units import (
     RETIRED,
     agent_unit,
@@ -117,6 +118,8 @@ class Wanted:
     socket_dir: str = ""
     bootstraps: bool = False
     """Whether this is the one host that creates a new cluster."""
+    unwanted: tuple[str, ...] = ()
+    """Files that must not exist.  Older releases put them there, and into the bundle."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,9 +165,9 @@ def _node(config: Config, name: str, bundle: Bundle) -> Wanted:
     database = me.kind is NodeKind.DATABASE
     user = config.postgres.user if database else OWN_USER
     major = config.cluster.postgres_major
-    own = Owned(0o600, f"{user}:{user}")
+    brought = _brought(bundle, Owned(0o600, f"{user}:{user}"), (AGENT, STEWARD))
     units = _units_of_a_node(config, name, user, bundle)
-    services = (AGENT, STEWARD)
+    unwanted = tuple(f"{ETC}/secrets/{each}" for each in withheld_from(me.kind))
     files = [
         *_unit_files({**units, STAND_IN: stand_in_unit(config, name, user)}),
         File(f"{ETCD_DROP_INS}/neighbours.conf", etcd_neighbours(config).encode(), _PUBLIC),
@@ -175,7 +178,7 @@ def _node(config: Config, name: str, bundle: Bundle) -> Wanted:
             (FIREWALL,),
             judge="nft -c -f -",
         ),
-        *_brought(bundle, own, services),
+        *(file for file in brought if file.path not in unwanted),
         *_copies_for_etcd(bundle),
     ]
     kernel = _kernel(config, database=database)
@@ -200,11 +203,10 @@ def _node(config: Config, name: str, bundle: Bundle) -> Wanted:
         above = locations_of(config, name).data_dir.parent
         if above.is_relative_to("/var/lib/postgresql"):
             directories[str(above)] = Owned(0o755, f"{user}:{user}")
-    role = Role.DATABASE if database else Role.WITNESS
     return Wanted(
         name,
         me.host,
-        role,
+        Role.DATABASE if database else Role.WITNESS,
         tuple(packages),
         tuple(masked),
         directories,
@@ -216,6 +218,7 @@ def _node(config: Config, name: str, bundle: Bundle) -> Wanted:
         user if database else "",
         str(locations_of(config, name).socket_dir) if database else "",
         bootstraps=name == bootstrap_of(config),
+        unwanted=unwanted,
     )
 
 

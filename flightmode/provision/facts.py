@@ -7,15 +7,16 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from flightmode.config.schema import Postgres
+from flightmode.model.processes import AGAIN as AGAIN
+from flightmode.model.processes import CURRENT as CURRENT
+from flightmode.model.processes import RELEASES as RELEASES
+from flightmode.model.processes import release_of
+from flightmode.provision import processes
 from flightmode.provision.desired import AGENT_S, AUTHORITY, KERNEL, TOML, Role, Wanted
+from flightmode.provision.processes import Running
 
-RELEASES = "/opt/flightmode"
-CURRENT = f"{RELEASES}/current"
-"""Leads to the release that is started next."""
 COMPLETE = ".complete"
 """In the directory of a release: written last, when all else in it is on the disk."""
-AGAIN = ".again"
-"""Ends the name of the directory in which a release was made anew, beside its damaged self."""
 ADOPTION = "flightmode-adoption.service"
 """Starts while a PostgreSQL of Debian's gives way to Flightmode, and stops while one comes back."""
 CLOCKS = ("systemd-timesyncd", "chrony", "ntpsec", "ntp", "openntpd")
@@ -88,6 +89,7 @@ class Facts:
     """Of Flightmode, as `/opt/flightmode/current` points to it; empty: none that is whole."""
     fence: str = ""
     """The release that the running fence is of; empty: none runs."""
+    running: Running = field(default_factory=Running)
     packages: frozenset[str] = frozenset()
     offered: frozenset[str] = frozenset()
     """Those of PostgreSQL that apt knows, as far as its lists are there."""
@@ -146,7 +148,7 @@ def script(wanted: Wanted) -> str:
     It leaves nothing behind: the file by which fsync is measured is removed.
     """
     files = (file.path for file in wanted.files)
-    paths = dict.fromkeys([*wanted.directories, *files, KERNEL, AGENT_S])
+    paths = dict.fromkeys([*wanted.directories, *files, *wanted.unwanted, KERNEL, AGENT_S])
     return f"""
 . /etc/os-release
 echo "os ${{ID:-?}} ${{VERSION_ID:-?}}"
@@ -156,6 +158,7 @@ python3 -c 'import sys; print("python %d.%d" % sys.version_info[:2])' 2>/dev/nul
 [ ! -e {CURRENT}/{COMPLETE} ] || echo "release $(readlink {CURRENT})"
 pid=$(systemctl show --property=MainPID --value flightmode-fence.service 2>/dev/null)
 echo "fence $(readlink "/proc/${{pid:-0}}/exe" 2>/dev/null)"
+{processes.script(wanted)}
 {_disks(wanted)}
 ! /usr/sbin/sshd -T -C "user=${{SUDO_USER:-root}},host=x,addr=127.0.0.1" 2>/dev/null |
     grep -qixE 'allowtcpforwarding (no|remote)|disableforwarding yes' || echo "forwards no"
@@ -300,8 +303,9 @@ def read(answer: str) -> Facts | None:
         free_in=free_in,
         fsync_ms=max((int(took) for (took,) in rows("fsync", 1)), default=0) / 1e6,
         clock_s=float(one("clock", "0")),
-        release=_release_in(one("release", "")),
-        fence=_release_of(one("fence", "")),
+        release=one("release", "").rpartition("/")[2].removesuffix(AGAIN),
+        fence=release_of(one("fence", "")),
+        running=processes.read(answer),
         packages=frozenset(found.get("package", [])),
         offered=frozenset(found.get("offered", [])),
         users=frozenset(found.get("user", [])),
@@ -335,16 +339,6 @@ def _decoded(text: str) -> bytes:
         return base64.b64decode(text, validate=True)
     except ValueError:
         return b""
-
-
-def _release_of(program: str) -> str:
-    """`/opt/flightmode/RELEASE/bin/flightmode-fence`; also when that file is gone since."""
-    parts = program.removeprefix(f"{RELEASES}/").split("/")
-    return _release_in(parts[0]) if program.startswith(f"{RELEASES}/") else ""
-
-
-def _release_in(directory: str) -> str:
-    return directory.rpartition("/")[2].removesuffix(AGAIN)
 
 
 def _unit(words: list[str]) -> Unit:

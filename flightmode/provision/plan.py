@@ -3,7 +3,6 @@
 import hashlib
 import os.path
 from collections.abc import Sequence
-from itertools import groupby
 from shlex import join, quote
 
 from flightmode.config import Config
@@ -65,6 +64,7 @@ def plan(
         *_certificates(wanted, facts),
         *_kernel(wanted, facts),
         *_release(facts, release),
+        *_unwanted(wanted, facts),
         *_units(config, wanted, facts, release),
         *(_fence(config, wanted, facts, release) if fence_too else ()),
     ]
@@ -153,6 +153,17 @@ def _files(wanted: Wanted, facts: Facts) -> list[Step]:
     return [*_judged(changed), *(_written(tuple(each)) for each in groups.values())]
 
 
+def _unwanted(wanted: Wanted, facts: Facts) -> list[Step]:
+    """Remove files only after the release is installed: an older `check` asks for them."""
+    there = [path for path in wanted.unwanted if path in facts.held]
+    return [Step(f"remove {_listed(there)}", join(["rm", "-f", *there]))] if there else []
+
+
+def _listed(paths: Sequence[str]) -> str:
+    """The first path in full, and the names of the others."""
+    return ", ".join((paths[0], *map(os.path.basename, paths[1:])))
+
+
 def _certificates(wanted: Wanted, facts: Facts) -> list[Step]:
     """Reload at once: a standby can't connect to a primary with an expired certificate, and the
     wait for a healthy cluster would never succeed."""
@@ -169,8 +180,7 @@ def _certificates(wanted: Wanted, facts: Facts) -> list[Step]:
 
 def _written(files: tuple[File, ...]) -> Step:
     """One step for a group of files. Files that are already correct are not rewritten."""
-    first, *others = (file.path for file in files)
-    return Step(f"write {', '.join((first, *map(os.path.basename, others)))}", files=files)
+    return Step(f"write {_listed([file.path for file in files])}", files=files)
 
 
 def _judged(files: Sequence[File]) -> list[Step]:
@@ -313,6 +323,8 @@ def _restarted(wanted: Wanted, facts: Facts, changed: set[str], release: str) ->
         for name in (AGENT, STEWARD, PROXY)
         if facts.release != release or _is_older(name, CURRENT, facts)
     }
+    # A restart can leave an old release running, however recently the process started.
+    names |= {process.unit for process in facts.running.behind(release)}
     return [name for name in wanted.units if name in names and "fence" not in name]
 
 
@@ -327,12 +339,16 @@ def _told(step: Step) -> str:
 
 
 def summary(plans: Sequence[Plan]) -> list[str]:
-    """One line for each step, with the hosts that it applies to."""
-    pairs = sorted(
-        ((_told(step), plan.name) for plan in plans for step in plan.steps),
-        key=lambda pair: pair[0],
-    )
-    return [
-        f"{title}: {', '.join(name for _, name in group)}"
-        for title, group in groupby(pairs, key=lambda pair: pair[0])
-    ]
+    """One line for each step, with the hosts that it applies to, in the order of `provision`."""
+    order: list[str] = []
+    hosts: dict[str, list[str]] = {}
+    for in_turn in (False, True):
+        for each in plans:
+            titles = [_told(step) for step in each.steps if step.in_turn is in_turn]
+            for at, title in enumerate(titles):
+                if title not in hosts:
+                    # It goes before the first of this host's later steps that is listed already.
+                    later = (order.index(other) for other in titles[at:] if other in hosts)
+                    order.insert(min(later, default=len(order)), title)
+                hosts.setdefault(title, []).append(each.name)
+    return [f"{title}: {', '.join(hosts[title])}" for title in order]

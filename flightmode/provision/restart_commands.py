@@ -3,6 +3,7 @@
 from shlex import quote
 
 from flightmode.provision.desired import AGENT, PROXY, STAND_IN
+from flightmode.provision.units import PROGRAM
 
 TAKEN_OVER_S = 60
 """A proxy that is to take over learns who is primary first, which may take 15 s."""
@@ -58,13 +59,32 @@ timeout {_COMES_WITHIN_S} sh -c {quote(comes)} || {{ echo {quote(late)} >&2; exi
 """
 
 
+_REEXEC = (
+    'import os, sys; own = os.path.dirname(os.path.realpath(__file__)) + "/python3"; '
+    "sys.executable == own or os.execv(own, [own, *sys.argv])"
+)
+
+
+def reexec_in(script: str) -> str:
+    """A shell command that makes a release's script switch to that release's own Python.
+
+    The proxy of the first release starts its successor as `OLD/bin/python3 current/bin/flightmode`,
+    which imports the old release again.  The script is the only new file that it runs.  The line is
+    added here and not at installation, because the installed release may be an earlier one.
+    `sed -i` replaces the file atomically.
+    """
+    line, path = quote(_REEXEC), quote(script)
+    return f"{{ grep -qxF {line} {path} || sed -i {quote(f'1a {_REEXEC}')} {path}; }}"
+
+
 def take_over_proxy() -> str:
-    """Ended when the new one is the service, and not before."""
+    """A shell command that ends when a proxy of the installed release is the service."""
     main = f"$(systemctl show --property=MainPID --value {PROXY})"
     begin = f"systemctl kill --kill-whom=main --signal=USR2 {PROXY}"
     wait = f'until [ "{main}" != "$0" ]; do sleep 0.1; done'
     told = f"no new proxy took over; the old one keeps running: journalctl -u {PROXY}"
     return (
+        f"{reexec_in(PROGRAM)} && "
         f'old="{main}" && {begin} && timeout {TAKEN_OVER_S} sh -c {quote(wait)} "$old" || '
         f"{{ echo '{told}' >&2; false; }}"
     )

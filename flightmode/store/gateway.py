@@ -8,8 +8,10 @@ idempotent methods, and all of etcd's calls are POST.
 import asyncio
 import io
 import json
+import os
 import socket
 import ssl
+import sys
 import weakref
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -18,6 +20,7 @@ from typing import Any
 
 import aiohttp
 
+from flightmode.model.processes import USER_AGENT, release_of
 from flightmode.store.wire import Json, Malformed, error_text
 
 AddressInfo = tuple[Any, ...]
@@ -30,6 +33,8 @@ WATCH_HEADERS = {
     # Otherwise it would wait for the end of our progress requests before it answers.
     "Connection": "close",
 }
+_USER_AGENT = USER_AGENT + release_of(os.path.realpath(sys.prefix))
+"""Tells the nodes which release a proxy runs, for `flightmode status`."""
 
 
 class Failed(Exception):
@@ -89,7 +94,7 @@ class Gateway:
             self._session = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(limit=0, socket_factory=self._new_socket),
                 cookie_jar=aiohttp.DummyCookieJar(),
-                headers={"Content-Type": "application/json"},
+                headers={"Content-Type": "application/json", "User-Agent": _USER_AGENT},
                 # With this header, etcd logs a warning at each request that the name on the
                 # gateway's certificate is no user (auth/store.go).  We use no etcd users.
                 skip_auto_headers=("Accept",),

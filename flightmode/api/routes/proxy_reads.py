@@ -1,6 +1,7 @@
 """The cluster's records for proxies: read-only, in the format of etcd's gateway."""
 
 import json
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -25,11 +26,14 @@ class ForProxies:
     """None if this node has no etcd to ask."""
     cluster: str
     access: Access
+    note: Callable[[Request], None]
+    """Gets each read, to remember which proxy asks."""
 
     async def records(self, request: Request) -> Response:
         records = self._for(request)
         if await _first_line(request) != range_body(keys.prefix(self.cluster)):
             raise self._another()
+        self.note(request)
         return Response(await records.read(), media_type=_KIND)
 
     async def news(self, request: Request) -> Response:

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from flightmode.cli.commands.provision import show_plan
+from flightmode.cli.commands.provision import show_rolling_plan
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out
@@ -118,7 +118,8 @@ async def _apply(here: ClusterDir, *, wait_s: float, only_plan: bool, json: bool
     report = reporter(json=json, words=err)
     if only_plan:
         rolling = files_only(here, wait_s=wait_s, report=report)
-        show_plan(await rolling.plans(rolling.order(await rolling.primary())), json=json)
+        plans = await rolling.plans(rolling.order(await rolling.primary()))
+        show_rolling_plan(plans, switches_over=None, json=json)
         return
     done = await apply_settings(here, wait_s=wait_s, report=report)
     took_s = time.monotonic() - began_s

@@ -19,6 +19,7 @@ from flightmode.operations.local.pending_changes import nothing_is_unfinished
 from flightmode.operations.rollout.provision import FromBackup, plans_of
 from flightmode.operations.rollout.provision import provision as bring
 from flightmode.provision.plan import Plan, summary
+from flightmode.provision.rollout.host_order import listed_in_order
 
 
 def provision(
@@ -92,11 +93,26 @@ def show_plan(plans: Sequence[Plan], *, json: bool) -> None:
     lines = summary(plans)
     for line in lines:
         out.print(f"  {line}")
-    out.print(to_do(len(lines)))
+    out.print(_to_do(len(lines)))
 
 
-def to_do(steps: int) -> str:
-    """The last line of a plan."""
+def show_rolling_plan(plans: Sequence[Plan], *, switches_over: str | None, json: bool) -> None:
+    """Show the steps of a rolling change in their order.  A machine may have several plans."""
+    if json:
+        titles: dict[str, list[str]] = {}
+        for each in plans:
+            titles.setdefault(each.name, []).extend(step.title for step in each.steps)
+        as_json(titles)
+        return
+    lines = listed_in_order(plans, switches_over)
+    if lines:
+        out.print("in this order:")
+    for number, line in enumerate(lines, start=1):
+        out.print(f"{number:4}. {line}")
+    out.print(_to_do(len(lines)))
+
+
+def _to_do(steps: int) -> str:
     if not steps:
         return "nothing to do: everything is up to date"
     return f"{counted(steps, 'thing')} to do"

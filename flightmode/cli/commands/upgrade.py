@@ -2,19 +2,28 @@
 
 import asyncio
 import time
+from collections.abc import Sequence
 from typing import Annotated
 
 import typer
 
-from flightmode.cli.commands.provision import show_plan
+from flightmode.cli.commands.provision import show_rolling_plan
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out
 from flightmode.operations.checks.flight_guard import nobody_flies
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
-from flightmode.operations.rollout.close_etcd import close_etcd
+from flightmode.operations.rollout.close_etcd import still_open
 from flightmode.operations.rollout.rolling import Rolling
-from flightmode.operations.rollout.upgrade import of_debian, of_flightmode
+from flightmode.operations.rollout.upgrade import (
+    carry_out_upgrade,
+    of_debian,
+    of_flightmode,
+    stranded_proxies,
+)
+from flightmode.provision.plan import Plan, Step
+
+_CLOSE_ETCD = Step("revoke its access to etcd, which restarts etcd on one node after the other")
 
 
 def upgrade(
@@ -42,7 +51,8 @@ def upgrade(
     The order is: the witness, the standby, a switchover, the old primary, and finally the proxies,
     whose clients move to the new process. No client is disconnected; writes pause for less than a
     second during the switchover. The command is refused while the cluster is not healthy. If it is
-    interrupted, run it again: it skips the finished steps.
+    interrupted, run it again: it skips the finished steps. In the end it verifies the release of
+    every process.
     --system never reboots an application's machine: you must do that yourself.
     """
     here = place(config)
@@ -57,10 +67,10 @@ async def _flightmode(here: ClusterDir, *, wait_s: float, only_plan: bool, json:
     report = reporter(json=json, words=err)
     rolling, release = await of_flightmode(here, wait_s=wait_s, report=report)
     if only_plan:
-        await _show(rolling, json=json)
+        last = [Plan(name, (), (_CLOSE_ETCD,)) for name in still_open(here)]
+        await _show(rolling, await stranded_proxies(here, rolling), last, json=json)
         return
-    steps = await rolling.all(primary_last=True)
-    steps += await close_etcd(here, wait_s=wait_s, report=report)
+    steps = await carry_out_upgrade(here, rolling, release, wait_s=wait_s, report=report)
     took_s = time.monotonic() - began_s
     if json:
         as_json({"release": release, "steps": steps, "took_s": round(took_s, 1)})
@@ -86,10 +96,9 @@ async def _system(here: ClusterDir, *, wait_s: float, only_plan: bool, json: boo
         out.print(f"all machines have Debian's newest packages; this took {took_s:.0f} s")
 
 
-async def _show(rolling: Rolling, *, json: bool) -> None:
+async def _show(
+    rolling: Rolling, first: Sequence[Plan] = (), last: Sequence[Plan] = (), *, json: bool
+) -> None:
     primary = await rolling.primary()
-    order = rolling.order(primary)
-    plans = await rolling.plans(order)
-    if not json:
-        out.print(f"in this order, with a switchover before {primary}: {', '.join(order)}")
-    show_plan(plans, json=json)
+    plans = await rolling.plans(rolling.order(primary))
+    show_rolling_plan([*first, *plans, *last], switches_over=primary, json=json)

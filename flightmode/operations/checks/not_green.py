@@ -2,6 +2,8 @@
 
 from typing import Any, Final
 
+from flightmode.operations.checks.behind import REPLACED, not_current
+
 
 def silent_leader(status: dict[str, Any]) -> str | None:
     """Return the leader's name if it gives no sign of life.  Otherwise return None.
@@ -21,6 +23,7 @@ def concerns(status: dict[str, Any]) -> list[str]:
     """List what keeps the cluster from being green.  Empty if it is green."""
     stewards = _of_backups(status["backups"]) if "backups" in status else []
     stewards += [f"the steward of {node} could not alert anyone" for node in status.get("mute", ())]
+    stewards += [text for state, text, _ in not_current(status) if state != REPLACED]
     if "findings" in status:
         return [*(str(each["code"]) for each in status["findings"]), *stewards]
     state = status["state"]

@@ -39,14 +39,14 @@ async def renew_passwords(
     primary = await _primary(here, access)
     fresh = {name: f"{new_secret()}\n" for name in OWN.values()}
     config, toml = here.config, here.path.absolute()
-    hosts = [wanted(config, name, bundle_of(config, toml, name)) for name in config.nodes]
+    hosts = [wanted(config, name, bundle_of(config, toml, name)) for name in _databases(here)]
     async with access.remotes(here, hosts) as remotes:
         moves = await asyncio.gather(
             *(drafted(_secrets(host, fresh), remotes[host.name]) for host in hosts)
         )
         # Save them here first, so that after an interruption the next command installs them.
         await asyncio.to_thread(_keep, here, fresh)
-        report("installing the new passwords on all nodes")
+        report("installing the new passwords on all database nodes")
         renaming = zip(hosts, moves, strict=True)
         await asyncio.gather(*(_rename(h.name, remotes[h.name], move) for h, move in renaming))
     for name in _primary_last(here, primary):
@@ -73,7 +73,7 @@ def _secrets(host: Wanted, fresh: Mapping[str, str]) -> list[File]:
 
 def _keep(here: ClusterDir, fresh: Mapping[str, str]) -> None:
     home = here.path.absolute().parent
-    rooms = (home, *(home / "nodes" / name for name in here.config.nodes))
+    rooms = (home, *(home / "nodes" / name for name in _databases(here)))
     for room in rooms:
         for name, text in fresh.items():
             write_private(room / "secrets" / name, text)
@@ -87,6 +87,9 @@ async def _rename(name: str, remote: Remote, move: str) -> None:
 
 def _primary_last(here: ClusterDir, primary: str) -> list[str]:
     """Order the database nodes with the primary last, because its reload changes the roles."""
-    nodes = here.config.nodes.items()
-    databases = [name for name, each in nodes if each.kind is NodeKind.DATABASE]
-    return sorted(databases, key=lambda name: name == primary)
+    return sorted(_databases(here), key=lambda name: name == primary)
+
+
+def _databases(here: ClusterDir) -> list[str]:
+    """The nodes that have these passwords.  A witness has none of them."""
+    return [name for name, each in here.config.nodes.items() if each.kind is NodeKind.DATABASE]

@@ -5,7 +5,6 @@ installs its certificates on all machines.  Both CAs are trusted meanwhile.
 """
 
 import os
-import shutil
 import time
 from pathlib import Path
 
@@ -23,6 +22,7 @@ from flightmode.pki import (
 )
 from flightmode.pki.files import CLIENTS, make_directory, write_public
 from flightmode.pki.validity import APPS, besides
+from flightmode.provision.node_secrets import share_secrets
 
 _TOML = "flightmode.toml"
 
@@ -35,7 +35,7 @@ def regain(here: ClusterDir, node: str, directory: Path) -> ClusterDir:
     FileUnsafe, CertificateInvalid.
     """
     if here.config.nodes[node].kind is NodeKind.WITNESS:
-        text = f"{node} is the witness, which has no backup keys: use a database node"
+        text = f"{node} is the witness, which has no passwords or backup keys: use a database node"
         raise RequestWrong(text, hint="flightmode regain --help")
     if os.path.exists(directory / _TOML):
         text = f"{directory / _TOML} already exists"
@@ -55,10 +55,9 @@ def regain(here: ClusterDir, node: str, directory: Path) -> ClusterDir:
         made = place(directory / _TOML)
         issue(made)
         _speak_as_the_node(places.tls_dir, directory / "operator")
-        for name in made.config.nodes:
-            home = directory / "nodes" / name
-            shutil.copytree(directory / "secrets", home / "secrets", dirs_exist_ok=True)
-            write_public(home / _TOML, here.path.read_bytes())
+        for name, each in made.config.nodes.items():
+            share_secrets(directory, name, each.kind)
+            write_public(directory / "nodes" / name / _TOML, here.path.read_bytes())
     except OSError as wrong:
         text = f"can't write to {directory}: {wrong.filename or directory}: {wrong.strerror}"
         raise PlaceUnusable(text, hint=f"ls -ld {typed(directory.absolute().parent)}") from None

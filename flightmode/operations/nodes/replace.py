@@ -60,6 +60,7 @@ from flightmode.operations.rollout.trust_new_ca import trusting
 from flightmode.pki import Authority
 from flightmode.provision.apply import carry_out, plan_all
 from flightmode.provision.bundle import bundle_of, end_soon
+from flightmode.provision.node_secrets import share_secrets
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.rollout.etcd_members import (
     announce,
@@ -275,10 +276,9 @@ class Replacing:
         Always reissues, because an earlier run may have used another address.
         """
         home = self._path.absolute().parent
-        mine = home / "nodes" / name
-        authority = Authority.load(home / "ca")
-        authority.issue_node(name, [new.config.nodes[name].host]).save(mine / "tls", "node")
-        shutil.copytree(home / "secrets", mine / "secrets", dirs_exist_ok=True)
+        node, tls = new.config.nodes[name], home / "nodes" / name / "tls"
+        Authority.load(home / "ca").issue_node(name, [node.host]).save(tls, "node")
+        share_secrets(home, name, node.kind)
 
     def _certified(self, new: ClusterDir) -> None:
         """Check all machines' certificates now, so that the last step doesn't fail on one.

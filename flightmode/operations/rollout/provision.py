@@ -13,10 +13,12 @@ from typing import Any
 from flightmode.errors import BundleMissing
 from flightmode.model.member import NodeKind
 from flightmode.model.plural import counted
+from flightmode.model.processes import FENCE
 from flightmode.model.progress import Progress
 from flightmode.operations.checks.flight_guard import nobody_flies
 from flightmode.operations.checks.health import lacks, quiet, wait_until_healthy, wait_until_serving
 from flightmode.operations.checks.node_identity import nobody_has_forgotten, nobody_has_moved
+from flightmode.operations.checks.releases import verify_release
 from flightmode.operations.clients.requests import Asking, by_operator, carry
 from flightmode.operations.clients.ssh import etcd_through, remotes_of
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -102,6 +104,7 @@ async def provision(
     await wait_until_serving(here, planned.hosts, wait_s)
     if {*here.config.nodes, *here.config.provision.apps} <= set(names):
         steps += await close_etcd(here, wait_s=wait_s, report=report)
+    await verify_release(here, planned.hosts, planned.release.name, report, spared=[FENCE])
     took = timing(
         heard,
         began_s=began_s,

@@ -4,14 +4,20 @@ import asyncio
 from collections.abc import Mapping
 from functools import partial
 
+from flightmode.model.processes import AGENT, PROXY
+from flightmode.operations.checks.node_identity import nobody_has_moved
+from flightmode.operations.checks.releases import running_on, verify_release
+from flightmode.operations.clients.ssh import remotes_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.pending_changes import nothing_is_unfinished
 from flightmode.operations.local.progress import Report
+from flightmode.operations.rollout.close_etcd import close_etcd
 from flightmode.operations.rollout.rolling import Rolling, primary_of
 from flightmode.provision import apt_upgrade
-from flightmode.provision.apply import plan_all
+from flightmode.provision.apply import carry_out, plan_all
 from flightmode.provision.desired import Wanted
-from flightmode.provision.plan import Plan
+from flightmode.provision.plan import Plan, proxy_takeover
+from flightmode.provision.processes import Running
 from flightmode.provision.release.wheels import NOTHING_NEW, build
 from flightmode.remote.port import Remote
 
@@ -30,6 +36,50 @@ async def of_flightmode(here: ClusterDir, *, wait_s: float, report: Report) -> t
     release = await asyncio.to_thread(build)
     planner = partial(plan_all, here.config, release=release, fence_too=True)
     return Rolling(here, planner, release, wait_s=wait_s, report=report), release.name
+
+
+async def stranded_proxies(here: ClusterDir, rolling: Rolling) -> list[Plan]:
+    """Plans that replace the proxies which an earlier upgrade left behind.  Changes nothing.
+
+    They come before everything else.  Such a proxy asks etcd for the primary, and the earlier
+    upgrade may have closed etcd to it: its clients would not follow the switchover.
+    """
+    hosts = [rolling.wanted(name) for name in here.machines]
+    await nobody_has_moved(here)
+    async with remotes_of(here, hosts) as remotes:
+        found = await asyncio.gather(*(running_on(remotes[each.name], each) for each in hosts))
+    return stranded({host.name: each for host, each in zip(hosts, found, strict=True)})
+
+
+def stranded(running: Mapping[str, Running]) -> list[Plan]:
+    """A takeover for each proxy that is behind both its own host and all agents.
+
+    While an agent still runs the proxy's release, the proxy waits for its turn after the nodes.
+    """
+    processes = (process for host in running.values() for process in host.processes)
+    agents = {process.release for process in processes if process.name == AGENT}
+    return [
+        Plan(name, (), (proxy_takeover(),))
+        for name, host in running.items()
+        if any(p.name == PROXY and p.release not in agents for p in host.behind(host.installed))
+    ]
+
+
+async def carry_out_upgrade(
+    here: ClusterDir, rolling: Rolling, release: str, *, wait_s: float, report: Report
+) -> int:
+    """Upgrade all machines, and verify each process's release.  Returns the number of steps.
+
+    Raises what `Rolling.all` and `verify_release` document.
+    """
+    first = await stranded_proxies(here, rolling)
+    for plan in first:
+        async with remotes_of(here, [rolling.wanted(plan.name)]) as remotes:
+            await carry_out([plan], remotes, NOTHING_NEW, report)
+    steps = len(first) + await rolling.all(primary_last=True)
+    steps += await close_etcd(here, wait_s=wait_s, report=report)
+    await verify_release(here, [rolling.wanted(name) for name in here.machines], release, report)
+    return steps
 
 
 def of_debian(here: ClusterDir, *, wait_s: float, report: Report) -> Rolling:

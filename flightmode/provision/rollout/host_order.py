@@ -47,6 +47,19 @@ def order(config: Config, primary: str | None) -> list[str]:
     return [*witnesses, *standbys, *([primary] if primary in config.nodes else [])]
 
 
+def listed_in_order(plans: Sequence[Plan], switches_over: str | None = None) -> list[str]:
+    """One line for each step of a rolling change, in the order in which the steps run.
+
+    `switches_over`: the primary, if it hands over before its own steps.  Without steps it does not.
+    """
+    lines = []
+    for plan in plans:
+        if plan.steps and plan.name == switches_over:
+            lines.append(f"{plan.name}: switch over to a standby")
+        lines += [f"{plan.name}: {step.title}" for step in plan.steps]
+    return lines
+
+
 def restarts_etcd(plan: Plan) -> bool:
     """Whether a member of etcd is away for a moment: the others have to be there."""
     return any(map(_is_etcd_s, plan.steps))

@@ -347,7 +347,7 @@ def test_what_is_to_be_done_is_told_once_for_all_hosts() -> None:
     assert "start flightmode-fence.service: ams" in lines
     older = replace(done(want("ams")), release="0.0.9-old")
     told = summary([planned("ams", older)])
-    assert told[-2:] == [f"{AGENT}, one host after the other: ams", f"{STEWARD}: ams"]
+    assert told[-2:] == [f"{STEWARD}: ams", f"{AGENT}, one host after the other: ams"]
 
 
 # ------------------------------------------------------------------------------ the script

@@ -29,13 +29,13 @@ async def test_each_node_has_them_before_the_primary_goes_by_them(made: Path) ->
     before, world = secrets(made), World()
     roles = await renew_passwords(place(made / "flightmode.toml"), world, wait_s=1.0, report=ignore)
     assert set(roles) == set(OWN)
-    names = ("ams", "fra", "wit")
+    names = ("ams", "fra")
     assert sorted(world.told) == [f"{name} has new passwords" for name in names]
-    assert world.reloaded == [("fra", 3), ("ams", 3)]
+    assert world.reloaded == [("fra", 2), ("ams", 2)]
     after = secrets(made)
     changed = {path for path in after if after[path] != before[path]}
     assert {Path(path).name for path in changed} == set(OWN.values())
-    assert len(changed) == 4 * len(OWN), "also those that a later provision brings"
+    assert len(changed) == 3 * len(OWN), "also those that a later provision brings"
     assert len({after[path] for path in changed}) == len(OWN)
 
 

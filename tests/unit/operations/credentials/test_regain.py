@@ -46,7 +46,7 @@ def test_a_new_directory_is_made_of_what_a_node_has(
     assert check_certificate(made / "operator", "client").name == "ams", "whom the nodes know"
     for name in ("ams", "fra", "wit"):
         assert check_certificate(made / "nodes" / name / "tls", "node").name == name
-        assert (made / "nodes" / name / "secrets" / "app").exists()
+        assert (made / "nodes" / name / "secrets" / "app").exists() is (name != "wit")
     assert check_certificate(made / "apps" / "web" / "tls", "client").name == "web"
 
 

@@ -21,6 +21,7 @@ from flightmode.provision.rollout.host_order import (
     restarts_etcd,
     worse,
 )
+from flightmode.provision.units import PROGRAM
 from tests.unit.provision.test_plan import BARE, CONFIG, TEXT, done, planned, want
 from tests.unit.provision.test_service_check import node, status, with_node
 from tests.wait import WAIT_S
@@ -236,7 +237,8 @@ def test_a_proxy_s_step_ends_when_another_one_is_the_service_or_says_that_none_i
     (tmp_path / "systemctl").write_text(SYSTEMCTL)
     (tmp_path / "systemctl").chmod(0o755)
     (tmp_path / "pid").write_text("1\n")
-    command = proxy_takeover().command
+    (tmp_path / "flightmode").write_text("#!/usr/bin/python3\n")
+    command = proxy_takeover().command.replace(PROGRAM, str(tmp_path / "flightmode"))
     assert f"timeout {TAKEN_OVER_S} " in command
     within_s = 1 if heir == "none" else WAIT_S
     told = subprocess.run(

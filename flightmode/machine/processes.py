@@ -1,0 +1,35 @@
+"""Lists Flightmode's processes on this machine, and the installed release."""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from flightmode.model.processes import CURRENT, UNIT, Process, process_of, release_of
+
+
+@dataclass(frozen=True, slots=True)
+class Installation:
+    """The release that is started next, and the processes that run now."""
+
+    release: str
+    installed_wall_s: float
+    processes: tuple[Process, ...]
+
+
+def installation(current: Path = Path(CURRENT), proc: Path = Path("/proc")) -> Installation | None:
+    """Look at this machine; any user may.  None: `provision` has not installed Flightmode here."""
+    if not current.is_symlink():
+        return None
+    found = (_process(each) for each in proc.glob("[0-9]*"))
+    release = release_of(str(current.readlink()))
+    return Installation(release, current.lstat().st_mtime, tuple(filter(None, found)))
+
+
+def _process(directory: Path) -> Process | None:
+    """None: it is not one of ours, or it has exited meanwhile."""
+    try:
+        unit = UNIT.search((directory / "cgroup").read_text(errors="replace"))
+        if unit is None:
+            return None
+        return process_of(unit[1], (directory / "cmdline").read_text(errors="replace").split("\0"))
+    except OSError:
+        return None

@@ -1,0 +1,100 @@
+"""Finds the processes that run another release than the cluster's, for `flightmode status`."""
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from http import HTTPStatus
+from typing import Any
+
+from flightmode.errors import FlightmodeError
+from flightmode.model.processes import AGENT, PROXY, of_a_node
+from flightmode.operations.clients.api import Answer, Cluster
+
+CURRENT, BEHIND, REPLACED, UNKNOWN = "current", "behind", "replaced", "unknown"
+"""The states of a process.  Replaced: a proxy that exits after its last client."""
+
+
+async def releases_of(
+    cluster: Cluster, asked: Sequence[str], nodes: Sequence[Mapping[str, Any]]
+) -> dict[str, Any]:
+    """Ask these nodes for their processes.  `nodes`: as in the answer of /status."""
+
+    async def ask(node: str) -> Answer:
+        try:
+            return await cluster.get(node, "/processes")
+        except FlightmodeError:
+            return Answer(node, HTTPStatus.SERVICE_UNAVAILABLE, None)
+
+    return compared(await asyncio.gather(*map(ask, asked)), nodes)
+
+
+def compared(answers: Sequence[Answer], nodes: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    """The keys `release` and `processes` of the status; none if no node has a release.
+
+    The cluster's release is the one that was installed last, so that going back is a change too.
+    """
+    good = [each.body for each in answers if each.status == HTTPStatus.OK]
+    installed = [each for each in good if each["installed"] is not None]
+    if not installed:
+        return {}
+    release = max(installed, key=lambda each: each["installed_wall_s"])["installed"]
+    witnesses = {node["name"] for node in nodes if node["kind"] == "witness"}
+    rows = [
+        row
+        for each in answers
+        for row in _of_node(each, release, database=each.node not in witnesses)
+    ]
+    rows += _of_proxies(good, release, all_answered=len(good) == len(nodes))
+    keys = ("machine", "name", "release", "state")
+    return {"release": release, "processes": [dict(zip(keys, row, strict=True)) for row in rows]}
+
+
+Row = tuple[str, str, str | None, str]
+
+
+def _of_node(answer: Answer, release: str, *, database: bool) -> Iterator[Row]:
+    if answer.status != HTTPStatus.OK:
+        # Older releases don't have the route.
+        yield answer.node, AGENT, None, BEHIND if answer.status == HTTPStatus.NOT_FOUND else UNKNOWN
+        return
+    for name in of_a_node(database=database):
+        runs = [each["release"] for each in answer.body["processes"] if each["name"] == name]
+        yield from ((answer.node, name, one, CURRENT if one == release else BEHIND) for one in runs)
+        if not runs:
+            yield answer.node, name, None, UNKNOWN
+
+
+def _of_proxies(
+    bodies: Sequence[Mapping[str, Any]], release: str, *, all_answered: bool
+) -> Iterator[Row]:
+    """A proxy asks only one node, so its silence means something only if all nodes answered."""
+    for app in dict.fromkeys(name for body in bodies for name in body["proxies"]):
+        runs = sorted({one for body in bodies for one in body["proxies"].get(app, ())})
+        other = REPLACED if release in runs else BEHIND
+        yield from ((app, PROXY, one or None, CURRENT if one == release else other) for one in runs)
+        if not runs and all_answered:
+            yield app, PROXY, None, UNKNOWN
+
+
+def not_current(status: Mapping[str, Any]) -> list[tuple[str, str, str]]:
+    """For each process that is not current: its state, a sentence, and the command to type."""
+    found = []
+    for each in status.get("processes", ()):
+        state, who = each["state"], f"the {each['name']} of {each['machine']}"
+        runs = each["release"] or "an older release"
+        if state == BEHIND:
+            found.append((state, f"{who} runs {runs}, not {status['release']}", _UPGRADE))
+        elif state == REPLACED:
+            text = (
+                f"{each['machine']} has a second proxy, of {runs}: it exits after its last client"
+            )
+            found.append((state, text, ""))
+        elif state == UNKNOWN and each["name"] == PROXY:
+            why = "it asks no node for the primary, so it is stopped, cut off, or too old"
+            found.append((state, f"the release of {who} is unknown: {why}", _UPGRADE))
+        elif state == UNKNOWN:
+            text = f"the release of {who} is unknown: the process was not seen"
+            found.append((state, text, "flightmode provision"))
+    return found
+
+
+_UPGRADE = "flightmode upgrade"

@@ -1,0 +1,28 @@
+"""Decides which secrets a node gets, and copies them into the node's directory."""
+
+import shutil
+from pathlib import Path
+from typing import Final
+
+from flightmode.model.member import NodeKind
+from flightmode.pki.files import make_directory
+from flightmode.postgres.system.environment import ENVIRONMENT
+from flightmode.postgres.system.password_files import OWN
+from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, SSH_KEY
+
+_OF_THE_DATA: Final = ("app", *OWN.values(), ENVIRONMENT, PASSPHRASE, KEY_ID, KEY, SSH_KEY)
+
+
+def withheld_from(kind: NodeKind) -> tuple[str, ...]:
+    """The secrets that such a node must not have.  A witness gets none that opens the data."""
+    return _OF_THE_DATA if kind is NodeKind.WITNESS else ()
+
+
+def share_secrets(home: Path, name: str, kind: NodeKind) -> None:
+    """Copy the secrets of the operator's directory to nodes/NAME, except the withheld ones."""
+    mine, withheld = home / "nodes" / name / "secrets", withheld_from(kind)
+    make_directory(mine.parent)
+    ignore = shutil.ignore_patterns(*withheld)
+    shutil.copytree(home / "secrets", mine, dirs_exist_ok=True, ignore=ignore)
+    for each in withheld:
+        (mine / each).unlink(missing_ok=True)

@@ -1,0 +1,112 @@
+"""`status` shows each process that runs another release: from the nodes' route to the screen."""
+
+from typing import Any
+
+from rich.console import Console
+
+from flightmode.api.app import Access, make_app
+from flightmode.api.routes.processes import Processes
+from flightmode.api.routes.status import status_of
+from flightmode.cli.show import status_view
+from flightmode.machine.processes import Installation
+from flightmode.model.processes import Process, of_a_node
+from flightmode.operations.checks.behind import compared, not_current
+from flightmode.operations.checks.not_green import concerns
+from flightmode.operations.clients.api import Answer
+from flightmode.store import keys
+from flightmode.store.wire import range_body
+from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.api.test_app import NAMES, TOKEN, Face
+from tests.unit.asgi import call
+from tests.unit.views import NOW_S, view
+
+STATUS = status_of(view("ams"), None, NOW_S).model_dump(mode="json")
+
+
+class Records:
+    async def read(self) -> bytes:
+        return b"{}"
+
+
+class Node:
+    """A node's API.  `runs`: the processes whose release is not the installed one."""
+
+    def __init__(self, name: str, installed: str | None = "new", at_s: float = 2, **runs: str):
+        names = of_a_node(database=name != "wit")
+        found = tuple(Process("", each, runs.get(each, installed or "")) for each in names)
+        here = installed and Installation(installed, at_s, tuple(p for p in found if p.release))
+        self.name, self.face, access = name, Face(), Access(TOKEN, NAMES)
+        processes = Processes(access, self.face.now_s, ("web",), lambda: here)
+        store = MemoryStore(MemoryCluster())
+        self.app = make_app(self.face, store, "main", access, Records(), processes=processes)
+
+    async def asked_by(self, user_agent: str, certificate: str = "web") -> "Node":
+        body, headers = range_body(keys.prefix("main")), {"user-agent": user_agent}
+        path = "/v3/kv/range"
+        reply = await call(self.app, "POST", path, body, certificate=certificate, headers=headers)
+        assert reply.status == 200
+        return self
+
+    async def answer(self) -> Answer:
+        reply = await call(self.app, "GET", "/processes", certificate="operator")
+        return Answer(self.name, reply.status, reply.json)
+
+
+async def status(*nodes: Node | Answer) -> dict[str, Any]:
+    answers = [each if isinstance(each, Answer) else await each.answer() for each in nodes]
+    return STATUS | compared(answers, STATUS["nodes"])
+
+
+def said(seen: dict[str, Any]) -> list[str]:
+    return [text for _, text, _ in not_current(seen)]
+
+
+async def test_nothing_is_said_when_every_process_is_current() -> None:
+    seen = await status(Node("ams"), Node("fra"), await Node("wit").asked_by("flightmode/new"))
+    assert (seen["release"], len(seen["processes"])) == ("new", 12)
+    assert (said(seen), concerns(seen)) == ([], concerns(STATUS))
+
+
+async def test_a_process_that_is_behind_is_shown_and_fails_a_strict_status() -> None:
+    wit = await Node("wit", steward="").asked_by("Python/3.11 aiohttp/3.9")
+    seen = await status(Node("ams", fence="old"), Answer("fra", 404, None), wit)
+    assert said(seen) == [
+        "the fence of ams runs old, not new",
+        "the agent of fra runs an older release, not new",
+        "the release of the steward of wit is unknown: the process was not seen",
+        "the proxy of web runs an older release, not new",
+    ]
+    assert set(said(seen)) <= set(concerns(seen))
+    console = Console(record=True, width=120)
+    console.print(status_view(seen))
+    shown = "- the fence of ams runs old, not new\n    next: flightmode upgrade\n"
+    assert shown in console.export_text()
+
+
+async def test_the_release_that_was_installed_last_counts() -> None:
+    seen = await status(Node("ams", "2.0", at_s=1), Node("wit", "1.0", at_s=2))
+    assert {each["machine"] for each in seen["processes"] if each["state"] == "behind"} == {"ams"}
+
+
+async def test_a_replaced_proxy_is_shown_and_is_no_concern() -> None:
+    fra = await Node("fra").asked_by("flightmode/old")
+    seen = await status(Node("ams"), fra, await Node("wit").asked_by("flightmode/new"))
+    assert said(seen) == ["web has a second proxy, of old: it exits after its last client"]
+    assert concerns(seen) == concerns(STATUS)
+
+
+async def test_a_silent_proxy_is_unknown_only_if_every_node_answers() -> None:
+    wit = await Node("wit").asked_by("flightmode/new")
+    wit.face.now += 6
+    await wit.asked_by("flightmode/new", certificate="operator")
+    (text,) = said(await status(Node("ams"), Node("fra"), wit))
+    assert text.startswith("the release of the proxy of web is unknown")
+    assert said(await status(Node("ams"), wit)) == []
+
+
+async def test_nodes_that_provision_did_not_install_add_nothing() -> None:
+    assert await status(Node("ams", None), Answer("fra", 404, None)) == STATUS
+
+
+async def test_releases_are_not_for_strangers() -> None:
+    assert (await call(Node("ams").app, "GET", "/processes")).status == 403

@@ -1,0 +1,68 @@
+"""The witness only votes, so it gets no secret that opens the data."""
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from flightmode.daemon.check import passwords
+from flightmode.operations.local.cluster_dir import place
+from flightmode.pki import SECRETS, write_private
+from flightmode.provision.bundle import bundle_of
+from flightmode.provision.desired import ETC, wanted
+from flightmode.provision.facts import Held, script
+from tests.unit.commands import flightmode
+from tests.unit.provision.test_plan import RELEASE, done, planned, titles, want
+
+OF_A_WITNESS = {"api-token", "heartbeat"}
+
+
+def in_directory(toml: Path, name: str) -> set[str]:
+    return {path.name for path in (toml.parent / "nodes" / name / "secrets").iterdir()}
+
+
+def on_host(toml: Path, name: str) -> set[str]:
+    config = place(toml).config
+    paths = (Path(file.path) for file in wanted(config, name, bundle_of(config, toml, name)).files)
+    return {path.name for path in paths if path.parent.name == "secrets"}
+
+
+def as_an_older_init(toml: Path) -> None:
+    write_private(toml.parent / "secrets" / "backup-key", "key\n")
+    shutil.copytree(toml.parent / "secrets", toml.parent / "nodes/wit/secrets", dirs_exist_ok=True)
+
+
+def test_a_new_witness_gets_no_password(toml: Path) -> None:
+    assert in_directory(toml, "wit") == on_host(toml, "wit") == OF_A_WITNESS
+    assert in_directory(toml, "ams") == on_host(toml, "ams") == set(SECRETS)
+
+
+def test_an_older_directory_sends_none_either(
+    toml: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    as_an_older_init(toml)
+    assert on_host(toml, "wit") == OF_A_WITNESS
+    assert flightmode(capsys, "init", toml.parent, "--renew").status == 0
+    assert in_directory(toml, "wit") == OF_A_WITNESS
+
+
+def test_an_older_witness_loses_them_after_it_has_the_new_release() -> None:
+    paths = [f"{ETC}/secrets/{name}" for name in ("replication", "rewind")]
+    assert all(path in script(want("wit")) for path in paths)
+    held = {**done(want("wit")).held, **dict.fromkeys(paths, Held(0o600, "x:x", "1"))}
+    facts = replace(done(want("wit")), held=held, release="older")
+    steps = planned("wit", facts).steps
+    (removal,) = (step for step in steps if step.title.startswith("remove "))
+    assert removal.command.endswith(" ".join(paths))
+    assert steps[steps.index(removal) - 1].title == f"install {RELEASE}"
+    assert not any(each.startswith("remove ") for each in titles("ams", facts))
+
+
+def test_check_asks_a_witness_only_for_its_own_and_warns_of_others(toml: Path) -> None:
+    own = toml.parent / "nodes" / "{node}" / "secrets"
+    toml.write_text(toml.read_text().replace("[secrets]\n", f'[secrets]\ndirectory = "{own}"\n'))
+    assert [each.level for each in passwords(place(toml), "wit")] == ["ok"]
+    as_an_older_init(toml)
+    _, warning = passwords(place(toml), "wit")
+    assert warning.what.endswith("app, replication, rewind, monitor, backup-key")

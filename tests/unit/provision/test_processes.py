@@ -1,0 +1,154 @@
+"""Which release each process runs: the shell scripts against a made-up /proc, and the verdict."""
+
+import os
+import subprocess
+import sys
+import venv
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+
+from flightmode.machine.processes import installation
+from flightmode.model.processes import Process
+from flightmode.provision.apt_upgrade import stale_units
+from flightmode.provision.desired import AGENT, FENCE, PROXY
+from flightmode.provision.processes import Running, problems, read, script
+from flightmode.provision.restart_commands import reexec_in
+from tests.unit.provision.test_plan import RELEASE, done, titles, want
+
+OLD = "0.1.0-old"
+CGROUPS = {
+    "unified": "0::/system.slice/{}\n",
+    "hybrid": "2:cpu:/\n1:name=systemd:/system.slice/{}\n0::/\n",
+    "delegated": "0::/system.slice/{}/below\n",
+}
+
+
+@dataclass
+class Host:
+    """A /proc and a systemctl in a directory."""
+
+    home: Path
+    cgroup: str = CGROUPS["unified"]
+
+    def starts(self, pid: int, unit: str, *argv: str, main: bool = True, maps: str = "") -> None:
+        directory = self.home / "proc" / str(pid)
+        directory.mkdir(parents=True)
+        (directory / "cgroup").write_text(self.cgroup.format(unit))
+        (directory / "cmdline").write_text("".join(f"{word}\0" for word in argv))
+        (directory / "maps").write_text(maps)
+        if main:
+            (self.home / unit).write_text(f"{pid}\n")
+
+    def runs(self, command: str) -> subprocess.CompletedProcess[str]:
+        systemctl = self.home / "systemctl"
+        systemctl.write_text(f'#!/bin/sh\ncat "{self.home}/$4" 2>/dev/null || echo 0\n')
+        systemctl.chmod(0o755)
+        return subprocess.run(
+            # The same depth as /proc/PID, which the scripts cut the pid from.
+            ["sh", "-c", command.replace("/proc/", "./proc/")],
+            cwd=self.home,
+            env={"PATH": f"{self.home}:{os.defpath}"},
+            capture_output=True,
+            text=True,
+        )
+
+
+def python(release: str, *words: str) -> tuple[str, ...]:
+    return (f"/opt/flightmode/{release}/bin/python3", *words)
+
+
+SCRIPT = "/opt/flightmode/current/bin/flightmode"
+
+
+@pytest.mark.parametrize("layout", CGROUPS)
+def test_ssh_and_the_api_see_the_same_processes_with_any_cgroups(
+    tmp_path: Path, layout: str
+) -> None:
+    host = Host(tmp_path, CGROUPS[layout])
+    host.starts(10, AGENT, *python(RELEASE, SCRIPT, "agent"))
+    host.starts(11, AGENT, *python(f"{RELEASE}.again", "-m", "flightmode.daemon.api"), main=False)
+    host.starts(20, FENCE, f"/opt/flightmode/{OLD}/bin/flightmode-fence")
+    host.starts(21, FENCE, "postgres: checkpointer", main=False)
+    host.starts(30, "session-1.scope", *python(OLD, SCRIPT, "status"))
+    expected = {
+        Process(AGENT, "agent", RELEASE),
+        Process(AGENT, "API", RELEASE),
+        Process(FENCE, "fence", OLD),
+    }
+    running = read(host.runs(script(want("ams"))).stdout)
+    assert (set(running.processes), running.unknown) == (expected, set())
+    assert problems(want("ams"), running, RELEASE) == [
+        f"its fence runs {OLD}, not {RELEASE}",
+        "the release of its steward is unknown: no such process was found",
+    ]
+    assert problems(want("ams"), running, RELEASE, spared=["fence", "steward"]) == []
+    assert installation(tmp_path / "current", tmp_path / "proc") is None
+    (tmp_path / "current").symlink_to(f"/opt/flightmode/{RELEASE}")
+    here = installation(tmp_path / "current", tmp_path / "proc")
+    assert here is not None
+    assert (here.release, set(here.processes)) == (RELEASE, expected)
+
+
+def test_a_proxy_is_of_its_interpreter_s_release_and_a_replaced_one_is_not_behind(
+    tmp_path: Path,
+) -> None:
+    host = Host(tmp_path)
+    host.starts(10, PROXY, *python(OLD, SCRIPT, "proxy"))
+    running = read(host.runs(script(want("web"))).stdout)
+    assert problems(want("web"), running, RELEASE) == [f"its proxy runs {OLD}, not {RELEASE}"]
+    takeover = f"{PROXY}: hand the clients over to a new process"
+    assert titles("web", replace(done(want("web")), running=running)) == [takeover]
+    host.starts(11, PROXY, *python(RELEASE, SCRIPT, "proxy"))
+    running = read(host.runs(script(want("web"))).stdout)
+    assert problems(want("web"), running, RELEASE) == []
+    assert [each.release for each in running.replaced] == [OLD]
+    assert titles("web", replace(done(want("web")), running=running)) == []
+
+
+def test_processes_that_cannot_be_listed_are_unknown(tmp_path: Path) -> None:
+    host = Host(tmp_path)
+    host.starts(10, PROXY, *python(RELEASE, SCRIPT, "proxy"))
+    (tmp_path / "proc" / "10" / "cgroup").unlink()
+    running = read(host.runs(script(want("web"))).stdout)
+    assert replace(running, installed="") == Running(unknown=frozenset({PROXY}))
+    assert problems(want("web"), running, RELEASE) == [
+        f"the release of its proxy is unknown: the processes of {PROXY} could not be listed"
+    ]
+    failed = host.runs(stale_units([PROXY]))
+    assert (failed.returncode, failed.stdout) == (1, "")
+    assert f"it is unknown whether {PROXY} runs replaced files" in failed.stderr
+
+
+@pytest.mark.parametrize("layout", CGROUPS)
+def test_a_unit_that_runs_replaced_files_is_found_with_any_cgroups(
+    tmp_path: Path, layout: str
+) -> None:
+    host = Host(tmp_path, CGROUPS[layout])
+    host.starts(10, AGENT, "python3", maps="7f r-xp /usr/lib/libc.so.6\n")
+    host.starts(20, FENCE, "fence")
+    host.starts(21, FENCE, "postgres", main=False, maps="7f r-xp /usr/lib/libssl.so (deleted)\n")
+    assert host.runs(stale_units([AGENT, FENCE, PROXY])).stdout == f"stale {FENCE}\n"
+    (tmp_path / "proc" / "10" / "maps").unlink()
+    assert "maps can't be read" in host.runs(stale_units([AGENT])).stderr
+
+
+def test_the_script_of_a_release_leaves_an_old_interpreter(tmp_path: Path) -> None:
+    old, new = tmp_path / "old", tmp_path / "new"
+    for home in (old, new):
+        venv.create(home, symlinks=True)
+    (tmp_path / "current").symlink_to(new)
+    program = tmp_path / "current" / "bin" / "flightmode"
+    program.write_text(f"#!{new}/bin/python3\nimport sys\nprint(sys.prefix, *sys.argv[1:])\n")
+    program.chmod(0o755)
+
+    def says(*argv: object) -> str:
+        return subprocess.check_output([*map(str, argv), "proxy"], text=True, timeout=60)
+
+    assert says(old / "bin" / "python3", program) == f"{old} proxy\n", "the fault"
+    for _ in range(2):
+        subprocess.run(["sh", "-c", reexec_in(str(program))], check=True)
+    assert program.read_text().count("execv") == 1
+    for way in ((old / "bin" / "python3", program), (program,), (sys.executable, program)):
+        assert says(*way) == f"{new} proxy\n"
