@@ -1,7 +1,7 @@
 """Finds a host's outdated Debian packages and stale processes, and plans the upgrade.
 
-A package's new files serve nobody until the programs that have the old ones open start again; the
-kernel's, until the host does.
+A package's new files only take effect when the programs that use the old ones restart.  A new
+kernel needs a reboot.
 """
 
 import asyncio
@@ -31,14 +31,14 @@ _UPGRADE = "upgrade --with-new-pkgs -y -q"
 
 @dataclass(frozen=True, slots=True)
 class Age:
-    """What is old on a host."""
+    """What is outdated on a host."""
 
     packages: tuple[str, ...]
-    """For which Debian has newer ones."""
+    """The packages for which Debian has newer versions."""
     stale: frozenset[str]
-    """Units of ours with a process that runs files which are replaced."""
+    """Our units with a process that still uses replaced files."""
     reboot: bool
-    """A package has asked for it, or a newer kernel is there than the one that runs."""
+    """Whether a package has asked for a reboot, or a newer kernel is installed."""
 
 
 NEWER_KERNEL = r"""
@@ -49,8 +49,8 @@ newest=$(dpkg-query -W -f '${db:Status-Status} ${Depends}\n' "linux-image-$flavo
     sed -nE 's/^installed (.*[ ,])?linux-image-([^ ,]+).*/\2/p')
 [ -z "$newest" ] || [ "$newest" = "$running" ] || echo reboot
 """
-"""The kernel that Debian boots is the one on which the package of the running flavour depends.  In
-/boot others may lie, of other flavours and of earlier days, with higher numbers."""
+"""Debian boots the kernel that the running flavour's metapackage depends on. /boot may hold others
+with higher numbers, from other flavours or earlier installations."""
 
 
 def stale_units(units: Sequence[str]) -> str:
@@ -72,7 +72,7 @@ done"""
 
 
 def script(wanted: Wanted) -> str:
-    """A shell command that fetches the lists of packages and says what is old."""
+    """Return a shell command that updates the package lists, and prints what is outdated."""
     return f"""
 {locked_apt(UPDATE)} >/dev/null || exit 1
 apt-get -s -q {_UPGRADE} | awk '$1 == "Inst" {{ print "package " $2 }}'
@@ -85,7 +85,7 @@ echo end
 
 
 def read(answer: str) -> Age | None:
-    """None: the answer was cut off."""
+    """Parse the script's output.  Returns None if it was truncated."""
     lines = [line.split() for line in answer.splitlines() if line.strip()]
     if not lines or lines[-1] != ["end"]:
         return None
@@ -97,15 +97,15 @@ def read(answer: str) -> Age | None:
 
 
 def plan(config: Config, wanted: Wanted, age: Age) -> Plan:
-    """The next steps: packages first; what those make old is known only afterwards.  Pure.
+    """Plan the next steps.  Packages come first, since only then is it known what is stale.  Pure.
 
-    An application's machine is never rebooted: what else runs there is not ours.
+    An application's machine is never rebooted, because other people's programs run there.
     """
     if age.packages:
         title = f"upgrade {', '.join(age.packages)}"
         steps = [Step(title, locked_apt(_UPGRADE))]
     elif age.reboot and wanted.role is not Role.APP:
-        # Later than the answer, so that the link ends well.
+        # Reboot after the command has answered, so that the connection closes cleanly.
         later = "systemd-run --quiet --on-active=1 systemctl reboot"
         steps = [Step("reboot", later, reboots=True)]
     else:
@@ -126,13 +126,13 @@ def _restart(config: Config, wanted: Wanted, name: str) -> Step:
 async def plan_all(
     config: Config, hosts: Sequence[Wanted], remotes: Mapping[str, Remote]
 ) -> list[Plan]:
-    """What is next on each.  Raises StepFailed, HostUnreachable."""
+    """Plan the next steps for each host.  Raises StepFailed, HostUnreachable."""
     ages = await asyncio.gather(*(look(remotes[each.name], each) for each in hosts))
     return [plan(config, each, age) for each, age in zip(hosts, ages, strict=True)]
 
 
 async def look(remote: Remote, wanted: Wanted) -> Age:
-    """What is old there.  Raises StepFailed, HostUnreachable."""
+    """Find out what is outdated on the host.  Raises StepFailed, HostUnreachable."""
     answer = await remote.run(script(wanted), within_s=LOOK_WITHIN_S)
     age = read(answer.out)
     if age is None:

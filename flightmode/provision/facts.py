@@ -16,16 +16,16 @@ from flightmode.provision.desired import AGENT_S, AUTHORITY, KERNEL, TOML, Role,
 from flightmode.provision.processes import Running
 
 COMPLETE = ".complete"
-"""In the directory of a release: written last, when all else in it is on the disk."""
+"""The file that marks a complete release.  It is written after all else is on the disk."""
 ADOPTION = "flightmode-adoption.service"
-"""Starts while a PostgreSQL of Debian's gives way to Flightmode, and stops while one comes back."""
+"""The unit that is starting during an adoption's cutover, and stopping during its rollback."""
 CLOCKS = ("systemd-timesyncd", "chrony", "ntpsec", "ntp", "openntpd")
-"""Packages that keep a clock right; the first is ours to install where there is none."""
+"""Packages that synchronize the clock.  We install the first if there is none."""
 
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """A file or directory as it is."""
+    """The current state of a file or directory."""
 
     mode: int
     owner: str
@@ -34,20 +34,20 @@ class Held:
 
 
 class Above(StrEnum):
-    """The directory that PostgreSQL's data are to be in, for the user that it runs as."""
+    """The state of the data directory's parent, for PostgreSQL's user."""
 
     THEIRS = "theirs"
-    """It may write there."""
+    """The user can write there."""
     BARE = "bare"
-    """It may not, or there is none: but nothing of anybody's is there, as on a new volume."""
+    """It is missing or not writable, but empty, as on a new volume."""
     ROOT_S = "root_s"
-    """It may not, and others have things there: a place like /srv, which is nobody's own."""
+    """It is not writable and has other files, like /srv, which belongs to no one user."""
     CLOSED = "closed"
 
 
 @dataclass(frozen=True, slots=True)
 class Unit:
-    """A unit as systemd has it."""
+    """A unit's state in systemd."""
 
     enabled: str
     active: str
@@ -55,7 +55,7 @@ class Unit:
 
 @dataclass(frozen=True, slots=True)
 class DebianCluster:
-    """A cluster of PostgreSQL as Debian's own tools keep it."""
+    """A PostgreSQL cluster that Debian's own tools manage."""
 
     major: str
     name: str
@@ -63,7 +63,7 @@ class DebianCluster:
     """What `start.conf` says: auto, manual, disabled."""
     active: bool
     data_dir: str
-    """Empty: its program is gone, and only its settings are left (removed, not purged)."""
+    """Empty if its package was removed but not purged, so that only its settings are left."""
 
     @property
     def unit(self) -> str:
@@ -72,7 +72,7 @@ class DebianCluster:
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """One look at one host."""
+    """The current state of one host."""
 
     distribution: str = ""
     version: str = ""
@@ -81,53 +81,51 @@ class Facts:
     """`3.11`; empty: none yet."""
     free_mb: int = 0
     free_in: str = "/var/lib"
-    """Where there is so little."""
+    """The directory whose file system has `free_mb`."""
     fsync_ms: float = 0.0
     clock_s: float = 0.0
     """Its wall clock, unix time."""
     release: str = ""
-    """Of Flightmode, as `/opt/flightmode/current` points to it; empty: none that is whole."""
+    """The release that `/opt/flightmode/current` points to.  Empty if there is no complete one."""
     fence: str = ""
-    """The release that the running fence is of; empty: none runs."""
+    """The release of the running fence.  Empty if none runs."""
     running: Running = field(default_factory=Running)
     packages: frozenset[str] = frozenset()
     offered: frozenset[str] = frozenset()
-    """Those of PostgreSQL that apt knows, as far as its lists are there."""
+    """The PostgreSQL packages in apt's current lists."""
     users: frozenset[str] = frozenset()
     held: Mapping[str, Held] = field(default_factory=dict)
     units: Mapping[str, Unit] = field(default_factory=dict)
     unread: frozenset[str] = frozenset()
-    """Units of which systemd still goes by an older file."""
+    """The units for which systemd still uses an older file."""
     began_s: Mapping[str, float] = field(default_factory=dict)
-    """Since when each unit that runs does, unix time; of one without a process, since when it has
-    not been started or reloaded."""
+    """When each unit's process started, in Unix time.  Without a process, its last state change."""
     written_s: Mapping[str, float] = field(default_factory=dict)
     """When each file was written, and `CURRENT` made, unix time."""
     listeners: Mapping[int, str] = field(default_factory=dict)
     """Port to what listens on it."""
     clusters: tuple[DebianCluster, ...] = ()
     changes_over: bool = False
-    """One of them gives way to Flightmode at this moment."""
+    """Whether an adoption's cutover is running right now."""
     has_data: bool = False
-    """Something is where PostgreSQL is to have its data."""
+    """Whether the data directory is not empty."""
     serves: tuple[str, str] | None = None
-    """The major version and the directory of the data that the host's own flightmode.toml names;
-    None: there are none."""
+    """The major version and path of the data that the host's own flightmode.toml names,
+    if it exists."""
     member_of: tuple[str, int] | None = None
-    """The cluster, and the port of PostgreSQL, that the host's own flightmode.toml names; None:
-    there is none."""
+    """The cluster name and PostgreSQL port in the host's own flightmode.toml, if it has one."""
     authority: bytes = b""
-    """The certificate, in PEM, of whoever signed the host's own; empty: it has none."""
+    """The PEM certificate of the CA that the host trusts.  Empty if it has none."""
     above_data: Above = Above.THEIRS
     forwards: bool = True
-    """Its sshd lets who logs in reach ports of the host through the link."""
+    """Whether its sshd allows port forwarding."""
     firewall: bool = False
-    """Our rules are in force, which the state of their unit does not tell."""
+    """Whether our rules are loaded.  The state of their unit doesn't show that."""
     kernel: Mapping[str, str] = field(default_factory=dict)
-    """Settings of the kernel that may be changed from there; in a container they may not."""
+    """The kernel settings that can be changed there.  In a container they can't."""
 
     def runs(self, unit: str) -> bool:
-        """Of those that it was asked about."""
+        """Whether the unit is active.  Only the units that the script asked about are known."""
         return unit in self.units and self.units[unit].active == "active"
 
 
@@ -204,7 +202,10 @@ echo "end"
 
 
 def _disks(wanted: Wanted) -> str:
-    """Room and durability, where etcd has its data and where PostgreSQL will: the worse counts."""
+    """Measure free space and fsync time on the disks of etcd and PostgreSQL.
+
+    The worse one counts.
+    """
     data = wanted.data_dir or "/var/lib"
     return f"""set -- /var/lib
 above={shlex.quote(data)}
@@ -222,7 +223,7 @@ done"""
 
 
 def _data_in(wanted: Wanted) -> str:
-    """What is there already, and whether there may be anything."""
+    """Check whether the data directory has content, and whether its parent is usable."""
     if not wanted.data_dir:
         return ""
     data, user = shlex.quote(wanted.data_dir), shlex.quote(wanted.postgres_user)
@@ -244,10 +245,10 @@ def _told_by_toml(wanted: Wanted) -> str:
 
 
 def _states(units: Iterable[str]) -> str:
-    """How each unit is; whether systemd has read its file; since when it runs.
+    """Print each unit's state, whether systemd has read its file, and when it started.
 
-    That of a process is asked of the kernel: a proxy that takes over from another is a new one of
-    the same unit.
+    A process's start time comes from the kernel, because a proxy that has taken over is a new
+    process in the same unit.
     """
     return f"""now=$(date +%s.%N)
 up=$(cut -d' ' -f1 /proc/uptime)
@@ -274,7 +275,7 @@ def _listed(words: Iterable[str]) -> str:
 
 
 def read(answer: str) -> Facts | None:
-    """The facts; None: the answer was cut off."""
+    """Parse the script's output.  Returns None if it was truncated."""
     lines = [line.strip() for line in answer.splitlines() if line.strip()]
     if not lines or lines[-1] != "end":
         return None
@@ -284,7 +285,7 @@ def read(answer: str) -> Facts | None:
         found.setdefault(kind, []).append(rest)
 
     def rows(kind: str, columns: int) -> list[list[str]]:
-        """What there is none of is empty; the last one may hold spaces."""
+        """Split the lines of one kind.  Missing columns are empty; the last may have spaces."""
         split = (rest.split(None, columns - 1) for rest in found.get(kind, []))
         return [[*words, *[""] * (columns - len(words))] for words in split]
 
@@ -342,7 +343,7 @@ def _decoded(text: str) -> bytes:
 
 
 def _unit(words: list[str]) -> Unit:
-    """`is-enabled` says nothing of a unit that does not exist."""
+    """Parse a unit's states.  `is-enabled` prints nothing for a unit that doesn't exist."""
     if len(words) == 2:
         return Unit(words[0], words[1])
     return Unit("", words[0] if words else "")

@@ -93,7 +93,7 @@ def _masks(wanted: Wanted, facts: Facts) -> list[Step]:
     """Mask units before installing packages: a package starts its service at once (R44)."""
     missing = unmasked(wanted, facts)
     if taken_over(wanted, facts) is not None:
-        # The old server runs until the new one serves, even across a reboot (`fallback`).
+        # The old server runs until the new one serves, even across a reboot.
         missing = [name for name in missing if name != POSTGRESQL]
     steps = []
     if missing:

@@ -6,7 +6,7 @@ from flightmode.provision.desired import AGENT, PROXY, STAND_IN
 from flightmode.provision.units import PROGRAM
 
 TAKEN_OVER_S = 60
-"""A proxy that is to take over learns who is primary first, which may take 15 s."""
+"""The time limit of a takeover.  The new proxy first finds the primary, which may take 15 s."""
 
 NOT_YET = 75
 """The status that asks for another try, as EX_TEMPFAIL of sysexits(3) does."""
@@ -25,10 +25,12 @@ told() {{
 
 
 def restart_agent() -> str:
-    """Ends when the new agent has the turn; a stand-in works meanwhile (daemon/agent_lock.py).
+    """Return a shell command that restarts the agent,
+    with a stand-in meanwhile (daemon/agent_lock.py).
 
-    Status `NOT_YET`: the machine has no time for it now, and nothing has changed.  An older release
-    of Flightmode knows no stand-in (its status is 2): there the agent simply restarts.
+    It ends when the new agent has the lock.  The status `NOT_YET` means that the machine is too
+    slow right now, and nothing has changed.  An older release has no stand-in (it exits with 2), so
+    there the agent simply restarts.
     """
     comes = f'until systemctl is-active --quiet {AGENT} && [ "$(systemctl show --property='
     comes += f'ActiveState --value {STAND_IN})" = inactive ]; do sleep 0.1; done'

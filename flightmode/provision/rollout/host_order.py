@@ -1,8 +1,8 @@
-"""Restarts on a cluster that serves: one host after the other, the primary's last; then proxies.
+"""Orders restarts on a serving cluster: one host at a time, the primary last, then the proxies.
 
-Everything else of a run is done on all hosts at once.  What a host waits for at its turn is that
-the cluster lacks nothing that it did not lack before the first one: a run may well be there to mend
-something, and then waits for no more than it found.
+All other steps of a run happen on all hosts at once.  Each host waits until the cluster is no worse
+than before the first restart.
+A run may be meant to repair something, so it demands no more than it found.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -17,13 +17,16 @@ from flightmode.provision.plan import Plan, Step
 
 
 def in_two(plan: Plan) -> tuple[Plan, Plan]:
-    """What may be done everywhere at once, and the restarts that have their turn after it."""
+    """Split a plan into the steps that run everywhere at once, and the restarts that take turns."""
     return _split(plan, lambda step: not step.in_turn)
 
 
 def etcd_apart(plan: Plan) -> tuple[Plan, Plan]:
-    """The restart of etcd, and the others: where etcd does not answer, a member that restarts waits
-    for two, and so all have to at once.  Nothing is lost by it."""
+    """Split a plan into the restart of etcd and the other steps.
+
+    If etcd is down, a restarting member waits for a second one, so all must restart at once.
+    That loses nothing.
+    """
     return _split(plan, _is_etcd_s)
 
 
@@ -40,7 +43,7 @@ def _split(plan: Plan, comes_first: Callable[[Step], bool]) -> tuple[Plan, Plan]
 
 
 def order(config: Config, primary: str | None) -> list[str]:
-    """Witnesses, standbys, and the primary."""
+    """Return the nodes in order: witnesses, standbys, and the primary."""
     nodes = config.nodes.items()
     witnesses = [name for name, node in nodes if node.kind is NodeKind.WITNESS]
     standbys = [name for name in config.nodes if name != primary and name not in witnesses]
@@ -61,14 +64,14 @@ def listed_in_order(plans: Sequence[Plan], switches_over: str | None = None) -> 
 
 
 def restarts_etcd(plan: Plan) -> bool:
-    """Whether a member of etcd is away for a moment: the others have to be there."""
+    """Whether the plan takes an etcd member away briefly, so that the others must be up."""
     return any(map(_is_etcd_s, plan.steps))
 
 
 def worse(before: Mapping[str, Any] | None, now: Mapping[str, Any]) -> tuple[str, ...]:
-    """What is lacking now, in words, and was not before; both are answers of /status.
+    """List what the cluster lacks now and did not lack before.  Both are answers of /status.
 
-    A cluster of which nobody could tell before, or that took no writes, has nothing to lose.
+    A cluster whose status was unknown, or that took no writes, has nothing to lose.
     """
     if before is None or before["writes"] is None:
         return ()
@@ -102,11 +105,11 @@ async def one_by_one(
     bring: Callable[[Plan], Awaitable[None]],
     back: Callable[[str], Awaitable[None]],
 ) -> None:
-    """Each plan at its host's turn, and the next when that is `back`.
+    """Run the plans one host at a time, and wait with `back` after each.
 
-    `ordered` is asked before each turn: a failover in between has made another one the primary.
-    Raises what `bring` does; RequestUnfinished when a host does not come back.  Nothing is
-    restarted after either, and the message says what was not.
+    `ordered` is called before each turn, because a failover may have changed the primary.  Raises
+    what `bring` raises, or RequestUnfinished if a host doesn't come back.  Nothing is restarted
+    after that, and the message lists the hosts that are left.
     """
     left = {each.name: each for each in plans if each.steps}
     while left:
