@@ -1,7 +1,8 @@
-"""Close etcd to applications, once their proxies get the leader from the nodes.
+"""Closes etcd to application machines, once their proxies get the leader from the nodes.
 
-The last step of an upgrade from a version whose proxies asked etcd itself, with a certificate that
-could also write there.  Until then such a certificate is let in, so that no proxy is ever blind.
+This is the last step of an upgrade from a version whose proxies read etcd directly, with a
+certificate that could also write there.  etcd accepts that certificate until then, so that no proxy
+loses track of the leader.
 """
 
 from collections.abc import Awaitable, Callable
@@ -24,14 +25,14 @@ _TAIL = 300
 
 
 Look = Callable[[str], Awaitable[tuple[str, ...]]]
-"""What keeps the proxy of that application from following the nodes, in words; nothing: it does."""
+"""Returns what keeps that application's proxy from following the nodes.  Empty if nothing does."""
 
 
 async def close_etcd(here: ClusterDir, *, wait_s: float, report: Report) -> int:
-    """How many steps it took; none where all is closed.  May be repeated after any failure.
+    """Close etcd to the applications, and return the number of steps.  May be repeated.
 
-    An application that a node does not answer keeps its way into etcd, and is named.
-    Raises what `Rolling.all` does.
+    An application that can't reach every node keeps its access, and is reported.
+    Raises like `Rolling.all`.
     """
 
     async def look(name: str) -> tuple[str, ...]:
@@ -53,8 +54,11 @@ def still_open(here: ClusterDir) -> list[str]:
 
 
 async def certified_anew(here: ClusterDir, look: Look, report: Report) -> tuple[str, ...]:
-    """Applications that have a certificate now with which nothing can be written in etcd, and had
-    another before.  It is in the operator's directory, and on no machine yet."""
+    """Issue certificates without etcd access to the applications that are ready,
+    and return their names.
+
+    The certificates are only in the operator's directory so far.
+    """
     home = here.path.absolute().parent
     anew = []
     for name in still_open(here):

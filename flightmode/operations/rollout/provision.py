@@ -1,4 +1,4 @@
-"""Bring machines to what flightmode.toml says, and wait until the cluster is healthy."""
+"""Makes the machines match flightmode.toml, and waits until the cluster is healthy."""
 
 import asyncio
 import time
@@ -40,10 +40,10 @@ from flightmode.repository.settings import PASSPHRASE
 
 @dataclass(frozen=True, slots=True)
 class FromBackup:
-    """The moment with which a new cluster begins."""
+    """The point in the backups from which a new cluster starts."""
 
     at: str | None
-    """With its zone; None: the newest."""
+    """A time with its zone.  None means the newest state."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,10 @@ class _Planned:
 
 
 async def plans_of(here: ClusterDir, names: Sequence[str], report: Report) -> Sequence[Plan]:
-    """What `provision` would do on these machines.  Changes nothing; raises what it documents."""
+    """Return the steps that `provision` would run.
+
+    Changes nothing, and raises like `provision`.
+    """
     async with _planned(here, names, {}, report) as planned:
         return planned.plans
 
@@ -71,12 +74,12 @@ async def provision(
     wait_s: float,
     report: Report,
 ) -> None:
-    """Bring these machines to what flightmode.toml says; reports `Provisioned` at its end.
+    """Make these machines match flightmode.toml, and report `Provisioned` at the end.
 
-    `extra`: more files for a machine that joins etcd.  `lost`: nodes that nobody waits for.
-    `backup`: what a new cluster begins with.
-    `during_flight`: a person has said that it may begin while the owner flies.
-    Raises RequestWrong, HostUnfit, HostUnreachable, HostRefused, StepFailed, RequestUnfinished.
+    `extra` has additional files for a machine that joins etcd.  Nobody waits for the nodes in
+    `lost`.  A new cluster starts from `backup`.  `during_flight` allows a run while the owner
+    flies.  Raises RequestWrong, HostUnfit, HostUnreachable, HostRefused,
+    StepFailed, RequestUnfinished.
     """
     began_s = time.monotonic()
     if backup is not None:
@@ -125,11 +128,11 @@ async def bring(
     during_flight: bool,
     wait_s: float,
 ) -> None:
-    """All steps: the restarts come last, one host after the other.
+    """Run all steps, with the restarts last and on one host at a time.
 
-    `joining`: nodes whose members of etcd have no vote yet.  They get it before the restarts, which
-    take members away for a moment.
-    Raises RequestWrong before the first one: the owner of a running cluster may be flying.
+    `joining` are the nodes whose etcd members have no vote yet.  They get it before the restarts,
+    which briefly take members away.  Raises RequestWrong before the first step if the owner of a
+    running cluster may be flying.
     """
     if any(each.steps for each in plans):
         is_new = not any(each.has_database for each in plans)
@@ -144,7 +147,7 @@ async def bring(
 
 
 def _check_passphrase(here: ClusterDir) -> None:
-    """A new one would be made, and would open nothing.  Raises BundleMissing."""
+    """Raise BundleMissing if the backups' passphrase is missing.  A new one would open nothing."""
     path = here.path.absolute().parent / "secrets" / PASSPHRASE
     if not path.exists():
         text = f"{path} is missing: restore it from the copy that you kept elsewhere"
@@ -178,10 +181,10 @@ async def _planned(
 async def _settled(
     here: ClusterDir, names: Sequence[str], wait_s: float, lost: Collection[str]
 ) -> dict[str, Any]:
-    """The status, once the cluster is healthy and each PostgreSQL uses its new settings.
+    """Reload every PostgreSQL, and return the status once the cluster is healthy.
 
-    Each is told to read them, whatever this run has written: an earlier run may have been cut off
-    between writing them and reloading.
+    It reloads even if this run wrote nothing, because an earlier run may have been interrupted
+    between writing and reloading.
     """
     lacking = partial(lacks, lost=lost)
     status = await wait_until_healthy(here, wait_s, lacking)

@@ -1,4 +1,4 @@
-"""Upgrade Flightmode or Debian's packages, one machine at a time."""
+"""Upgrades Flightmode or Debian's packages, one machine at a time."""
 
 import asyncio
 from collections.abc import Mapping
@@ -22,13 +22,14 @@ from flightmode.provision.release.wheels import NOTHING_NEW, build
 from flightmode.remote.port import Remote
 
 _ROUNDS = 4
-"""Packages; then what runs old files, or a reboot; and once more, should that have left some."""
+"""Rounds per machine: the packages, then restarts or a reboot,
+and both again if something is left."""
 
 
 async def of_flightmode(here: ClusterDir, *, wait_s: float, report: Report) -> tuple[Rolling, str]:
-    """The upgrade to the version that runs here, and its name.
+    """Prepare the upgrade to the version that runs here, and return it with that version's name.
 
-    Raises RequestWrong: the cluster is not healthy.
+    Raises RequestWrong if the cluster is not healthy.
     """
     nothing_is_unfinished(here)
     await primary_of(here)
@@ -83,7 +84,7 @@ async def carry_out_upgrade(
 
 
 def of_debian(here: ClusterDir, *, wait_s: float, report: Report) -> Rolling:
-    """The upgrade of Debian's packages.  Raises RequestWrong."""
+    """Prepare the upgrade of Debian's packages.  Raises RequestWrong."""
 
     async def planner(hosts: list[Wanted], remotes: Mapping[str, Remote]) -> list[Plan]:
         return await apt_upgrade.plan_all(here.config, hosts, remotes)
