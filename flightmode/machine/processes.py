@@ -25,7 +25,10 @@ def installation(current: Path = Path(CURRENT), proc: Path = Path("/proc")) -> I
 
 
 def _process(directory: Path) -> Process | None:
-    """None: it is not one of ours, or it has exited meanwhile."""
+    """Read one process from /proc.
+
+    Returns None if it is not one of ours, or has exited meanwhile.
+    """
     try:
         unit = UNIT.search((directory / "cgroup").read_text(errors="replace"))
         if unit is None:

@@ -53,4 +53,5 @@ class Status:
     nodes: tuple[StatusNode, ...] = ()
     headline: str = ""
     findings: tuple[StatusFinding, ...] | None = None
-    """None: the node's version reports no findings, which does not mean that all is well."""
+    """The findings.  None if the node's version reports none,
+    which doesn't mean that all is well."""
