@@ -1,8 +1,8 @@
 """A pytest plugin that keeps the servers' logs when a test fails, and says where they are.
 
-Whoever makes a directory for servers wraps its life in `keep_logs`. A failure then finds the logs
-of directories that still exist, such as a shared cluster's, and of those that the test has already
-removed, such as after a failed set-up.
+Code that makes a directory for servers wraps its life in `keep_logs`.  A failure then finds the
+logs of directories that still exist, such as a shared cluster's, and of those that the test has
+already removed, such as after a failed set-up.
 """
 
 import os
@@ -20,7 +20,7 @@ FOLDER: Final = ".test-logs"
 """In the root of the checkout."""
 _LOG: Final = re.compile(r"(.+\.log|log|journal\.jsonl)(\.\d+)?")
 _MOST_BYTES: Final = 16 << 20
-"""Of a longer log, only the end is kept."""
+"""How much of each log's end is kept."""
 
 Logs = dict[Path, bytes]
 _in_use: list[Path] = []
