@@ -24,7 +24,7 @@ def test_an_install_by_name_is_found(command: str) -> None:
 
 
 def test_nothing_tells_a_user_to_install_by_name() -> None:
-    """The name is not ours in any index, and whoever takes it would be root on the servers."""
+    """The name is not ours in any index, and its owner there would be root on the servers."""
     files = tracked("*.py", "*.md", "*.rs", "*.sh", "*.toml", "*.html", "dev")
     assert [str(path) for path in files if BY_NAME.search(path.read_text())] == []
 
