@@ -55,4 +55,4 @@ def reinstall_command(direct_url: str | None) -> str:
         source = [url if url and not url.endswith(".whl") else "."]
     # Without --no-cache-dir, pip would install the wheel that it built the last time.
     again = ["install", "--force-reinstall", "--no-deps", "--no-cache-dir"]
-    return shlex.join(["pip", "--python", sys.executable, *again, *source])
+    return shlex.join([sys.executable, "-m", "pip", *again, *source])

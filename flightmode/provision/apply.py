@@ -116,6 +116,11 @@ class _Together:
             await event.wait()
 
 
+def getting_release(plans: Sequence[Plan], remotes: Mapping[str, Remote]) -> dict[str, Remote]:
+    """Return the hosts whose plans install a release."""
+    return {each.name: remotes[each.name] for each in plans if any(s.release for s in each.steps)}
+
+
 async def carry_out(
     plans: Sequence[Plan], remotes: Mapping[str, Remote], release: Release, say: Say
 ) -> None:
@@ -124,8 +129,7 @@ async def carry_out(
     If a host fails, the others finish their current step, unless that step waits for other hosts.
     No step begins before the release is ready for every host that is to get it.
     """
-    getting = [each.name for each in plans if any(step.release for step in each.steps)]
-    await prepare(release, {name: remotes[name] for name in getting}, say)
+    await prepare(release, getting_release(plans, remotes), say)
     together = _Together([each.name for each in plans])
     done = await asyncio.gather(
         *(_one_host(each, remotes[each.name], release, say, together) for each in plans),

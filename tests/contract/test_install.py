@@ -18,8 +18,9 @@ import pytest
 from flightmode.cli.machine_check import reinstall_command
 from flightmode.provision.release.source import read_source
 from flightmode.version import NEXT
-from tests.house.typable import is_a_command
 from tests.operator_machine import repository, without_cargo, without_linux
+
+pytestmark = pytest.mark.timeout(600)
 
 Done = subprocess.CompletedProcess[str]
 MAIN = "from flightmode.cli.main import run; run()"
@@ -150,4 +151,4 @@ def test_a_command_that_needs_linux_says_so_on_a_mac(me: Operator, verb: str) ->
 def test_the_hint_installs_the_same_source_again(origin: object, source: list[str]) -> None:
     hint = reinstall_command(json.dumps(origin))
     assert shlex.split(hint)[-len(source) :] == source
-    assert is_a_command(hint)
+    assert shlex.split(hint)[:4] == [sys.executable, "-m", "pip", "install"]

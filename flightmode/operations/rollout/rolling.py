@@ -25,7 +25,7 @@ from flightmode.operations.clients.ssh import remotes_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.pending_changes import nothing_is_unfinished
 from flightmode.operations.local.progress import Report
-from flightmode.provision.apply import carry_out
+from flightmode.provision.apply import carry_out, getting_release
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import Wanted, wanted
 from flightmode.provision.plan import Plan
@@ -83,8 +83,10 @@ class Rolling:
         steps, order = 0, self.order(await self.primary())
         if self._release.name:
             # For all machines at once: no build may begin, or fail, in the middle of an upgrade.
-            async with remotes_of(self._here, [self.wanted(name) for name in order]) as remotes:
-                await prepare(self._release, remotes, self._report)
+            hosts = [self.wanted(name) for name in order]
+            async with remotes_of(self._here, hosts) as remotes:
+                plans = await self._planner(hosts, remotes)
+                await prepare(self._release, getting_release(plans, remotes), self._report)
         for name in order:
             # Ask each time, because a failover may have changed the primary.
             leads = name == await self.primary()

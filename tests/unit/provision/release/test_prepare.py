@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from flightmode.provision.apply import carry_out
 from flightmode.provision.plan import Plan, Step
 from flightmode.provision.release.host_build import BUILDS, JOB_MB, LOOK, Builder, look_at
 from flightmode.provision.release.prepare import best_of, prepare
+from flightmode.provision.release.source import RUST
 from flightmode.provision.release.wheels import release_of
 from flightmode.remote.port import Ran
 from tests.unit.provision.release.parts import ARM, INTEL, binaries, source
@@ -28,7 +30,7 @@ while [ "$1" != /bin/sh ]; do shift; done
 cat Cargo.toml >/dev/null || exit 1
 printf '    Building [===>    ] 7/120: ring\\r'
 timeout 60 sh -c 'while [ -e "$HERE/hold" ]; do sleep 0.02; done'
-if [ -e "$HERE/error" ]; then cat "$HERE/error"; exit 101; fi
+if [ -e "$HERE/error" ]; then cat "$HERE/error" >&2; exit 101; fi
 mkdir -p target/release && cp "$HERE"/made/* target/release""",
 }
 
@@ -133,6 +135,34 @@ async def test_a_build_goes_on_without_the_connection_and_the_next_run_joins_it(
     await prepare(release_of(source()), {"ams": host}, lets_it_end)
     assert not hold.exists()
     assert len(host.calls("cargo")) == 1
+
+
+async def test_nothing_is_compiled_for_a_host_that_has_the_release(tmp_path: Path) -> None:
+    host = Host(tmp_path / "ams")
+    plans = [Plan("ams", (), (Step("first", "echo first"),))]
+    await carry_out(plans, {"ams": host}, release_of(source()), print)
+    assert host.ran == ["echo first"]
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_a_checkout_with_cargo_compiles_here_and_a_failure_is_not_passed_on_to_a_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fails: bool
+) -> None:
+    machine = os.uname().machine
+    here, host = Host(tmp_path / "here", machine), Host(tmp_path / "ams", machine, "13")
+    monkeypatch.setenv("PATH", f"{here.here}/bin:{os.environ['PATH']}")
+    monkeypatch.setenv("HERE", str(here.here))
+    monkeypatch.setattr("platform.libc_ver", lambda: ("glibc", "2.36"))
+    mine = replace(source(), checkout=here.here)
+    for name in ("Cargo.toml", "Cargo.lock"):
+        (here.here / name).touch()
+        mine = replace(mine, package={**mine.package, f"{RUST}{name}": b""})
+    if fails:
+        (here.here / "error").write_text("error: mismatched types")
+    with pytest.raises(StepFailed, match="mismatched types") if fails else nullcontext():
+        await prepare(release_of(mine), {"ams": host}, print)
+    assert len(here.calls("cargo")) == 1
+    assert host.ran == [LOOK]
 
 
 async def test_binaries_that_do_not_fit_are_not_kept(tmp_path: Path) -> None:
