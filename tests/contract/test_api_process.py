@@ -135,6 +135,7 @@ async def test_one_that_dies_is_started_again_and_knows_what_was_told_before(
         assert process.pid not in [each.pid for each in children()]
 
 
+@pytest.mark.slow
 async def test_one_that_hangs_is_killed_and_one_that_answers_is_not(tmp_path: Path) -> None:
     async with agent(tmp_path, loaded=True, beat_s=0.5) as node:
         (process,) = children()

@@ -177,6 +177,7 @@ async def test_a_stranger_on_tcp_is_shown_the_door(nodes: tuple[Node, ...]) -> N
         writer.transport.abort()
 
 
+@pytest.mark.slow
 async def test_strangers_can_not_take_all_connections_for_long(nodes: tuple[Node, ...]) -> None:
     ams, fra, _ = nodes
     async with running(fra, nodes) as pulse:
@@ -188,6 +189,7 @@ async def test_strangers_can_not_take_all_connections_for_long(nodes: tuple[Node
             writer.transport.abort()
 
 
+@pytest.mark.slow
 async def test_a_port_that_is_taken_is_said_and_tried_again(nodes: tuple[Node, ...]) -> None:
     ams = nodes[0]
     with socket.socket(type=socket.SOCK_DGRAM) as taken:

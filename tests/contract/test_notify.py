@@ -221,6 +221,7 @@ async def test_an_answer_to_something_else_is_none(side: Side) -> None:
 
 
 @also_timed(30)
+@pytest.mark.slow
 async def test_a_provider_that_does_not_answer_holds_nobody_up_for_long(limit_s: float) -> None:
     """All three at once: each has ten seconds."""
 

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.alone, pytest.mark.timeout(60
 PATIENT = {
     "ttl_s": 12.0,
     "suspect_after_s": 0.0,
-    "standby_silent_s": 12.0,
+    "standby_silent_s": 10.0,
     "standby_lost_s": 0.0,
     "hang_after_s": 0.0,
     "member_fresh_s": 12.0,

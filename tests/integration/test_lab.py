@@ -214,7 +214,7 @@ def test_a_lab_on_loopback_says_that_it_has_no_cables() -> None:
 ABANDONED = """
 import asyncio, os, signal, sys
 from pathlib import Path
-from flightmode.demo.{module} import {kind}
+from flightmode.demo.lab.{module} import {kind}
 
 async def main():
     async with {kind}(["ams"]) as lab:

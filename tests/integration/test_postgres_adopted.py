@@ -13,7 +13,7 @@ from flightmode.postgres.adopt.obstacles import inspect
 from flightmode.postgres.health.readiness import Readying
 from tests.integration.postgres_server import HOST, Machine, Node
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 OLD = (
     "CREATE ROLE app LOGIN PASSWORD 'of its clients'",

@@ -43,6 +43,7 @@ async def test_a_standby_streams_on_while_its_password_changes(machine: Machine)
     )
 
 
+@pytest.mark.slow
 async def test_a_primary_that_nobody_has_told_finds_its_new_passwords(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.until("it is prepared", lambda seen: seen.prepared)

@@ -291,6 +291,7 @@ async def test_a_promoted_standby_tells_its_new_timeline_at_once(machine: Machin
     await add(fra, 2)
 
 
+@pytest.mark.slow
 async def test_a_third_node_follows_the_new_primary(machine: Machine) -> None:
     ams = await machine.primary()
     await table(ams)
@@ -567,6 +568,7 @@ async def test_a_full_disk_of_a_standby_does_not_stop_the_primary(machine: Machi
             await fra.end()
 
 
+@pytest.mark.slow
 async def test_only_a_standby_is_cut_off_after_seconds_of_silence(machine: Machine) -> None:
     """A slow logical consumer is no failure, and would start over each time."""
     ams = await machine.primary()

@@ -456,6 +456,7 @@ async def test_a_function_of_a_user_is_never_called_by_our_queries(machine: Mach
     assert (await ams.observe()).run is Run.PRIMARY
 
 
+@pytest.mark.slow
 async def test_a_reload_beside_the_setting_of_names_undoes_nothing(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -131,6 +131,7 @@ async def test_the_leader_may_make_the_slot_in_the_same_moment(fifteen: Machine)
     assert min(renewing.result()) >= first
 
 
+@pytest.mark.slow
 async def test_without_the_storage_it_says_so_and_can_be_copied(fifteen: Machine) -> None:
     ams, fra = await left_behind(fifteen)
     (fifteen.base / "repository").rename(fifteen.base / "elsewhere")
@@ -143,6 +144,7 @@ async def test_without_the_storage_it_says_so_and_can_be_copied(fifteen: Machine
     assert await fra.sql("SELECT count(*) FROM rows") == [(3,)]
 
 
+@pytest.mark.slow
 async def test_without_a_leader_it_ends_at_once(fifteen: Machine) -> None:
     """A person may want these data to lead."""
     ams, fra = await left_behind(fifteen)

@@ -15,7 +15,7 @@ from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.settings import PostgresConfig
 from tests.integration.postgres_server import Machine, Node
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 NOT_THERE = 'could not access file "not_there": No such file or directory'
 NOTHING: Mapping[str, str] = MappingProxyType({})

@@ -25,7 +25,7 @@ from flightmode.errors import RehearsalFailed
 from tests.integration.server_dirs import room
 from tests.wait import WAIT_S, until
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 SETTINGS = """

@@ -190,6 +190,7 @@ def test_pitfall_39_a_client_that_does_not_read_costs_no_memory(real: Flightmode
         assert rows == 300000, "and gets all of it when it does"
 
 
+@pytest.mark.slow
 def test_pitfall_39_answers_of_our_own_that_nobody_reads_cost_no_memory(real: Flightmode):
     """Without a server there is nobody but us who could slow it down."""
     before_kb = resident_kb(real)

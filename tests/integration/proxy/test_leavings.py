@@ -122,6 +122,7 @@ def test_a_server_keeps_no_more_statements_than_it_may_also_after_errors() -> No
 
 
 @pytest.mark.parametrize("kind", ["names", "settings"])
+@pytest.mark.slow
 def test_names_and_settings_have_the_bound_that_texts_have(kind: str) -> None:
     pool = {"pool_mode": "transaction", "pool_size": 1}
     with (

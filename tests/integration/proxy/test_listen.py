@@ -358,6 +358,7 @@ def test_who_speaks_another_encoding_hears_in_its_own(stage: Stage, others: int)
         assert (tag, body[4:]) == ("A", b"e\0\xfc\0")
 
 
+@pytest.mark.slow
 def test_who_asks_after_a_silence_is_answered_and_nobody_has_a_gap(stage: Stage):
     with listening(stage, "quiet") as stays:
         pid = listener(stage)

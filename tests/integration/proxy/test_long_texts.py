@@ -29,6 +29,7 @@ def stage() -> "Stage":
         yield made
 
 
+@pytest.mark.slow
 def test_a_text_costs_little_more_than_itself(stage: Stage):
     """Each word of it took 32 bytes, and each statement twice as many."""
     before_kb = most_resident_kb(stage.proxy)
@@ -77,6 +78,7 @@ def test_a_name_of_ours_that_a_client_deallocates_is_missed_by_nobody():
             other.execute("DEALLOCATE fm_0_0")
 
 
+@pytest.mark.slow
 def test_a_server_that_reads_nothing_for_seconds_is_not_lost(stage: Stage):
     """Its row is locked, and there is more than the sockets take.  By the kernel's own limit of
     time (`TCP_USER_TIMEOUT`) the client was told 08007."""
