@@ -18,8 +18,8 @@ pytestmark = [
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 
-LIVE_S = 240.0
-"""Until then the cluster is there."""
+LIVE_S = 120.0
+"""How long the certificates last. `provision` must end before that; it takes about 30 s."""
 
 
 def short_lived(me: Founder) -> float:
