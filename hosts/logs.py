@@ -9,7 +9,7 @@ from pathlib import Path
 
 from hosts.machine import Machine
 
-LOGS = Path(__file__).parents[1] / ".flightmode" / "logs"
+LOGS = Path(__file__).parents[1] / ".test-logs"
 FILES = (
     "var/lib/flightmode/**/*.log",
     "var/log/postgresql/*.log",

@@ -13,32 +13,32 @@ import tempfile
 from pathlib import Path
 
 from flightmode.provision.facts import RELEASES
-from flightmode.provision.release.binaries import Kind
+from flightmode.provision.release.binaries import DEBIAN, Kind
 from flightmode.provision.release.install import unpack_command
 from flightmode.provision.release.wheels import build
 from hosts.commands import HostsFailed, run
 from hosts.image import chroot, made_once
-from hosts.wheel import CHECKOUT, InstalledWheel
+from hosts.installation import CHECKOUT, Installation
 
 
-def release_layer(wheel: InstalledWheel, image: Path) -> Path:
-    """The layer for an image that has this machine's version of Python.  Raises HostsFailed."""
+def release_layer(installed: Installation, image: Path) -> Path:
+    """The layer for an image of Debian 12.  Raises HostsFailed."""
 
     def make(draft: Path) -> None:
-        # `build` describes the Flightmode that runs it, so it needs a process of the wheel's.
-        environment = wheel.environment()
+        # `build` describes the Flightmode that runs it, so the copy has to run it.
+        environment = installed.environment()
         environment["PYTHONPATH"] += f":{CHECKOUT}"
         argv = [sys.executable, "-P", "-m", __name__, str(image), str(draft)]
         done = subprocess.run(argv, env=environment, capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise HostsFailed(f"could not install the release: {done.stderr[-2000:]}")
 
-    return made_once(wheel.home, f"layer-{image.name}", make)
+    return made_once(installed.home, f"layer-{image.name}", make)
 
 
 def _install(image: Path, layer: Path) -> None:
     release = build()
-    kind = Kind("12", platform.machine(), "{}.{}".format(*sys.version_info))
+    kind = Kind("12", platform.machine(), DEBIAN["12"].python)
     with tempfile.TemporaryDirectory(dir=layer.parent) as scratch:
         root, upper, work = (Path(scratch) / name for name in ("root", "upper", "work"))
         for each in (root, upper, work):

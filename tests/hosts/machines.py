@@ -22,18 +22,18 @@ from flightmode.operations.local.node_addresses import Glance
 from flightmode.operations.status import status_of
 from hosts.commands import HostsFailed
 from hosts.image import SUITE, image, image_with_packages
+from hosts.installation import installation
 from hosts.lab import Hosts
 from hosts.logs import keep_logs
 from hosts.machine import Disk
 from hosts.release_layer import release_layer
-from hosts.wheel import installed_wheel
+from tests.wait import until, until_blocking
 
 NODES = ("ams", "fra", "wit")
 APP = "web"
 MACHINES = (*NODES, APP)
 FLIGHTMODE = (sys.executable, "-P", "-m", "flightmode.cli.main")
 """With -P, a checkout in the working directory does not hide the installed package."""
-_POLL_S = 0.2
 ALL_RUN = """
 units=$(systemctl list-unit-files --no-legend --state=enabled 'flightmode-*.service' |
     awk '{ print $1 }')
@@ -162,13 +162,8 @@ class Founder:
     def until(self, holds: Callable[[dict[str, Any]], bool], what: str, within_s: float) -> float:
         """Wait until the status is so; how long that took."""
         began_s = time.monotonic()
-        status: dict[str, Any] | None = None
-        while time.monotonic() - began_s < within_s:
-            status = self.status()
-            if status is not None and holds(status):
-                return time.monotonic() - began_s
-            time.sleep(_POLL_S)
-        raise AssertionError(f"waited {within_s:.0f} s for {what}: {status}")
+        until_blocking(self.status, what, within_s, holds=lambda status: status and holds(status))
+        return time.monotonic() - began_s
 
     def until_whole(self, within_s: float = 90.0) -> float:
         """Wait until the cluster is healthy and every unit on every machine runs,
@@ -209,11 +204,8 @@ class Founder:
         argv.append(f"root@{self.hosts.machines[APP].address}")
         process = subprocess.Popen(argv, stdin=subprocess.DEVNULL)
         try:
-            until_s = time.monotonic() + 20
-            while not socket.exists():
-                assert process.poll() is None, "the tunnel broke"
-                assert time.monotonic() < until_s, "no tunnel after 20 s"
-                time.sleep(0.05)
+            until_blocking(lambda: socket.exists() or process.poll(), "ssh opens the tunnel")
+            assert process.poll() is None, "the tunnel broke"
             where = f"host={socket.parent} port=6432 dbname=ledger user=app"
             yield f"{where} password={self.password()}"
         finally:
@@ -244,22 +236,20 @@ def founder(
     bare: Collection[str] = (),
     release: bool = True,
 ) -> Iterator[Founder]:
-    """Booted hosts on which the slow installations are already done, and the checkout's wheel.
+    """Booted hosts on which the slow installations are already done, and a ready release.
 
     `more`: hosts beside those that the cluster begins with.  `bare`: the hosts that start from the
     bare image all the same.  `release`: whether the others have this release in /opt/flightmode.
     """
-    wheel, layers = installed_wheel(), (image_with_packages(suite=suite),)
-    # The layer and the cached dependencies fit only the Python of Debian 12, if that is ours.
-    same_python = suite == SUITE and sys.version_info[:2] == (3, 11)
-    if release and same_python:
-        layers = (release_layer(wheel, layers[0]), *layers)
+    installed, layers = installation(), (image_with_packages(suite=suite),)
+    if release and suite == SUITE:
+        layers = (release_layer(installed, layers[0]), *layers)
     disks = {
         name: Disk((image(suite=suite),)) if name in bare else Disk(layers, syncs=False)
         for name in (*MACHINES, *more)
     }
     with booted(disks) as hosts:
-        yield Founder(hosts, hosts.scratch / "cluster", wheel.environment(index=not same_python))
+        yield Founder(hosts, hosts.scratch / "cluster", installed.environment())
 
 
 @contextmanager
@@ -293,9 +283,12 @@ async def writing(conninfo: str, writers: int = 8) -> AsyncIterator[Application]
 async def acknowledged(application: Application, count: int, within_s: float = 60.0) -> float:
     """Wait for so many more commits that were acknowledged; how long that took."""
     began_s, before = time.monotonic(), commits(application)
-    while commits(application) - before < count:
-        assert time.monotonic() - began_s < within_s, f"no {count} commits in {within_s:.0f} s"
-        await asyncio.sleep(0.02)
+    await until(
+        lambda: commits(application) - before,
+        f"{count} more commits",
+        within_s,
+        holds=lambda more: more >= count,
+    )
     return time.monotonic() - began_s
 
 

@@ -13,6 +13,7 @@ import psycopg
 import pytest
 
 from tests.hosts.machines import Founder, founder, missing
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.hosts,
@@ -97,9 +98,7 @@ class Customer:
     async def sells_again(self, within_s: float = 60.0) -> float:
         """How long the next five orders took."""
         began_s, before = time.monotonic(), len(self.bought)
-        while len(self.bought) < before + 5:
-            assert time.monotonic() - began_s < within_s, "nothing can be bought"
-            await asyncio.sleep(LOOK_S)
+        await until(lambda: len(self.bought) >= before + 5, "five more orders", within_s)
         return time.monotonic() - began_s
 
 

@@ -9,6 +9,7 @@ from flightmode.demo.load.ledger import check
 from flightmode.demo.load.proxied import Application
 from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
 from tests.integration.object_storage import SECRETS, ObjectStorage
+from tests.wait import until_blocking
 
 pytestmark = [
     pytest.mark.hosts,
@@ -43,13 +44,12 @@ def backs_up(me: Founder, storage: ObjectStorage) -> None:
 
 def stored(me: Founder, since_s: float) -> None:
     """Wait until a restore brings back all that was written up to then."""
-    until_s = time.monotonic() + _STORED_S
-    while True:
-        found = me.asks("backup", "list") or {}
-        if (found.get("newest_wall_s") or 0) > since_s:
-            return
-        assert time.monotonic() < until_s, found
-        time.sleep(1)
+    until_blocking(
+        lambda: (me.status() or {}).get("backups", {}),
+        "the newest restorable point is late enough",
+        _STORED_S,
+        holds=lambda backups: (backups.get("newest_wall_s") or 0) > since_s,
+    )
 
 
 async def test_a_new_cluster_has_every_row_that_was_stored() -> None:

@@ -10,6 +10,7 @@ from flightmode.model.member import OPERATOR
 from flightmode.pki import Authority, applications
 from tests.hosts.machines import APP, NODES, Founder, founder, missing
 from tests.hosts.test_cut_off import begun
+from tests.wait import until_blocking
 
 pytestmark = [
     pytest.mark.hosts,
@@ -44,9 +45,12 @@ def test_certificates_that_are_over_are_renewed_by_typing_one_command_until_it_i
         me.does("provision")
         me.make_database()
         assert time.time() < ends_wall_s, "the cluster was to be there before"
-        while "expired on" not in me.types("status", "--config", str(me.toml)).out:
-            assert time.time() < ends_wall_s + 60, "nobody says that they are over"
-            time.sleep(5)
+        until_blocking(lambda: time.time() > ends_wall_s, "the certificates expire", LIVE_S)
+        until_blocking(
+            lambda: me.types("status", "--config", str(me.toml)).out,
+            "status says that they have expired",
+            holds=lambda said: "expired on" in said,
+        )
 
         # The laptop is closed once the first files are there.
         process = begun(me, "reload PostgreSQL's certificates", verb=("certs", "renew"))

@@ -2,7 +2,6 @@
 
 import asyncio
 import signal
-import time
 
 import pytest
 
@@ -11,6 +10,7 @@ from flightmode.config.schema import NodeSettings
 from flightmode.demo.load.proxied import Application
 from flightmode.model.member import NodeKind
 from tests.hosts.machines import FLIGHTMODE, Founder, acknowledged, founder, missing, told, writing
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.hosts,
@@ -63,11 +63,12 @@ async def cut_off_in_the_middle(me: Founder, application: Application, to: str) 
     """Ctrl-C once the first exchange has begun; nothing else begins before it is finished."""
     argv = [*FLIGHTMODE, "move", "--to", to, "--config", str(me.toml)]
     process = await asyncio.create_subprocess_exec(*argv, env=me.environment, cwd="/")
-    until_s = time.monotonic() + 120
-    while not list((me.home / "leaving").glob("*.toml")):
-        assert process.returncode is None, "it ended before it had begun"
-        assert time.monotonic() < until_s, "it has not begun"
-        await asyncio.sleep(0.05)
+    await until(
+        lambda: any((me.home / "leaving").glob("*.toml")) or process.returncode is not None,
+        "the first exchange begins",
+        120,
+    )
+    assert process.returncode is None, "it ended before it had begun"
     process.send_signal(signal.SIGINT)
     await asyncio.wait_for(process.wait(), 60)
     refused = await asyncio.to_thread(me.types, "provision", "--config", str(me.toml))

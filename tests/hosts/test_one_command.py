@@ -1,6 +1,6 @@
 """The whole installation: `provision` builds the wheel and sets up four bare hosts.
 
-The other stories start from hosts that have the packages, and from a ready wheel.
+The other stories start from hosts that have the packages, and from binaries that are already built.
 """
 
 import asyncio

@@ -1,0 +1,86 @@
+"""Copies the checkout into a directory that looks like an installed release.
+
+`provision` from a checkout compiles the Rust crates again, which takes minutes.  From an installed
+release it packs the hosts' wheel with the extension and the fence that it finds there.  The copies
+are cached outside the checkout, under a digest of their content.
+"""
+
+import os
+import shutil
+import sys
+import sysconfig
+import time
+from dataclasses import dataclass
+from functools import partial
+from importlib.metadata import distributions
+from pathlib import Path
+
+from flightmode import version
+from flightmode.provision.release.binaries import FENCE
+from flightmode.provision.release.source import digest
+from hosts.commands import HostsFailed, run
+from hosts.image import CACHE, made_once
+
+CHECKOUT = Path(__file__).parents[1]
+VERSION = f"{version.NEXT}.dev0+stories"
+"""It names no commit, so a commit that changes only tests can use the same copy."""
+KEEP_S = 86400.0
+"""How long a copy stays after its last use."""
+
+_EXTENSION, _FENCE = "flightmode/_native.abi3.so", f"bin/{FENCE}"
+
+
+@dataclass(frozen=True)
+class Installation:
+    """A copy of the checkout's package, with its binaries."""
+
+    home: Path
+    """Holds the copy, and whatever else is cached for this content."""
+    downloads: Path
+    """Where `provision` caches the dependencies' wheels.  All copies share it."""
+
+    def environment(self) -> dict[str, str]:
+        """The variables with which `flightmode` runs from this copy, and gives it to hosts."""
+        ours = {"PYTHONPATH": str(self.home / "site"), "XDG_CACHE_HOME": str(self.downloads)}
+        return {**os.environ, **ours}
+
+
+def installation(cache: Path = CACHE) -> Installation:
+    """Copy the checkout, unless the cache has this content.  Raises HostsFailed."""
+    files = _files()
+    # A release's name depends on its dependencies too.
+    pins = "".join(sorted({f"{each.name}=={each.version}\n" for each in distributions()}))
+    home = cache / "releases" / digest({**files, "pins": pins.encode()})
+    home.mkdir(parents=True, exist_ok=True)
+    os.utime(home)
+    _delete_unused(home.parent)
+    made_once(home, "site", partial(_write, files))
+    return Installation(home, cache / "downloads")
+
+
+def _files() -> dict[str, bytes]:
+    """The content of the copy, by path, in the layout of `pip install --target`."""
+    files = {f"flightmode/{version.STAMP}": f"{VERSION}\n".encode()}
+    # The runbook is a link into docs/.
+    for directory, _, names in os.walk(CHECKOUT / "flightmode", followlinks=True):
+        for path in (Path(directory, name) for name in names):
+            if path.suffix not in (".pyc", ".so"):
+                files[str(path.relative_to(CHECKOUT))] = path.read_bytes()
+    extension = next((CHECKOUT / "flightmode").glob("_native*.so"), None)
+    fence = Path(sysconfig.get_path("scripts"), FENCE)
+    if extension is None or not fence.exists():
+        raise HostsFailed(f"{CHECKOUT} has no built extension or fence: run ./dev setup")
+    return {**files, _EXTENSION: extension.read_bytes(), _FENCE: fence.read_bytes()}
+
+
+def _write(files: dict[str, bytes], site: Path) -> None:
+    for name, content in files.items():
+        (site / name).parent.mkdir(parents=True, exist_ok=True)
+        (site / name).write_bytes(content)
+    run(sys.executable, "-m", "compileall", "-q", str(site))
+
+
+def _delete_unused(releases: Path) -> None:
+    for each in releases.iterdir():
+        if each.stat().st_mtime < time.time() - KEEP_S:
+            shutil.rmtree(each, ignore_errors=True)
