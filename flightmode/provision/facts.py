@@ -92,7 +92,7 @@ class Facts:
     running: Running = field(default_factory=Running)
     packages: frozenset[str] = frozenset()
     offered: frozenset[str] = frozenset()
-    """The PostgreSQL packages in apt's current lists."""
+    """The PostgreSQL packages that are not installed, but are in apt's current lists."""
     users: frozenset[str] = frozenset()
     held: Mapping[str, Held] = field(default_factory=dict)
     units: Mapping[str, Unit] = field(default_factory=dict)
@@ -128,6 +128,9 @@ class Facts:
         """Whether the unit is active.  Only the units that the script asked about are known."""
         return unit in self.units and self.units[unit].active == "active"
 
+
+_IN_MEMORY = "-o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache="
+"""Without these options, apt-cache rewrites its files in /var/cache/apt when they are stale."""
 
 _OF_TOML = """
 import pathlib, sys, tomllib
@@ -165,7 +168,8 @@ for name in {_listed((*wanted.packages, *CLOCKS))}; do
         awk '$1 == "installed" {{ print "package " $2 }}'
 done
 for name in {_listed(name for name in wanted.packages if name.startswith("postgresql-"))}; do
-    ! apt-cache show "$name" >/dev/null 2>&1 || echo "offered $name"
+    dpkg-query -W -f '${{db:Status-Status}}' "$name" 2>/dev/null | grep -qx installed ||
+        ! apt-cache {_IN_MEMORY} show "$name" >/dev/null 2>&1 || echo "offered $name"
 done
 cut -d: -f1 /etc/passwd | sed 's/^/user /'
 for path in {_listed(paths)}; do
