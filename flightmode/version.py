@@ -50,8 +50,10 @@ def of_source(root: Path) -> str:
         return _of_commit(exported, edited=False)
     # Without this check, git would describe any repository that the directory lies in.
     if (root / ".git").exists():
-        commit = _git(root, "log", "-1", "--no-show-signature", f"--format={_FORMAT}")
-        changes = _git(root, "status", "--porcelain", "--", *_SHIPPED)
+        # These options override the user's settings of git, which could hide a tag or a new file.
+        plain = ("--no-show-signature", "--decorate=short", "--decorate-refs=refs/tags/")
+        commit = _git(root, "log", "-1", *plain, f"--format={_FORMAT}")
+        changes = _git(root, "status", "--porcelain", "--untracked-files=normal", "--", *_SHIPPED)
         if commit and changes is not None:
             return _of_commit(commit, edited=bool(changes))
     return f"{NEXT}.dev0+unknown"

@@ -51,6 +51,18 @@ def test_the_tagged_commit_is_the_release(checkout: Path) -> None:
     assert [of_source(each) for each in copies(checkout)] == [NEXT] * 3
 
 
+@pytest.mark.parametrize(
+    "setting",
+    ["log.decorate=full", "log.excludeDecoration=refs/tags", "status.showUntrackedFiles=no"],
+)
+def test_the_settings_of_git_do_not_change_the_version(checkout: Path, setting: str) -> None:
+    git(checkout, "tag", f"v{NEXT}")
+    git(checkout, "config", *setting.split("="))
+    assert of_source(checkout) == NEXT
+    (checkout / "flightmode" / "more.py").write_text("shipped")
+    assert of_source(checkout).endswith(".dirty")
+
+
 def test_an_edited_release_is_no_release(checkout: Path) -> None:
     git(checkout, "tag", f"v{NEXT}")
     (checkout / "notes.txt").write_text("not shipped")
