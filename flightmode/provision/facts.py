@@ -158,7 +158,7 @@ echo "clock $(date +%s.%N)"
 python3 -c 'import sys; print("python %d.%d" % sys.version_info[:2])' 2>/dev/null
 [ ! -e {CURRENT}/{COMPLETE} ] || echo "release $(readlink {CURRENT})"
 pid=$(systemctl show --property=MainPID --value flightmode-fence.service 2>/dev/null)
-echo "fence $(readlink "/proc/${{pid:-0}}/exe" 2>/dev/null)"
+echo "fence $(head -zn1 "/proc/${{pid:-0}}/cmdline" 2>/dev/null | tr -d '\\0')"
 {processes.script(wanted)}
 {_disks(wanted)}
 ! /usr/sbin/sshd -T -C "user=${{SUDO_USER:-root}},host=x,addr=127.0.0.1" 2>/dev/null |

@@ -62,7 +62,7 @@ timeout {_COMES_WITHIN_S} sh -c {quote(comes)} || {{ echo {quote(late)} >&2; exi
 
 
 _REEXEC = (
-    'import os, sys; own = os.path.dirname(os.path.realpath(__file__)) + "/python3"; '
+    "import os, pathlib, sys; own = pathlib.Path(__file__).read_text().split()[0][2:]; "
     "sys.executable == own or os.execv(own, [own, *sys.argv])"
 )
 
@@ -73,7 +73,8 @@ def reexec_in(script: str) -> str:
     The proxy of the first release starts its successor as `OLD/bin/python3 current/bin/flightmode`,
     which imports the old release again.  The script is the only new file that it runs.  The line is
     added here and not at installation, because the installed release may be an earlier one.
-    `sed -i` replaces the file atomically.
+    It takes the Python from the script's `#!` line: a resolved path would name no release where
+    /opt is a link.  `sed -i` replaces the file atomically.
     """
     line, path = quote(_REEXEC), quote(script)
     return f"{{ grep -qxF {line} {path} || sed -i {quote(f'1a {_REEXEC}')} {path}; }}"

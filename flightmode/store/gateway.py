@@ -33,7 +33,9 @@ WATCH_HEADERS = {
     # Otherwise it would wait for the end of our progress requests before it answers.
     "Connection": "close",
 }
-_USER_AGENT = USER_AGENT + release_of(os.path.realpath(sys.prefix))
+# Only the link `current` is resolved, because /opt may be a link too.
+_HOME = os.readlink(sys.prefix) if os.path.islink(sys.prefix) else sys.prefix
+_USER_AGENT = USER_AGENT + release_of(_HOME)
 """Tells the nodes which release a proxy runs, for `flightmode status`."""
 
 

@@ -11,6 +11,7 @@ import pytest
 
 from flightmode.machine.processes import installation
 from flightmode.model.processes import Process
+from flightmode.provision import facts
 from flightmode.provision.apt_upgrade import stale_units
 from flightmode.provision.desired import AGENT, FENCE, PROXY
 from flightmode.provision.processes import Running, problems, read, script
@@ -134,12 +135,28 @@ def test_a_unit_that_runs_replaced_files_is_found_with_any_cgroups(
     assert "maps can't be read" in host.runs(stale_units([AGENT])).stderr
 
 
+def test_the_release_of_the_fence_is_known_where_opt_is_a_link(tmp_path: Path) -> None:
+    """The kernel resolves all links in /proc/PID/exe."""
+    host = Host(tmp_path)
+    lines = facts.script(want("ams")).splitlines()
+    look = "\n".join(line for line in lines if line.startswith(("pid=", 'echo "fence ')))
+    assert host.runs(look).stdout == "fence \n"
+    program = f"/opt/flightmode/{OLD}/bin/flightmode-fence"
+    host.starts(20, FENCE, program, "--socket", "x")
+    (tmp_path / "proc" / "20" / "exe").symlink_to(f"/disk{program}")
+    assert host.runs(look).stdout == f"fence {program}\n"
+
+
 def test_the_script_of_a_release_leaves_an_old_interpreter(tmp_path: Path) -> None:
-    old, new = tmp_path / "old", tmp_path / "new"
+    """/opt is a link to another disk here: the process must still name its release below /opt."""
+    opt = tmp_path / "opt"
+    (tmp_path / "disk").mkdir()
+    opt.symlink_to(tmp_path / "disk")
+    old, new = opt / "old", opt / "new"
     for home in (old, new):
         venv.create(home, symlinks=True)
-    (tmp_path / "current").symlink_to(new)
-    program = tmp_path / "current" / "bin" / "flightmode"
+    (opt / "current").symlink_to(new)
+    program = opt / "current" / "bin" / "flightmode"
     program.write_text(f"#!{new}/bin/python3\nimport sys\nprint(sys.prefix, *sys.argv[1:])\n")
     program.chmod(0o755)
 
