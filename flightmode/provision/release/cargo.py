@@ -48,6 +48,10 @@ def compiles_here_for(kind: Kind) -> bool:
 
 def compile_here(checkout: Path, sources: Files, profile: str) -> Binaries:
     """Compile in the checkout, which must still have these sources.  Raises StepFailed."""
+    outputs = [checkout / output_of(profile) / name for name in (EXTENSION, FENCE)]
+    # Otherwise old binaries could pass for new ones.  Cargo links them again, even if up to date.
+    for path in outputs:
+        path.unlink(missing_ok=True)
     done = subprocess.run(
         [*cargo_argv(profile), "--quiet"],
         cwd=checkout,
@@ -60,5 +64,10 @@ def compile_here(checkout: Path, sources: Files, profile: str) -> Binaries:
         raise StepFailed(f"cargo failed in {checkout}:\n{done.stderr.strip()[-_TAIL:]}")
     if workspace(checkout) != sources:
         raise StepFailed(f"the Rust sources in {checkout} changed while cargo compiled them")
-    output = checkout / output_of(profile)
-    return Binaries((output / EXTENSION).read_bytes(), (output / FENCE).read_bytes())
+    try:
+        return Binaries(*(path.read_bytes() for path in outputs))
+    except FileNotFoundError as missing:
+        raise StepFailed(
+            f"cargo succeeded, but did not write {missing.filename}. Unset CARGO_BUILD_TARGET and "
+            "cargo's `build.target`, or set FLIGHTMODE_RUST=no so that a server compiles"
+        ) from None

@@ -12,6 +12,7 @@ from flightmode.errors import HostUnfit, HostUnreachable, StepFailed
 from flightmode.model.progress import Progress
 from flightmode.provision.apply import carry_out
 from flightmode.provision.plan import Plan, Step
+from flightmode.provision.release.cargo import compile_here
 from flightmode.provision.release.host_build import BUILDS, JOB_MB, LOOK, Builder, look_at
 from flightmode.provision.release.prepare import best_of, prepare
 from flightmode.provision.release.source import RUST
@@ -163,6 +164,22 @@ async def test_a_checkout_with_cargo_compiles_here_and_a_failure_is_not_passed_o
         await prepare(release_of(mine), {"ams": host}, print)
     assert len(here.calls("cargo")) == 1
     assert host.ran == [LOOK]
+
+
+def test_the_output_of_an_earlier_build_is_not_taken_for_this_one_s(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With `build.target` in its configuration, cargo succeeds and writes somewhere else."""
+    here = Host(tmp_path).here
+    monkeypatch.setenv("PATH", f"{here}/bin:{os.environ['PATH']}")
+    monkeypatch.setenv("HERE", str(here))
+    sources = dict.fromkeys(("Cargo.toml", "Cargo.lock"), b"")
+    for name in sources:
+        (here / name).touch()
+    assert compile_here(here, sources, "release") == binaries(62)
+    (here / "bin" / "cargo").write_text("#!/bin/sh\n")
+    with pytest.raises(StepFailed, match="CARGO_BUILD_TARGET"):
+        compile_here(here, sources, "release")
 
 
 async def test_binaries_that_do_not_fit_are_not_kept(tmp_path: Path) -> None:
