@@ -11,6 +11,7 @@ from flightmode.model.plural import counted
 from flightmode.model.text_file import decoded
 from flightmode.notify.addresses import HEARTBEAT_SECRET, people_secret
 from flightmode.pki import (
+    SECRETS,
     Standing,
     applications,
     check_certificate,
@@ -44,6 +45,9 @@ def bundle_of(config: Config, toml: Path, name: str) -> Bundle:
     secrets = mine / "secrets"
     files |= {f"secrets/{path.name}": path.read_bytes() for path in sorted(secrets.glob("*"))}
     if config.nodes[name].kind is NodeKind.DATABASE:
+        # `init` gave this node no passwords if flightmode.toml named it as the witness then.
+        shared = (home / "secrets" / each for each in SECRETS if f"secrets/{each}" not in files)
+        files |= {f"secrets/{path.name}": path.read_bytes() for path in shared if path.exists()}
         files |= _of_backups(config, home / "secrets") | _of_clients(home, files["tls/ca.crt"])
     files |= _of_alerts(config, home / "secrets")
     return Bundle(

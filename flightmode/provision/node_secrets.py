@@ -5,6 +5,8 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.model.member import NodeKind
+from flightmode.notify.addresses import HEARTBEAT_SECRET, people_secret
+from flightmode.pki import SECRETS
 from flightmode.pki.files import make_directory
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.postgres.system.password_files import OWN
@@ -19,10 +21,21 @@ def withheld_from(kind: NodeKind) -> tuple[str, ...]:
 
 
 def share_secrets(home: Path, name: str, kind: NodeKind) -> None:
-    """Copy the secrets of the operator's directory to nodes/NAME, except the withheld ones."""
+    """Copy the secrets of the operator's directory to nodes/NAME, if such a node needs them.
+
+    A witness gets only known names, because an editor may leave a copy like `backup-key~` there.
+    """
     mine, withheld = home / "nodes" / name / "secrets", withheld_from(kind)
     make_directory(mine.parent)
-    ignore = shutil.ignore_patterns(*withheld)
-    shutil.copytree(home / "secrets", mine, dirs_exist_ok=True, ignore=ignore)
+
+    def left_out(_: str, names: list[str]) -> list[str]:
+        return [each for each in names if withheld and not _is_for_a_witness(each)]
+
+    shutil.copytree(home / "secrets", mine, dirs_exist_ok=True, ignore=left_out)
     for each in withheld:
         (mine / each).unlink(missing_ok=True)
+
+
+def _is_for_a_witness(name: str) -> bool:
+    is_known = name in (*SECRETS, HEARTBEAT_SECRET) or name.startswith(people_secret(""))
+    return is_known and name not in _OF_THE_DATA

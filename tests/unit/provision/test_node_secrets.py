@@ -47,6 +47,23 @@ def test_an_older_directory_sends_none_either(
     assert in_directory(toml, "wit") == OF_A_WITNESS
 
 
+def test_an_editor_s_copy_of_a_secret_does_not_reach_a_witness(
+    toml: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for name in ("backup-key~", "app.old", "people-jo"):
+        write_private(toml.parent / "secrets" / name, "secret\n")
+    assert flightmode(capsys, "init", toml.parent, "--renew").status == 0
+    assert on_host(toml, "wit") == {*OF_A_WITNESS, "people-jo"}
+
+
+def test_a_database_node_that_init_made_as_the_witness_gets_the_passwords(toml: Path) -> None:
+    """Somebody may swap the two kinds in flightmode.toml before the first `provision`."""
+    nodes = toml.parent / "nodes"
+    shutil.rmtree(nodes / "fra" / "secrets")
+    shutil.copytree(nodes / "wit" / "secrets", nodes / "fra" / "secrets")
+    assert on_host(toml, "fra") == set(SECRETS)
+
+
 def test_an_older_witness_loses_them_after_it_has_the_new_release() -> None:
     paths = [f"{ETC}/secrets/{name}" for name in ("replication", "rewind")]
     assert all(path in script(want("wit")) for path in paths)
