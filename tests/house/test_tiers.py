@@ -103,3 +103,17 @@ def test_a_run_succeeds_only_if_every_part_passed_tests(
         parts.append(runner.Part(name, ("--disable-plugin-autoload", "-c", "/dev/null", str(file))))
     assert runner.run(parts, ["-p", "no:cacheprovider"], reports=tmp_path) == status
     assert capsys.readouterr().out.splitlines()[-1] == last_line
+
+
+@pytest.mark.parametrize("needs_every_file", [False, True])
+def test_a_file_whose_tests_were_all_skipped_is_named(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], needs_every_file: bool
+) -> None:
+    """One story needs no hosts, so the stories would pass on a machine that can't have any."""
+    for name, text in (("runs", "pass"), ("skips", "import pytest; pytest.skip()")):
+        body = f"def test_it(record_property):\n    record_property('file', '{name}')\n    {text}\n"
+        (tmp_path / f"test_{name}.py").write_text(body)
+    arguments = ("--disable-plugin-autoload", "-c", "/dev/null", str(tmp_path))
+    part = runner.Part("both", arguments, needs_every_file)
+    assert runner.run([part], ["-p", "no:cacheprovider"], reports=tmp_path) == needs_every_file
+    assert capsys.readouterr().out.splitlines()[-2] == "  all tests were skipped: skips"

@@ -27,6 +27,8 @@ class Part:
 
     name: str
     arguments: tuple[str, ...]
+    needs_every_file: bool = False
+    """It fails if all tests of a file are skipped."""
 
 
 _SIDE_BY_SIDE = (f"--numprocesses={_WORKERS}", "--dist=loadfile", "--no-loadscope-reorder")
@@ -35,7 +37,7 @@ CORE_PARTS = (
     Part("cluster", ("-m", "core and alone", "tests/integration/test_end_to_end.py")),
 )
 EXTENDED_PARTS = (Part("extended", ("-m", EXTENDED)),)
-STORY_PARTS = (Part("stories", ("-m", STORY, "tests/hosts")),)
+STORY_PARTS = (Part("stories", ("-m", STORY, "tests/hosts"), needs_every_file=True),)
 
 
 def main(argv: Sequence[str]) -> int:
@@ -112,9 +114,12 @@ def run(
         ended = subprocess.run([*argv, *for_pytest], cwd=ROOT, check=False).returncode
         found = durations.outcomes_in(report) if report.exists() else []
         passed = ended == 0 and any(each.result == "passed" for each in found)
+        skipped = _skipped_files(found)
+        passed = passed and not (skipped and part.needs_every_file)
         took_s = time.monotonic() - began_s
         lines.append(f"{part.name}: {'ok' if passed else 'FAILED'} after {took_s:.0f} s")
         lines += [f"  {each.file}::{each.name}" for each in found if each.result == "failed"]
+        lines += [f"  all tests were skipped: {file}" for file in skipped]
         outcomes += found
         status = status or int(not passed)
         if ended == _INTERRUPTED:
@@ -125,6 +130,12 @@ def run(
     print("", *lines, sep="\n")
     print(f"{count['passed']} passed, {count['failed']} failed, {count['skipped']} skipped")
     return status
+
+
+def _skipped_files(found: Sequence[durations.Outcome]) -> list[str]:
+    """The files of which no test ran. One that skips itself on import has only a module name."""
+    ran = {each.file for each in found if each.result != "skipped"}
+    return sorted({each.file or each.name for each in found if each.file not in ran})
 
 
 if __name__ == "__main__":
