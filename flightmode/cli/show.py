@@ -45,6 +45,9 @@ def status_view(status: dict[str, Any]) -> RenderableType:
     """
     status = all_printable(status)
     backups = backups_view(status["backups"]) if "backups" in status else []
+    if "backups_unknown" in status:
+        text = f"backups: their state is unknown: {status['backups_unknown']}"
+        backups.append(Text(text, style="yellow"))
     notes = (*_notes(status), *backups, *map(_mute, status.get("mute", ())))
     return Group(_headline(status), *_findings(status), *_behind(status), _nodes(status), *notes)
 

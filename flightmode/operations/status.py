@@ -1,12 +1,12 @@
 """`flightmode status`: combines what the agents see with what the stewards report."""
 
 import asyncio
-from contextlib import suppress
 from typing import Any
 
 from flightmode.errors import FlightmodeError
 from flightmode.operations.backups.backup import backups_of
 from flightmode.operations.checks.behind import releases_of
+from flightmode.operations.checks.not_green import concerns
 from flightmode.operations.clients.api import Cluster
 from flightmode.operations.clients.requests import freshness
 from flightmode.operations.local.node_addresses import Glance
@@ -15,20 +15,26 @@ from flightmode.operations.local.node_addresses import Glance
 async def status_of(here: Glance, cluster: Cluster) -> dict[str, Any]:
     """Return the best informed node's status.  Raises NodeUnreachable and related errors.
 
-    Adds `backups` if they are configured and a node reports them.  If people are configured, adds
-    `mute`: the nodes that could not alert them.  If `provision` installed the nodes, adds
-    `release` and `processes`.
+    If backups are configured, adds `backups`, or `backups_unknown` with the reason why no node
+    reports them.  If people are configured, adds `mute`: the nodes that could not alert them.  If
+    `provision` installed the nodes, adds `release` and `processes`.  An agent sees none of these,
+    so this function corrects its `green` and `headline`.
     """
     answers, _ = await cluster.all("/status")
     seen: dict[str, Any] = min(answers, key=freshness).body
     nodes = [each.node for each in answers]
     seen |= await releases_of(cluster, nodes, seen["nodes"])
     if here.makes_backups:
-        with suppress(FlightmodeError):
+        try:
             seen["backups"] = await backups_of(cluster)
+        except FlightmodeError as failure:
+            seen["backups_unknown"] = failure.message
     if here.calls_people:
         found = await asyncio.gather(*(_is_mute(cluster, node) for node in nodes))
         seen["mute"] = [node for node, mute in zip(nodes, found, strict=True) if mute]
+    if seen.get("green") and concerns(seen):
+        served = f"{seen['writes']} is primary and your customers are served"
+        seen |= {"green": False, "headline": f"{served}; something needs your attention"}
     return seen
 
 

@@ -132,7 +132,7 @@ GAUGES: Final = (
     ),
     Gauge(
         "flightmode_green",
-        "1 while the next single failure costs nothing; same as `flightmode status --strict`.",
+        "1 while the next single failure costs nothing. It does not cover the backups.",
         lambda view: _one(not findings_at(view, view.now_s)),
         is_verdict=True,
     ),

@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +22,10 @@ if TYPE_CHECKING:
     from flightmode.operations.local.cluster_dir import ClusterDir
 
 _POLL_S = 1.0
+_NONE_NEW = (
+    "the backup has ended, but no new backup can be restored. The database may have damaged pages. "
+    "An older release hides that, and each full backup then deletes a good one: upgrade first"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,8 +47,12 @@ def check_configured(here: "ClusterDir") -> None:
 
 
 async def backups_of(cluster: Cluster) -> dict[str, Any]:
-    """Return the answer of GET /backups.  Raises NodeUnreachable and related errors."""
-    answer: dict[str, Any] = (await cluster.best("/backups")).body
+    """Return the answer of GET /backups.  Raises NodeUnreachable and related errors.
+
+    A node of an older release does not report damage, so its answer is the last choice.
+    """
+    best = await cluster.best("/backups", lambda each: "damage" not in each.body)
+    answer: dict[str, Any] = best.body
     return answer
 
 
@@ -55,6 +64,9 @@ async def back_up(
     Raises ArchiveError if it failed, PagesDamaged if it found damaged pages, and RequestUnfinished
     if it didn't end or can't begin.
     """
+    before: set[str] = set()
+    with suppress(NodeUnreachable):  # The request below reports this.
+        before = _labels(await backups_of(cluster))
     mine: str = (await cluster.post("/backups", {"full": full})).body["id"]
     asked, told = {mine}, False
     async for found, watch in _until(cluster, wait_s, report, pace):
@@ -64,6 +76,8 @@ async def back_up(
                 raise ArchiveError(f"the backup failed: {found['problem']}")
             if found.get("damage") is not None:
                 raise PagesDamaged(found["damage"])
+            if _labels(found) <= before:
+                raise ArchiveError(_NONE_NEW, hint="flightmode upgrade")
             if full and found["wish"] != mine and found["backups"][-1]["kind"] != "full":
                 text = "a newer request replaced this one, and did not make a full backup"
                 raise RequestUnfinished(text, hint="flightmode backup now --full")
@@ -98,6 +112,10 @@ async def rehearse(
         watch.look(of_rehearsal(found), pace.now_s())
     text = f"no standby has restored the backups within {wait_s:.0f} s; the request stays open"
     raise RequestUnfinished(text, hint="flightmode status")
+
+
+def _labels(found: dict[str, Any]) -> set[str]:
+    return {each["label"] for each in found["backups"]}
 
 
 def _newest(found: dict[str, Any], duty: str) -> set[str]:

@@ -22,6 +22,7 @@ def silent_leader(status: dict[str, Any]) -> str | None:
 def concerns(status: dict[str, Any]) -> list[str]:
     """List what keeps the cluster from being green.  Empty if it is green."""
     stewards = _of_backups(status["backups"]) if "backups" in status else []
+    stewards += ["the state of the backups is unknown"] if "backups_unknown" in status else []
     stewards += [f"the steward of {node} could not alert anyone" for node in status.get("mute", ())]
     stewards += [text for state, text, _ in not_current(status) if state != REPLACED]
     if "findings" in status:

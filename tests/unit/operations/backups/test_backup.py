@@ -50,7 +50,7 @@ class Person:
             await ask_for_backup(store, "main", BackupWish(full=False), "bob")
         return Answer("ams", 202, accepted.model_dump())
 
-    async def best(self, _: str) -> Answer:
+    async def best(self, *_: object) -> Answer:
         if not self.answers:
             raise NodeUnreachable("no node answers")
         world = self.stage.world

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.api.routes.backups import backups_of
 from flightmode.cli.show import backups_view
-from flightmode.errors import PagesDamaged
+from flightmode.errors import ArchiveError, PagesDamaged
 from flightmode.model.archive import BACKUP_DUTY, BackupKind, Segment
 from flightmode.operations.checks.not_green import concerns
 from flightmode.store import codec, keys
@@ -36,6 +36,16 @@ async def test_backup_now_fails_and_the_good_backup_stays(stage: Stage) -> None:
     assert "the latest restorable point" in restorable
     assert "has damaged pages" in damage
     assert concerns({"findings": [], "backups": found}) == ["the database has damaged pages"]
+
+
+async def test_backup_now_fails_on_a_release_that_hides_the_damage(stage: Stage) -> None:
+    stage.server.write(1)
+    person = Person(stage, [stage.steward], left_out=("damage",))
+    assert len((await person.backs_up(full=True))["backups"]) == 2
+    stage.repository.damaged = True
+    with pytest.raises(ArchiveError, match="no new backup can be restored") as failed:
+        await person.backs_up(full=True)
+    assert failed.value.hint_text == "flightmode upgrade"
 
 
 async def test_a_damaged_backup_is_not_repeated_before_the_next_is_due(stage: Stage) -> None:

@@ -1,0 +1,91 @@
+"""`flightmode status` is green only if the backups, the alerts and the releases are well too."""
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from flightmode.cli.show import status_view
+from flightmode.cli.terminal import out
+from flightmode.errors import NodeUnreachable
+from flightmode.operations.checks.not_green import concerns
+from flightmode.operations.clients.api import Answer, Cluster
+from flightmode.operations.local.node_addresses import Glance
+from flightmode.operations.status import status_of
+
+Body = dict[str, Any]
+RECORDED = Path(__file__).parents[2] / "contract" / "status_answers" / "67b7881a.json"
+GREEN = "ams is primary, and the next single failure costs nothing"
+OLD_BACKUPS: Body = {
+    "wall_s": 100.0,
+    "newest_wall_s": 90.0,
+    "spans": [],
+    **dict.fromkeys(("running", "problem", "rehearsal_problem", "rehearsed_wall_s")),
+}
+BACKUPS = OLD_BACKUPS | {"damage": None}
+DAMAGED = OLD_BACKUPS | {"damage": "the database has damaged pages"}
+BEHIND: Body = {
+    "installed": "new",
+    "installed_wall_s": 1.0,
+    "processes": [{"name": name, "release": "old"} for name in ("agent", "API", "steward")],
+    "proxies": {},
+}
+
+
+@dataclass
+class Nodes:
+    """Answers like a cluster whose agents report no findings."""
+
+    backups: list[Body]
+    """The answer of each node that answers."""
+    speaks: bool = True
+    processes: Body | None = None
+
+    async def all(self, _: str) -> tuple[list[Answer], Body]:
+        healthy = {"green": True, "findings": [], "headline": GREEN, "writes": "ams"}
+        return [Answer("ams", 200, json.loads(RECORDED.read_text()) | healthy)], {}
+
+    async def best(self, _: str, better: Callable[[Answer], float] = lambda _: 0.0) -> Answer:
+        if not self.backups:
+            raise NodeUnreachable("no node answers")
+        return min((Answer("ams", 200, each) for each in self.backups), key=better)
+
+    async def get(self, node: str, path: str) -> Answer:
+        body = {"speaks": self.speaks} if path == "/health" else self.processes
+        return Answer(node, 404 if body is None else 200, body)
+
+
+async def seen_on(nodes: Nodes) -> tuple[Body, str]:
+    here = cast("Glance", SimpleNamespace(makes_backups=True, calls_people=True))
+    seen = await status_of(here, cast("Cluster", nodes))
+    with out.capture() as shown:
+        out.print(status_view(seen))
+    return seen, " ".join(shown.get().split())
+
+
+async def test_it_stays_green_if_all_is_well() -> None:
+    seen, shown = await seen_on(Nodes([BACKUPS]))
+    assert (seen["green"], concerns(seen), shown.startswith(GREEN)) == (True, [], True)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "words"),
+    [
+        (Nodes([DAMAGED]), "damaged pages"),
+        (Nodes([OLD_BACKUPS, DAMAGED]), "damaged pages"),
+        (Nodes([]), "backups: their state is unknown: no node answers"),
+        (Nodes([BACKUPS], speaks=False), "could not alert anyone"),
+        (Nodes([BACKUPS], processes=BEHIND), "runs old, not new"),
+    ],
+    ids=["damage", "an older node answers first", "no answer", "mute", "behind"],
+)
+async def test_the_first_line_and_the_json_agree_with_strict(nodes: Nodes, words: str) -> None:
+    seen, shown = await seen_on(nodes)
+    assert concerns(seen)
+    assert seen["green"] is False
+    assert GREEN not in shown
+    assert words in shown
