@@ -7,5 +7,5 @@ ROOT: Final = Path("/var/cache/flightmode-programs")
 
 
 def bin_dir(name: str) -> Path:
-    """Return the directory with the programs of `postgresql-18`, `seaweedfs` and so on."""
+    """Return the directory with the programs of `postgresql-18`, `seaweedfs-4.18` and so on."""
     return ROOT / name / "bin"

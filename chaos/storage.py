@@ -27,7 +27,7 @@ from flightmode.repository.settings import KEY, KEY_ID, PROGRAM
 
 HOST: Final = "storage"
 BUCKET: Final = "backups"
-WEED: Final = bin_dir("seaweedfs") / "weed"
+WEED: Final = bin_dir("seaweedfs-4.18") / "weed"
 _S3, _FILER = 8333, 8888
 _SERVES_S: Final = 90.0
 _POLL_S: Final = 0.2

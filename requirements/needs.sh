@@ -212,7 +212,7 @@ need_image() {
 need_extended() {
     need servers peers browser
     need_node_driver
-    need_conda postgresql=16 postgresql=17 postgresql=18 seaweedfs
+    need_conda postgresql=16 postgresql=17 postgresql=18 seaweedfs=4.18
 }
 
 need_stories() {
