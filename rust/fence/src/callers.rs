@@ -1,4 +1,4 @@
-//! Who is connected, what each one asks, and who is told.
+//! Accepts client connections, reads their requests, and sends replies and events.
 
 use serde_json::{json, Value};
 
@@ -47,7 +47,7 @@ impl Supervisor {
         }
     }
 
-    /// Who does not read is dropped: it can come back and ask.
+    /// Sends a reply. A client that does not read is dropped; it can reconnect and ask again.
     pub fn answer(&mut self, to: Token, reply: &Value) {
         if self.clients.get(&to).is_some_and(|client| !client.say(reply)) {
             self.forget(to);
@@ -65,7 +65,8 @@ impl Supervisor {
 
     pub fn forget(&mut self, client: Token) {
         if let Some(gone) = self.clients.remove(&client) {
-            // Closing is not enough: a child that has not executed yet holds it open too.
+            // Closing does not remove it from epoll: a child that has not called exec holds it open
+            // too.
             self.unwatch(&gone.fd);
         }
     }

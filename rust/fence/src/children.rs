@@ -1,4 +1,5 @@
-//! Postgres as our child: its start, its end, and the end of what it leaves behind.
+//! Tracks Postgres as a child process: its start, its exit, and the processes that it leaves
+//! behind.
 
 use std::io::Read;
 
@@ -15,7 +16,7 @@ use crate::supervisor::{Exit, Supervisor};
 use crate::tree::{self, Cgroup};
 
 impl Supervisor {
-    /// As what a Postgres of ours, or what is left of one, lives.
+    /// The role of the running Postgres, or of its remaining processes.
     pub fn role(&self) -> Option<Role> {
         self.postmaster.as_ref().map(|running| running.role).or(self.remnants)
     }
@@ -24,12 +25,14 @@ impl Supervisor {
         self.postmaster.is_none() && self.remnants.is_none()
     }
 
-    /// A fence before us may have left something in the cgroup: nobody guards it, so it ends.
+    /// Kills any processes that an earlier fence has left in the cgroup, because nothing guards
+    /// them.
     pub fn inherit(&mut self) {
         if self.fittings.cgroup.as_ref().is_some_and(Cgroup::populated) {
             log::warning("an earlier fence left PostgreSQL running in the cgroup: killing it");
             self.remnants = Some(Role::Primary);
-            // Kills it at the first look; what outlives that loses its port, and nobody pets.
+            // The first check sends SIGKILL. If they survive, the port is blocked and the watchdog
+            // is not petted.
             self.escalation = Some(Escalation::fencing(kernel::now_s()));
         }
     }
@@ -56,7 +59,7 @@ impl Supervisor {
         }
     }
 
-    /// Waits for everybody that has ended, and sees whether anybody is left.
+    /// Reaps all children that have exited, and checks whether any process is left.
     pub fn reap(&mut self) {
         let flags = WaitPidFlag::WNOHANG | WaitPidFlag::__WALL;
         let childless = loop {
@@ -106,7 +109,7 @@ impl Supervisor {
         }));
     }
 
-    /// Nothing of Postgres is left.
+    /// Cleans up after the last Postgres process has exited.
     pub fn emptied(&mut self) {
         self.remnants = None;
         self.killing = false;
@@ -121,14 +124,14 @@ impl Supervisor {
         self.tell(&json!({"event": "tree_empty"}));
     }
 
-    /// A client waits for the outcome of an exec, which is known now (or the child is gone).
+    /// Answers the client that waits for the start, now that exec has succeeded or failed.
     pub fn started(&mut self) {
         let starting = self.postmaster.as_mut().and_then(|running| running.starting.take());
         let Some(starting) = starting else { return };
         self.unwatch(&starting.outcome);
         let mut report = Vec::new();
         let mut pipe = std::fs::File::from(starting.outcome);
-        // At most five bytes, written at once before the end of the file.
+        // The report has at most five bytes, written in one call before the pipe closes.
         let _ = pipe.by_ref().take(16).read_to_end(&mut report);
         let Some(running) = &mut self.postmaster else { return };
         let pid = running.pid.as_raw();
@@ -156,7 +159,7 @@ impl Supervisor {
         }
     }
 
-    /// SIGKILL for everything, again and again until nothing is left.
+    /// Sends SIGKILL to all Postgres processes. `reap` repeats it until none is left.
     pub fn kill_tree(&mut self) {
         self.killing = true;
         log::warning("sending SIGKILL to all PostgreSQL processes");
@@ -164,7 +167,7 @@ impl Supervisor {
             log::warning(format_args!("cgroup.kill: {error}"));
         }
         for (_, pidfd) in &self.strangers {
-            // It may have ended by itself.
+            // It may already have exited.
             let _ = kernel::pidfd_signal(pidfd, libc::SIGKILL);
         }
         tree::kill_children();

@@ -1,4 +1,4 @@
-//! Who may speak to the fence, and how packets go in and out.
+//! The fence's Unix socket: listens, accepts, and exchanges packets with clients.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSliceMut};
@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use crate::protocol::PACKET_MAX;
 
-/// The door: a Unix socket that only its owner can open.
+/// A listening Unix socket that only its owner can open.
 pub struct Listener {
     pub fd: OwnedFd,
     path: PathBuf,
@@ -25,10 +25,10 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Listens at `path`, owned by `owner`.  Fails when another fence does.
+    /// Listens at `path`, owned by `owner`. Fails if another fence uses that path.
     pub fn open(path: &Path, owner: u32) -> io::Result<Self> {
         let lock = lock_beside(path)?;
-        // The lock is ours: whatever is there belongs to nobody that lives.
+        // This process has the lock, so an existing socket file is stale.
         match std::fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -46,17 +46,17 @@ impl Listener {
         Ok(Self { fd, path, _lock: lock })
     }
 
-    /// The next caller, if there is one: its uid and its connection.
+    /// Accepts a waiting connection, if there is one. Returns the peer's uid and the socket.
     pub fn accept(&self) -> Option<(u32, OwnedFd)> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let fd = accept4(self.fd.as_raw_fd(), flags).ok()?;
-        // SAFETY: accept4 has just made this descriptor, and nobody else knows it.
+        // SAFETY: accept4 has just created this descriptor, and nothing else owns it.
         let fd = unsafe { OwnedFd::from_raw_fd(fd) };
         let peer = getsockopt(&fd, sockopt::PeerCredentials).ok()?;
         Some((peer.uid(), fd))
     }
 
-    /// Takes the door away.
+    /// Removes the socket file.
     pub fn remove(&self) {
         let _ = std::fs::remove_file(&self.path);
     }
@@ -84,7 +84,7 @@ pub struct Client {
     pub subscribed: bool,
 }
 
-/// What came of reading once.
+/// The result of one read.
 pub enum Heard {
     Packet(Vec<u8>),
     TooLong,
@@ -117,7 +117,7 @@ impl Client {
         Heard::Packet(packet)
     }
 
-    /// Sends without waiting.  False: the other side is gone, or does not read.
+    /// Sends without waiting. Returns false if the client is gone, or does not read.
     pub fn say(&self, words: &Value) -> bool {
         say(&self.fd, words)
     }

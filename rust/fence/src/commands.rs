@@ -1,4 +1,4 @@
-//! What each request does, and when it is refused.
+//! Carries out each request, or refuses it.
 
 use std::path::Path;
 
@@ -15,7 +15,8 @@ use crate::supervisor::{Postmaster, Starting, Supervisor, Token};
 use crate::tree;
 
 impl Supervisor {
-    /// The reply, unless it has to wait (for an exec).
+    /// Carries out a request, and returns its reply. `None` for a start, which is answered after
+    /// exec.
     pub fn carry_out(&mut self, from: Token, request: Request) -> Option<Value> {
         let id = request.id;
         if let Command::Start(start) = request.command {
@@ -74,7 +75,7 @@ impl Supervisor {
         Ok(json!({}))
     }
 
-    /// Whoever brings a deadline also says from when it was counted (S1).
+    /// Sets a new deadline, unless the clock has jumped since it began to count (S1).
     fn extend(
         &mut self,
         term: u64,
@@ -85,7 +86,7 @@ impl Supervisor {
         self.permission.extend(term, deadline_s, kernel::now_s())
     }
 
-    /// Ends the permission and whatever runs, as a primary or not: the caller knows why.
+    /// Ends the permission, and stops Postgres even if it is a standby.
     fn void(&mut self) {
         if self.permission.ended().is_some() && (self.tree_empty() || self.fencing()) {
             return;
@@ -131,7 +132,7 @@ impl Supervisor {
         let procs = self.fittings.cgroup.as_ref().map(tree::Cgroup::procs);
         let failed = |words: String| Refused::new("start_failed", words);
         let spawned = spawn::spawn(start, user, procs).map_err(failed)?;
-        // From here on there is a child: whatever fails, it must be known to us.
+        // A child exists from here on. Whatever fails, the fence must keep track of it.
         let pidfd = match kernel::pidfd_open(spawned.pid) {
             Ok(pidfd) => pidfd,
             Err(error) => {
@@ -157,7 +158,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Whether the request makes sense and nothing is in its way.
+    /// Checks that a start request is valid, and that no earlier Postgres is in its way.
     fn startable(&mut self, start: &Start) -> Result<(), Refused> {
         if self.leaving {
             return Err(Refused::new("leaving", "this fence is shutting down"));
@@ -184,7 +185,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// A server that works in our directory and is nobody's child of ours is a remnant too.
+    /// Finds Postgres processes that use the directory but are not the fence's children. They count
+    /// as remnants.
     fn find_strangers(&mut self, start: &Start) {
         let arguments = start.argv.iter().skip(1).map(Path::new);
         let places: Vec<&Path> = arguments.chain([start.directory.as_path()]).collect();
@@ -195,7 +197,8 @@ impl Supervisor {
         }
     }
 
-    /// A primary needs a permission of its very term; a standby's term only must not be old.
+    /// Checks the permission for a start. A primary needs one for exactly its term. A standby only
+    /// needs a term that is not old.
     fn permit(&mut self, start: &Start) -> Result<(), Refused> {
         let now_s = kernel::now_s();
         match (start.role, start.deadline_s) {
@@ -269,7 +272,8 @@ impl Supervisor {
         }
     }
 
-    /// Which levels stand behind SIGKILL, honestly: only what was tried and works.
+    /// Names the fencing levels in effect. A level after SIGKILL counts only if it was tested and
+    /// works.
     fn level(&self) -> String {
         let mut level = String::from("fence");
         if self.fittings.netcut.as_ref().is_some_and(|netcut| netcut.stands().is_ok()) {

@@ -1,29 +1,29 @@
-//! Until when Postgres may run as a primary.  Pure: time comes in as numbers.
+//! Decides until when Postgres may run as a primary. Pure: it receives times as numbers.
 //!
-//! Intuition: a permission is a promise of the others not to lead before an instant.
-//! Who can't be sure that the instant is still ahead must not let Postgres run.
+//! A permission is the other nodes' promise not to lead before a deadline. A node that can't be
+//! sure that the deadline is still ahead must stop its primary.
 //!
-//! Rules (I6, I8, S1, S4):
-//! - a permission belongs to a term; an older term never replaces a newer one;
-//! - within a term the deadline may move either way;
-//! - a lifted permission (mode solo: nobody else could lead) has no end;
-//! - when REALTIME and BOOTTIME move apart by more than [`JUMP_S`] since a deadline began to
-//!   count, the machine may have been paused for as long: our clock stood still while the others'
-//!   went on.  So it is earlier by as much, before anything else is done, and none is taken any
-//!   more that was counted before;
-//! - what has ended stays ended until a new grant arrives *after* Postgres was stopped.
+//! Rules (I6, I8, S1, S4)
+//! - A permission belongs to a term. An older term never replaces a newer one.
+//! - Within a term, the deadline may move in either direction.
+//! - A lifted permission has no deadline (mode solo: no other node could lead).
+//! - If REALTIME and BOOTTIME drift apart by more than [`JUMP_S`] after a deadline began to count,
+//!   the machine may have been paused that long while the others' clocks went on. The deadline then
+//!   moves earlier by that much, before anything else is done. Deadlines that began to count before
+//!   the jump are refused.
+//! - An ended permission stays ended until a new grant arrives *after* Postgres has stopped.
 
-/// How far the two clocks may move apart and mean nothing, in seconds (S1).
+/// The drift between the two clocks that is still ignored, in seconds (S1).
 pub const JUMP_S: f64 = 0.5;
 
 /// What was granted.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Grant {
-    /// Nothing yet in this term: Postgres may not run as a primary.
+    /// No grant in this term yet, so Postgres may not run as a primary.
     Nothing,
     /// Until this instant of `CLOCK_BOOTTIME`, in seconds.
     Until(f64),
-    /// Without an end (mode solo, I6).
+    /// No deadline (mode solo, I6).
     Lifted,
 }
 
@@ -45,55 +45,56 @@ impl Why {
     }
 }
 
-/// Why a grant was not taken.
+/// Why a grant was refused.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Refusal {
     /// The fence has seen a newer term.
     OlderTerm { known: u64 },
-    /// The last permission has ended, and what ran under it is not gone yet.
+    /// The last permission has ended, and its Postgres has not exited yet.
     NotStopped,
-    /// There is nothing in force, and this deadline is in the past already.
+    /// No permission is in force, and the new deadline has already passed.
     Past { late_s: f64 },
-    /// The machine may have, since that was counted.
+    /// The machine may have been paused since the deadline began to count.
     StoodStill,
-    /// Not a time at all.
+    /// The deadline is not a finite number.
     NotATime,
 }
 
-/// What a look at the clocks came to.
+/// The result of checking the clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing to be done.
+    /// Nothing has changed.
     Hold,
-    /// The permission ended with this look: stop a primary.
+    /// The permission has just ended, so a primary must stop.
     Ended(Why),
 }
 
-/// One look at both clocks, in seconds.
+/// One reading of both clocks, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Look {
     pub boottime_s: f64,
     pub realtime_s: f64,
 }
 
-/// The permission of this node, and how it ended if it did.
+/// This node's permission, and the reason if it has ended.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Permission {
     term: u64,
     grant: Grant,
     ended: Option<Why>,
-    /// What ran as a primary when the permission ended may still be alive.
+    /// The primary that ran when the permission ended may still be alive.
     not_stopped: bool,
-    /// How far REALTIME was ahead of BOOTTIME at the last look.
+    /// REALTIME minus BOOTTIME at the last check.
     apart_s: Option<f64>,
-    /// The same at the grant before the one in force, or at the last jump since: short standstills
-    /// add up.  Not at that grant itself, for it counts from a moment before.
+    /// That offset at the previous grant, or at the last jump since. Drift is measured from here,
+    /// so that short pauses add up. The current grant would be too late: its deadline began to
+    /// count before it arrived.
     settled_s: Option<f64>,
-    /// The same at the last grant, or at the last jump since.
+    /// That offset at the current grant, or at the last jump since.
     granted_s: Option<f64>,
-    /// When the two were last seen to have moved apart.
+    /// When the last jump was detected.
     jumped_s: f64,
-    /// The deadline is earlier than it was granted.
+    /// A jump has moved the deadline earlier.
     jumped: bool,
 }
 
@@ -126,12 +127,12 @@ impl Permission {
         self.grant
     }
 
-    /// Why it is not in force any more; `None` also when nothing was ever granted.
+    /// Why the permission has ended. `None` if it has not, or if nothing was ever granted.
     pub fn ended(&self) -> Option<Why> {
         self.ended
     }
 
-    /// The instant at which somebody must look again, if there is one.
+    /// The deadline, if one is in force. The clocks must be checked again then.
     pub fn deadline_s(&self) -> Option<f64> {
         match (self.grant, self.ended) {
             (Grant::Until(deadline_s), None) => Some(deadline_s),
@@ -149,10 +150,10 @@ impl Permission {
         open && self.ended.is_none() && term == self.term
     }
 
-    /// Looks at the clocks.  MUST be called before any request is served: a request that waited
-    /// in a queue during a pause may not hide the pause.
+    /// Checks the clocks. It MUST be called before any request is served, so that a request that
+    /// was queued during a pause can't hide the pause.
     ///
-    /// `primary`: a primary, or what is left of one, is alive.
+    /// `primary`: a primary, or one of its processes, is alive.
     pub fn look(&mut self, at: Look, primary: bool) -> Verdict {
         let stood_s = self.stood_s(at.realtime_s - at.boottime_s);
         if stood_s > 0.0 {
@@ -169,8 +170,7 @@ impl Permission {
         self.end(if self.jumped { Why::ClockJump } else { Why::Deadline }, primary)
     }
 
-    /// For how long this machine may have stood still since what is granted began to count, if that
-    /// is not known yet.
+    /// How long the machine may have been paused. Each jump is returned only once.
     fn stood_s(&mut self, apart_s: f64) -> f64 {
         self.apart_s = Some(apart_s);
         let moved_s = self.settled_s.map_or(0.0, |settled_s| (apart_s - settled_s).abs());
@@ -185,7 +185,8 @@ impl Permission {
         }
     }
 
-    /// Whether a deadline may be taken that counts from then; `None`: from now.
+    /// Refuses a deadline that began to count before the last jump. `None` means that it counts
+    /// from now.
     pub fn counts(&self, counted_s: Option<f64>) -> Result<(), Refusal> {
         match counted_s {
             Some(counted_s) if counted_s < self.jumped_s => Err(Refusal::StoodStill),
@@ -193,7 +194,7 @@ impl Permission {
         }
     }
 
-    /// Grants until `deadline_s`.
+    /// Grants the permission until `deadline_s`.
     pub fn extend(&mut self, term: u64, deadline_s: f64, now_s: f64) -> Result<(), Refusal> {
         if !deadline_s.is_finite() {
             return Err(Refusal::NotATime);
@@ -208,14 +209,14 @@ impl Permission {
         Ok(())
     }
 
-    /// Grants without an end.
+    /// Grants the permission without a deadline.
     pub fn lift(&mut self, term: u64) -> Result<(), Refusal> {
         self.may_grant(term)?;
         self.set(term, Grant::Lifted);
         Ok(())
     }
 
-    /// Learns of a term in which somebody else leads.  What was granted for an older one is over.
+    /// Records a term in which another node leads. That ends a grant of an older term.
     pub fn follow(&mut self, term: u64) -> Result<(), Refusal> {
         self.may_grant(term)?;
         if term > self.term {
@@ -224,12 +225,12 @@ impl Permission {
         Ok(())
     }
 
-    /// Ends the permission now, whatever it was.
+    /// Ends the permission now.
     pub fn void(&mut self, primary: bool) {
         self.end(Why::Void, primary);
     }
 
-    /// Everything that ran is gone: a new grant may be taken.
+    /// Records that all Postgres processes have exited, so that a new grant is accepted.
     pub fn stopped(&mut self) {
         self.not_stopped = false;
     }
@@ -264,7 +265,7 @@ impl Permission {
 mod tests {
     use super::*;
 
-    /// A permission that was looked at once at boottime 100.
+    /// A permission whose clocks were checked once, at boottime 100.
     fn looked() -> Permission {
         let mut permission = Permission::new();
         assert_eq!(permission.look(at(100.0), false), Verdict::Hold);

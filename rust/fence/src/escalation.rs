@@ -1,10 +1,12 @@
-//! How hard Postgres is asked to end, and when harder.  Pure.
+//! Schedules the steps that stop Postgres, from a fast shutdown to blocking its port. Pure.
 
-/// S5: an immediate stop takes some 40 ms; what is left after this is not going to end itself.
+/// The time between SIGQUIT and SIGKILL. An immediate stop takes about 40 ms, so a process that is
+/// left by then will not exit by itself (S5).
 const QUIT_PATIENCE_S: f64 = 2.0;
-/// A fast stop before the fence itself ends.
+/// The time for a fast shutdown when the fence itself exits.
 const FAST_PATIENCE_S: f64 = 10.0;
-/// SIGKILL ends everything that does not hang in the kernel; what does must lose its network.
+/// The time between SIGKILL and blocking the port. Only a process that hangs in the kernel survives
+/// SIGKILL.
 const KILL_PATIENCE_S: f64 = 0.5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,13 +15,13 @@ pub enum Step {
     Fast,
     /// SIGQUIT: everything ends at once, as in a crash.
     Quit,
-    /// SIGKILL for everything of it.
+    /// SIGKILL for all Postgres processes.
     Kill,
-    /// Cut its port.
+    /// Block Postgres' port.
     Cut,
 }
 
-/// Steps that lie ahead, each with its instant.
+/// The remaining steps, each with its time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Escalation {
     fencing: bool,
@@ -27,12 +29,12 @@ pub struct Escalation {
 }
 
 impl Escalation {
-    /// The permission has ended (S4).
+    /// The steps after the permission has ended (S4).
     pub fn fencing(now_s: f64) -> Self {
         Self::from_quit(now_s)
     }
 
-    /// The fence was asked to end: it never leaves Postgres without a guardian.
+    /// The steps when the fence is asked to exit. It never leaves Postgres running unguarded.
     pub fn leaving(now_s: f64) -> Self {
         let mut steps = Self::from_quit(now_s + FAST_PATIENCE_S);
         steps.ahead.insert(0, (now_s, Step::Fast));
@@ -49,12 +51,12 @@ impl Escalation {
         }
     }
 
-    /// Postgres has no permission to live (or else it is merely asked to end).
+    /// Whether Postgres is stopped because it has no permission, and not because the fence exits.
     pub fn is_fencing(&self) -> bool {
         self.fencing
     }
 
-    /// The next step whose time has come; call until `None`.
+    /// Takes the next step that is due. Call it until it returns `None`.
     pub fn due(&mut self, now_s: f64) -> Option<Step> {
         let (at_s, step) = *self.ahead.first()?;
         if at_s > now_s {

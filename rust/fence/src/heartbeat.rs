@@ -1,8 +1,9 @@
-//! "I am here, this is my term, Postgres lives": a datagram ten times a second.
+//! Sends ten UDP heartbeats a second, with the node's name, its term, and whether Postgres is
+//! alive.
 //!
-//! A datagram is a JSON object, a newline, and the HMAC-SHA256 of the object's bytes in
-//! lower-case hexadecimal.  `started_s` and `sequence` only grow together: a receiver that
-//! keeps the greatest pair it has seen refuses replays.
+//! A datagram is a JSON object, a newline, and the HMAC-SHA256 of the object's bytes in lower-case
+//! hexadecimal. The pair of `started_s` and `sequence` only grows, so a receiver can refuse replays
+//! by keeping the greatest pair.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -15,10 +16,10 @@ use hmac::{Hmac, Mac};
 use serde_json::json;
 use sha2::Sha256;
 
-/// A shorter key is a mistake.
+/// The shortest key, in bytes.
 const KEY_MIN: usize = 16;
 
-/// What one heartbeat says.
+/// The content of one heartbeat.
 #[derive(Clone, Copy, Debug)]
 pub struct Pulse {
     pub term: u64,
@@ -39,7 +40,7 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Reads the key and opens the sockets; sends to nobody yet.
+    /// Reads the key and opens the sockets. There are no receivers yet.
     pub fn open(node: &str, key_file: &Path, started_s: f64) -> io::Result<Self> {
         if fs::metadata(key_file)?.permissions().mode() & 0o077 != 0 {
             let words = "the file can be read by others: chmod 600";
@@ -73,7 +74,7 @@ impl Heartbeat {
         &self.to
     }
 
-    /// Sends to everybody.  What can't be sent at once is counted and forgotten.
+    /// Sends a heartbeat to each receiver. One that can't be sent at once is counted and dropped.
     pub fn beat(&mut self, pulse: Pulse) {
         if self.to.is_empty() {
             return;

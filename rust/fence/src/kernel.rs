@@ -1,4 +1,4 @@
-//! What the kernel offers and no crate wraps the way we need it, in a few safe calls.
+//! Safe wrappers for the system calls that no crate offers in the form that the fence needs.
 
 use std::ffi::CString;
 use std::fs;
@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 
 use crate::deadline::Look;
 
-/// Both clocks, one right after the other.
+/// Reads both clocks, one right after the other.
 pub fn look() -> Look {
     Look {
         boottime_s: seconds(nix::time::ClockId::CLOCK_BOOTTIME),
@@ -28,11 +28,11 @@ pub fn now_s() -> f64 {
 }
 
 fn seconds(clock: nix::time::ClockId) -> f64 {
-    // These clocks exist on every Linux that has pidfd, and the pointer is ours.
+    // This can't fail: both clocks exist on every Linux that has pidfd.
     clock_gettime(clock).map_or(f64::INFINITY, |spec| Duration::from(spec).as_secs_f64())
 }
 
-/// A timer on `CLOCK_BOOTTIME` at an instant that may change.
+/// A timer on `CLOCK_BOOTTIME` that can be rescheduled.
 pub struct Alarm {
     timer: TimerFd,
 }
@@ -43,24 +43,24 @@ impl Alarm {
         Ok(Self { timer })
     }
 
-    /// Rings at `at_s`; at once when that is over; `None`: never.
+    /// Fires at `at_s`, or at once if that has passed. `None` disarms it.
     pub fn set(&self, at_s: Option<f64>) -> nix::Result<()> {
         let Some(at_s) = at_s else {
             return self.timer.unset();
         };
-        // Zero would disarm the timer; a far future is cut to what a timespec holds.
+        // Zero would disarm the timer, and a distant time must fit into a timespec.
         let at = Duration::from_secs_f64(at_s.clamp(1e-6, 1e15));
         let expiration = Expiration::OneShot(TimeSpec::from_duration(at));
         self.timer.set(expiration, TimerSetTimeFlags::TFD_TIMER_ABSTIME)
     }
 
-    /// Rings every `period`.
+    /// Fires every `period`.
     pub fn every(&self, period: Duration) -> nix::Result<()> {
         let expiration = Expiration::Interval(TimeSpec::from_duration(period));
         self.timer.set(expiration, TimerSetTimeFlags::empty())
     }
 
-    /// Forgets that it rang.
+    /// Acknowledges that it has fired.
     pub fn clear(&self) {
         drain(self.timer.as_fd_raw());
     }
@@ -70,7 +70,7 @@ impl Alarm {
     }
 }
 
-/// A descriptor that becomes readable when somebody sets the wall clock (`timerfd_create(2)`).
+/// A descriptor that becomes readable when the wall clock is set (`timerfd_create(2)`).
 pub fn clock_set_watch() -> nix::Result<TimerFd> {
     let timer = TimerFd::new(ClockId::CLOCK_REALTIME, timer_flags())?;
     watch_clock_set(&timer)?;
@@ -102,11 +102,11 @@ impl AsFdRaw for TimerFd {
 
 fn drain(fd: libc::c_int) {
     let mut count = [0_u8; 8];
-    // SAFETY: the buffer is ours and as long as said; the descriptor does not block.
+    // SAFETY: the pointer and length are those of `count`. The descriptor does not block.
     unsafe { libc::read(fd, count.as_mut_ptr().cast(), count.len()) };
 }
 
-/// A process, by something that can't come to mean another one.
+/// Opens a handle to a process. Unlike a pid, it can never refer to another process.
 pub fn pidfd_open(pid: Pid) -> io::Result<OwnedFd> {
     // SAFETY: no pointers; a descriptor that is returned is new and ours (close-on-exec).
     let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid.as_raw(), 0) };
@@ -129,20 +129,20 @@ pub fn pidfd_signal(pidfd: &OwnedFd, signal: libc::c_int) -> io::Result<()> {
     Ok(())
 }
 
-/// How well this process is protected from a machine in trouble.
+/// What protects this process on an overloaded machine.
 #[derive(Clone, Debug, Default)]
 pub struct Protection {
-    /// Pages are kept in memory, present and future ones.
+    /// Its current and future pages are locked in memory.
     pub mlocked: bool,
-    /// The kernel never picks it when memory is short.
+    /// The OOM killer never picks it.
     pub oom_protected: bool,
-    /// It runs before ordinary processes.
+    /// It has real-time priority.
     pub realtime: bool,
-    /// What was refused, in words.
+    /// A message for each protection that was refused.
     pub refused: Vec<String>,
 }
 
-/// Takes what the kernel grants.  Nothing here is worth not starting for.
+/// Requests each protection. A refusal is recorded, and does not stop the fence from starting.
 pub fn protect() -> Protection {
     let mut refused = Vec::new();
     let mut note = |what: &str, outcome: Result<(), String>| {
@@ -172,7 +172,7 @@ fn lock_memory() -> Result<(), String> {
 }
 
 fn run_first() -> Result<(), String> {
-    // SAFETY: a zeroed sched_param is valid, and the pointer is to our own.
+    // SAFETY: a zeroed `sched_param` is valid, and it outlives the call.
     let done = unsafe {
         let mut param: libc::sched_param = std::mem::zeroed();
         param.sched_priority = 1;

@@ -1,4 +1,4 @@
-//! One line an event, to standard error, never waiting for whoever reads it.
+//! Logs one line for each event to standard error, without ever blocking.
 
 use std::fmt::Display;
 use std::os::fd::AsFd;
@@ -36,14 +36,14 @@ impl Level {
 }
 
 static LEAST: AtomicU8 = AtomicU8::new(Level::Info as u8);
-/// Lines that nobody could take.
+/// The number of lines dropped since the last one that was written.
 static LOST: AtomicU64 = AtomicU64::new(0);
 
 pub fn set_least(level: Level) {
     LEAST.store(level as u8, Ordering::Relaxed);
 }
 
-/// Writes a line, or drops it when the reader is slow: a log must not hold up a fence.
+/// Writes a line, or drops it if the reader is slow. Logging must never delay the fence.
 pub fn line(level: Level, words: impl Display) {
     if (level as u8) < LEAST.load(Ordering::Relaxed) {
         return;
@@ -61,9 +61,9 @@ pub fn line(level: Level, words: impl Display) {
         count => format!(" ({count} lines before this were lost)"),
     };
     let text = format!("flightmode-fence {}: {words}{lost}\n", level.word());
-    // One write of less than PIPE_BUF: a pipe that polls writable takes it whole.
+    // Write at most `PIPE_BUF` bytes, which a writable pipe takes without blocking.
     let end = text.len().min(libc::PIPE_BUF);
-    // SAFETY: the buffer is ours and as long as said.
+    // SAFETY: `text` has at least `end` bytes.
     unsafe { libc::write(libc::STDERR_FILENO, text.as_ptr().cast(), end) };
 }
 

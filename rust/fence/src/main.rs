@@ -1,8 +1,9 @@
-//! The parent of Postgres: it stops it when its permission to run as a primary ends.
+//! The fence: the parent process of Postgres. It stops a primary when its permission ends.
 //!
-//! Why a process of its own: an agent may crash, hang, be upgraded or run out of memory, and
-//! neither may Postgres notice, nor may it outlive the permission.  So this one does almost
-//! nothing: one thread, one loop, memory locked, nothing read from a disk after the start.
+//! It is separate from the agent, which may crash, hang, be upgraded or run out of memory. None of
+//! that may disturb Postgres, or let a primary outlive its permission. So the fence does very
+//! little: it has one thread and one loop, locks its memory, and reads nothing from a disk after
+//! its start.
 //!
 //! Reading order: `deadline.rs` (the rule), `supervisor.rs` (the loop), `commands.rs`,
 //! `children.rs`.
@@ -39,7 +40,7 @@ use crate::supervisor::{Fittings, Supervisor};
 use crate::tree::Cgroup;
 use crate::watchdog::Watchdog;
 
-// sysexits.h
+// Exit codes from sysexits.h.
 const USAGE_ERROR: u8 = 64;
 const CANT_START: u8 = 71;
 
@@ -71,7 +72,7 @@ fn run(fittings: Fittings) -> io::Result<()> {
     Ok(supervisor.run()?)
 }
 
-/// Everything that reads a disk, runs a program or asks for a name happens here, once.
+/// Sets up everything that needs a disk, another program or a name lookup. This happens only once.
 fn fit(options: &Options) -> io::Result<Fittings> {
     let user = user(options.postgres_uid)?;
     let listener = Listener::open(&options.socket, user.uid)
@@ -91,7 +92,7 @@ fn fit(options: &Options) -> io::Result<Fittings> {
     };
     nix::sys::prctl::set_child_subreaper(true)?;
     let protection = kernel::protect();
-    // Last: who armed it and then can't start would have the machine reset.
+    // Open the watchdog last. If the start failed after that, the machine would be reset.
     let dog = options.watchdog.as_ref();
     let watchdog = wanted(&mut missing, "watchdog", dog.map(|(path, s)| Watchdog::open(path, *s)));
     for words in protection.refused.iter().chain(&missing) {
@@ -112,12 +113,13 @@ fn fit(options: &Options) -> io::Result<Fittings> {
     })
 }
 
-/// What was asked for, if it could be had; a level that fails is missed, not fatal.
+/// Returns an optional feature if it could be set up. A failure is added to `missing`, and is not
+/// fatal.
 fn wanted<T>(missing: &mut Vec<String>, what: &str, tried: Option<io::Result<T>>) -> Option<T> {
     tried?.map_err(|error| missing.push(format!("{what}: {error}"))).ok()
 }
 
-/// Whose process Postgres becomes: never root's.
+/// Looks up the user that Postgres runs as. It must not be root.
 fn user(asked: Option<u32>) -> io::Result<User> {
     let own = geteuid();
     let uid = asked.map_or(own, Uid::from_raw);

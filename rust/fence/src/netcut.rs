@@ -1,8 +1,8 @@
-//! The second level: cut Postgres' port when SIGKILL does not end it (a stalled disk).
+//! The second fencing level: blocks Postgres' port if SIGKILL does not end it (a stalled disk).
 //!
-//! At our start, while disks still answer, `nft` makes a table that drops the port's
-//! packets, and that sleeps (flag `dormant`, nft(8)).  Cutting is one message to the kernel
-//! that wakes the table: no program is run and no file is read when it matters.
+//! At the fence's start, while disks still answer, `nft` creates a dormant table that drops the
+//! port's packets (nft(8)). One netlink message activates it. So blocking runs no program and reads
+//! no file.
 
 use std::io::{self, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -33,7 +33,7 @@ pub struct NetCut {
 }
 
 impl NetCut {
-    /// Makes the sleeping table.  Runs `nft`, so only at the start.
+    /// Creates the dormant table. It runs `nft`, so call it only at the start.
     pub fn prepare(table: &str, port: u16) -> io::Result<Self> {
         run_nft(&ruleset(table, port))?;
         let netlink = socket(
@@ -44,7 +44,7 @@ impl NetCut {
         )?;
         let table = table.to_owned();
         let mut cut = Self { netlink, table, port, cut: false };
-        // A first message shows that the kernel takes them from us.
+        // Send one message now, to prove that the kernel accepts them from this process.
         cut.restore()?;
         Ok(cut)
     }
@@ -53,7 +53,7 @@ impl NetCut {
         self.cut
     }
 
-    /// Whether the rules are still there: a restart of the firewall may flush those of everybody.
+    /// Checks that the rules still exist. A restart of the firewall may flush all tables.
     pub fn stands(&self) -> io::Result<()> {
         let answer = self.ask(&get_chain(&self.table, "in"))?;
         match answer.get(4..6) {
@@ -62,13 +62,14 @@ impl NetCut {
         }
     }
 
-    /// Makes them again if they are gone.  May run `nft`: only while no Postgres lives.
+    /// Creates the rules again if they are gone. It may run `nft`, so call it only while Postgres
+    /// is stopped.
     pub fn stand_again(&mut self) -> io::Result<()> {
         self.stands().or_else(|_| run_nft(&ruleset(&self.table, self.port)))
     }
 
     pub fn cut(&mut self) -> io::Result<()> {
-        // Without them the kernel would make an empty table, and call that a success.
+        // If the rules were gone, the kernel would create an empty table and report success.
         self.stands()?;
         self.tell(NEW_TABLE, Some(AWAKE))?;
         self.cut = true;
@@ -81,7 +82,7 @@ impl NetCut {
         Ok(())
     }
 
-    /// Takes the table away.
+    /// Deletes the table.
     pub fn remove(&mut self) -> io::Result<()> {
         self.tell(DELETE_TABLE, None)
     }
@@ -90,15 +91,15 @@ impl NetCut {
         judge(&self.ask(&batch(kind, &self.table, flags))?)
     }
 
-    /// The first message of the kernel's answer.
+    /// Sends a request, and returns the first message of the kernel's answer.
     fn ask(&self, question: &[u8]) -> io::Result<Vec<u8>> {
         let fd = self.netlink.as_raw_fd();
-        // SAFETY: the buffer is as long as said.
+        // SAFETY: the pointer and length are those of one buffer.
         let sent = unsafe { libc::send(fd, question.as_ptr().cast(), question.len(), 0) };
         if sent < 0 {
             return Err(io::Error::last_os_error());
         }
-        // The kernel has worked through it when send returns; its answer is there.
+        // The kernel handles the request during `send`, so the answer is ready.
         let mut answer = vec![0_u8; 4096];
         // SAFETY: as above.
         let length = unsafe { libc::recv(fd, answer.as_mut_ptr().cast(), answer.len(), 0) };
@@ -141,7 +142,7 @@ fn run_nft(rules: &str) -> io::Result<()> {
     Err(io::Error::other(words.lines().next().unwrap_or("nft failed").to_owned()))
 }
 
-/// One change between the two messages that make it a transaction.
+/// Encodes one change as a transaction, between a begin and an end message.
 fn batch(kind: u16, table: &str, flags: Option<u32>) -> Vec<u8> {
     let mut attributes = text(TABLE_NAME, table);
     if let Some(flags) = flags {
@@ -160,7 +161,7 @@ fn get_chain(table: &str, chain: &str) -> Vec<u8> {
     message(GET_CHAIN, libc::NLM_F_REQUEST as u16, INET, 0, &attributes)
 }
 
-/// struct nlmsghdr, struct nfgenmsg, attributes.
+/// Encodes `struct nlmsghdr`, `struct nfgenmsg` and the attributes.
 fn message(kind: u16, flags: u16, family: u8, resource: u16, attributes: &[u8]) -> Vec<u8> {
     let length = 16 + 4 + attributes.len() as u32;
     let mut bytes = Vec::with_capacity(length as usize);
@@ -179,7 +180,7 @@ fn text(kind: u16, value: &str) -> Vec<u8> {
     attribute(kind, &[value.as_bytes(), b"\0"].concat())
 }
 
-/// struct nlattr and its value, padded to four bytes.
+/// Encodes `struct nlattr` and its value, padded to four bytes.
 fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(value.len() + 8);
     bytes.extend((4 + value.len() as u16).to_ne_bytes());
@@ -189,7 +190,8 @@ fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The kernel's answer: struct nlmsghdr, then struct nlmsgerr, whose first field is 0 or -errno.
+/// Reads the kernel's answer: `struct nlmsghdr`, then `struct nlmsgerr`, whose first field is 0 or
+/// -errno.
 fn judge(verdict: &[u8]) -> io::Result<()> {
     let errno = verdict.get(16..20).and_then(|bytes| bytes.try_into().ok());
     match errno.map(i32::from_ne_bytes) {

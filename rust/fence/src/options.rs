@@ -1,4 +1,4 @@
-//! The command line.
+//! Parses the fence's command line.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -112,7 +112,7 @@ fn node(text: &str) -> Result<String, String> {
     fits.then(|| text.to_owned()).ok_or_else(|| "the name must have 1 to 63 bytes".into())
 }
 
-/// A name that can stand in a ruleset as it is.
+/// Accepts only a name that needs no quoting in an nftables ruleset.
 fn word(text: &str) -> Result<String, String> {
     let letters =
         text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-');

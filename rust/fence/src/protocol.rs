@@ -1,7 +1,7 @@
-//! What clients say and hear: one JSON object a packet.
+//! The fence's protocol: each packet is one JSON object.
 //!
-//! A request has an `id` and a `cmd`; its reply has the same `id` and either `ok` or
-//! `error: {code, message}`.  A packet with `event` is news for subscribers.
+//! A request has an `id` and a `cmd`. Its reply has the same `id`, and either `ok` or `error:
+//! {code, message}`. A packet with `event` goes to subscribers.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use serde_json::{json, Value};
 
 use crate::deadline::Refusal;
 
-/// No packet is longer; the environment of a postmaster is far from it.
+/// The longest packet. A start request with the postmaster's environment is far shorter.
 pub const PACKET_MAX: usize = 64 * 1024;
 
 #[derive(Debug, Deserialize)]
@@ -28,7 +28,7 @@ pub enum Command {
     Extend {
         term: u64,
         deadline_s: f64,
-        /// When that began to count; `None`: just now.
+        /// When the deadline began to count. `None` means now.
         counted_s: Option<f64>,
     },
     Lift {
@@ -61,7 +61,7 @@ pub struct Start {
     pub log: PathBuf,
     pub role: Role,
     pub term: u64,
-    /// A primary's permission; `None`: what was granted before holds.
+    /// A primary's deadline. `None` keeps the current permission.
     pub deadline_s: Option<f64>,
     /// As for `extend`.
     pub counted_s: Option<f64>,
@@ -93,7 +93,7 @@ impl StopMode {
     }
 }
 
-/// Why a request was not carried out; `code` is for programs and stable.
+/// Why a request was refused. `code` is stable, for programs.
 #[derive(Debug)]
 pub struct Refused {
     pub code: &'static str,
@@ -132,7 +132,7 @@ impl From<Refusal> for Refused {
 
 pub type Answer = Result<Value, Refused>;
 
-/// Reads a packet; the error is a reply already.
+/// Parses a packet. The error is the reply to send.
 pub fn parse(packet: &[u8]) -> Result<Request, Value> {
     serde_json::from_slice(packet).map_err(|error| {
         let id = serde_json::from_slice::<Value>(packet)

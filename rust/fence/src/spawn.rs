@@ -1,9 +1,10 @@
-//! From one thread, fork, become the postmaster's user, and exec.
+//! Starts the postmaster: forks, changes the user, and calls exec.
 //!
-//! Order matters in the child: what needs root comes before the change of user; the
-//! parent-death signal comes after it, because a change of credentials clears it
-//! (prctl(2), `PR_SET_PDEATHSIG`); and whether the parent is still there is asked after that.
-//! The log is opened as the postmaster's user: root must not open what that user names.
+//! The order in the child matters. Steps that need root come before the change of user. The
+//! parent-death signal comes after it, because a change of credentials clears it (prctl(2),
+//! `PR_SET_PDEATHSIG`). Then the child checks that its parent is still alive.
+//!
+//! The log is opened after the change of user: root must not open a path that this user has chosen.
 
 use std::ffi::{CString, NulError};
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -15,23 +16,23 @@ use nix::unistd::{fork, pipe2, ForkResult, Pid};
 
 use crate::protocol::Start;
 
-/// Whose process it becomes.
+/// The user that the postmaster runs as.
 #[derive(Clone, Debug)]
 pub struct User {
     pub uid: libc::uid_t,
     pub gid: libc::gid_t,
-    /// All of its groups, the primary one among them.
+    /// All its groups, including the primary one.
     pub groups: Vec<libc::gid_t>,
 }
 
 /// A child that is about to be the postmaster.
 pub struct Spawned {
     pub pid: Pid,
-    /// At its end with nothing read: exec has succeeded.  Otherwise what failed.
+    /// A pipe that closes empty if exec succeeds. Otherwise it carries the failure.
     pub outcome: OwnedFd,
 }
 
-/// Steps of the child that can fail, in order; the discriminant crosses the pipe.
+/// The child's steps that can fail, in order. The pipe carries the index of the failed one.
 const STEPS: [&str; 9] = [
     "start a session",
     "join the cgroup",
@@ -44,7 +45,7 @@ const STEPS: [&str; 9] = [
     "execute the program",
 ];
 
-/// What the child said before it gave up.
+/// Formats the child's report of a failure.
 pub fn failure(report: &[u8]) -> String {
     let [step, rest @ ..] = report else {
         return "the child process exited without a report".into();
@@ -89,7 +90,7 @@ fn texts(list: &[String]) -> Result<Vec<CString>, NulError> {
     list.iter().map(|text| CString::new(text.as_str())).collect()
 }
 
-/// Forks the child.  `user` None: it stays who we are.  Returns before exec.
+/// Forks the child, and returns before its exec. Without a `user`, it keeps the fence's own.
 pub fn spawn(
     start: &Start,
     user: Option<&User>,
@@ -99,7 +100,7 @@ pub fn spawn(
     let argv = pointers(&plan.argv);
     let env = pointers(&plan.env);
     let (read, write) = pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK).map_err(|e| e.to_string())?;
-    // SAFETY: we have one thread, and the child calls only async-signal-safe functions on
+    // SAFETY: the process has one thread, and the child calls only async-signal-safe functions, on
     // memory that was prepared above.
     match unsafe { fork() } {
         Err(errno) => Err(errno.to_string()),
@@ -116,17 +117,17 @@ fn pointers(texts: &[CString]) -> Vec<*const libc::c_char> {
     texts.iter().map(|text| text.as_ptr()).chain(ends).collect()
 }
 
-/// The child: never returns.
+/// Runs in the child, and never returns.
 ///
 /// # Safety
-/// Only in a freshly forked child of a process with one thread.
+/// Call it only in a freshly forked child of a single-threaded process.
 unsafe fn become_postmaster(
     plan: &Plan,
     argv: &[*const libc::c_char],
     env: &[*const libc::c_char],
     report: RawFd,
 ) -> ! {
-    // SAFETY: all calls are async-signal-safe; all pointers are into `plan`, which outlives us.
+    // SAFETY: all calls are async-signal-safe. All pointers point into `plan`, which outlives them.
     unsafe {
         must(report, 0, libc::setsid());
         must(report, 1, join_cgroup(plan.cgroup_procs.as_ref()));
@@ -155,7 +156,7 @@ unsafe fn become_postmaster(
     }
 }
 
-/// A cgroup is joined by writing 0 ("me") to its cgroup.procs.
+/// Joins a cgroup, by writing 0 (the caller) to its `cgroup.procs`.
 unsafe fn join_cgroup(procs: Option<&CString>) -> c_int {
     let Some(procs) = procs else { return 0 };
     // SAFETY: the path is a C string that outlives the call.
@@ -174,8 +175,8 @@ unsafe fn join_cgroup(procs: Option<&CString>) -> c_int {
     }
 }
 
-/// What protects the fence is not for its children: signals as for a fresh process, and a
-/// score like any other's when memory runs out.
+/// Resets the signal handlers, the signal mask and the OOM score. Only the fence needs its
+/// protections.
 unsafe fn forget_privileges() {
     // SAFETY: signal sets are initialised before use; failures of these are harmless.
     unsafe {
@@ -204,7 +205,8 @@ unsafe fn must(report: RawFd, step: u8, outcome: c_int) -> c_int {
 unsafe fn give_up(report: RawFd, step: u8, errno: c_int) -> ! {
     let [a, b, c, d] = errno.to_ne_bytes();
     let words = [step, a, b, c, d];
-    // SAFETY: the buffer is ours; _exit runs nothing of the parent's.
+    // SAFETY: the pointer and length are those of `words`. `_exit` runs none of the parent's
+    // handlers.
     unsafe {
         libc::write(report, words.as_ptr().cast(), words.len());
         libc::_exit(127)

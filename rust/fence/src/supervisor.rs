@@ -1,7 +1,7 @@
-//! The fence's one loop: clocks first, then children, then clients.
+//! The fence's event loop: it checks the clocks, and serves children and clients.
 //!
-//! After every wake both clocks are looked at before anything else is done, so that no
-//! request, however long it waited, can hide a deadline or a pause of the machine.
+//! After every wake-up it reads both clocks before it does anything else. So no request, however
+//! long it was queued, can hide a deadline or a pause of the machine.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
@@ -26,9 +26,9 @@ use crate::spawn::User;
 use crate::tree::Cgroup;
 use crate::watchdog::Watchdog;
 
-/// Heartbeats, looks at the clocks, and what waits for processes to end.
+/// The interval of heartbeats, clock checks, and checks for exited processes.
 const PULSE: Duration = Duration::from_millis(100);
-/// The watchdog is petted every so many pulses.
+/// The watchdog is petted once in this many pulses.
 const PET_EVERY: u64 = 5;
 pub const CLIENTS_MAX: usize = 64;
 
@@ -40,14 +40,14 @@ const DOOR: u64 = 4;
 const EXEC: u64 = 5;
 const FIRST_CLIENT: Token = 16;
 
-/// Names a caller; unlike a descriptor, never used again.
+/// Identifies a client. Unlike a descriptor, it is never reused.
 pub type Token = u64;
 
-/// What was found at the start, and stays.
+/// The resources that are set up once, at the start.
 pub struct Fittings {
     pub node: String,
     pub user: User,
-    /// We are root, and Postgres becomes `user`.
+    /// The fence runs as root, so Postgres must change to `user`.
     pub change_user: bool,
     pub started_s: f64,
     pub protection: Protection,
@@ -56,11 +56,11 @@ pub struct Fittings {
     pub netcut: Option<NetCut>,
     pub watchdog: Option<Watchdog>,
     pub heartbeat: Option<Heartbeat>,
-    /// What was asked for and could not be had, in words.
+    /// A message for each requested feature that is not available.
     pub missing: Vec<String>,
 }
 
-/// The postmaster, from its fork to its end.
+/// The postmaster, from its fork to its exit.
 pub struct Postmaster {
     pub pid: Pid,
     pub pidfd: OwnedFd,
@@ -68,11 +68,11 @@ pub struct Postmaster {
     pub started_s: f64,
     pub role: Role,
     pub starting: Option<Starting>,
-    /// It never became Postgres.
+    /// The child failed before it became Postgres.
     pub failed: bool,
 }
 
-/// Somebody waits to hear whether exec succeeded.
+/// A start request that waits for the outcome of exec.
 pub struct Starting {
     pub outcome: OwnedFd,
     pub client: Token,
@@ -91,9 +91,9 @@ pub struct Supervisor {
     pub fittings: Fittings,
     pub permission: Permission,
     pub postmaster: Option<Postmaster>,
-    /// The postmaster is gone, but something of it may live: what it was.
+    /// The role of a postmaster that has exited, while some of its processes may be alive.
     pub remnants: Option<Role>,
-    /// Servers at work in our directory that are not our children.
+    /// Postgres processes that use the data directory, and are not the fence's children.
     pub strangers: Vec<(Pid, OwnedFd)>,
     pub escalation: Option<Escalation>,
     pub killing: bool,
@@ -145,7 +145,7 @@ impl Supervisor {
         Ok(supervisor)
     }
 
-    /// Until Postgres is stopped for good.
+    /// Runs until the fence is asked to exit and Postgres has stopped.
     pub fn run(mut self) -> nix::Result<()> {
         self.inherit();
         let mut events = [EpollEvent::empty(); 32];
@@ -158,7 +158,7 @@ impl Supervisor {
             self.look();
             for event in &events[..count] {
                 self.serve(event.data(), event.events());
-                // A request may have moved the deadline, to the past even.
+                // A request may have moved the deadline, even into the past.
                 self.look();
             }
             if self.leaving && self.tree_empty() {
@@ -181,8 +181,8 @@ impl Supervisor {
             }
             DOOR => self.admit(),
             EXEC => self.started(),
-            // Nobody waits for what its caller has given up: carried out late, it might undo
-            // what was asked for since.
+            // Skip the requests of a client that has hung up. Carried out late, one might undo a
+            // newer request.
             client if flags.contains(EpollFlags::EPOLLHUP) => {
                 self.forget(client);
             }
@@ -200,12 +200,12 @@ impl Supervisor {
         }
     }
 
-    /// Waits for the outcome of an exec.
+    /// Watches the pipe that reports the outcome of exec.
     pub fn watch_exec(&self, outcome: &OwnedFd) -> nix::Result<()> {
         self.watch(outcome, EXEC)
     }
 
-    /// Rings at the next instant that matters.
+    /// Sets the alarm to the deadline or the next escalation step, whichever is first.
     fn rearm(&self) -> nix::Result<()> {
         let deadline_s = self.permission.deadline_s();
         let step_s = self.escalation.as_ref().and_then(Escalation::next_s);
@@ -218,7 +218,7 @@ impl Supervisor {
 
     // ------------------------------------------------------------------ time
 
-    /// The clocks, then whatever has fallen due.
+    /// Checks the permission against the clocks, and takes the escalation steps that are due.
     pub fn look(&mut self) {
         let at = kernel::look();
         let primary = self.role() == Some(Role::Primary);
@@ -230,7 +230,8 @@ impl Supervisor {
         }
     }
 
-    /// The permission has just ended.  A standby goes on: it acknowledges nothing.
+    /// Reports that the permission has ended, and stops Postgres if `stop` is set. A standby may
+    /// keep running, because it acknowledges no commits to clients.
     pub fn ended(&mut self, why: Why, stop: bool) {
         let term = self.permission.term();
         let words = why.words();
@@ -241,7 +242,8 @@ impl Supervisor {
         }
     }
 
-    /// Postgres is being stopped because it may not run; asked twice, it is not given more time.
+    /// Whether Postgres is being stopped for lack of a permission. A second stop must not give it
+    /// more time.
     pub fn fencing(&self) -> bool {
         self.escalation.as_ref().is_some_and(Escalation::is_fencing)
     }
@@ -250,7 +252,7 @@ impl Supervisor {
         match step {
             Step::Fast => self.signal_postmaster(libc::SIGINT),
             Step::Quit if self.postmaster.is_some() => self.signal_postmaster(libc::SIGQUIT),
-            // A postmaster that is gone can't end its children any more.
+            // Without a postmaster, nothing would pass SIGQUIT on to its children.
             Step::Quit | Step::Kill => self.kill_tree(),
             Step::Cut => self.cut(),
         }
@@ -285,7 +287,7 @@ impl Supervisor {
         }
     }
 
-    /// While something lives that should be dead, nobody pets.
+    /// Pets the watchdog, unless a fenced Postgres is still alive.
     fn pet(&mut self) {
         if self.fencing() && !self.tree_empty() {
             return;

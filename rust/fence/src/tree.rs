@@ -1,8 +1,8 @@
-//! Everything that lives below us: found through the kernel, never through bare pids.
+//! Finds and kills all processes below the fence, without ever trusting a pid that could be reused.
 //!
-//! We are a child subreaper: whatever loses its parent becomes our own child.  So "we have
-//! no child" means that nothing of Postgres is left, though its backends make sessions of
-//! their own.  A pid of an own child means that child until we have waited for it.
+//! The fence is a child subreaper, so every orphan becomes its child. Having no child therefore
+//! means that no Postgres process is left, even though backends start sessions of their own. A
+//! child's pid can't be reused until the fence has waited for it.
 
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -15,7 +15,7 @@ use nix::unistd::Pid;
 
 use crate::kernel;
 
-/// One line of /proc/PID/stat, as far as we need it (proc(5)).
+/// The fields of /proc/PID/stat that the fence needs (proc(5)).
 struct Stat {
     pid: libc::pid_t,
     name: String,
@@ -25,7 +25,7 @@ struct Stat {
 
 impl Stat {
     fn parse(line: &str) -> Option<Self> {
-        // The name may hold anything, also parentheses and spaces: it ends at the last ")".
+        // The name may contain parentheses and spaces. It ends at the last ")".
         let (head, tail) = line.rsplit_once(')')?;
         let (pid, name) = head.split_once('(')?;
         let fields: Vec<&str> = tail.split_ascii_whitespace().collect();
@@ -42,7 +42,7 @@ impl Stat {
     }
 }
 
-/// Every process at this moment; those that end meanwhile are left out.
+/// Lists all processes. Those that exit meanwhile are left out.
 fn processes() -> impl Iterator<Item = Stat> {
     fs::read_dir("/proc")
         .into_iter()
@@ -51,23 +51,24 @@ fn processes() -> impl Iterator<Item = Stat> {
         .filter_map(Stat::read)
 }
 
-/// When a process started, in clock ticks since boot: with its pid, an identity.
+/// A process's start time, in clock ticks since boot. With the pid, it identifies the process.
 pub fn start_ticks(pid: Pid) -> Option<u64> {
     Some(Stat::read(pid.as_raw())?.start_ticks)
 }
 
-/// SIGKILL for each child of ours; theirs become ours when they are gone: call again then.
+/// Sends SIGKILL to each child. Their children become the fence's when they exit, so call it again
+/// then.
 pub fn kill_children() {
     for child in children() {
-        // SAFETY: no pointers.  The pid can't mean another process: only we wait for it.
+        // SAFETY: no pointers. The pid can't be reused, because only this process waits for it.
         unsafe { libc::kill(child, libc::SIGKILL) };
     }
 }
 
-/// Whose parent we are.  One that is left out because another ended meanwhile (proc(5)) is there
-/// when we are told of that end.
+/// Lists the fence's children. The list may miss one while another exits (proc(5)); the call after
+/// that exit finds it.
 fn children() -> Vec<libc::pid_t> {
-    // To look through all processes costs milliseconds, at each end of one of ours.
+    // Prefer this file. Scanning all processes would cost milliseconds at each child's exit.
     if let Ok(list) = fs::read_to_string("/proc/thread-self/children") {
         return list.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect();
     }
@@ -76,21 +77,22 @@ fn children() -> Vec<libc::pid_t> {
     processes().filter(|process| process.parent == me).map(|process| process.pid).collect()
 }
 
-/// Device and number of what is there.
+/// The device and inode of a path.
 fn file_of(path: &Path) -> Option<(u64, u64)> {
     fs::metadata(path).ok().map(|found| (found.dev(), found.ino()))
 }
 
-/// Servers that already work in one of these places and are not ours, e.g. of a fence before us.
+/// Finds Postgres processes whose working directory is one of these, such as those of an earlier
+/// fence.
 pub fn strangers(places: &[&Path]) -> Vec<(Pid, OwnedFd)> {
-    // Not by their names: a container on this host may have a directory of the same one.
+    // Compare inodes, not paths: a container on this host may have a directory of the same name.
     let places: Vec<_> = places.iter().filter_map(|at| file_of(at)).collect();
     processes()
         .filter(|process| process.name == "postgres")
         .filter_map(|process| {
             let pid = Pid::from_raw(process.pid);
             let pidfd = kernel::pidfd_open(pid).ok()?;
-            // Asked after the pidfd is held: both speak of the same process or there is none.
+            // Check after opening the pidfd, so that both refer to the same process.
             let at = file_of(Path::new(&format!("/proc/{pid}/cwd")))?;
             let same = start_ticks(pid)? == process.start_ticks;
             (same && places.contains(&at)).then_some((pid, pidfd))
@@ -98,7 +100,7 @@ pub fn strangers(places: &[&Path]) -> Vec<(Pid, OwnedFd)> {
         .collect()
 }
 
-/// A cgroup (version 2) of Postgres' own.
+/// A cgroup (version 2) that holds only Postgres.
 pub struct Cgroup {
     directory: PathBuf,
     procs: CString,
@@ -107,7 +109,7 @@ pub struct Cgroup {
 }
 
 impl Cgroup {
-    /// Makes it if it is not there.  Its files are opened now: later nothing is looked up.
+    /// Creates the cgroup if it is missing. Opens its files now, so that no lookup is needed later.
     pub fn open(directory: &Path) -> io::Result<Self> {
         let parent = directory.parent().unwrap_or(directory);
         if !parent.join("cgroup.procs").exists() {
@@ -133,7 +135,7 @@ impl Cgroup {
         &self.procs
     }
 
-    /// Whether a process lives in it.  When that can't be read, one may.
+    /// Whether it has a process. If that can't be read, the answer is yes.
     pub fn populated(&self) -> bool {
         let mut text = [0_u8; 256];
         match self.events.read_at(&mut text, 0) {
@@ -142,7 +144,7 @@ impl Cgroup {
         }
     }
 
-    /// SIGKILL for everything in it, at once (Linux 5.14).
+    /// Sends SIGKILL to all its processes at once (Linux 5.14).
     pub fn kill(&self) -> io::Result<()> {
         match &self.kill {
             Some(file) => (&*file).write_all(b"1"),
@@ -150,9 +152,9 @@ impl Cgroup {
         }
     }
 
-    /// Removes it when it is empty.
+    /// Removes the cgroup, if it is empty.
     pub fn remove(&self) {
-        // Somebody may still be in it; then it stays, and so it should.
+        // This fails if a process is still in it, and then it should stay.
         let _ = fs::remove_dir(&self.directory);
     }
 }

@@ -1,8 +1,8 @@
-//! The third level: a device that resets the machine unless it is petted.
+//! The third fencing level: a watchdog device, which resets the machine unless it is petted.
 //!
-//! It is petted while the permission holds or nothing of Postgres is left, so it bites when
-//! what should be dead is not, and when this process itself is gone.  It is disarmed (kernel
-//! documentation, "watchdog-api", magic close) only when nothing of Postgres is left.
+//! The fence stops petting it while a fenced Postgres is still alive. So it fires if Postgres can't
+//! be killed, or if the fence itself dies. It is disarmed only when no Postgres process is left
+//! (kernel documentation, "watchdog-api", magic close).
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -16,12 +16,13 @@ const SET_TIMEOUT: libc::c_ulong = 0xc004_5706;
 
 pub struct Watchdog {
     device: File,
-    /// After how many seconds it bites; None: it is no watchdog, or would not say.
+    /// The seconds until it fires. `None` if the device is no watchdog, or did not accept a
+    /// timeout.
     pub timeout_s: Option<i32>,
 }
 
 impl Watchdog {
-    /// Opens it, which arms it.
+    /// Opens the device, which arms it.
     pub fn open(path: &Path, timeout_s: u16) -> io::Result<Self> {
         let device = OpenOptions::new()
             .write(true)
@@ -35,7 +36,7 @@ impl Watchdog {
         self.device.write_all(b"\0")
     }
 
-    /// Disarms it.  Nothing of Postgres may be left.
+    /// Disarms the device. Call it only when no Postgres process is left.
     pub fn disarm(mut self) -> io::Result<()> {
         self.device.write_all(b"V")
     }
@@ -45,7 +46,7 @@ fn set_timeout(device: &File, timeout_s: u16) -> Option<i32> {
     let fd = device.as_raw_fd();
     let mut info = [0_u8; 40];
     let mut granted = i32::from(timeout_s);
-    // SAFETY: the kernel writes at most what the request's size says into our buffers.
+    // SAFETY: the kernel writes at most the size that each request encodes, which fits its buffer.
     unsafe {
         if libc::ioctl(fd, GET_SUPPORT, info.as_mut_ptr()) < 0 {
             return None;

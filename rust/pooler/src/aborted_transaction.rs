@@ -1,17 +1,18 @@
-//! A client in a transaction that a failover has ended.
+//! Answers a client whose transaction a failover has aborted.
 //!
-//! Intuition: its server is gone and so is its transaction, but the client has not heard of it or
-//! has not ended it yet.  Postgres has a state for that, the failed transaction, and every driver
-//! knows how to leave it; so we play it, without any server.
+//! The server and the transaction are gone, but the client does not know that yet, or has not ended
+//! the transaction. Every driver knows how to leave Postgres' "failed transaction" state, so the
+//! proxy emulates that state without a server.
 //!
 //! Rules
-//! - the first statement is answered by the error of the table in `hold`, the others by 25P02;
-//! - ROLLBACK ends it, and so does COMMIT: with the tag `ROLLBACK` if the error was told before,
-//!   with the error itself if not.  A driver that looks at no tag would take it for success;
-//! - nothing else ends it, and nothing is ever sent to a server, but a text that goes on behind its
-//!   ROLLBACK;
-//! - a group outside of a transaction whose answers were all heard (by a Flush) when its server was
-//!   lost is such a state too: the next message of it hears of it, and its end ends it.
+//! - The first statement gets the error from the table in `hold`. Later ones get 25P02.
+//! - ROLLBACK or COMMIT ends the state. COMMIT gets the tag `ROLLBACK` if the client already has
+//!   the error, and otherwise the error itself: a driver that ignores tags would assume success.
+//! - Nothing else ends the state. Nothing goes to a server, except a query that has more statements
+//!   after its ROLLBACK.
+//! - A group outside a transaction enters this state too, if the client had received all its
+//!   replies (after a Flush) when the server was lost. Its next message gets the error, and its
+//!   Sync ends the state.
 //!
 //! Source: `postgres.c`, `exec_simple_query`, `IsTransactionExitStmt`.
 
@@ -31,24 +32,24 @@ pub enum Exit {
     Rollback,
 }
 
-/// See the module.
+/// The emulated failed transaction.
 #[derive(Debug)]
 pub struct Aftermath {
-    /// The error that the client has not heard yet.
+    /// The error that the client has not received yet.
     untold: Option<Failure>,
-    /// Statements and portals that end it, by their names.
+    /// The prepared statements and portals that end the transaction, by name.
     statements: HashMap<Vec<u8>, Exit>,
     portals: HashMap<Vec<u8>, Exit>,
     skipping: bool,
     over: bool,
-    /// It is the rest of a group outside of a transaction, and over with its first `ReadyForQuery`.
+    /// This is the rest of a group outside a transaction. It ends with the first `ReadyForQuery`.
     is_group: bool,
 }
 
 impl Aftermath {
-    /// `untold`: the error, if nobody was waiting for a reply that it could be told in.
-    /// `skipping`: it was told in a group whose Sync has not come (see `flow`).
-    /// `status`: what the client's transaction is in now; Idle for a group outside of one.
+    /// `untold` is the error, if the client was not waiting for a reply that could carry it.
+    /// `skipping` means that the error was sent in a group whose Sync has not come yet. `status` is
+    /// the client's transaction status: `Idle` for a group outside a transaction.
     pub fn new(untold: Option<Failure>, skipping: bool, status: TxStatus) -> Self {
         Self {
             untold,
@@ -60,23 +61,22 @@ impl Aftermath {
         }
     }
 
-    /// A statement that the client had prepared before, and that ends a transaction.
+    /// Registers an earlier prepared statement that ends a transaction.
     pub fn knows(&mut self, name: &[u8], exit: Exit) {
         self.statements.insert(name.to_vec(), exit);
     }
 
-    /// Whether the client has left its transaction and heard so.
+    /// Whether the client has ended its transaction and has received the reply.
     pub fn is_over(&self) -> bool {
         self.over && !self.skipping
     }
 
-    /// Whether a text may be the end of it: not inside of a group.
+    /// Whether a query may end the state now. It may not inside a group.
     pub fn may_go_on(&self) -> bool {
         !self.skipping && !self.is_group && !self.over
     }
 
-    /// A message of the client; the answer is appended.  Whether it was a Parse or Close that is
-    /// done.
+    /// Appends the reply to a client's message. Returns whether it was a successful Parse or Close.
     pub fn on_message(&mut self, message: &FromClient, out: &mut Vec<u8>) -> bool {
         if self.skipping && *message != FromClient::Sync {
             return false;
@@ -137,7 +137,7 @@ impl Aftermath {
     fn on_rest_of_group(&mut self, message: &FromClient, out: &mut Vec<u8>) {
         match message {
             FromClient::Sync | FromClient::Query(_) | FromClient::FunctionCall(_) => {
-                // The group has not committed: its Sync is not answered as if it had.
+                // The group has not committed, so its Sync must not look like a success.
                 if !self.skipping {
                     self.refuse(out);
                 }
@@ -163,7 +163,7 @@ impl Aftermath {
             FromServer::EmptyQueryResponse.write(out);
         } else if let Some(exit) = exit_of(sql) {
             self.leave(exit, out);
-            // An error inside a simple query drops nothing that comes after it.
+            // An error in a simple query does not skip the messages after it.
             self.skipping = false;
         } else {
             self.refuse(out);
@@ -220,21 +220,21 @@ impl Aftermath {
     }
 }
 
-/// How a text leaves a failed transaction, if it is that one statement.
+/// How this SQL ends a failed transaction, if it is a single COMMIT or ROLLBACK.
 pub fn exit_of(sql: &[u8]) -> Option<Exit> {
     exit_by(&read(sql, true).ok()?)
 }
 
-/// Whether a text begins with ROLLBACK, and goes on behind it.
+/// Whether this SQL is a ROLLBACK followed by more statements.
 pub fn says_more(sql: &[u8]) -> bool {
     let all = read(sql, true);
     matches!(all.as_deref(), Ok([first, _, ..]) if first.said == Said::Rollback && !first.chains)
 }
 
-/// The same of what was read already.
+/// Like `exit_of`, for statements that are already classified.
 pub fn exit_by(statements: &[Statement]) -> Option<Exit> {
     match statements {
-        // Its end is the beginning of another transaction, which only a server has.
+        // `AND CHAIN` begins a new transaction, which needs a server.
         [only] if only.chains => None,
         [only] if only.said == Said::Commit => Some(Exit::Commit),
         [only] if only.said == Said::Rollback => Some(Exit::Rollback),
@@ -256,7 +256,7 @@ mod tests {
         }
     }
 
-    /// The answers to some messages, as words.
+    /// Summarises the replies to these messages.
     fn answers(aftermath: &mut Aftermath, messages: &[FromClient]) -> Vec<String> {
         let mut out = Vec::new();
         for message in messages {

@@ -1,43 +1,43 @@
-//! The settings of a session, with the semantics of transactions.
+//! Tracks a session's settings through its transactions.
 //!
-//! Intuition: a client's settings are its own, and any server may serve it next.  So they are
-//! kept here, changed when the server says that a SET was done, taken back when its transaction
-//! is, and given to a server when it differs.
+//! Any server may serve a client next. So the proxy records the client's settings, and applies them
+//! to each server that has other values.
 //!
-//! Rule: a change counts from its `CommandComplete`, is undone by ROLLBACK (to a savepoint), and
-//! what SET LOCAL says is kept apart, for it ends with its transaction.  A server that can't be brought to the same state is not used.
-//!
-//! RESET goes back to what a client came with.  A server knows nothing of that, and goes back to
-//! what is its own: such a setting has gone astray there until it is given to it again.
+//! Rules
+//! - A change counts from its `CommandComplete`. ROLLBACK and ROLLBACK TO undo it.
+//! - SET LOCAL is recorded separately, because it ends with its transaction.
+//! - A server that rejects the client's settings is not used for that client.
+//! - RESET restores the client's startup value. The server does not know that value, and restores
+//!   its own default. Such a setting is a *stray* until the proxy has set it again.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Names in small letters and values as `set_config` takes them.  What is not there has its
+/// Settings by lower-case name, with values as `set_config` takes them. A missing setting has its
 /// default.
 pub type Values = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// What has to be done to a server; `None`: RESET.
+/// A setting to apply to a server. `None` means RESET.
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
 
-/// See the module.
+/// The settings of one session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Shared by clients that came in with the same.
+    /// The current values. Clients with the same startup packet share them.
     now: Rc<Values>,
-    /// Those of the start-up packet.
+    /// The values of the startup packet.
     start: Rc<Values>,
-    /// The names of those that the server has reset to what is its own.
+    /// The startup settings that the server has reset to its own default.
     strays: Vec<Vec<u8>>,
-    /// What to put back, last first.
+    /// The earlier values that a ROLLBACK restores, in reverse order.
     undo: Vec<Change>,
-    /// What holds until the end of the transaction, last last.
+    /// The values that hold until the transaction ends. The last entry of a name wins.
     local: Vec<Change>,
-    /// Whether more holds until then, of which only the server knows what it is.
+    /// Whether the transaction has local settings that only the server knows.
     has_unseen: bool,
-    /// Savepoints: their names and how long `undo` and `local` were.
+    /// Each savepoint's name, with the lengths of `undo` and `local` at that point.
     savepoints: Vec<(Vec<u8>, usize, usize)>,
-    /// What `now` takes where it is not `start`.
+    /// The memory that `now` uses, unless it is shared with `start`.
     bytes: usize,
 }
 
@@ -45,7 +45,7 @@ const AUTHORIZATION: &[u8] = b"session_authorization";
 const ROLE: &[u8] = b"role";
 const NO_ROLE: &[u8] = b"none";
 
-/// Settings that change nothing of what a text means when it is parsed.
+/// Settings that do not affect how a statement is parsed.
 const WITHOUT_MEANING: [&[u8]; 8] = [
     b"application_name",
     b"client_min_messages",
@@ -58,7 +58,7 @@ const WITHOUT_MEANING: [&[u8]; 8] = [
 ];
 
 impl Settings {
-    /// Those of the start-up packet.
+    /// Begins with the values of the startup packet.
     pub fn new(start: impl Into<Rc<Values>>) -> Self {
         let start = start.into();
         Self {
@@ -68,7 +68,7 @@ impl Settings {
         }
     }
 
-    /// Those of a client that has been here for a while, and came with `start`.
+    /// Restores the settings of a client after a takeover.
     pub fn carried(start: Values, now: Values) -> Self {
         let is_same = start == now;
         let start = Rc::new(start);
@@ -83,12 +83,12 @@ impl Settings {
         }
     }
 
-    /// What RESET goes back to.
+    /// The values that RESET restores.
     pub fn start(&self) -> &Values {
         &self.start
     }
 
-    /// What has to be given to the server again, in the order of `changes_from`.
+    /// The stray settings that must be applied again, in the order of `changes_from`.
     pub fn strays(&self) -> Vec<Change> {
         let value = |name: &Vec<u8>| self.get(name).map(<[u8]>::to_vec);
         let all = self.strays.iter().map(|name| (name.clone(), value(name)));
@@ -99,7 +99,7 @@ impl Settings {
         !self.strays.is_empty()
     }
 
-    /// It was, or there is another server.
+    /// Forgets the strays, after they were applied again or the client got another server.
     pub fn on_put_back(&mut self) {
         self.strays.clear();
     }
@@ -108,7 +108,7 @@ impl Settings {
         &self.now
     }
 
-    /// The same, for who keeps it.
+    /// Like `values`, for a caller that keeps a reference.
     pub fn shared(&self) -> &Rc<Values> {
         &self.now
     }
@@ -117,12 +117,12 @@ impl Settings {
         self.now.get(name).map(Vec::as_slice)
     }
 
-    /// What it takes to keep those that were SET, here and at the server that has them.
+    /// The memory that changed settings use, counting the session's copy and the server's.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// After a change, which is rare.
+    /// Recomputes `bytes`. Changes are rare, so this may be slow.
     fn count(&mut self) {
         const AROUND: usize = 128;
         let taken_by =
@@ -134,16 +134,16 @@ impl Settings {
         };
     }
 
-    /// What holds at this moment, by SET or by SET LOCAL.
+    /// The value in effect now, from SET or SET LOCAL.
     pub fn holding(&self, name: &[u8]) -> Option<&[u8]> {
         let local = self.local.iter().rev().find(|(found, _)| found == name);
         local.map_or_else(|| self.get(name), |(_, value)| value.as_deref())
     }
 
-    /// SET, or RESET of one.
+    /// Records a SET, or the RESET of one setting.
     ///
-    /// Another user of the session has no role yet; RESET of it is a RESET of the role too
-    /// (guc.c, `set_config_with_handle`).
+    /// Setting or resetting `session_authorization` also resets the role (guc.c,
+    /// `set_config_with_handle`).
     pub fn set(&mut self, name: &[u8], value: Option<&[u8]>) {
         self.set_one(name, value);
         if name == AUTHORIZATION {
@@ -151,7 +151,7 @@ impl Settings {
         }
     }
 
-    /// SET LOCAL.
+    /// Records a SET LOCAL.
     pub fn set_local(&mut self, name: &[u8], value: Option<&[u8]>) {
         self.set_one_local(name, value);
         if name == AUTHORIZATION {
@@ -162,7 +162,7 @@ impl Settings {
     fn set_one(&mut self, name: &[u8], value: Option<&[u8]>) {
         let start = self.start.get(name).cloned();
         let is_stray = self.strays.iter().any(|stray| stray == name);
-        // One that is set again stays among them: a ROLLBACK to a savepoint may take that back.
+        // A stray stays in the list when it is set again, because ROLLBACK TO may undo that.
         if value.is_none() && start.is_some() && !is_stray {
             self.strays.push(name.to_vec());
         }
@@ -173,13 +173,13 @@ impl Settings {
             None => now.remove(name),
         };
         let since = self.savepoints.last().map_or(0, |(_, undo, _)| *undo);
-        // What is put back is what was there first: who sets one a thousand times keeps it once.
+        // Only the first earlier value is needed, so repeated SETs use no more memory.
         if !self.undo[since..].iter().any(|(found, _)| found == name) {
             self.undo.push((name.to_vec(), before));
         }
         self.count();
         if !self.local.is_empty() {
-            // It is the last word, also over what SET LOCAL said before.
+            // A SET also overrides an earlier SET LOCAL.
             self.set_one_local(name, value);
         }
     }
@@ -187,7 +187,7 @@ impl Settings {
     fn set_one_local(&mut self, name: &[u8], value: Option<&[u8]>) {
         let since = self.savepoints.last().map_or(0, |(.., local)| *local);
         let value = value.map(<[u8]>::to_vec);
-        // The last one of a name holds: those before it are of savepoints that were released.
+        // Update the last entry of the name. Earlier ones belong to released savepoints.
         let mut held = self.local[since..].iter_mut().rev();
         match held.find(|(found, _)| found == name) {
             Some((_, held)) => *held = value,
@@ -195,12 +195,12 @@ impl Settings {
         }
     }
 
-    /// SET LOCAL of what is not in the text.
+    /// Records a local setting whose name or value the proxy has not read.
     pub fn set_local_unseen(&mut self) {
         self.has_unseen = true;
     }
 
-    /// Whether something holds until the end of the transaction that is not known here.
+    /// Whether the transaction has local settings that only the server knows.
     pub fn has_unseen(&self) -> bool {
         self.has_unseen
     }
@@ -210,11 +210,11 @@ impl Settings {
         !self.undo.is_empty() || !self.local.is_empty() || self.has_unseen
     }
 
-    /// What a text depends on when it is parsed: a constant means what the time zone, the date
-    /// style or the encoding of that moment makes of it.
+    /// Encodes the settings that affect parsing. For example, a constant depends on the time zone,
+    /// the date style and the encoding.
     ///
-    /// An application's own settings (`app.tenant`) are not in it: the parser reads none of them,
-    /// and their values are as many as there are tenants.
+    /// Custom settings (`app.tenant`) are left out: the parser reads none of them, and they can
+    /// have one value for each tenant.
     pub fn meaning(&self) -> Vec<u8> {
         let of_local = |name: &[u8]| self.local.iter().rev().find(|(found, _)| found == name);
         let not_local = self.now.iter().filter(|(name, _)| of_local(name).is_none());
@@ -235,7 +235,7 @@ impl Settings {
         bytes
     }
 
-    /// RESET ALL: every setting but the role and the session's user, as in Postgres.
+    /// Records RESET ALL. As in Postgres, it keeps the role and the session user.
     pub fn reset_all(&mut self) {
         let names: Vec<_> = self
             .now
@@ -249,7 +249,7 @@ impl Settings {
         }
     }
 
-    /// DISCARD ALL; it can't be in a transaction.
+    /// Records DISCARD ALL, which can't run inside a transaction.
     pub fn discard_all(&mut self) {
         self.now = Rc::clone(&self.start);
         self.strays = self.start.keys().cloned().collect();
@@ -262,7 +262,7 @@ impl Settings {
         self.savepoints.push((name.to_vec(), lengths.0, lengths.1));
     }
 
-    /// The savepoint stays, those after it are gone.
+    /// Undoes the changes since the savepoint. Keeps the savepoint, and drops later ones.
     pub fn rollback_to(&mut self, name: &[u8]) {
         if let Some(at) = self.find(name) {
             let (undo, local) = (self.savepoints[at].1, self.savepoints[at].2);
@@ -272,14 +272,14 @@ impl Settings {
         }
     }
 
-    /// The savepoint and those after it are gone, what was done since then stays.
+    /// Drops the savepoint and later ones, and keeps the changes.
     pub fn release(&mut self, name: &[u8]) {
         if let Some(at) = self.find(name) {
             self.savepoints.truncate(at);
         }
     }
 
-    /// The transaction (or the statement of its own) is committed.
+    /// Records that the transaction, or a standalone statement, has committed.
     pub fn commit(&mut self) {
         self.undo.clear();
         self.local.clear();
@@ -287,7 +287,7 @@ impl Settings {
         self.savepoints.clear();
     }
 
-    /// The transaction is rolled back, or its server is lost.
+    /// Undoes the transaction's changes, after a ROLLBACK or the loss of the server.
     pub fn rollback(&mut self) {
         self.undo_to(0);
         self.local.clear();
@@ -295,10 +295,10 @@ impl Settings {
         self.savepoints.clear();
     }
 
-    /// What brings a server from `server` to these settings, role last: the settings before it may
-    /// need the rights of the session's own user.
+    /// The changes that turn the settings `server` into these. The role comes last, because the
+    /// other settings may need the session user's privileges.
     pub fn changes_from(&self, server: &Values) -> Vec<Change> {
-        // Mostly it is the same client's server again, or one of a client that came in like it.
+        // Usually the server last served this client, or one with the same startup packet.
         if std::ptr::eq(server, Rc::as_ptr(&self.now)) || *server == *self.now {
             return Vec::new();
         }
@@ -309,7 +309,7 @@ impl Settings {
                 changes.push((name.clone(), Some(value.clone())));
             }
         }
-        // A server that gets another user forgets the role that it had, also if it is the same.
+        // A new session user resets the role, so set the role again even if it is the same.
         let has = |wanted: &[u8]| changes.iter().any(|(name, _)| name == wanted);
         if has(AUTHORIZATION) && !has(ROLE) {
             let role = self.now.get(ROLE).cloned();
@@ -348,7 +348,7 @@ fn in_order(mut changes: Vec<Change>) -> Vec<Change> {
     changes
 }
 
-/// A role is given up first and taken last.
+/// Orders the changes: a role is reset first and set last.
 fn rank(name: &[u8], is_set: bool) -> u8 {
     match (name, is_set) {
         (b"role", false) => 0,
@@ -359,14 +359,14 @@ fn rank(name: &[u8], is_set: bool) -> u8 {
     }
 }
 
-/// What a client was told about the reported settings (`ParameterStatus`).
+/// The reported settings (`ParameterStatus`) that a client has received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reported {
     told: Rc<Values>,
 }
 
 impl Reported {
-    /// A client that was told this by the process whose place we took.
+    /// Restores what a client had received before a takeover.
     pub fn new(told: Values) -> Self {
         let told = Rc::new(told);
         Self { told }
@@ -376,14 +376,14 @@ impl Reported {
         &self.told
     }
 
-    /// The server says so and it goes on to the client.
+    /// Records a `ParameterStatus` that is forwarded to the client.
     pub fn on_status(&mut self, name: &[u8], value: &[u8]) {
         Rc::make_mut(&mut self.told).insert(name.to_vec(), value.to_vec());
     }
 
-    /// What the client has to be told because this server differs from the last one.
+    /// Returns the parameters in which this server differs from what the client has received.
     ///
-    /// Most clients were told the same, so most share it.
+    /// Most clients have received the same values, and share one copy.
     pub fn news_from(&mut self, server: &Rc<Values>) -> Vec<(Vec<u8>, Vec<u8>)> {
         let differs = |(name, value): &(&Vec<u8>, &Vec<u8>)| self.told.get(*name) != Some(*value);
         let news: Vec<_> = server

@@ -1,6 +1,6 @@
 //! What a client is told when its server is lost, and how long it is held.
 //!
-//! Intuition: most clients lose nothing when a server dies, they only have to wait.  The others
+//! Most clients lose nothing when a server dies, they only have to wait.  The others
 //! get an accurate error that their driver can act on, and keep their connection.
 //!
 //! A *standalone* statement runs outside a transaction block.

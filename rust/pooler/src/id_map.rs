@@ -1,21 +1,22 @@
-//! Maps whose keys are numbers that we have given ourselves.
+//! A hash map for keys that the proxy has assigned itself.
 //!
-//! Nobody outside chooses such a number, so it needs no hash that an attacker can't foresee: one
-//! multiplication spreads it well enough.
+//! No client chooses these keys, so the hash need not resist collision attacks. One multiplication
+//! spreads them well enough.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// A map by numbers of our own: of a client, a server, a statement.
+/// A map from the id of a client, server or statement.
 pub type ByNumber<K, V> = HashMap<K, V, BuildHasherDefault<Spread>>;
 
-/// See the module.
+/// The multiplicative hasher.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Spread(u64);
 
 impl Hasher for Spread {
     fn finish(&self) -> u64 {
-        // A map looks at the highest bits and at the lowest ones; of a product the high are good.
+        // The map uses both the high and the low bits, but only a product's high bits are well
+        // mixed.
         self.0 ^ (self.0 >> 32)
     }
 

@@ -1,28 +1,27 @@
-//! Statements after which the sessions of others are not right any more, or before which nobody may
-//! have one.
+//! Detects statements that make other sessions stale, or that need a database without sessions.
 //!
-//! Intuition: without a proxy a client that comes after a migration, or after `ALTER ROLE … SET`, has
-//! a session of its own from after it.  Here it gets one that was there before.
+//! Without a proxy, a client that connects after a migration or `ALTER ROLE … SET` gets a new
+//! session. With a pool it may get an older one, so the proxy must invalidate those.
 
 use crate::lexer::Token;
 
-/// What such a statement is about.
+/// What a statement invalidates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Touch {
-    /// Tables or types: a text that is prepared from now on needs a new plan.
+    /// Tables or types have changed. A statement that is prepared from now on needs a new plan.
     Plans,
-    /// What sessions begin with.
+    /// The default settings of new sessions have changed.
     Settings,
-    /// A database that nobody may be connected to while it runs.
+    /// The statement fails if any session is connected to this database.
     Database(Vec<u8>),
 }
 
-/// What was touched since somebody last took it.
+/// The invalidations that the caller has not collected yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Touched {
     pub plans: bool,
     pub settings: bool,
-    /// Before the statement goes to the server; the others after it is committed.
+    /// Handled before the statement is sent. The other fields are handled after its commit.
     pub databases: Vec<Vec<u8>>,
 }
 
@@ -36,7 +35,7 @@ impl Touched {
     }
 }
 
-/// What this statement touches.
+/// Returns what this statement invalidates.
 pub fn touch(words: &[Token]) -> Option<Touch> {
     let [first, second, rest @ ..] = words else {
         return None;
@@ -61,7 +60,7 @@ pub fn touch(words: &[Token]) -> Option<Touch> {
     }
 }
 
-/// The database that comes next.
+/// Reads the database name at the start of `rest`.
 fn name(rest: &[Token]) -> Option<Touch> {
     let rest = match rest {
         [if_, exists, rest @ ..] if if_.is("if") && exists.is("exists") => rest,
@@ -70,7 +69,7 @@ fn name(rest: &[Token]) -> Option<Touch> {
     rest.first()?.name().map(Touch::Database)
 }
 
-/// What a new database is copied from.
+/// The template of a CREATE DATABASE.
 fn template(rest: &[Token]) -> Touch {
     let at = rest.iter().position(|token| token.is("template"));
     let mut behind = rest[at.map_or(rest.len(), |at| at + 1)..].iter();

@@ -1,29 +1,29 @@
-//! SQL cut into words, texts and signs, as Postgres cuts it.
+//! Splits SQL into tokens, as Postgres does.
 //!
-//! Why by hand: what is decided from it (is this a SET, does this text begin a transaction) must
-//! be right for every text that Postgres accepts, in microseconds, and nothing else of the
-//! grammar is needed.  What can't be cut is an error, and an error pins the session.
+//! The proxy only needs to recognise a few statements, such as SET and BEGIN. It must do that in
+//! microseconds, and correctly for all SQL that Postgres accepts. So this is a small lexer without
+//! a grammar. SQL that it can't split is an error, which pins the session.
 //!
 //! Source: Postgres manual, "Lexical Structure"; `scan.l`.
 
-/// A piece of SQL.  Comments and white space are gone.
+/// A token of SQL. Comments and white space produce none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Token<'a> {
     /// A key word or name without quotes, as it was written.
     Word(&'a [u8]),
     /// A name in double quotes, without them.
     Quoted(Vec<u8>),
-    /// A text constant, its value.
+    /// The value of a string constant.
     Text(Vec<u8>),
     /// A text constant with escapes whose value is not worked out here.
     Escaped,
     /// A number, as it was written; always without a sign.
     Number(&'a [u8]),
-    /// A parameter, `$1`, and its number; 0 for one that no Bind could have.
+    /// The number of a parameter such as `$1`. 0 if no Bind could have that number.
     Parameter(u16),
     /// Any other byte: of an operator, a parenthesis, a comma, a semicolon.
     Sign(u8),
-    /// Constants and operators of a long text, any number of them.
+    /// Stands for any run of constants and operators in a long statement.
     Values,
 }
 
@@ -40,7 +40,7 @@ impl Token<'_> {
         words.iter().any(|word| self.is(word))
     }
 
-    /// Whether the name that it stands for begins so; `front` is in small letters.
+    /// Whether this is an identifier that starts with `front`, which is in lower case.
     pub fn name_begins(&self, front: &str) -> bool {
         let front = front.as_bytes();
         match self {
@@ -52,7 +52,7 @@ impl Token<'_> {
         }
     }
 
-    /// Whether it stands for this name, which is in small letters.
+    /// Whether this is the identifier `name`, which is in lower case.
     pub fn is_name(&self, name: &str) -> bool {
         match self {
             Self::Word(_) => self.is(name),
@@ -61,7 +61,7 @@ impl Token<'_> {
         }
     }
 
-    /// The name that it stands for: quoted as it is, others in small letters.
+    /// The identifier's name. It is folded to lower case unless it is quoted.
     pub fn name(&self) -> Option<Vec<u8>> {
         match self {
             Self::Word(word) => Some(word.to_ascii_lowercase()),
@@ -71,25 +71,25 @@ impl Token<'_> {
     }
 }
 
-/// Tokens of a text that are kept as they are.  Behind them are the rows of an INSERT, the list of an
-/// IN, or a dump: there only names matter, and whoever sends 50 MB must not cost us 1 GB.
+/// How many tokens are kept exactly. Longer SQL is usually the rows of an INSERT, an IN list or a
+/// dump, where only names matter. Without this limit, 50 MB of SQL would need 1 GB of tokens.
 const EXACT: usize = 4096;
-/// More tokens than that (32 MB) are those of no application.
+/// The maximum number of tokens (32 MB). No real application sends more.
 const MOST: usize = 1 << 20;
 
-/// A text that ends inside a constant or comment, uses what is not read here (`U&''`), or has more
-/// names than anybody writes.
+/// The SQL ends inside a constant or comment, uses unsupported syntax (`U&''`), or has too many
+/// tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unreadable;
 
-/// Cut `sql`.  `standard_strings`: a backslash in `''` is a backslash
-/// (`standard_conforming_strings`, reported by every server).
+/// Splits `sql` into tokens. `standard_strings` is the server's `standard_conforming_strings`: if
+/// true, a backslash in `''` is no escape.
 pub fn tokens(sql: &[u8], standard_strings: bool) -> Result<Vec<Token<'_>>, Unreadable> {
     let mut lexer = Lexer {
         rest: sql,
         standard_strings,
     };
-    // Room for the tokens of most texts, so that it does not grow step by step.
+    // Reserve enough for most statements, to avoid repeated growth.
     let mut found = Vec::with_capacity((sql.len() / 5).min(128) + 4);
     loop {
         lexer.skip_blank()?;
@@ -107,7 +107,7 @@ pub fn tokens(sql: &[u8], standard_strings: bool) -> Result<Vec<Token<'_>>, Unre
     }
 }
 
-/// Append a token of a long text, the constants of which are one.
+/// Appends a token of a long statement. Merges adjacent constants into one token.
 fn push_short<'a>(found: &mut Vec<Token<'a>>, token: Token<'a>) {
     let is_value = match &token {
         Token::Word(_) => token.is_any(&["null", "default", "true", "false"]),
@@ -125,9 +125,9 @@ fn push_short<'a>(found: &mut Vec<Token<'a>>, token: Token<'a>) {
     }
 }
 
-/// Of a row that is about to be closed and says the same as the one before it, nothing is kept.
+/// Before a row's closing parenthesis, drops the row if it has the same tokens as the previous one.
 fn forget_like_the_last(found: &mut Vec<Token>) {
-    /// Further than that nobody looks back, whatever is closed there.
+    /// How many tokens to search backwards for the opening parenthesis.
     const WIDEST: usize = 256;
     let recent = found.len().saturating_sub(WIDEST);
     let opened = |token: &Token| *token == Token::Sign(b'(');
@@ -136,7 +136,7 @@ fn forget_like_the_last(found: &mut Vec<Token>) {
     };
     let (before, row) = found.split_at(found.len() - width - 1);
     if row.contains(&Token::Sign(b')')) {
-        // It closes something further out.
+        // This parenthesis closes an outer group.
         return;
     }
     if let [same @ .., Token::Sign(b')'), Token::Values] = before {
@@ -146,14 +146,14 @@ fn forget_like_the_last(found: &mut Vec<Token>) {
     }
 }
 
-/// A token and where it stands in the text.
+/// A token and its byte range in the SQL.
 pub struct Span<'a> {
     pub token: Token<'a>,
     pub from: usize,
     pub to: usize,
 }
 
-/// As [`tokens`], with their places.
+/// Like [`tokens`], with byte ranges.
 pub fn spans(sql: &[u8], standard_strings: bool) -> Result<Vec<Span<'_>>, Unreadable> {
     let mut lexer = Lexer {
         rest: sql,
@@ -205,7 +205,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Block comments nest.
+    /// Skips a block comment, which may be nested.
     fn skip_comment(&mut self) -> Result<(), Unreadable> {
         let mut depth = 0usize;
         loop {
@@ -233,7 +233,7 @@ impl<'a> Lexer<'a> {
                 self.take(1);
                 let mut text = self.text(true)?;
                 loop {
-                    // A text may go on in the next line; here its escapes go on with it.
+                    // A string may continue on the next line, and escapes apply there too.
                     let mut ahead = Lexer { ..*self };
                     ahead.skip_blank()?;
                     if ahead.rest.first() != Some(&b'\'') {
@@ -325,7 +325,8 @@ impl<'a> Lexer<'a> {
         Ok(Token::Text(value))
     }
 
-    /// Digits, a point, an exponent.  A word may begin right behind it (`1into t`, up to Postgres 14).
+    /// Reads digits, a point and an exponent. A word may follow without a space (`1into t`, up to
+    /// Postgres 14).
     fn number(&mut self) -> &'a [u8] {
         let whole = self.rest;
         if let [b'0', b'x' | b'X', ..] = whole {

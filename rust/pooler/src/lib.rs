@@ -1,28 +1,36 @@
-//! Who serves, who waits, and what a client is told when a server is lost.
+//! The pooler's logic: which client gets which server, and what a client is told when its server is
+//! lost.
 //!
-//! Everything here is pure: events and times come in, values go out.  Sockets, TLS and timers
-//! belong to the shell that is built on top.
+//! This crate is pure. It receives events and times, and returns values. Sockets, TLS and timers
+//! belong to the `proxy` crate.
+//!
+//! # Terms
+//!
+//! - A *server* is one connection to Postgres. A *node* is the machine that it leads to.
+//! - A *group* is the extended-protocol messages up to and including a Sync.
+//! - A message is *in flight* when it was sent and has not been answered.
+//! - A *pin* reserves a server for one client, because of session state.
 //!
 //! # Layout
 //!
-//! - [`topology`]: who is primary in which term; news, ordered
-//! - [`route`]: which node serves a wish
-//! - [`session`]: a client: what it has, what binds it to its server, what a lost server means
-//! - [`pool`]: servers and the queue of one user of one database
-//! - [`hold`]: the table of what a client is told, and the budget of waiting
-//! - [`lexer`], [`statement`]: what SQL says that matters to a session
-//! - [`listening`]: what a client listens to; [`channels`]: what the clients of a pool do, and what
-//!   their listener has been told of it
-//! - [`notices`]: warnings that a client does not want and the proxy has to hear
-//! - [`sequences`]: texts that ask what a sequence has given
-//! - [`texts`]: texts of prepared statements that were read before
-//! - [`touches`]: statements after which the sessions of others are not right any more
-//! - [`guc`]: a session's settings, with the semantics of transactions
-//! - [`prepared`]: statements of clients under names that every server can have
-//! - [`flow`]: which replies are owed to whom
-//! - [`aftermath`]: a client in a transaction that a failover has ended
-//! - [`unit`]: what one client has at stake at a server
-//! - [`numbers`]: maps by numbers of our own
+//! - [`topology`]: the primary and the standbys of each term
+//! - [`route`]: chooses the node for a client
+//! - [`session`]: a client's state, its pins, and what the loss of its server means
+//! - [`pool`]: the servers and the wait queue of one user in one database
+//! - [`hold`]: the errors after a lost server, and how long a client may wait
+//! - [`lexer`], [`statement`]: classify SQL by its effect on the session
+//! - [`statement_cache`]: caches those classifications
+//! - [`listen_client`], [`listen_pool`]: the LISTEN channels of a client and of a pool
+//! - [`notices`]: keeps the warnings coming that the proxy needs
+//! - [`sequences`]: detects `lastval()` and `currval()`
+//! - [`invalidation`]: detects statements that make other sessions stale
+//! - [`guc`]: a session's settings, which follow its transactions
+//! - [`startup_parameters`]: the parameters that a client is sent at login
+//! - [`prepared`]: maps clients' prepared statements to shared names
+//! - [`pending_replies`]: tracks the outstanding replies
+//! - [`aborted_transaction`]: answers a client whose transaction a failover has aborted
+//! - [`transaction`]: what a client would lose with its server
+//! - [`id_map`]: a map with a cheap hash
 
 #![forbid(unsafe_code)]
 

@@ -1,13 +1,13 @@
-//! What a client listens to by the listener that it shares, with the semantics of transactions.
+//! Tracks a client's LISTEN channels through its transactions, for the pool's shared listener.
 //!
-//! Intuition: LISTEN and UNLISTEN run at whichever server the client has, so that errors and
-//! rollbacks are that server's own judgement.  Here it is only noted what they come to.
+//! LISTEN and UNLISTEN run on the client's current server, so Postgres itself decides about errors
+//! and rollbacks. This module only records the result.
 //!
 //! Rules
-//! - one counts from its `CommandComplete`, and takes effect when its transaction is committed;
-//! - ROLLBACK takes them back, and ROLLBACK TO those that came after the savepoint;
-//! - the channel of a LISTEN is asked for when the LISTEN is sent: the shared listener has it
-//!   before the transaction can commit, so that nothing that comes after the commit is missed.
+//! - A statement counts from its `CommandComplete`, and takes effect when its transaction commits.
+//! - ROLLBACK undoes all changes. ROLLBACK TO undoes those after the savepoint.
+//! - The channel is requested when the LISTEN is sent. So the shared listener has it before the
+//!   transaction can commit, and no notification after the commit is missed.
 //!
 //! Source: `async.c`, `AtCommit_Notify`, `AtSubAbort_Notify`.
 
@@ -15,14 +15,14 @@ use std::collections::BTreeSet;
 
 use crate::lexer::Token;
 
-/// The name of a channel, as servers have it.
+/// A channel's name, as the server stores it.
 pub type Channel = Vec<u8>;
 
-/// What a server keeps of a name, in bytes (`NAMEDATALEN`).
+/// The server truncates names to this many bytes (`NAMEDATALEN`).
 const LONGEST_NAME: usize = 63;
 
-/// What a LISTEN names, behind that word.  `None`: how letters beyond ASCII are folded, and where
-/// they are cut, is the server's own affair; so is a text that it will refuse.
+/// Reads the channel after LISTEN. `None` for invalid syntax, and for a name that is not ASCII if
+/// the server would fold or truncate it.
 pub fn named(rest: &[Token]) -> Option<Channel> {
     match rest {
         [Token::Word(word)] if word.is_ascii() => Some(cut(word.to_ascii_lowercase())),
@@ -33,7 +33,7 @@ pub fn named(rest: &[Token]) -> Option<Channel> {
     }
 }
 
-/// The same of an UNLISTEN: of one channel, or of all.
+/// Reads the channel after UNLISTEN. `Some(None)` means all channels.
 pub fn given_up(rest: &[Token]) -> Option<Option<Channel>> {
     match rest {
         [Token::Sign(b'*')] => Some(None),
@@ -54,39 +54,39 @@ enum Change {
     UnlistenAll,
 }
 
-/// See the module.
+/// One client's channels, and its uncommitted changes to them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listening {
     channels: BTreeSet<Channel>,
-    /// What the transaction has said, in its order.
+    /// The transaction's changes, in order.
     changes: Vec<Change>,
-    /// Their names and how long `changes` was.  One that is not here was made before anything was
-    /// said.
+    /// Each savepoint's name, with the length of `changes` at that point. A savepoint that is
+    /// missing here is older than the first change.
     savepoints: Vec<(Vec<u8>, usize)>,
     asked: Vec<Channel>,
-    /// It may hear of what it says itself.
+    /// The client has sent a NOTIFY, which it may receive itself.
     notifies: bool,
-    /// What was sent ends a transaction that has said LISTEN.
+    /// The client has sent the COMMIT of a transaction that changes its channels.
     commits: bool,
 }
 
 impl Listening {
-    /// Whether what comes on the channel is for this client.
+    /// Whether the client listens on this channel.
     pub fn hears(&self, channel: &[u8]) -> bool {
         self.channels.contains(channel)
     }
 
-    /// Nothing is listened to and nothing is about to be.  Asked while nothing is under way.
+    /// Whether the client has no channel and no pending change. Call it while nothing is in flight.
     pub fn is_over(&self) -> bool {
         self.channels.is_empty() && self.changes.is_empty() && self.asked.is_empty()
     }
 
-    /// The transaction has said something that is not committed yet.
+    /// Whether the transaction has uncommitted changes to the channels.
     pub fn is_changing(&self) -> bool {
         !self.changes.is_empty()
     }
 
-    /// A LISTEN goes to the server.
+    /// Records that a LISTEN was sent.
     pub fn on_sent(&mut self, channel: Channel) {
         self.asked.push(channel);
     }
@@ -95,7 +95,7 @@ impl Listening {
         std::mem::take(&mut self.asked)
     }
 
-    /// A statement goes to the server that notifies.
+    /// Records that a statement that notifies was sent.
     pub fn on_notify_sent(&mut self) {
         self.notifies = true;
     }
@@ -104,7 +104,7 @@ impl Listening {
         std::mem::take(&mut self.notifies)
     }
 
-    /// COMMIT goes to the server.
+    /// Records that a COMMIT was sent.
     pub fn on_commit_sent(&mut self) {
         self.commits = self.is_changing();
     }
@@ -121,7 +121,7 @@ impl Listening {
         self.changes.push(Change::Unlisten(channel));
     }
 
-    /// UNLISTEN *, or DISCARD ALL.
+    /// Records `UNLISTEN *` or DISCARD ALL.
     pub fn unlisten_all(&mut self) {
         self.changes.push(Change::UnlistenAll);
     }
@@ -130,7 +130,7 @@ impl Listening {
         self.savepoints.push((name.to_vec(), self.changes.len()));
     }
 
-    /// The savepoint stays, those after it are gone.
+    /// Undoes the changes since the savepoint. Keeps the savepoint, and drops later ones.
     pub fn rollback_to(&mut self, name: &[u8]) {
         let at = self.find(name);
         let length = at.map_or(0, |at| self.savepoints[at].1);

@@ -1,20 +1,21 @@
-//! Which clients of a pool listen to what, and what their listener has been told of it.
+//! Tracks which clients of a pool listen on which channel, and which channels the shared listener
+//! has.
 //!
-//! Intuition: one connection listens to everything that anybody listens to.  It is asked in an
-//! order and answers in that order, so each channel is there, asked for, or not asked for.
+//! One connection listens on the channels of all clients. It answers commands in order, so each
+//! channel is either new, requested or active.
 //!
 //! Rules
-//! - a channel is there when the LISTEN for it is answered, and not before;
-//! - it is given up when the last who listens has gone;
-//! - when the connection is lost nothing is there, and who had a channel has a gap: what came
-//!   meanwhile came to nobody.  Who still waits for its first has none.
+//! - A channel is active only once its LISTEN is answered.
+//! - A channel is dropped when its last client leaves it.
+//! - If the connection is lost, no channel is active. Clients of an active channel then have a gap,
+//!   in which notifications are lost. A client that still waits for its first channel has none.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::listen_client::Channel;
 use crate::pool::ClientId;
 
-/// So many channels of one client and of one pool are shared; a LISTEN beyond is kept at the
+/// The most channels that one client, and one pool, may share. A further LISTEN stays on the
 /// client's own server.
 const MOST_OF_CLIENT: usize = 1_000;
 const MOST_OF_POOL: usize = 10_000;
@@ -23,18 +24,18 @@ const MOST_OF_POOL: usize = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Has {
     Yes,
-    /// It is on its way.
+    /// The LISTEN is not answered yet.
     NotYet,
-    /// It is refused, or nobody of the kind asked for it.
+    /// The channel was refused, or no client has requested it.
     Never,
 }
 
-/// What is said to the server.
+/// A command for the listener's connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     Listen(Channel),
     Unlisten(Channel),
-    /// Nothing: its answer comes behind all that was notified of before.
+    /// Does nothing. Its answer arrives after all earlier notifications.
     Nothing,
 }
 
@@ -52,31 +53,31 @@ struct Wanted {
     state: State,
 }
 
-/// A question that is not answered yet.
+/// A command that is not answered yet.
 #[derive(Debug)]
 enum Asked {
     Listen(Channel, u64),
     Unlisten,
-    /// Of nobody, if the client has gone.
+    /// A `Command::Nothing` for this client. `None` if the client has gone.
     Fence(Option<ClientId>),
 }
 
-/// What an answer means to clients.
+/// The clients that an answer concerns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answered {
-    /// They have waited for it, or have to hear that it is refused.
+    /// The clients that waited for the channel, whether it was accepted or refused.
     pub woken: Vec<ClientId>,
-    /// All that was notified of before this client asked has come.
+    /// This client has received all notifications from before its `fence` call.
     pub fenced: Option<ClientId>,
 }
 
-/// See the module.
+/// The channels of one pool.
 #[derive(Debug, Default)]
 pub struct Channels {
     wanted: BTreeMap<Channel, Wanted>,
-    /// How many each client has.
+    /// The number of channels of each client.
     counts: BTreeMap<ClientId, usize>,
-    /// Something changed that the server has not been told.
+    /// The channels whose change has not been sent to the server.
     changed: BTreeSet<Channel>,
     fences: Vec<Option<ClientId>>,
     asked: VecDeque<Asked>,
@@ -88,13 +89,13 @@ impl Channels {
         self.counts.is_empty()
     }
 
-    /// How many channels anybody listens to, and how many clients do.
+    /// The number of channels in use, and the number of listening clients.
     pub fn counts(&self) -> (usize, usize) {
         let used = self.wanted.values().filter(|wanted| !wanted.by.is_empty());
         (used.count(), self.counts.len())
     }
 
-    /// A client wants a channel; it may have it already.
+    /// Subscribes a client to a channel. Repeating the call changes nothing.
     pub fn add(&mut self, client: ClientId, channel: &[u8]) -> Has {
         let has = self.has(channel);
         if self.is_by(client, channel) {
@@ -118,7 +119,7 @@ impl Channels {
         self.has(channel)
     }
 
-    /// A client wants it no more.
+    /// Unsubscribes a client from a channel.
     pub fn remove(&mut self, client: ClientId, channel: &[u8]) {
         let Some(wanted) = self.wanted.get_mut(channel) else {
             return;
@@ -145,18 +146,19 @@ impl Channels {
         }
     }
 
-    /// Who listens to a channel.
+    /// The clients that listen on a channel.
     pub fn by(&self, channel: &[u8]) -> impl Iterator<Item = ClientId> + '_ {
         let wanted = self.wanted.get(channel).into_iter();
         wanted.flat_map(|wanted| wanted.by.iter().copied())
     }
 
-    /// The client is to hear when all that was notified of up to now has come.
+    /// Asks to wake the client when all notifications up to now have arrived.
     pub fn fence(&mut self, client: ClientId) {
         self.fences.push(Some(client));
     }
 
-    /// The client hears of its fences no more: they are not those of one that comes back.
+    /// Cancels the client's fences, so that they can't be mistaken for later ones if it listens
+    /// again.
     pub fn forget_fences(&mut self, client: ClientId) {
         let asked = self.asked.iter_mut().filter_map(|asked| match asked {
             Asked::Fence(of) => Some(of),
@@ -167,7 +169,7 @@ impl Channels {
         }
     }
 
-    /// What the server has to be told now.  Each is answered, in this order.
+    /// Returns the commands to send now. The server answers each of them, in this order.
     pub fn to_say(&mut self) -> Vec<Command> {
         let mut commands = Vec::new();
         for channel in std::mem::take(&mut self.changed) {
@@ -200,16 +202,16 @@ impl Channels {
         commands
     }
 
-    /// Whether an answer is owed.
+    /// Whether an answer is outstanding.
     pub fn is_asked(&self) -> bool {
         !self.asked.is_empty()
     }
 
-    /// The oldest question is answered; `refused`: by an error.
+    /// Handles the answer to the oldest command. `refused` means that it was an error.
     pub fn on_answer(&mut self, refused: bool) -> Answered {
         match self.asked.pop_front() {
             Some(Asked::Listen(channel, number)) => {
-                // It may have been given up and asked for again since then.
+                // The channel may have been dropped and requested again since then.
                 let wanted = self.wanted.get_mut(&channel);
                 let Some(wanted) = wanted.filter(|found| found.state == State::Asked(number))
                 else {
@@ -233,7 +235,8 @@ impl Channels {
         }
     }
 
-    /// The connection is lost: everything is to be asked for again.  Who has a gap.
+    /// Handles a lost connection: every channel must be requested again. Returns the clients that
+    /// have a gap.
     pub fn on_lost(&mut self) -> BTreeSet<ClientId> {
         let mut gaps = BTreeSet::new();
         self.asked.clear();
@@ -250,7 +253,7 @@ impl Channels {
         gaps
     }
 
-    /// Who waits for a channel that is not there.
+    /// The clients that wait for a channel to become active.
     pub fn waiting(&self) -> BTreeSet<ClientId> {
         let waits = |wanted: &&Wanted| matches!(wanted.state, State::New | State::Asked(_));
         let all = self.wanted.values().filter(waits);

@@ -1,20 +1,20 @@
-//! Warnings that a client does not want, and its proxy has to hear.
+//! Keeps a server sending warnings, even if its client has turned them off.
 //!
-//! Intuition: that no standby has confirmed a commit is said by a WARNING and by nothing else.  A
-//! client that wants no warnings (`client_min_messages = error`) would be told that all is well.
-//! So its server is told `warning`, and what the client does not want ends at the proxy.
+//! Postgres reports a commit that no standby has confirmed only by a WARNING. With
+//! `client_min_messages = error`, such a commit would look like a success. So the proxy sends the
+//! server `warning` instead, and drops the notices that the client does not want.
 //!
 //! Rules
-//! - the client hears what it would hear without a proxy, but SHOW says `warning`;
-//! - only the value is put in its place, and only in a SET or `set_config` that says it plainly.  What
-//!   SQL does out of sight (DO, a function, the server's own configuration) is not seen.
+//! - The client receives the same notices as without a proxy, but SHOW says `warning`.
+//! - The proxy replaces only a literal value in a SET or `set_config`. It does not see a change by
+//!   a DO block, a function or the server's configuration.
 
 use crate::lexer::{spans, Span, Token};
 
 const NAME: &[u8] = b"client_min_messages";
 const UNDER: &[u8] = b"min_messages";
 
-/// What a server is told for a client's value of a setting.
+/// The value to send to a server for a client's setting.
 pub fn told<'a>(name: &[u8], value: &'a [u8]) -> &'a [u8] {
     if name == NAME && is_deaf(value) {
         b"warning"
@@ -23,12 +23,12 @@ pub fn told<'a>(name: &[u8], value: &'a [u8]) -> &'a [u8] {
     }
 }
 
-/// Whether a client with this `client_min_messages` wants no warning.
+/// Whether this value of `client_min_messages` turns warnings off.
 pub fn is_deaf(value: &[u8]) -> bool {
     value.eq_ignore_ascii_case(b"error")
 }
 
-/// The text that a server gets instead of `sql`, if that would make it keep its warnings.
+/// Rewrites SQL that would turn warnings off. `None` if it needs no change.
 pub fn with_warnings(sql: &[u8], standard_strings: bool) -> Option<Vec<u8>> {
     if !names_it(sql) {
         return None;
@@ -47,7 +47,7 @@ pub fn with_warnings(sql: &[u8], standard_strings: bool) -> Option<Vec<u8>> {
     (from > 0).then_some(louder)
 }
 
-/// Whether there is anything to look at: most texts cost no more than this.
+/// Checks quickly whether the SQL may name the setting. Most statements cost no more than this.
 fn names_it(sql: &[u8]) -> bool {
     memchr::memchr_iter(b'_', sql).any(|at| {
         let found = sql.get(at + 1..at + 1 + UNDER.len());
@@ -55,7 +55,7 @@ fn names_it(sql: &[u8]) -> bool {
     })
 }
 
-/// The value of the SET or `set_config` that begins at `at`, if it is for fewer than warnings.
+/// The value of the SET or `set_config` that begins at `at`, if it turns warnings off.
 fn value_at<'a, 's>(all: &'a [Span<'s>], at: usize) -> Option<&'a Span<'s>> {
     let is_first = at == 0 || all[at - 1].token == Token::Sign(b';');
     let rest = &all[at + 1..];

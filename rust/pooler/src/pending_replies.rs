@@ -1,17 +1,15 @@
-//! Which replies are owed, by a server, to whom.
+//! Tracks the outstanding replies of a session, and who gets each.
 //!
-//! Intuition: a client sends ahead, so what a reply belongs to can be told only by counting.  This
-//! is the count: one entry for each message that will be answered, in the order in which it was
-//! sent.
+//! Clients pipeline their messages, so only its position tells which message a reply belongs to.
+//! The queue has one entry for each message that will be answered, in the order of sending.
 //!
 //! Rules
-//! - the end of a simple query is `ReadyForQuery` and nothing else;
-//! - an error in a group drops all that follows, up to its Sync, and nothing after it;
-//! - what the proxy answers itself takes its place in the order and is answered in its turn;
-//! - what the proxy asked for itself is swallowed;
-//! - a server is free when nothing is owed, no COPY runs and no transaction is open, and not
-//!   before;
-//! - a reply that nobody asked for ends the server, not the client.
+//! - Only `ReadyForQuery` ends a simple query.
+//! - An error in a group skips the messages after it, up to the group's Sync.
+//! - A message that the proxy answers itself keeps its place in the order.
+//! - Replies to the proxy's own messages are not forwarded.
+//! - A server is free only when no reply is outstanding, no COPY runs and no transaction is open.
+//! - An unexpected reply closes the server's connection, not the client's.
 //!
 //! Source: Postgres manual, "Message Flow: Extended Query, Pipelining, COPY Operations".
 
@@ -31,7 +29,7 @@ pub enum Step {
     Sync,
     Query,
     FunctionCall,
-    /// `CopyDone` or `CopyFail`, sent before the server said that it takes rows.  Not answered.
+    /// A `CopyDone` or `CopyFail` that was sent before `CopyInResponse` came. It gets no reply.
     CopyEnd,
 }
 
@@ -41,27 +39,27 @@ impl Step {
     }
 }
 
-/// Who sent it and who answers it.
+/// The sender of a message, and the side that answers it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whose {
-    /// The client, the server.
+    /// The client sent it, and the server answers.
     Clients,
-    /// The proxy, the server: the client hears nothing of it.
+    /// The proxy sent it, and the server answers. The client sees nothing of it.
     Ours,
-    /// The client, the proxy: the server hears nothing of it.
+    /// The client sent it, and the proxy answers. The server sees nothing of it.
     Local,
 }
 
 /// What to do with a client's message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
-    /// It goes to the server.
+    /// Forward it to the server.
     Forward,
-    /// It is answered here and now.
+    /// Answer it in the proxy, now.
     Answer,
-    /// It is answered here, after what is owed before it.
+    /// Answer it in the proxy, after the replies before it.
     Later,
-    /// It is lost: an error has dropped the rest of its group, or COPY ignores it.
+    /// Drop it: an error skips the rest of its group, or COPY ignores it.
     Drop,
 }
 
@@ -70,27 +68,27 @@ pub enum Sent {
 pub struct Reply {
     /// Whether the client gets it.
     pub forward: bool,
-    /// The step that is done with it.
+    /// The step that this message completes.
     pub done: Option<Step>,
-    /// Answers of ours whose turn has come, after it.
+    /// The steps that the proxy must answer itself, right after this message.
     pub then: Vec<Step>,
-    /// It was an error in a group; in a box, for most replies are none.
+    /// Set for an error in a group. Boxed, because errors are rare.
     pub failed: Option<Box<Failed>>,
 }
 
-/// What an error in a group takes with it.
+/// The steps that an error in a group skips.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Failed {
     /// These steps of the client will never be answered.
     pub dropped: Vec<Step>,
-    /// Nor will these, which were asked on its behalf.
+    /// The proxy's own steps that will never be answered.
     pub dropped_ours: Vec<Step>,
-    /// A COPY has failed to which a Sync was sent.  Whether the server read it among the rows, where
-    /// it is nothing, or not, and answers it, can't be told: it MUST NOT serve another client.
+    /// A COPY has failed after a Sync was sent. The server either ignored that Sync among the rows,
+    /// or will answer it. The proxy can't tell which, so the server MUST NOT serve another client.
     pub in_doubt: bool,
 }
 
-/// What an abandoned client gets instead of replies.
+/// What a client gets instead of the replies of a lost server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Instead {
     /// The error of the table in `hold`.
@@ -99,7 +97,7 @@ pub enum Instead {
     Ready,
 }
 
-/// A reply that nobody asked for.  The server is of no more use.
+/// An unexpected reply. The server can't be used any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unasked {
     pub tag: u8,
@@ -108,16 +106,16 @@ pub struct Unasked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Copy {
     None,
-    /// The client sends rows; whether a Sync came among them.
+    /// The client sends rows. `synced`: it has sent a Sync among them.
     In {
         synced: bool,
     },
     Out,
-    /// Replication: both, until the connection ends.
+    /// Replication: both sides send, until the connection ends.
     Both,
 }
 
-/// See the module.
+/// The queue of outstanding replies, with the protocol's state.
 #[derive(Clone, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -127,13 +125,13 @@ pub struct Flow {
     owed: VecDeque<(Step, Whose)>,
     status: TxStatus,
     copy: Copy,
-    /// An error has dropped the rest of a group whose Sync has not been sent yet.
+    /// An error skips the rest of a group whose Sync has not been sent yet.
     skipping: bool,
-    /// The client has sent a part of a group, and no Sync.
+    /// The client has begun a group, and has not sent its Sync.
     open_group: bool,
-    /// An error was told in the group whose `ReadyForQuery` is the next.
+    /// The client has received an error since its last `ReadyForQuery`.
     failed: bool,
-    /// The server may answer a Sync that was sent to a COPY, if that fails.
+    /// If the COPY fails, the server may answer a Sync that was sent during it.
     may_be_ready: bool,
 }
 
@@ -150,12 +148,12 @@ impl Flow {
         }
     }
 
-    /// The state of the transaction as the last `ReadyForQuery` said.
+    /// The transaction status of the last `ReadyForQuery`.
     pub fn status(&self) -> TxStatus {
         self.status
     }
 
-    /// How many messages of the client, or of ours, are not answered yet.
+    /// The number of unanswered messages, including the proxy's own.
     pub fn owed(&self) -> usize {
         self.owed.len()
     }
@@ -172,7 +170,7 @@ impl Flow {
         self.status == TxStatus::Idle && self.is_at_rest()
     }
 
-    /// Whether nothing is under way, in a transaction or not.
+    /// Whether nothing is in flight. A transaction may be open.
     pub fn is_at_rest(&self) -> bool {
         self.owed.is_empty() && self.copy == Copy::None && !self.skipping && !self.open_group
     }
@@ -182,27 +180,28 @@ impl Flow {
         self.skipping
     }
 
-    /// Whether the client is in a group of which all that it has sent is answered, without error.
+    /// Whether the client is in a group, and all its messages so far were answered without an
+    /// error.
     pub fn is_quiet_in_group(&self) -> bool {
         self.open_group && !self.is_running() && !self.skipping
     }
 
-    /// Whether the client is in a group: it has sent a part of it, and no Sync.
+    /// Whether the client has begun a group, and has not sent its Sync.
     pub fn is_in_group(&self) -> bool {
         self.open_group
     }
 
-    /// Whether the server is at a simple query.
+    /// Whether the server is running a simple query.
     pub fn is_in_query(&self) -> bool {
         matches!(self.owed.front(), Some((Step::Query, _)))
     }
 
-    /// A timer of a query runs only while something is owed.
+    /// Whether a reply is outstanding or a COPY runs. Query timeouts count only then.
     pub fn is_running(&self) -> bool {
         !self.owed.is_empty() || self.copy != Copy::None
     }
 
-    /// A message that will be answered is to be sent.
+    /// Queues a message that will be answered, and says what to do with it.
     pub fn on_sent(&mut self, step: Step, whose: Whose) -> Sent {
         if let (Copy::In { synced }, Step::Sync, Whose::Clients) = (&mut self.copy, step, whose) {
             if self.owed.front() == Some(&(Step::Query, whose)) {
@@ -231,7 +230,7 @@ impl Flow {
         Sent::Later
     }
 
-    /// The client ends its rows (`CopyDone`, `CopyFail`); the rows themselves need no word.
+    /// Handles `CopyDone` or `CopyFail`. `CopyData` needs no call.
     pub fn on_copy_end_sent(&mut self) -> Sent {
         if let Copy::In { .. } = self.copy {
             self.copy = Copy::None;
@@ -243,8 +242,8 @@ impl Flow {
         Sent::Forward
     }
 
-    /// A message of the server that ends nothing but a Bind or a Describe: whether the client gets
-    /// it.  Most messages are of this kind.  `None`: it is for `on_reply`, and nothing was done yet.
+    /// Handles the common server messages, which complete no step other than a Bind or Describe.
+    /// Returns whether to forward the message. `None`: nothing has changed, call `on_reply`.
     pub fn on_passing(&mut self, tag: u8) -> Option<bool> {
         let &(step, whose) = self.owed.front()?;
         match (tag, step) {
@@ -261,23 +260,24 @@ impl Flow {
         Some(whose == Whose::Clients)
     }
 
-    /// Whether the server owes what comes behind the front: no answer of ours has its turn then.
+    /// Whether the server answers the second step of the queue, so that no local answer becomes
+    /// due.
     fn is_next_of_server(&self) -> bool {
         let next = self.owed.get(1);
         next.is_some_and(|(step, whose)| *whose != Whose::Local && *step != Step::CopyEnd)
     }
 
-    /// A message of the server came; `status` is that of a `ReadyForQuery`.
+    /// Handles a server's message. `status` is set for a `ReadyForQuery`.
     ///
-    /// A FATAL error is no reply but the loss of the server, and MUST NOT come here.
+    /// A FATAL error MUST NOT be passed here: it means that the server is lost.
     pub fn on_reply(&mut self, tag: u8, status: Option<TxStatus>) -> Result<Reply, Unasked> {
         let unasked = Unasked { tag };
-        // Notices, settings and notifications come at any time and answer nothing.
+        // Notices, parameters and notifications can come at any time, and answer nothing.
         if matches!(tag, b'N' | b'S' | b'A') {
             return Ok(reply(Whose::Clients, None));
         }
         if self.is_late_ready(tag) {
-            // The COPY failed before it read any rows, and the Sync behind it was one.
+            // The COPY failed before it read any rows, so the server did handle the Sync after it.
             if self.owed.is_empty() {
                 self.skipping = false;
                 self.open_group = false;
@@ -305,24 +305,25 @@ impl Flow {
         }
     }
 
-    /// Whether this answers a Sync that we took for one among the rows of a COPY.
+    /// Whether this answers a Sync that the proxy expected the COPY to ignore.
     fn is_late_ready(&mut self, tag: u8) -> bool {
-        // The end of the query whose COPY has failed comes before it.
+        // The failed COPY's own `ReadyForQuery` comes first.
         let is_end_of_query = self.failed && self.is_in_query();
         if !matches!(tag, b'C' | b'Z') || is_end_of_query {
             return false;
         }
         let may_be_ready = std::mem::take(&mut self.may_be_ready);
-        // Whatever else is owed has something to say before it is ready.
+        // Any step other than a Sync sends another reply before its `ReadyForQuery`.
         let next = self.owed.front();
         may_be_ready && tag == b'Z' && next.is_none_or(|(step, _)| *step != Step::Sync)
     }
 
-    /// The server is lost.  Every group that waits gets one error, and its `ReadyForQuery`; of a
-    /// group without its Sync the rest is dropped when it comes.
+    /// Gives up all outstanding replies, because the server is lost. Each waiting group gets one
+    /// error and its `ReadyForQuery`. If a group has no Sync yet, its remaining messages are
+    /// dropped.
     pub fn abandon(&mut self) -> Vec<Instead> {
         let mut instead = Vec::new();
-        // Even a lone Sync is an error: it would have committed what was answered before it.
+        // Even a lone Sync gets an error: it would have committed the statements before it.
         let mut told = self.failed;
         for (step, whose) in self.owed.drain(..) {
             if whose == Whose::Ours || step == Step::CopyEnd {
@@ -336,8 +337,8 @@ impl Flow {
                 instead.push(Instead::Ready);
             }
         }
-        // In a group of which nothing is owed nobody waits for a word: an error that answers
-        // nothing is none that a driver could take.  The next message of it hears of the loss.
+        // If nothing is outstanding in the open group, a driver would not expect an error now. The
+        // group's next message gets it.
         self.skipping |= self.open_group && told;
         self.failed = false;
         self.may_be_ready = false;
@@ -345,7 +346,7 @@ impl Flow {
         instead
     }
 
-    /// The state that a client is in after an error of ours.
+    /// Sets the client's transaction status, after a reply that did not pass through this queue.
     pub fn set_status(&mut self, status: TxStatus) {
         self.status = status;
     }
@@ -357,7 +358,7 @@ impl Flow {
         reply
     }
 
-    /// Answers of ours at the front of the queue.
+    /// Removes and returns the local steps at the front of the queue.
     fn local_turn(&mut self) -> Vec<Step> {
         let mut turn = Vec::new();
         while let Some((step, whose)) = self.owed.front().copied() {
@@ -374,7 +375,7 @@ impl Flow {
 
     fn on_error(&mut self, step: Step, whose: Whose) -> Reply {
         let mut reply = reply(whose, None);
-        // What was asked in a client's group on its behalf fails that group.
+        // If the proxy's own message fails inside a client's group, that group fails.
         reply.forward = whose != Whose::Ours || !step.ends_with_ready();
         self.failed = reply.forward;
         let copy = std::mem::replace(&mut self.copy, Copy::None);
@@ -395,7 +396,7 @@ impl Flow {
                 Some((next, Whose::Ours)) => failed.dropped_ours.push(next),
                 Some((next, _)) => failed.dropped.push(next),
                 None => {
-                    // A Sync among the rows of a COPY ends no group: the next one does.
+                    // A Sync among the rows of a COPY does not end the group. The next Sync does.
                     self.skipping = true;
                     self.may_be_ready = copy == (Copy::In { synced: true });
                     failed.in_doubt = self.may_be_ready;
@@ -408,7 +409,8 @@ impl Flow {
         reply
     }
 
-    /// The server takes rows now.  What was sent behind the statement it reads while it does.
+    /// Handles `CopyInResponse`. The server reads the messages after the statement as part of the
+    /// COPY.
     fn on_copy_in(&mut self, step: Step) {
         while let Some((next, Whose::Clients)) = self.owed.get(1).copied() {
             match next {
@@ -416,11 +418,11 @@ impl Flow {
                 // Ignored among the rows of a COPY (`copyfromparse.c`).
                 Step::Sync if step == Step::Execute => {
                     self.copy = Copy::In { synced: true };
-                    // Unless what came behind it has said already whether the group goes on.
+                    // The group stays open, unless later messages have already decided that.
                     let mut behind = self.owed.iter().skip(2);
                     self.open_group |= behind.all(|(step, _)| *step == Step::CopyEnd);
                 }
-                // So it is there too, and the query has its own end.
+                // The server ignores it here too, and the simple query has its own `ReadyForQuery`.
                 Step::Sync => self.may_be_ready = true,
                 _ => return,
             }
@@ -463,7 +465,7 @@ fn ends(step: Step, tag: u8) -> bool {
     }
 }
 
-/// Whether a message can be inside a step's reply.
+/// Whether a message can occur within a step's reply.
 fn belongs(step: Step, tag: u8) -> bool {
     match step {
         Step::DescribeStatement => tag == b't',

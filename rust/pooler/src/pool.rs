@@ -1,16 +1,18 @@
-//! Who serves and who waits: the servers and the queue of one user of one database.
+//! The servers and the wait queue of one user in one database.
 //!
-//! Intuition: a pool is a small table of servers and a queue of clients.  Everything that happens
-//! to it is an event with a time; the answer is a list of acts for somebody who owns sockets.
+//! A pool is a state machine. Each method takes an event and its time, and returns actions for the
+//! caller, which owns the sockets.
 //!
 //! Rules
-//! - strict FIFO among the clients that the same node can serve; the freed server is handed to
-//!   the first of them at once;
-//! - a server serves one client, and nobody while a cancel for it is under way;
-//! - a server that was opened to a primary dies with that primary's term; one that was opened to
-//!   a standby lives through its promotion, and is then the first to serve writers;
-//! - after each event no client waits that an idle server could serve, but one that servers die of;
-//! - nobody is told anything because a server died while nobody used it.
+//! - Clients that the same node can serve are served in strict FIFO order. A freed server goes to
+//!   the first of them at once.
+//! - A server serves one client at a time, and no new client while a cancel request for it is in
+//!   flight.
+//! - A server that was opened to a primary is closed when that primary's term ends. A server that
+//!   was opened to a standby survives its promotion, and is then the first to serve writers.
+//! - After each event, no client waits that an idle server could serve. The exception is a client
+//!   whose servers keep dying (see `early_deaths`).
+//! - No client gets an error because an idle server died.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -33,29 +35,30 @@ pub struct ClientId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ServerId(pub u64);
 
-/// What a pool may do.
+/// The limits of a pool.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Limits {
-    /// Servers of one node, at most.
+    /// The maximum number of servers for each node.
     pub size: usize,
-    /// Servers of each node that are kept open while the pool is used, and for `idle_s` after that.
+    /// Servers for each node that stay open while the pool is in use, and for `idle_s` afterwards.
     pub warm: usize,
-    /// Those that are kept open, used or not.
+    /// Servers for each node that stay open even if the pool is unused.
     pub always: usize,
-    /// Logins to one node at a time.
+    /// The maximum number of concurrent logins to one node.
     pub logins: usize,
-    /// Clients that may wait.
+    /// The maximum length of the queue.
     pub waiting: usize,
     /// How long a login may take.
     pub login_s: f64,
-    /// Between a failed login and the next, in seconds.  News of the node end it at once.
+    /// Seconds between a failed login and the next attempt. A topology update ends the pause at
+    /// once.
     pub retry_s: f64,
-    /// Who waits while all servers of its node serve others does so for so long at most; its own
-    /// deadline is for the time without a server.
+    /// How long a client may wait while all servers of its node are busy. The client's own deadline
+    /// applies only while there is no server at all.
     pub full_s: f64,
-    /// A client that has waited this long is told so, once.
+    /// A client that has waited this long gets one notice.
     pub notice_after_s: f64,
-    /// An idle server that is not to be kept open is closed after this long.
+    /// An idle server beyond `warm` and `always` is closed after this many seconds.
     pub idle_s: f64,
 }
 
@@ -76,31 +79,32 @@ impl Default for Limits {
     }
 }
 
-/// Who queues for a busy server is looked at again after this at the earliest.
+/// The shortest interval at which a client that waits for a busy server is checked again.
 const SHORTEST_HOLD_S: f64 = 0.5;
-/// Between a standby's refusal of a user or database and the next login there.
+/// The pause before the next login to a standby that has refused the user or database.
 const DENIED_RETRY_S: f64 = 1.0;
 
-/// What has to be done.
+/// An action that the caller must carry out.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Act {
-    /// The client has the server now; `lag_s` if the data are older than it asked for.
+    /// Give the server to the client. `stale_s` is the lag, if the data are older than the client
+    /// asked for.
     Grant {
         client: ClientId,
         server: ServerId,
         stale_s: Option<f64>,
     },
-    /// Log in to the node; report by `connected` or `closed`.
+    /// Log in to the node, then call `connected` or `closed`.
     Connect { server: ServerId, node: NodeId },
     /// Close the socket at once.  The pool has forgotten the server.
     Close { server: ServerId },
-    /// The client's server is gone: see its unit and the table in `hold`.
+    /// The client's server is gone. The table in `hold` says what follows.
     Lost { client: ClientId, server: ServerId },
-    /// The client has waited to its deadline and left the queue.
+    /// The client has reached its deadline, and has left the queue.
     Expired { client: ClientId },
-    /// Tell the client that it waits behind this many, who hold all servers.
+    /// Tell the client that it is still waiting, and how many clients are ahead of it.
     Notice { client: ClientId, ahead: usize },
-    /// The queue is full.
+    /// Refuse the client, because the queue is full.
     Refuse { client: ClientId },
 }
 
@@ -109,7 +113,7 @@ enum State {
     Connecting,
     Idle,
     Busy(ClientId),
-    /// Free, and a cancel may still strike.
+    /// Free, but reserved until a cancel request in flight has arrived.
     Shielded,
 }
 
@@ -117,7 +121,7 @@ enum State {
 struct Server {
     node: NodeId,
     state: State,
-    /// The term in which the node was primary for this session; `None` for a standby's.
+    /// The term in which the node was the primary for this server. `None` on a standby.
     primary_in: Option<u64>,
     cancels: u32,
     closing: bool,
@@ -129,7 +133,7 @@ struct Waiter {
     client: ClientId,
     wish: Wish,
     since_s: f64,
-    /// So long it may be without a node that serves, and until when that is.
+    /// How long the client may wait while no node serves it. `deadline_s` is the end of that time.
     hold_s: f64,
     deadline_s: f64,
     look_at_s: f64,
@@ -137,7 +141,8 @@ struct Waiter {
 }
 
 impl Waiter {
-    /// Whether it has waited enough.  `queues`: for one of the servers that serve others.
+    /// Updates the client's timers, and returns whether its wait has expired. `queues`: its node
+    /// has servers, and they are busy.
     fn is_over(&mut self, queues: bool, full_s: f64, now_s: f64) -> bool {
         let full_at_s = self.since_s + full_s;
         if queues {
@@ -151,28 +156,29 @@ impl Waiter {
     }
 }
 
-/// See the module.
+/// The pool's state machine.
 #[derive(Debug)]
 pub struct Pool {
     limits: Limits,
     topology: Topology,
     servers: ByNumber<ServerId, Server>,
-    /// How many of them each node has; asked for each client that has to wait.
+    /// The number of servers for each node. Cached, because it is needed for each client that
+    /// waits.
     counts: BTreeMap<NodeId, usize>,
-    /// The last one back is the first to go: its caches are warm.
+    /// Idle servers, used last in, first out: the most recent one has warm caches.
     idle: BTreeMap<NodeId, Vec<ServerId>>,
     queue: VecDeque<Waiter>,
     retry_at_s: BTreeMap<NodeId, f64>,
-    /// Standbys that take no more logins, or none: see `reached`.
+    /// Standbys where the last login failed (see `unreachable_standbys`).
     cut_off: BTreeSet<NodeId>,
-    /// Nodes where another pool needed a server's place: see `give_up`.
+    /// Nodes where this pool gave up a server for another pool (see `give_up`).
     gave_way: BTreeSet<NodeId>,
-    /// The primary will have none of our user or database: see `denied`.
+    /// The primary refuses this pool's user or database (see `denied`).
     unwelcome: bool,
     absence: Absence,
     suspect: Option<Suspect>,
     paused: bool,
-    /// When a client last had a server or waited for one; `None`: the pool is new.
+    /// When a client last had a server or waited for one. `None` for a new pool.
     used_at_s: Option<f64>,
     next_server: u64,
     turn: usize,
@@ -200,8 +206,8 @@ impl Pool {
         }
     }
 
-    /// A client wants a server and waits for it: until `deadline_s` if there is none to wait for,
-    /// as long as `full_s` if they serve others.
+    /// Grants the client a server, or queues it. It waits until `deadline_s` if no server exists,
+    /// and for up to `full_s` if all are busy.
     pub fn checkout(
         &mut self,
         client: ClientId,
@@ -215,7 +221,7 @@ impl Pool {
         }
     }
 
-    /// A client to which nothing could be granted: see `checkout`.
+    /// Queues a client for which `grant` has found no server.
     pub fn wait(&mut self, client: ClientId, wish: Wish, now_s: f64, deadline_s: f64) -> Vec<Act> {
         let mut acts = Vec::new();
         self.used_at_s = Some(now_s);
@@ -225,7 +231,7 @@ impl Pool {
             return acts;
         }
         let may_open = self.may_open_for(&wish);
-        // Who is not to be held at all waits for a login like everybody else.
+        // Even a client with a hold time of zero waits for a login to finish.
         let is_known = self.route(&wish, 0).node().is_some();
         let patience_s = if is_known { self.limits.login_s } else { 0.0 };
         self.queue.push_back(Waiter {
@@ -237,19 +243,19 @@ impl Pool {
             look_at_s: deadline_s.min(now_s + self.limits.full_s),
             noticed: false,
         });
-        // Those before it have what can be opened for them, or will when it may be.
+        // If the nodes are full, the clients ahead have already caused every possible login.
         if may_open {
             self.open(now_s, &mut acts);
         }
         acts
     }
 
-    /// A client that waits has gone.
+    /// Removes a client from the queue.
     pub fn leave(&mut self, client: ClientId) {
         self.queue.retain(|waiter| waiter.client != client);
     }
 
-    /// A client gives its server back: no reply is owed, no transaction open, nothing pinned.
+    /// Takes a server back. It must have no outstanding reply, no open transaction and no pin.
     pub fn checkin(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
         let mut acts = Vec::new();
         let Some(found) = self.servers.get_mut(&server) else {
@@ -265,7 +271,7 @@ impl Pool {
         acts
     }
 
-    /// A login is done.
+    /// Handles a successful login.
     pub fn connected(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
         let mut acts = Vec::new();
         let Some(found) = self.servers.get(&server) else {
@@ -281,7 +287,7 @@ impl Pool {
         acts
     }
 
-    /// A login failed, or a socket was closed by its server or by the network.
+    /// Handles a failed login, or a socket that the server or the network has closed.
     pub fn closed(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
         let mut acts = Vec::new();
         let Some(gone) = self.forget(server) else {
@@ -296,11 +302,11 @@ impl Pool {
         acts
     }
 
-    /// A login failed, and will fail again: the server knows no such user or database.
+    /// Handles a login that will fail again, because the server does not know the user or database.
     ///
-    /// From then on the primary is asked only for somebody who waits: nothing is kept warm that
-    /// may never be, and each failure costs the server a process and a line in its log.  A
-    /// standby may not have heard yet of what the primary knows, so it is asked again, seldom.
+    /// From then on, the pool logs in to the primary only for a waiting client, and keeps no server
+    /// warm. Each failure costs Postgres a process and a log line. A standby may merely lag behind
+    /// the primary, so it is tried again, at a low rate.
     pub fn denied(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
         let Some(node) = self.servers.get(&server).map(|found| found.node) else {
             return Vec::new();
@@ -314,13 +320,13 @@ impl Pool {
         acts
     }
 
-    /// Whether `denied` was the last that the primary said.
+    /// Whether the primary has denied the last login.
     pub fn is_unwelcome(&self) -> bool {
         self.unwelcome
     }
 
-    /// Whether a client waits in vain: only the primary could serve it, which lets its user in no
-    /// more, and none of the sessions from before is left there.
+    /// Whether a client's wait is hopeless: it needs the primary, the primary refuses its user, and
+    /// the pool has no older server there.
     pub fn waits_in_vain(&self, client: ClientId) -> bool {
         let is_it = |waiter: &&Waiter| waiter.client == client;
         let waiter = self.queue.iter().find(is_it);
@@ -332,8 +338,8 @@ impl Pool {
         self.unwelcome && needs_primary && !self.servers.values().any(serves)
     }
 
-    /// News of the cluster.  BEFORE anything else is done with the acts, the `Close` among them
-    /// must be: a session of an old term may still answer.
+    /// Applies a topology update. The caller MUST carry out the `Close` actions first, because a
+    /// server of an old term may still answer.
     pub fn on_topology(&mut self, news: Topology, now_s: f64) -> (Change, Vec<Act>) {
         let change = self.topology.accept(news);
         let mut acts = Vec::new();
@@ -350,12 +356,12 @@ impl Pool {
         (change, acts)
     }
 
-    /// A session turned out to be in recovery: its `in_hot_standby` says so, or
-    /// `pg_is_in_recovery()` does.  A refused write (25006) alone is no proof, for a read-only
-    /// transaction of a client's own gets the same.
+    /// Handles a server that turned out to be in recovery, by `in_hot_standby` or
+    /// `pg_is_in_recovery()`. A refused write (25006) alone is no proof: a client's own read-only
+    /// transaction gets the same error.
     ///
-    /// If it was opened to the supposed primary, everybody is held until there are news, and it
-    /// is closed when it is given back.
+    /// If the server was opened to the supposed primary, clients are held until the next topology
+    /// update, and the server is closed at its checkin.
     pub fn on_found_in_recovery(&mut self, server: ServerId) -> bool {
         match self.servers.get_mut(&server) {
             Some(Server {
@@ -370,8 +376,8 @@ impl Pool {
         }
     }
 
-    /// A cancel for this server's client is about to be sent.  The server to send it to is still
-    /// that client's: `false` means that it no longer is, and that nothing may be sent.
+    /// Notes that a cancel request for this server is about to be sent. Returns `false` if the
+    /// server no longer belongs to that client: then the request must not be sent.
     pub fn cancel_begins(&mut self, server: ServerId, of: ClientId) -> bool {
         match self.servers.get_mut(&server) {
             Some(found) if found.state == State::Busy(of) => {
@@ -382,7 +388,8 @@ impl Pool {
         }
     }
 
-    /// The server closed the connection that the cancel came by: it has struck, or never will.
+    /// Notes that Postgres has closed the cancel request's connection. The request can have no
+    /// further effect.
     pub fn cancel_ends(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
         let mut acts = Vec::new();
         let Some(found) = self.servers.get_mut(&server) else {
@@ -396,15 +403,15 @@ impl Pool {
         acts
     }
 
-    /// The server serves its client and nobody else: a cancel may strike it yet (to be called
-    /// before `cancel_ends`), or it has statements that nobody can use any more.
+    /// Closes the server at its checkin instead of reusing it. Use it if a cancel request may still
+    /// arrive (call it before `cancel_ends`), or if the server has leaked prepared statements.
     pub fn close_after(&mut self, server: ServerId) {
         if let Some(found) = self.servers.get_mut(&server) {
             found.closing = true;
         }
     }
 
-    /// Grant nothing more; what is granted runs to its end.
+    /// Stops granting servers. Clients keep the servers that they have.
     pub fn pause(&mut self) {
         self.paused = true;
     }
@@ -417,7 +424,7 @@ impl Pool {
         acts
     }
 
-    /// Close every server: the idle at once, the others when they are given back.
+    /// Closes every server: idle ones at once, and busy ones at their checkin.
     pub fn reconnect(&mut self, now_s: f64) -> Vec<Act> {
         let mut acts = Vec::new();
         for server in self.sorted(|found| !matches!(found.state, State::Busy(_))) {
@@ -430,7 +437,7 @@ impl Pool {
         acts
     }
 
-    /// Time has passed.
+    /// Handles the timers: expired waits, notices, unused servers and login retries.
     pub fn tick(&mut self, now_s: f64) -> Vec<Act> {
         let mut acts = Vec::new();
         let (topology, cut_off) = (&self.topology, &self.cut_off);
@@ -467,7 +474,7 @@ impl Pool {
         acts
     }
 
-    /// When `tick` has something to do again; `None`: only an event can change anything.
+    /// When to call `tick` next. `None`: no timer is running.
     pub fn next_tick_s(&self) -> Option<f64> {
         let notice_after_s = self.limits.notice_after_s;
         let waits = self.queue.iter().map(|waiter| {
@@ -490,12 +497,12 @@ impl Pool {
         &self.topology
     }
 
-    /// Clients that wait.
+    /// The number of waiting clients.
     pub fn waiting(&self) -> usize {
         self.queue.len()
     }
 
-    /// The server is free of its client: to the idle ones, and to the first who waits for it.
+    /// Makes a free server idle, and offers it to the waiting clients.
     fn rest(&mut self, server: ServerId, now_s: f64, acts: &mut Vec<Act>) {
         let Some(found) = self.servers.get_mut(&server) else {
             return;
@@ -512,17 +519,17 @@ impl Pool {
         }
         found.state = State::Idle;
         self.idle.entry(found.node).or_default().push(server);
-        // Nobody who waits could be served by the others.
+        // The other idle servers suit no waiting client, so at most one grant is possible.
         self.serve_some(1, acts);
     }
 
-    /// Hand idle servers to those who wait, in their order.
+    /// Grants idle servers to waiting clients, in queue order.
     fn serve(&mut self, acts: &mut Vec<Act>) {
         self.serve_some(usize::MAX, acts);
     }
 
-    /// At most so many.  Held clients are thousands, and an idle standby is of no use to them: who
-    /// stays in the queue is only looked at.
+    /// Grants at most `most` servers. Clients that stay are not moved in the queue: thousands may
+    /// be held while a standby's server is idle and useless to them.
     fn serve_some(&mut self, mut most: usize, acts: &mut Vec<Act>) {
         let mut at = 0;
         while at < self.queue.len() && most > 0 && self.idle.values().any(|idle| !idle.is_empty()) {
@@ -537,19 +544,19 @@ impl Pool {
         }
     }
 
-    /// A server that is free now.  Nobody who waits could be served by it, so there is nobody whom
-    /// the client could overtake.
+    /// Grants an idle server, if one fits. No waiting client could use it, so this overtakes
+    /// nobody.
     pub fn grant(&mut self, client: ClientId, wish: &Wish) -> Option<Act> {
         if self.paused || self.rests(client) {
             return None;
         }
-        // A reader takes the next standby that has a server free, not only the next standby.
+        // A reader tries each standby in turn, until one has an idle server.
         let turns = self.topology.standbys.len().max(1);
         let mut idle_at = |chosen: Route| {
             let server = self.idle.get_mut(&chosen.node()?)?.pop()?;
             Some((chosen, server))
         };
-        // Sessions that are open at a standby are good, whether or not more can be opened there.
+        // Open servers on a standby remain usable, even if new logins fail there.
         let ways = [&BTreeSet::new(), &self.cut_off];
         let (chosen, server) = ways.into_iter().find_map(|cut_off| {
             (0..turns).find_map(|step| {

@@ -1,17 +1,18 @@
-//! Statements of clients under names that every server can have.
+//! Maps clients' prepared statements to names that are valid on every server.
 //!
-//! Intuition: two clients call different statements `s1`, and one client's `s1` must be there
-//! whichever server it gets.  So a statement's name at a server follows from its content, and
-//! each client's own names are kept here.
+//! Two clients may call different statements `s1`, and each client's `s1` must work on any server.
+//! So a statement's name on a server derives from its content, and the proxy keeps each client's
+//! names.
 //!
 //! Rules
-//! - content is text, parameter types, and the settings that it was parsed under: with another
-//!   search path the same text means another table, with another time zone another instant;
-//! - once a plan has gone stale ("cached plan must not change result type"), who parses a text again
-//!   gets a new plan at every server, and who goes by an earlier description keeps the old one;
-//! - a name counts from its `ParseComplete`; a Parse that fails leaves nothing behind;
-//! - a server forgets the statement that it has not used for longest; a client never notices;
-//! - no name of ours is given twice to one server while an old one may still be there.
+//! - The content is the SQL, the parameter types, and the settings at the time of the Parse.
+//!   Another search path can mean another table, and another time zone another instant.
+//! - After a plan has gone stale ("cached plan must not change result type"), a client that parses
+//!   the SQL again gets a new plan on every server. A client that relies on an earlier description
+//!   keeps the old plan.
+//! - A name counts from its `ParseComplete`. A failed Parse leaves nothing behind.
+//! - A full server drops its least recently used statement. Clients never notice.
+//! - The proxy never reuses a name on a server that may still have it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -20,31 +21,31 @@ use std::sync::Arc;
 use crate::id_map::ByNumber;
 use crate::sequences::names_value;
 
-/// What makes two statements the same.
+/// The identity of a prepared statement.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Content {
     pub sql: Vec<u8>,
     /// As in `Parse`: four bytes each.
     pub types: Vec<u8>,
     pub under: Under,
-    /// How often plans had gone stale in its pool when it was parsed.
+    /// How often plans had gone stale in the pool before this statement was parsed.
     pub stale_before: u64,
 }
 
 impl Content {
-    /// With what it takes to find it again.
+    /// Estimates the memory use, including the map entries.
     pub fn bytes(&self) -> usize {
         const AROUND: usize = 256;
         AROUND + self.sql.len() + self.types.len()
     }
 }
 
-/// The settings of the moment at which a text was parsed.
+/// The settings at the time of a Parse.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Under {
-    /// As `Settings::meaning` has them.
+    /// The result of `Settings::meaning`.
     Known(Vec<u8>),
-    /// Nobody knows, so it is the same as no other.
+    /// The settings are unknown. The unique number keeps the statement from being shared.
     Unknown(u64),
 }
 
@@ -57,7 +58,7 @@ impl Under {
     }
 }
 
-/// A content's number in this shard.
+/// The id of a `Content` in this shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct StatementId(u64);
 
@@ -65,11 +66,11 @@ pub struct StatementId(u64);
 struct Kept {
     content: Arc<Content>,
     asks_value: bool,
-    /// So many names lead to it.
+    /// How many client names refer to it.
     users: usize,
 }
 
-/// All contents that some client has a name for.
+/// All statements that at least one client has a name for.
 #[derive(Debug, Default)]
 pub struct Catalog {
     ids: HashMap<Arc<Content>, StatementId>,
@@ -80,7 +81,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// What `Session::meaning` says, so that two unknown ones are never the same.
+    /// Converts the result of `Session::meaning`. Each unknown one gets a new number.
     pub fn under(&mut self, meaning: Option<Vec<u8>>) -> Under {
         meaning.map_or_else(
             || {
@@ -91,7 +92,7 @@ impl Catalog {
         )
     }
 
-    /// The number of a content; every call needs its `release`.
+    /// Adds a reference to a statement, and returns its id. Each call needs a matching `release`.
     pub fn keep(&mut self, content: Content) -> StatementId {
         let content = Arc::new(content);
         let id = *self.ids.entry(Arc::clone(&content)).or_insert_with(|| {
@@ -108,7 +109,7 @@ impl Catalog {
         id
     }
 
-    /// One client fewer has a name for it.
+    /// Drops one reference, and the statement with its last one.
     pub fn release(&mut self, id: StatementId) {
         if let Some(kept) = self.contents.get_mut(&id) {
             kept.users -= 1;
@@ -120,22 +121,22 @@ impl Catalog {
         }
     }
 
-    /// What to send in a Parse.
+    /// The statement's content, for a Parse.
     pub fn content(&self, id: StatementId) -> Option<&Arc<Content>> {
         self.contents.get(&id).map(|kept| &kept.content)
     }
 
-    /// Whether it asks what a sequence has given to the session (see `sequences`).
+    /// Whether the statement may call `lastval()` or `currval()` (see `sequences`).
     pub fn asks_value(&self, id: StatementId) -> bool {
         self.contents.get(&id).is_some_and(|kept| kept.asks_value)
     }
 
-    /// What all of them take.
+    /// The estimated memory use of all statements.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Contents that are kept.
+    /// The number of statements.
     pub fn len(&self) -> usize {
         self.contents.len()
     }
@@ -145,31 +146,31 @@ impl Catalog {
     }
 }
 
-/// One client's names.
+/// One client's names of prepared statements.
 #[derive(Debug, Default)]
 pub struct Names {
     named: BTreeMap<Vec<u8>, StatementId>,
     bytes: usize,
 }
 
-/// What a name takes here and in its client's session, which has it too.
+/// Estimates a name's memory use, here and in the client's session.
 fn taken_by(name: &[u8]) -> usize {
     const AROUND: usize = 128;
     2 * (name.len() + AROUND)
 }
 
 impl Names {
-    /// Where `name` leads.  The unnamed statement is the empty name.
+    /// Looks up a name. The unnamed statement has the empty name.
     pub fn get(&self, name: &[u8]) -> Option<StatementId> {
         self.named.get(name).copied()
     }
 
-    /// What they take, and not what they lead to.
+    /// The memory use of the names, without their statements.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// All of them.
+    /// Lists the names with their statements.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], StatementId)> {
         self.named.iter().map(|(name, id)| (name.as_slice(), *id))
     }
@@ -179,7 +180,7 @@ impl Names {
         !name.is_empty() && self.named.contains_key(name)
     }
 
-    /// `ParseComplete` came for it.
+    /// Records a name after its `ParseComplete`.
     pub fn on_parsed(&mut self, name: &[u8], id: StatementId, catalog: &mut Catalog) {
         match self.named.insert(name.to_vec(), id) {
             Some(before) => catalog.release(before),
@@ -187,7 +188,8 @@ impl Names {
         }
     }
 
-    /// Close, or DEALLOCATE; to close what is not there is no error in the protocol.
+    /// Removes a name, for Close or DEALLOCATE. Returns whether it existed: the protocol allows
+    /// closing an unknown name.
     pub fn close(&mut self, name: &[u8], catalog: &mut Catalog) -> bool {
         let found = self.named.remove(name);
         if let Some(id) = found {
@@ -197,7 +199,7 @@ impl Names {
         found.is_some()
     }
 
-    /// DEALLOCATE ALL, DISCARD ALL, or the client has gone.
+    /// Removes all names, for DEALLOCATE ALL, DISCARD ALL or a disconnect.
     pub fn close_all(&mut self, catalog: &mut Catalog) {
         self.bytes = 0;
         for (_, id) in std::mem::take(&mut self.named) {
@@ -206,7 +208,7 @@ impl Names {
     }
 }
 
-/// What has to be sent before a Bind can be.
+/// What to send to a server before a Bind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preparation {
     /// The statement's name at this server.
@@ -217,21 +219,21 @@ pub struct Preparation {
     pub close: Option<Rc<str>>,
 }
 
-/// What one server has.
+/// The prepared statements on one server.
 #[derive(Debug)]
 pub struct Prepared {
-    /// The name of each, and when it was last used.
+    /// Each statement's name, and when it was last used.
     known: ByNumber<StatementId, (Rc<str>, u64)>,
     by_use: BTreeMap<u64, StatementId>,
     uses: u64,
     rounds: u64,
     most: usize,
-    /// Closed for us, and not for the server: an error before it has skipped that.
+    /// How many statements have leaked on the server, because an error skipped their Close.
     left_open: usize,
 }
 
 impl Prepared {
-    /// A fresh server, which is to have at most `most` statements of ours.
+    /// Starts empty. The server will hold at most `most` statements.
     pub fn new(most: usize) -> Self {
         Self {
             known: ByNumber::default(),
@@ -243,12 +245,12 @@ impl Prepared {
         }
     }
 
-    /// Whether it is here already.
+    /// Whether the server has this statement.
     pub fn has(&self, id: StatementId) -> bool {
         self.known.contains_key(&id)
     }
 
-    /// Somebody wants to use the statement here.
+    /// Records a use of the statement, and returns what must be sent before it.
     pub fn prepare(&mut self, id: StatementId) -> Preparation {
         self.uses += 1;
         if let Some((name, used)) = self.known.get_mut(&id) {
@@ -257,7 +259,7 @@ impl Prepared {
                 *used = self.uses;
                 self.by_use.insert(self.uses, id);
             } else {
-                // It was used last, and its place is the last already.
+                // It is already the most recently used.
                 self.uses = *used;
             }
             return Preparation {
@@ -272,7 +274,7 @@ impl Prepared {
             None
         };
         self.rounds += 1;
-        // The round keeps a name that is parsed again apart from one that may still be there.
+        // The counter keeps this name distinct from an earlier one that the server may still have.
         let name: Rc<str> = format!("fm_{:x}_{:x}", id.0, self.rounds).into();
         self.known.insert(id, (Rc::clone(&name), self.uses));
         self.by_use.insert(self.uses, id);
@@ -283,19 +285,19 @@ impl Prepared {
         }
     }
 
-    /// Its Parse failed or was skipped after an error: it is not here.
+    /// Forgets a statement whose Parse failed or was skipped after an error.
     pub fn on_failed(&mut self, id: StatementId) {
         self.forget(id);
     }
 
-    /// A Close of ours was skipped.  Whether there are as many such by now as there may be others:
-    /// then the server is to go.
+    /// Counts a skipped Close. Returns true once `most` statements have leaked: then the server
+    /// should be closed.
     pub fn on_left_open(&mut self) -> bool {
         self.left_open += 1;
         self.left_open >= self.most
     }
 
-    /// DEALLOCATE ALL or DISCARD ALL ran at this server.
+    /// Forgets all statements, after DEALLOCATE ALL or DISCARD ALL on this server.
     pub fn clear(&mut self) {
         self.known.clear();
         self.by_use.clear();
@@ -306,7 +308,7 @@ impl Prepared {
         Some(self.known.remove(&oldest)?.0)
     }
 
-    /// Its name here, if it is here.
+    /// Forgets a statement. Returns its name, if the server had it.
     pub fn forget(&mut self, id: StatementId) -> Option<Rc<str>> {
         let (name, used) = self.known.remove(&id)?;
         self.by_use.remove(&used);

@@ -1,27 +1,28 @@
-//! Which node serves.  The one place that answers this.
+//! Chooses the node that serves a client. No other module decides this.
 //!
-//! Rule: a client that may write gets the writable primary or waits; it never gets a node that
-//! only was one, and no primary that is about to stop.  A client that asked for a standby gets one
-//! within its bound of lag and with everything that it has already seen (read your writes), else
-//! the primary.  Data that are older than asked for are given only to who said that they will do,
-//! and are named so.
+//! Rules
+//! - A client that may write gets the writable primary, or waits. It never gets a former primary,
+//!   or a primary that is about to stop.
+//! - A client that asks for a standby gets one that is within its lag limit and has replayed
+//!   everything that the client has seen (read your writes). Otherwise it gets the primary.
+//! - Only a client that accepts stale data gets data older than it asked for, and it is told so.
 
 use std::collections::BTreeSet;
 
 use crate::topology::{Lsn, NodeId, Standby, Topology};
 
-/// What a client asks of the node that serves it.
+/// A client's requirements for its node.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Wish {
     pub target: Target,
-    /// The client has seen the log up to here.
+    /// The WAL position that the client has already seen.
     pub seen: Lsn,
-    /// Old data will do while there is no primary.
+    /// The client accepts stale data while there is no primary.
     pub stale_ok: bool,
 }
 
 impl Wish {
-    /// Whether another node than the primary may ever do.
+    /// Whether a node other than the primary can ever serve this client.
     pub fn may_read_elsewhere(&self) -> bool {
         self.target != Target::Primary || self.stale_ok
     }
@@ -39,12 +40,12 @@ pub enum Target {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Route {
     Serve(NodeId),
-    /// The degraded mode: data this old, to be said by a notice and a parameter.
+    /// Degraded mode: the data are `lag_s` old. A notice and a parameter tell the client so.
     ServeStale {
         node: NodeId,
         lag_s: f64,
     },
-    /// Nobody can serve now; news will change that.
+    /// No node can serve the client until the topology changes.
     Hold,
 }
 
@@ -57,8 +58,8 @@ impl Route {
     }
 }
 
-/// The node for a wish.  `turn` spreads readers over standbys that are equally good.  `cut_off`: the
-/// standbys that only we can't reach, so that the news have them as well.
+/// Chooses a node. `turn` spreads readers over the suitable standbys. `cut_off` has the standbys
+/// that the topology lists but this proxy can't reach.
 pub fn route(topology: &Topology, wish: &Wish, cut_off: &BTreeSet<NodeId>, turn: usize) -> Route {
     let fit = match wish.target {
         Target::Primary => None,

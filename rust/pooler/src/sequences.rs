@@ -1,7 +1,6 @@
-//! Texts that ask what a sequence has given to the session: `lastval()` and `currval()`.
+//! Detects SQL that reads the session's last sequence value: `lastval()` and `currval()`.
 
-/// Whether a text has one of the two names in it.  If it calls none of them, that costs a question
-/// to the server and nothing else.
+/// Whether the SQL contains one of the two names. A false match only costs one more query.
 pub fn names_value(text: &[u8]) -> bool {
     memchr::memchr2_iter(b'v', b'V', text).any(|at| {
         let name = at.checked_sub(4).and_then(|from| text.get(from..at + 3));

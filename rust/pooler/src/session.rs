@@ -1,16 +1,16 @@
-//! A client: what it has, what binds it to its server, and what it is told when that is lost.
+//! The state of one client: its settings, statements, pins and transaction.
 //!
-//! Intuition: `flow` counts replies, `guc` keeps settings, `unit` what is at stake.  Here they
-//! hear of every message, and agree on the two questions that matter: may the server serve
-//! another client now, and what does the loss of the server mean to this one.
+//! A session sees every message in both directions. It combines `pending_replies`, `guc` and
+//! `transaction` to answer two questions: may the server go to another client now, and what does
+//! the loss of the server mean for this client?
 //!
 //! Rules
-//! - a setting counts from its `CommandComplete`; an error in an implicit transaction takes back
-//!   what was set before it in the same;
-//! - a pin counts from the moment its statement is sent, and is gone when what undoes it is
-//!   committed: DISCARD TEMP and UNLISTEN come back with a ROLLBACK;
-//! - a client whose pins named something that only the lost server had (a lock, a temporary
-//!   table) is the one client that must notice at once: it would go on believing that it has it.
+//! - A setting counts from its `CommandComplete`. An error in an implicit transaction undoes the
+//!   settings made earlier in that transaction.
+//! - A pin counts from the moment its statement is sent. It ends when the statement that removes
+//!   its cause commits, because ROLLBACK undoes DISCARD TEMP and UNLISTEN.
+//! - A pinned client that loses its server is disconnected at once. Otherwise it would assume that
+//!   it still has its lock or temporary table.
 
 mod bound_set_config;
 mod client_messages;
@@ -54,11 +54,11 @@ pub enum Mode {
     Session,
 }
 
-/// What a reply means beyond itself.
+/// The result of handling a server's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heard {
     pub reply: Reply,
-    /// The client's names of statements that are gone.
+    /// The client's prepared statements that the message has removed.
     pub deallocated: Option<Deallocated>,
 }
 
@@ -70,106 +70,108 @@ use pins::Pins;
 pub use takeover::Carried;
 pub use wait_timeout::Waits;
 
-/// Which names a DEALLOCATE or DISCARD has taken away.
+/// The prepared statements that a DEALLOCATE or DISCARD has removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Deallocated {
     One(Vec<u8>),
     All,
 }
 
-/// What the loss of a server means to its client.
+/// What to do with a client whose server is lost.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Lost {
-    /// Nothing: it gets another server when it needs one.
+    /// Nothing. The client gets another server when it needs one.
     Nothing,
-    /// Take these messages again, as if the client had just sent them, when there is a server.
+    /// Process these messages again on the next server, as if the client had just sent them.
     RunAgain(Vec<Bytes>),
-    /// The same, at a server that writes nothing: they may have been carried out, and are reads as
-    /// far as their text says.
+    /// Like `RunAgain`, but read-only. The messages look like reads, and may already have run.
     ReadAgain(Vec<Bytes>),
-    /// Send this to the client.  It may be nothing: then the next statement hears of it.
+    /// Send this to the client. If it is empty, the client's next statement gets the error.
     Tell(Vec<u8>),
-    /// Send this and close: what the session had is gone.
+    /// Send this and close the connection, because the session's state is lost.
     End(Vec<u8>),
 }
 
-/// What was sent and is not answered yet.
+/// A Query, Execute or function call in flight.
 #[derive(Debug)]
 struct Running {
-    /// As what it was sent.
+    /// The kind of message that started it.
     step: Step,
     text: Rc<Text>,
-    /// As many of its statements are done.
+    /// How many of its statements have completed.
     done: usize,
-    /// Which pins are there since it was sent.
+    /// The pins that this message has added.
     pins: Pins,
 }
 
 impl Running {
-    /// Those that are not done.
+    /// The statements that have not completed.
     fn left(&self) -> &[Statement] {
         self.text.statements.get(self.done..).unwrap_or_default()
     }
 
-    /// The next one is done.
+    /// Marks the next statement as completed, and returns it.
     fn pop(&mut self) -> Option<&Statement> {
         self.done += 1;
         self.text.statements.get(self.done - 1)
     }
 }
 
-/// A name that is about to mean something, or nothing any more: an error before its turn drops
-/// it, and the name goes on as if nobody had said anything.
+/// A Parse or Close in flight. It changes the name only when it is answered, because an earlier
+/// error may skip it.
 #[derive(Debug)]
 enum Naming {
     Parse(Box<[u8]>, Rc<Text>),
     Close(Box<[u8]>),
-    /// A portal is closed when that is sent, as it is bound when that is sent; it has a turn all
-    /// the same.
+    /// The Close of a portal. It takes effect when it is sent, like a Bind, but it keeps its place
+    /// in the queue.
     OfPortal,
 }
 
-/// See the module.
+/// The state of one client.
 #[derive(Debug)]
 pub struct Session {
     mode: Mode,
     flow: Flow,
     settings: Settings,
     reported: Rc<Values>,
-    /// How texts are to be read, by what is in `reported`.
+    /// How to read the client's SQL. Derived from `reported`.
     reading: Reading,
     told: Reported,
     pins: Pins,
-    /// Those that are gone when the transaction is committed.
+    /// The pins that end when the transaction commits.
     unpinned: Pins,
-    /// Those that may be gone (see `doubted`), and those that the server is asked about.
+    /// The pins that may have ended, and those that the server is being asked about (see
+    /// `recheck_pins`).
     doubted: Pins,
     asked: Pins,
     unit: Unit,
-    /// By the client's names; a Parse or Close that is not answered yet waits at the side.
+    /// The prepared statements, by the client's names. A Parse or Close in flight waits in
+    /// `naming`.
     statements: Named<Rc<Text>>,
     naming: VecDeque<Naming>,
     portals: Named<Rc<Text>>,
-    /// Each Query and Execute that is not answered yet.
+    /// Each Query and Execute in flight.
     running: VecDeque<Running>,
     failed: bool,
-    /// Whether a transaction is open since a BEGIN or its end that is done, until `ReadyForQuery`
-    /// says so.
+    /// Whether a completed BEGIN, COMMIT or ROLLBACK has left a transaction open. Valid until the
+    /// next `ReadyForQuery`.
     opened: Option<bool>,
-    /// Whether the last thing that is done has ended its transaction: all but `ReadyForQuery` is said.
+    /// Whether the last completed statement has ended its transaction, so that only `ReadyForQuery`
+    /// is missing.
     has_ended: bool,
-    /// Whether what no server could take has begun a transaction (see `unserved`).
+    /// Whether the messages that got no server contain a BEGIN (see `wait_timeout`).
     begins_unserved: bool,
-    /// In a box: few are in one, and each that is not would have room for it.
+    /// Set after a failover has aborted the transaction. Boxed, because few clients need it.
     aftermath: Option<Box<Aftermath>>,
-    /// Of a client that listens, and not at its own server.
+    /// Set while the client uses the pool's shared listener.
     listening: Option<Box<Listening>>,
-    /// What it has done to the sessions of others.
+    /// What the client's statements have invalidated for other sessions.
     touched: Option<Box<Touched>>,
 }
 
 impl Session {
-    /// A client that has just logged in, with the settings of its start-up packet.
+    /// Creates the session of a client that has just logged in, with its startup settings.
     pub fn new(mode: Mode, start: impl Into<Rc<Values>>) -> Self {
         Self {
             mode,
@@ -197,12 +199,12 @@ impl Session {
         }
     }
 
-    /// What others have to know of, since this was last asked.
+    /// Takes the invalidations since the last call.
     pub fn take_touched(&mut self) -> Option<Box<Touched>> {
         self.touched.take()
     }
 
-    /// Of that, the databases that nobody may be connected to.
+    /// Takes only the databases that must have no sessions.
     pub fn take_databases(&mut self) -> Vec<Vec<u8>> {
         let touched = self.touched.as_mut();
         touched.map_or_else(Vec::new, |touched| std::mem::take(&mut touched.databases))
@@ -217,7 +219,7 @@ impl Session {
         self.mode == Mode::Transaction && self.pins.is_empty() && self.flow.is_free()
     }
 
-    /// Why a client that is in no transaction keeps its server.
+    /// The reasons why the client keeps its server between transactions.
     pub fn pins(&self) -> impl Iterator<Item = Pin> + '_ {
         self.pins.iter()
     }
@@ -226,13 +228,13 @@ impl Session {
         &self.settings
     }
 
-    /// The statements that were sent and are not done, in their order.
+    /// The statements in flight, in order.
     fn left(&self) -> impl Iterator<Item = &Statement> {
         self.running.iter().flat_map(Running::left)
     }
 
-    /// What a text that is sent now will mean to the server (see [`Settings::meaning`]); `None`: it
-    /// can't be told, since a setting is under way or was changed in a way that can't be followed.
+    /// The settings under which SQL sent now will be parsed (see [`Settings::meaning`]). `None` if
+    /// a change is in flight, or was made in a way that the proxy can't follow.
     pub fn meaning(&self) -> Option<Vec<u8>> {
         let is_unknown = |pin| matches!(pin, Pin::Setting | Pin::Unreadable);
         let mut left = self.left();
@@ -259,7 +261,7 @@ impl Session {
         &self.flow
     }
 
-    /// What the server gets instead of this text, if that would make it keep its warnings.
+    /// Rewrites SQL that would turn the server's warnings off (see `notices`).
     pub fn with_warnings(&self, sql: &[u8]) -> Option<Vec<u8>> {
         let louder = with_warnings(sql, self.reading.standard_strings)?;
         self.reading.reads(sql).then_some(louder)
@@ -271,8 +273,8 @@ impl Session {
         level.is_some_and(is_deaf)
     }
 
-    /// The end of its login: servers report this, and what the client is told of them is `told`,
-    /// for it came with settings of its own (`started`).
+    /// Finishes the login, and returns the parameters to send to the client. `reported` are the
+    /// servers' parameters. `told` are the same with the client's startup settings applied.
     pub fn on_login(
         &mut self,
         reported: &Rc<Values>,
@@ -283,11 +285,11 @@ impl Session {
         self.told.news_from(told)
     }
 
-    /// A server is the client's now; `reported` are its `ParameterStatus`.  What the client has to
-    /// be told of them.
+    /// Notes that the client has a new server, whose parameters are `reported`. Returns those that
+    /// the client must be sent.
     pub fn on_server(&mut self, reported: &Rc<Values>) -> Vec<(Vec<u8>, Vec<u8>)> {
         if Rc::ptr_eq(&self.reported, reported) {
-            // The client has heard of all of it, from a server like this one.
+            // The previous server had the same parameters, so the client knows them.
             return Vec::new();
         }
         let is_same = self.reported == *reported;
@@ -299,9 +301,10 @@ impl Session {
         self.told.news_from(reported)
     }
 
-    /// A message of the client.  `raw` is the same in bytes.  `whose` is `Local` for a Parse or
-    /// Close that the server need not hear of, and for the Sync of a group that no server has
-    /// heard of (also of one that is skipped, see `flow`).  Not for a client in an aftermath.
+    /// Handles a client's message, whose bytes are `raw`. Do not call it while `is_in_aftermath`.
+    ///
+    /// `whose` is `Local` for a Parse or Close that the server does not need, and for the Sync of a
+    /// group that reached no server, including a skipped one (see `pending_replies`).
     pub fn on_message(
         &mut self,
         message: &FromClient,
@@ -313,13 +316,13 @@ impl Session {
             return self.on_unanswered(message, raw, ledger);
         };
         if self.has_only_prepared() {
-            // What it has seen so far holds at any server: from here on it may run again.
+            // The replies so far are valid on any server, so a rerun can start here.
             std::mem::take(&mut self.unit).end(ledger);
         }
         let sent = self.flow.on_sent(step, whose);
         match sent {
             Sent::Drop => return sent,
-            // It would be answered a second time if the unit ran again.
+            // A rerun would answer this message a second time.
             Sent::Answer if step != Step::Sync => self.unit.on_seen(),
             _ => (),
         }
@@ -348,15 +351,15 @@ impl Session {
             };
             self.unit.on_sent(raw, effect, ledger);
             if raw.is_empty() && effect == Effect::MayWrite {
-                // A long row goes by in parts: a COPY without it must not be what runs again.
+                // A long row is forwarded in parts and not kept, so this COPY must not be rerun.
                 self.unit.on_enough(ledger);
             }
         }
         sent
     }
 
-    /// A message of the server that only goes on or is swallowed, and whether it goes on.  `None`:
-    /// it may mean more, and nothing was done with it yet: it is for `on_reply`.
+    /// Handles a server's message that is only forwarded or dropped, and returns whether to forward
+    /// it. `None`: nothing has changed, call `on_reply`.
     pub fn on_passing(&mut self, tag: u8) -> Option<bool> {
         let forward = self.flow.on_passing(tag)?;
         if forward {
@@ -365,7 +368,7 @@ impl Session {
         Some(forward)
     }
 
-    /// A message of the server.  Not for a FATAL error: that is the loss of the server.
+    /// Handles a server's message. Do not pass a FATAL error: that means the server is lost.
     pub fn on_reply(
         &mut self,
         message: &FromServer,
@@ -374,7 +377,7 @@ impl Session {
         let (tag, status) = tag_of(message);
         let reply = self.flow.on_reply(tag, status)?;
         let mut deallocated = None;
-        // What comes at any time is no part of an answer.
+        // Asynchronous messages are not part of an answer.
         if reply.forward && !matches!(tag, b'N' | b'S' | b'A') {
             self.unit.on_seen();
         }
@@ -387,7 +390,7 @@ impl Session {
             FromServer::CommandComplete(tag) if reply.forward => deallocated = self.on_tag(tag),
             FromServer::CommandComplete(tag) if self.is_asking() => self.on_told_what_is_left(tag),
             FromServer::ReadyForQuery(_) => self.on_answer_over(),
-            // A `set_config` has done all that it does with its one row.
+            // A `set_config` is complete after its one row, even if the portal is not.
             FromServer::PortalSuspended if reply.forward => deallocated = self.on_tag(b""),
             FromServer::Error(report) if reply.forward => {
                 self.on_error(report, reply.failed.as_deref());
@@ -418,8 +421,8 @@ impl Session {
         }
     }
 
-    /// The oldest Parse or Close under way is done.  To be called for a `Local` one that was
-    /// answered at once (`Sent::Answer`).
+    /// Completes the oldest Parse or Close in flight. The caller must call it for a `Local` one
+    /// that it has answered at once (`Sent::Answer`).
     pub fn on_named(&mut self) {
         match self.naming.pop_front() {
             Some(Naming::Parse(name, text)) => self.statements.insert(&name, text),
@@ -433,7 +436,7 @@ impl Session {
         self.has_ended = false;
         if status != TxStatus::Idle {
             self.unit.on_open();
-            // What was sent ahead may end it, and go on behind that.
+            // Pipelined statements may end the transaction, and continue after it.
             for statement in self.running.iter().flat_map(Running::left) {
                 self.unit.on_behind(statement.effect);
                 match &statement.said {
@@ -459,14 +462,14 @@ impl Session {
         std::mem::replace(&mut self.unit, next).end(ledger);
     }
 
-    /// Whether the client is in a transaction that a failover has ended.  Its messages then go to
+    /// Whether a failover has aborted the client's transaction. Its messages then go to
     /// `on_aftermath`, and it needs no server.
     pub fn is_in_aftermath(&self) -> bool {
         self.aftermath.is_some()
     }
 
-    /// Whether such a client leaves it by a text that says ROLLBACK and more, as the pools of some
-    /// drivers do: it is as any other from here on.
+    /// Leaves the aborted transaction if this SQL is a ROLLBACK followed by more statements, as
+    /// some drivers' pools send it. Returns whether it did: then the SQL goes to a server as usual.
     pub fn goes_on(&mut self, sql: &[u8]) -> bool {
         let goes_on = |aftermath: &Aftermath| aftermath.may_go_on() && says_more(sql);
         if !self.aftermath.as_deref().is_some_and(goes_on) {
@@ -477,8 +480,8 @@ impl Session {
         true
     }
 
-    /// A message of such a client; the answer is appended.  Whether it was a Parse or Close that is
-    /// done: the client goes by it from then on, at every server.
+    /// Appends the reply to a message in an aborted transaction. Returns whether it was a
+    /// successful Parse or Close, which then applies on every server.
     pub fn on_aftermath(&mut self, message: &FromClient, out: &mut Vec<u8>) -> bool {
         let Some(aftermath) = &mut self.aftermath else {
             return false;

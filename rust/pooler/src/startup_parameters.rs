@@ -1,17 +1,18 @@
-//! What a client hears at its login of the settings that it came with, before any server has them.
+//! Predicts the `ParameterStatus` values for a client's startup settings, before any server has
+//! them.
 //!
-//! Drivers go by it at once: the encoding of the first statement, how a date is to be read.  A
-//! server says each in words of its own; what can't be said in those with certainty is left to the
-//! server, which tells it with the first statement.
+//! Drivers use these values at once, for example to encode the first statement or to parse dates.
+//! Postgres normalises each value. If the proxy can't predict that with certainty, the server
+//! reports the value with the first statement instead.
 
 use crate::guc::Values;
 
-/// Longer names of applications are cut off by the server.
+/// The server truncates `application_name` to this many bytes.
 const LONGEST_NAME: usize = 63;
-/// A setting of two parts, the style and the order.  What is not given stays as it was.
+/// This setting has two parts, the style and the order. A part that is not given keeps its value.
 pub const DATE_STYLE: &[u8] = b"datestyle";
 
-/// What is `reported`, as it will be with settings of the client's `own`; `None`: no different.
+/// The `reported` parameters with the client's `own` settings applied. `None` if none changes.
 pub fn as_started(reported: &Values, own: &Values) -> Option<Values> {
     let news = reported.iter().filter_map(|(name, said)| {
         let given = own.get(&name.to_ascii_lowercase())?;
@@ -27,7 +28,7 @@ pub fn as_started(reported: &Values, own: &Values) -> Option<Values> {
     Some(all)
 }
 
-/// Whether servers that say this have `given` for the setting: it is one that they report.
+/// Whether the setting is among the `reported` parameters, and certainly has the value `given`.
 pub fn is_as(reported: &Values, name: &[u8], given: &[u8]) -> bool {
     let is_it = |said: &[u8], told: Option<Vec<u8>>| told.is_some_and(|told| told == said);
     reported.iter().any(|(found, said)| {
@@ -35,7 +36,8 @@ pub fn is_as(reported: &Values, name: &[u8], given: &[u8]) -> bool {
     })
 }
 
-/// What a server says of a setting that was `given` while it said `said`; `None`: nobody can tell.
+/// Predicts what the server reports after setting `given`, if it reported `said` before. `None` if
+/// that is not certain.
 pub fn in_words_of_server(name: &[u8], given: &[u8], said: &[u8]) -> Option<Vec<u8>> {
     let text = std::str::from_utf8(given).ok()?;
     let told = match name.to_ascii_lowercase().as_slice() {
@@ -66,8 +68,7 @@ pub fn in_words_of_server(name: &[u8], given: &[u8], said: &[u8]) -> Option<Vec<
     Some(told.into_bytes())
 }
 
-/// The server's name of an encoding that has several: it takes no notice of case and signs
-/// (`encnames.c`).
+/// The canonical name of an encoding. Postgres ignores case and punctuation (`encnames.c`).
 fn encoding(given: &str) -> Option<&'static str> {
     let plain: String = given
         .chars()
@@ -128,7 +129,7 @@ const ENCODINGS: [(&str, &[&str]); 42] = [
     ("MULE_INTERNAL", &["muleinternal"]),
 ];
 
-/// A style and an order; what is not given stays as it was said.
+/// Applies a style, an order or both to the reported value `said`.
 fn date_style(given: &str, said: &str) -> Option<String> {
     let (mut style, mut order) = said.split_once(", ")?;
     for word in given.split([',', ' ']).filter(|word| !word.is_empty()) {
@@ -141,7 +142,7 @@ fn date_style(given: &str, said: &str) -> Option<String> {
             return None;
         }
     }
-    // German brings an order of its own, if none is said.
+    // `German` also sets the order, unless one is given.
     let is_ordered = given.to_ascii_uppercase().contains("MDY") || given.contains([',', ' ']);
     (style != "German" || is_ordered).then(|| format!("{style}, {order}"))
 }

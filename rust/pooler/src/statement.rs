@@ -1,9 +1,9 @@
-//! What a text of SQL says that matters to a session: transactions, settings, what binds a client
-//! to its server, and whether it can have an effect.
+//! Classifies SQL by its effect on the session: transactions, settings, pins, and whether it can
+//! write.
 //!
-//! Rule: whatever is not recognised to the last token is not guessed.  An odd SET pins the
-//! session; an odd statement may write.  Being wrong in that direction costs a server, in the
-//! other it costs data.
+//! Rule: never guess at a statement that is not recognised to its last token. An unusual SET pins
+//! the session, and an unusual statement may write. A mistake in that direction costs a server. A
+//! mistake in the other direction costs data.
 
 mod read_only;
 mod set;
@@ -34,15 +34,16 @@ pub enum Pin {
     Setting,
     /// LOAD.
     Library,
-    /// LISTEN at its own server: with session pooling, in a block, or not to be shared.
+    /// LISTEN on the client's own server: with session pooling, in a DO block, or if the channel
+    /// can't be shared.
     Listen,
     /// SQL that can't be read.
     Unreadable,
-    /// A function that keeps something until it is told to end it, or until the session ends.
+    /// A function that keeps state until it is ended explicitly, or until the session ends.
     Function,
 }
 
-/// What one statement says.
+/// The class of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Said {
     Begin,
@@ -51,46 +52,46 @@ pub enum Said {
     Savepoint(Vec<u8>),
     RollbackTo(Vec<u8>),
     Release(Vec<u8>),
-    /// Two-phase: the transaction's fate leaves this session.
+    /// Two-phase commit: the outcome is decided outside this session.
     PrepareTransaction,
-    /// A setting of the session, its value as `set_config` takes it; `None`: its default.
+    /// Changes a setting of the session. The value is as `set_config` takes it; `None` is RESET.
     Set {
         name: Vec<u8>,
         value: Option<Vec<u8>>,
     },
-    /// The same, until the transaction ends.
+    /// Like `Set`, until the transaction ends.
     SetLocal {
         name: Vec<u8>,
         value: Option<Vec<u8>>,
     },
-    /// Several of these two, by one statement.
+    /// One statement that changes several settings.
     Sets(Vec<Said>),
     /// The same with what is known when it is bound.
     SetBound(Vec<Call>),
     /// Settings until the transaction ends, by `set_config`, of what is not in the text.
     SetLocalUnseen,
-    /// What only the transaction has, in which it is said.
+    /// Changes a mode of the current transaction only.
     SetTransaction,
     ResetAll,
     DiscardAll,
-    /// DEALLOCATE of one, or of all.
+    /// DEALLOCATE of one statement. `None` means all.
     Deallocate(Option<Vec<u8>>),
     Listen(Channel),
     Unlisten(Option<Channel>),
     Notify,
-    /// From here the client keeps its server.
+    /// Pins the client to its server.
     Pins(Pin),
-    /// A reason to keep it is gone.
+    /// Ends a pin.
     Unpins(Pin),
-    /// It may be gone: only the server knows whether that was the last of its kind.
+    /// May end a pin. Only the server knows whether this was the last object of its kind.
     MayUnpin(Pin),
-    /// It concerns the sessions of others.
+    /// Invalidates other sessions.
     Touches(Touch),
     Other,
 }
 
 impl Said {
-    /// Each of several settings, or the one thing that it is.
+    /// The parts of a `Sets`, or else the statement itself.
     pub fn parts(&self) -> &[Self] {
         match self {
             Self::Sets(all) => all,
@@ -108,11 +109,11 @@ pub struct Statement {
     pub chains: bool,
 }
 
-/// The statements of a text, in their order; none for an empty one.
+/// Classifies each statement of the SQL, in order. Empty SQL has none.
 pub fn read(sql: &[u8], standard_strings: bool) -> Result<Vec<Statement>, Unreadable> {
     let all = tokens(sql, standard_strings)?;
     if has_sql_body(&all) {
-        // Where it ends, and what comes before and after it, would be guessed.
+        // The lexer can't tell where the body ends, so the statements can't be separated.
         return Ok(vec![Statement {
             said: Said::Pins(Pin::Unreadable),
             effect: Effect::MayWrite,
@@ -124,7 +125,7 @@ pub fn read(sql: &[u8], standard_strings: bool) -> Result<Vec<Statement>, Unread
         match token {
             Token::Sign(b'(') => depth += 1,
             Token::Sign(b')') => depth = depth.saturating_sub(1),
-            // `CREATE RULE … DO (a; b)`: those inside end no statement.
+            // In `CREATE RULE … DO (a; b)`, the semicolon ends no statement.
             Token::Sign(b';') => return depth == 0,
             _ => (),
         }
@@ -136,14 +137,14 @@ pub fn read(sql: &[u8], standard_strings: bool) -> Result<Vec<Statement>, Unread
         .collect())
 }
 
-/// `CREATE FUNCTION … BEGIN ATOMIC a; b; END`: these semicolons end no statement.
+/// Whether the SQL has a `BEGIN ATOMIC a; b; END` body, whose semicolons end no statement.
 fn has_sql_body(all: &[Token]) -> bool {
     all.windows(2)
         .any(|pair| pair[0].is("begin") && pair[1].is("atomic"))
 }
 
 fn read_one(words: &[Token]) -> Statement {
-    // `(SELECT …) UNION (SELECT …)` begins with its first word.
+    // Skip the leading parentheses of `(SELECT …) UNION (SELECT …)`.
     let opened = |token: &&Token| **token == Token::Sign(b'(');
     let words = match &words[words.iter().take_while(opened).count()..] {
         inside @ [first, ..] if first.is_any(&["select", "values", "table", "with"]) => inside,
@@ -174,12 +175,12 @@ fn read_one(words: &[Token]) -> Statement {
     }
 }
 
-/// `AND CHAIN`, and not `AND NO CHAIN`.
+/// Whether the statement ends in `AND CHAIN`, as opposed to `AND NO CHAIN`.
 fn chains(words: &[Token]) -> bool {
     matches!(words, [.., before, last] if last.is("chain") && !before.is("no"))
 }
 
-/// Whether this can't be refused for what it says.
+/// Whether this BEGIN has valid syntax, so that the server will accept it.
 fn begins_for_sure(words: &[Token]) -> bool {
     let rest = match words {
         [start, transaction, rest @ ..] if start.is("start") && transaction.is("transaction") => {
@@ -196,7 +197,7 @@ fn begins_for_sure(words: &[Token]) -> bool {
     modes(rest).is_some()
 }
 
-/// The longest word that begins a statement which `said` knows: `deallocate`.
+/// The length of the longest first word that `said` knows: `deallocate`.
 const LONGEST_FIRST: usize = 10;
 
 fn said(words: &[Token]) -> Said {
@@ -219,7 +220,7 @@ fn said(words: &[Token]) -> Said {
         b"release" => last_name(rest).map_or(Said::Other, Said::Release),
         b"prepare" if has(&rest[..rest.len().min(1)], "transaction") => Said::PrepareTransaction,
         b"prepare" => match binding(words) {
-            // What it leaves behind when it is run outlives it, and EXECUTE does not say so.
+            // Running it leaves state that outlives the statement, and EXECUTE does not show that.
             Said::Pins(_) => Said::Pins(Pin::Unreadable),
             _ => Said::Pins(Pin::SqlPrepare),
         },
@@ -246,7 +247,7 @@ fn said(words: &[Token]) -> Said {
     }
 }
 
-/// A SELECT that is there for what it sets.
+/// Classifies a SELECT that calls `set_config`, if the proxy follows its values.
 fn selects(columns: &[Token]) -> Option<Said> {
     let sets = columns.iter().any(|token| token.is_name("set_config"));
     if !sets {
@@ -269,22 +270,22 @@ fn rollback(rest: &[Token]) -> Said {
     }
 }
 
-/// Of a setting that a client takes along, in bytes.
+/// The longest value that the proxy records, in bytes.
 const LONGEST_VALUE: usize = 64 << 10;
 
-/// A setting and its value, unless it is one of those that no session has.
+/// Classifies a change of one setting. A few settings belong to the transaction, or pin.
 fn set_to(name: Vec<u8>, value: Option<Vec<u8>>) -> Said {
     match name.as_slice() {
         b"transaction_isolation" | b"transaction_read_only" | b"transaction_deferrable" => {
             Said::SetTransaction
         }
-        // It can be neither asked for nor taken back.
+        // The seed can be neither read nor reset.
         b"seed" => Said::Pins(Pin::Setting),
         // Every table that is created from then on is a temporary one, and nothing there says so yet.
         b"search_path" if value.as_deref().is_some_and(begins_with_temporary) => {
             Said::Pins(Pin::Setting)
         }
-        // Nor is it kept here for as long as the client lives.
+        // The proxy would have to keep this value in memory for the client's lifetime.
         _ if value
             .as_ref()
             .is_some_and(|value| value.len() > LONGEST_VALUE) =>
@@ -303,7 +304,7 @@ fn begins_with_temporary(path: &[u8]) -> bool {
         .is_some_and(|name| name.eq_ignore_ascii_case(b"pg_temp"))
 }
 
-/// What `SET LOCAL` makes of what SET would do.
+/// Turns a SET into a SET LOCAL.
 fn until_the_end(said: Said) -> Said {
     match said {
         Said::Set { name, value } => Said::SetLocal { name, value },
@@ -311,7 +312,7 @@ fn until_the_end(said: Said) -> Said {
     }
 }
 
-/// What creates something that lives in the session, anywhere in the statement.
+/// Searches the whole statement for anything that creates or removes session state.
 fn binding(words: &[Token]) -> Said {
     if makes_temporary(words) {
         return Said::Pins(Pin::Temporary);
@@ -335,7 +336,7 @@ fn binding(words: &[Token]) -> Said {
     let notifies = words.iter().any(|token| token.is_name("pg_notify"));
     let sets = |token: &Token| token.is_name("set_config") || token.is_name("setseed");
     if words.iter().any(sets) {
-        // A statement is one thing here, and a notification must not be missed.
+        // A statement has only one class, and a notification must not be missed.
         return if !notifies && sets_until_the_end(words) {
             Said::SetLocalUnseen
         } else {
@@ -356,14 +357,15 @@ fn binding(words: &[Token]) -> Said {
     Said::Other
 }
 
-/// `CREATE … TEMP`, `INTO TEMP`, or the schema of temporary things; not a column of that name.
+/// Whether the statement has `CREATE … TEMP`, `INTO TEMP` or `pg_temp.`. A column named `temp` does
+/// not count.
 fn makes_temporary(words: &[Token]) -> bool {
     const SCOPE: [&str; 4] = ["or", "replace", "local", "global"];
     let is_temporary = |rest: &[Token]| {
         let kind = rest.iter().find(|token| !token.is_any(&SCOPE));
         kind.is_some_and(|kind| kind.is_any(&["temp", "temporary"]))
     };
-    // EXPLAIN ANALYZE does it.
+    // EXPLAIN ANALYZE runs the CREATE.
     let create = if words[0].is("explain") {
         words.iter().position(|token| token.is("create"))
     } else {
@@ -378,8 +380,8 @@ fn makes_temporary(words: &[Token]) -> bool {
             .any(|two| two[0].is_name("pg_temp") && two[1] == Token::Sign(b'.'))
 }
 
-/// What a DO block leaves in the session, as far as its body says so plainly; SQL that it puts
-/// together is not read.
+/// The pin that a DO block needs, judging by the words of its body. Dynamic SQL counts as
+/// unreadable.
 fn block(rest: &[Token]) -> Option<Pin> {
     let is_language = |at: usize| at > 0 && rest[at - 1].is("language");
     let body = rest.iter().enumerate().find_map(|(at, token)| match token {
@@ -414,7 +416,7 @@ fn block(rest: &[Token]) -> Option<Pin> {
     })
 }
 
-/// The view that sets what is written into it.
+/// Whether this names `pg_settings`. An UPDATE of that view changes a setting.
 fn is_settings(token: &Token) -> bool {
     token.is_name("pg_settings")
 }
@@ -423,8 +425,8 @@ fn is_session_lock(token: &Token) -> bool {
     token.name_begins("pg_advisory_lock") || token.name_begins("pg_try_advisory_lock")
 }
 
-/// Functions that keep something at the server until they are told to end it: a connection, a backup, a
-/// name for replication, a slot of the session's own.
+/// Functions that keep state in the session until it is ended explicitly: a connection, a backup, a
+/// replication origin or a temporary slot.
 const KEEPERS: [&str; 7] = [
     "dblink_connect",
     "dblink_connect_u",
@@ -440,7 +442,7 @@ fn keeps_something(token: &Token) -> bool {
     may && KEEPERS.iter().any(|name| token.is_name(name))
 }
 
-/// What may change the session, or be missed, if it stands among the columns of a SELECT.
+/// Whether this token in a SELECT list may change the session or send a notification.
 fn leaves_something(token: &Token) -> bool {
     const NAMES: [&str; 4] = ["set_config", "setseed", "pg_notify", "pg_settings"];
     is_session_lock(token)

@@ -1,15 +1,15 @@
-//! Texts that were read before.
+//! Caches the classification of SQL.
 //!
-//! Intuition: an application has a few hundred texts and sends each of them for ever.  What one
-//! says follows from the text alone, so it is read once for all clients of a shard, and a client
-//! keeps what was read and not the text.
+//! An application has a few hundred statements, and repeats them for ever. The classification
+//! depends only on the SQL, so all clients of a shard share it. A session keeps the classification
+//! instead of the SQL.
 //!
 //! Rules
-//! - no more than two generations of a fixed size are kept.  A text that nobody has sent for a
-//!   generation is read again; a long one always is;
-//! - a simple query has its values among its words, so it is known by its shape: the text with
-//!   each whole number made the same one.  That is done only where what was read can't depend on
-//!   the number, which is everywhere but in a constant, in a name and in the value of a SET.
+//! - The cache has two generations of a fixed size. SQL that was unused for a generation is
+//!   classified again. Long SQL is never cached.
+//! - A simple query contains its values, so its key is its *shape*: the SQL with each integer
+//!   replaced by 0. That is done only where the number can't matter: not in a string, a name, or
+//!   the value of a SET.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -24,25 +24,25 @@ use crate::sequences::names_value;
 use crate::statement::{read, Said, Statement};
 use crate::transaction::Effect;
 
-/// Texts of one generation.
+/// The number of entries in one generation.
 const GENERATION: usize = 512;
-/// A longer text is not kept, in bytes.
+/// The longest SQL that is cached, in bytes.
 const LONGEST: usize = 2 << 10;
 
-/// What a text says.  Of a Parse only the first statement: a server takes no more than one.
+/// Classified SQL. For a Parse it has only the first statement, because the server accepts no more.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Text {
     pub statements: Vec<Statement>,
-    /// How it leaves a failed transaction, if it is prepared and does nothing else.
+    /// How it ends a failed transaction, if it is a prepared COMMIT or ROLLBACK.
     pub exit: Option<Exit>,
-    /// It makes the server keep its warnings (see `notices`).
+    /// It turns the server's warnings off (see `notices`).
     pub deafens: bool,
-    /// It asks what a sequence has given to the session (see `sequences`).
+    /// It may call `lastval()` or `currval()` (see `sequences`).
     pub asks_value: bool,
 }
 
 impl Text {
-    /// Of one statement that was not read from a client's text, or is known better than that.
+    /// Wraps one statement that has no SQL, or that was classified again with more information.
     pub fn of_one(said: Said, effect: Effect) -> Self {
         Self {
             statements: vec![Statement {
@@ -57,8 +57,8 @@ impl Text {
     }
 }
 
-/// Two generations of what was read, by its key.  Their hash is a quick one with a seed of its own: a
-/// text is looked up for each query, and whoever met it with others would fill one generation.
+/// The two generations of the cache. The hash is fast and randomly seeded, because each query needs
+/// a lookup. Deliberate collisions could fill only one generation.
 #[derive(Default)]
 struct Texts {
     young: HashMap<Box<[u8]>, Rc<Text>, RandomState>,
@@ -66,12 +66,12 @@ struct Texts {
 }
 
 thread_local! {
-    /// What is read follows from the text, so it is no matter who sent it; a thread is a shard.
+    /// One cache for each shard's thread. The result does not depend on which client sent the SQL.
     static PREPARED: RefCell<Texts> = RefCell::default();
     static QUERIED: RefCell<Shapes> = RefCell::default();
 }
 
-/// What a text of a Parse says.  `standard_strings` as for `statement::read`.
+/// Classifies the SQL of a Parse. `standard_strings` is as for `statement::read`.
 pub fn prepared(sql: &[u8], standard_strings: bool) -> Result<Rc<Text>, Unreadable> {
     if !standard_strings || sql.len() > LONGEST {
         return read_prepared(sql, standard_strings).map(Rc::new);
@@ -86,7 +86,7 @@ pub fn prepared(sql: &[u8], standard_strings: bool) -> Result<Rc<Text>, Unreadab
     })
 }
 
-/// What a text of a simple query says.
+/// Classifies the SQL of a simple query.
 pub fn queried(sql: &[u8], standard_strings: bool) -> Result<Rc<Text>, Unreadable> {
     QUERIED.with_borrow_mut(|shapes| shapes.find(sql, standard_strings))
 }
@@ -136,7 +136,7 @@ impl Texts {
 
 #[derive(Default)]
 struct Shapes {
-    /// That of the text at hand.
+    /// A reused buffer for the current query's shape.
     shape: Vec<u8>,
     known: Texts,
 }
@@ -163,11 +163,11 @@ impl Shapes {
     }
 }
 
-/// The shape of a text, and whether it has one: a text with a quote or a dollar in it may have
-/// constants and names that are no words, and is not worth the doubt.
+/// Writes the query's shape. Returns false if the query has a quote or a dollar sign: digits could
+/// then be part of a string or name.
 ///
-/// Without those a text is words, signs, numbers and comments.  A run of digits that neither a
-/// word nor a point touches is a number of its own or stands in a comment.
+/// Any other query has only words, signs, numbers and comments. Digits that touch neither a word
+/// nor a point are an integer, or are in a comment.
 fn shape_of(sql: &[u8], shape: &mut Vec<u8>) -> bool {
     shape.clear();
     if memchr::memchr3(b'\'', b'"', b'$', sql).is_some() {
@@ -189,8 +189,8 @@ fn shape_of(sql: &[u8], shape: &mut Vec<u8>) -> bool {
     true
 }
 
-/// Where the first digit is from `at` on.  Most of a text has none, so it is looked through in
-/// stretches that a processor compares at once.
+/// Finds the first digit from `at` on. Most bytes are not digits, so it tests chunks that the
+/// processor can compare at once.
 fn first_digit(sql: &[u8], mut at: usize) -> Option<usize> {
     const STRETCH: usize = 16;
     let has_digit = |bytes: &[u8; STRETCH]| {

@@ -1,62 +1,65 @@
-//! Who is who, as the cluster says: an event, never a guess and never a timer.
+//! The primary and the standbys, as the cluster reports them. The proxy never guesses them.
 //!
-//! Rule: news are ordered by (life, term, revision); older ones are ignored, whoever brings them.
-//! A term has one leader (I1), so news that name another one for the same term are refused.  Time
-//! passes within one revision too, above all while the store does not answer: then data grow old and
-//! standbys fall silent, and only these may be told anew.  A cluster that was lost and begins anew
-//! counts from one again, in another life.
+//! Rules
+//! - Updates are ordered by (life, term, revision). An older update is ignored, whatever its
+//!   source.
+//! - A term has one leader (I1), so an update that names another leader for the same term is
+//!   ignored.
+//! - An update with the same revision may change only the standbys. Lag grows and standbys fall
+//!   silent without a new revision, especially while etcd does not answer.
+//! - A cluster that is rebuilt after a total loss counts its terms from one again, in a new life.
 
 /// A node's number in the cluster's list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NodeId(pub u32);
 
-/// A place in the write-ahead log.
+/// A position in the write-ahead log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Lsn(pub u64);
 
-/// A node that follows.
+/// A standby and its lag.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Standby {
     pub node: NodeId,
-    /// How far its data are behind, in seconds.
+    /// The replication lag, in seconds.
     pub lag_s: f64,
-    /// What it has replayed at least.
+    /// The standby has replayed at least this much WAL.
     pub replayed: Lsn,
 }
 
-/// One piece of news, and the state that it leaves.
+/// The cluster's topology. An update has the same form as the state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Topology {
-    /// How often the cluster has begun anew since it was first heard of.
+    /// How often the cluster has been rebuilt since the proxy first saw it.
     pub life: u64,
     pub term: u64,
-    /// Orders the news of one term (the store's revision).
+    /// Orders the updates within one term (etcd's revision).
     pub revision: u64,
-    /// The node that accepts writes.  `None` while nobody does.
+    /// The node that accepts writes, if there is one.
     pub primary: Option<NodeId>,
     pub standbys: Vec<Standby>,
     /// The primary's permission has ended: it must not be used even if it answers.
     pub fenced: bool,
-    /// The primary is about to be stopped on purpose: what is under way there may end, and
-    /// whoever would begin something waits for the next one.
+    /// A planned stop of the primary is near. Open transactions may finish, and new ones wait for
+    /// the next primary.
     pub parting: bool,
 }
 
-/// What a piece of news changed.
+/// What an update has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Old news, or a second leader for a known term.
+    /// The update is old, or names a second leader for a known term.
     Ignored,
-    /// Lags, standbys, or a primary that is back in its own term.
+    /// The lags or the standbys have changed, or the primary is back in the same term.
     Updated,
     /// The primary of this term must not be used any more.
     PrimaryGone,
-    /// Another term: every session with the old primary is void.
+    /// A new term has begun. Every connection to the old primary must be closed.
     NewTerm,
 }
 
 impl Topology {
-    /// Take a piece of news.
+    /// Applies an update, unless it is outdated.
     pub fn accept(&mut self, news: Self) -> Change {
         let place = |one: &Self| (one.life, one.term, one.revision);
         let (known, told) = (place(self), place(&news));
@@ -86,7 +89,7 @@ impl Topology {
         }
     }
 
-    /// What time alone has done to the standbys.
+    /// Updates the standbys within the same revision.
     fn age(&mut self, standbys: Vec<Standby>) -> Change {
         if standbys == self.standbys {
             return Change::Ignored;
@@ -95,20 +98,20 @@ impl Topology {
         Change::Updated
     }
 
-    /// The node that may be written to now.
+    /// The node that accepts writes now.
     pub fn writable(&self) -> Option<NodeId> {
         self.primary.filter(|_| !self.fenced)
     }
 
-    /// The node that a client may begin something at that may write.
+    /// The node on which a new transaction may write.
     pub fn serving(&self) -> Option<NodeId> {
         self.writable().filter(|_| !self.parting)
     }
 
-    /// The supposed primary refused a write (25006): nobody is one until there are news.
+    /// Marks the primary as unusable until the next update, because it has refused a write (25006).
+    /// Returns whether this changed anything.
     ///
-    /// `term` is that of the session which was refused; a session of an older term proves
-    /// nothing.  True if this changed anything.
+    /// `term` is the term of the refused session. A session of an older term proves nothing.
     pub fn doubt(&mut self, term: u64) -> bool {
         let doubted = term == self.term && self.writable().is_some();
         self.fenced |= doubted;

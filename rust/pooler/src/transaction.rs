@@ -1,13 +1,13 @@
-//! What a client has at stake at a server: one transaction, or one statement (or group up to
-//! its Sync) outside of one.
+//! Tracks what a client would lose with its server.
 //!
-//! Intuition: when a server is lost, what matters is what of this unit may have had an effect,
-//! and what the client has seen of it.  Both are noted while the bytes pass.
+//! A *unit* is one transaction, or one query or group outside a transaction. When a server is lost,
+//! two things matter: what the unit may have changed, and how much of the answer the client has
+//! seen. Both are recorded as the messages pass.
 //!
-//! Rule: what the client sent is kept as one copy, within a cap for the unit and one for all units
-//! of a shard.  Beyond either the unit only loses the right to run again; the client notices
-//! nothing else.  Slices of the receive buffers would cost more: most messages are shorter than what
-//! it takes to share a buffer, and one of them would hold all of it.
+//! The client's messages are copied for a rerun, within one limit for the unit and one for the
+//! shard. Beyond either limit the unit can't be rerun; nothing else changes for the client. Sharing
+//! the receive buffers would cost more than copying: most messages are tiny, and each would keep a
+//! whole buffer alive.
 
 use bytes::Bytes;
 use flightmode_wire::frame::{self, Rules, Talker};
@@ -17,17 +17,17 @@ use crate::hold::Moment;
 /// What a statement can do to the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Effect {
-    /// None: the server itself enforces it (a standby, a read-only transaction).
+    /// Nothing. The server enforces that (a standby, a read-only transaction).
     ReadOnly,
-    /// None by its text: it reads tables and calls nothing but known harmless functions.  What the
-    /// text does not show is a view, an operator or a cast that writes, or a function of the user's
-    /// own with the name of a known one: so it runs again without the right to write.
+    /// Nothing, judging by the SQL: it reads tables, and calls only known harmless functions. But a
+    /// view, an operator, a cast or a user's function with a known name may write. So a rerun is
+    /// read-only.
     LooksRead,
-    /// Unknown, so any.
+    /// It may change anything.
     MayWrite,
 }
 
-/// How far a unit is.
+/// The unit's transaction state: no transaction, open, COMMIT sent, or ROLLBACK sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Alone,
@@ -36,10 +36,10 @@ enum Stage {
     Leaving,
 }
 
-/// Whether a text that was sent opens a transaction before it does anything, and does not end it.
+/// Whether a query in flight opens a transaction before it writes, and does not end it.
 ///
-/// Such a text has no effect of its own, although nothing of it was answered yet.  That holds for
-/// one text alone: its error skips the rest of it, but not another text that was sent behind it.
+/// Such a query can't have committed, even though no reply has come yet. This holds only for a
+/// single query: an error skips the rest of it, but not a pipelined query after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Begun {
     No,
@@ -48,10 +48,10 @@ enum Begun {
     Never,
 }
 
-/// What a statement in the extended protocol takes, in bytes: Parse, Bind, Describe, Execute, Sync.
+/// The usual size in bytes of Parse, Bind, Describe, Execute and Sync together.
 const USUAL: usize = 256;
 
-/// How much of what clients sent is kept, over all units of a shard.
+/// Counts the bytes that all units of a shard keep for reruns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ledger {
     used: usize,
@@ -60,7 +60,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Both in bytes.
+    /// Both limits are in bytes.
     pub fn new(per_unit: usize, in_all: usize) -> Self {
         Self {
             used: 0,
@@ -81,24 +81,24 @@ impl Ledger {
 /// Why a unit can't run again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum NotKept {
-    /// Larger than a unit may be, or the shard's cap is reached.
+    /// The unit's limit or the shard's limit was reached.
     TooLarge,
 }
 
-/// What is known at the moment a server is lost.  The place where an outcome is looked up or a
-/// transaction is replayed: `sent` is all that the client said, in its order.
+/// What is known about a unit when its server is lost. `sent` has all the client's messages, in
+/// order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
     pub moment: Moment,
     pub sent: Result<Vec<Bytes>, NotKept>,
 }
 
-/// What one client has at stake.
+/// One transaction, or one query or group outside a transaction.
 #[derive(Debug)]
 pub struct Unit {
     stage: Stage,
     effect: Effect,
-    /// Whole messages, one behind the other.
+    /// The client's complete messages, concatenated.
     sent: Vec<u8>,
     too_large: bool,
     seen: bool,
@@ -107,7 +107,7 @@ pub struct Unit {
 }
 
 impl Unit {
-    /// A statement of its own, so far without effect.
+    /// Begins an empty unit outside a transaction.
     pub fn new() -> Self {
         Self {
             stage: Stage::Alone,
@@ -120,8 +120,8 @@ impl Unit {
         }
     }
 
-    /// The unit of what was sent before the one in front of it was answered.  Its messages are not
-    /// told apart from those of that one, so it can't run again.
+    /// Begins the unit of pipelined messages. They were recorded with the previous unit, so this
+    /// one can't be rerun.
     pub fn sent_ahead(effect: Effect) -> Self {
         Self {
             effect,
@@ -131,12 +131,12 @@ impl Unit {
         }
     }
 
-    /// Whether its client did not wait for the answer before it.
+    /// Whether the client sent it without waiting for the previous answer.
     pub fn was_sent_ahead(&self) -> bool {
         self.was_sent_ahead
     }
 
-    /// Whether it is as `new` has made it.
+    /// Whether nothing was sent or answered in this unit yet.
     pub fn is_untouched(&self) -> bool {
         self.sent.is_empty() && !self.too_large && !self.seen && self.stage == Stage::Alone
     }
@@ -146,15 +146,15 @@ impl Unit {
         self.effect
     }
 
-    /// Something was sent behind what ends the transaction: a ROLLBACK is then no longer the last
-    /// word, and what comes behind it is on its own.
+    /// Notes a statement after a ROLLBACK in flight. It runs outside the transaction, so it may
+    /// commit.
     pub fn on_behind(&mut self, effect: Effect) {
         if self.stage == Stage::Leaving && effect != Effect::ReadOnly {
             self.stage = Stage::Ending;
         }
     }
 
-    /// A message of the client goes to the server.
+    /// Records a client's message that goes to the server.
     pub fn on_sent(&mut self, message: &[u8], effect: Effect, ledger: &mut Ledger) {
         self.begun = match self.begun {
             Begun::Sending => Begun::Yes,
@@ -178,9 +178,10 @@ impl Unit {
         self.sent.extend_from_slice(message);
     }
 
-    /// A text that opens a transaction, and has had no effect before that, is about to be sent.
+    /// Notes that the next query opens a transaction before it writes.
     ///
-    /// What looks like a read and was sent before it may have written, on its own.
+    /// This does not count after an apparent read in the same unit, which may have committed a
+    /// write.
     pub fn on_begin_sent(&mut self) {
         let is_first = self.stage == Stage::Alone && self.effect == Effect::ReadOnly;
         self.begun = match self.begun {
@@ -190,12 +191,12 @@ impl Unit {
         };
     }
 
-    /// The end of the transaction was sent; from here its fate is not ours to know.
+    /// Notes that COMMIT was sent. The outcome is unknown until it is answered.
     pub fn on_commit_sent(&mut self) {
         self.stage = Stage::Ending;
     }
 
-    /// ROLLBACK was sent: whatever happens now, nothing of this unit stays.
+    /// Notes that ROLLBACK was sent. Nothing of this unit can commit now.
     pub fn on_rollback_sent(&mut self) {
         self.begun = Begun::Never;
         if self.stage == Stage::Open {
@@ -203,45 +204,45 @@ impl Unit {
         }
     }
 
-    /// The server says that a transaction is open.  What was sent and is not answered yet MUST be
-    /// told again after this.
+    /// Notes that the server reports an open transaction. The caller MUST then report the
+    /// statements in flight again.
     pub fn on_open(&mut self) {
         self.stage = Stage::Open;
     }
 
-    /// A byte of the answer went to the client.
+    /// Notes that the client has received part of the answer.
     pub fn on_seen(&mut self) {
         self.seen = true;
     }
 
-    /// The unit is over: what was kept is given back.
+    /// Ends the unit, and returns its bytes to the ledger.
     pub fn end(mut self, ledger: &mut Ledger) {
         self.forget(ledger);
     }
 
-    /// What is to be sent once more to a server that has refused it as a whole; `None`: the
-    /// client has seen a part of the answer, or it is not all here.
+    /// The messages to send again after a server has refused them all. `None` if the client has
+    /// seen part of the answer, or they were not all kept.
     pub fn refused(&self) -> Option<Vec<Bytes>> {
         let is_whole = self.stage == Stage::Alone && !self.seen && !self.too_large;
         is_whole.then(|| apart(self.sent.clone()))
     }
 
-    /// Whether all that was sent of it is messages with one of these tags.
+    /// Whether every message of the unit has one of these tags.
     pub fn consists_of(&self, tags: &[u8]) -> bool {
         let is_one = |message: &[u8]| message.first().is_some_and(|tag| tags.contains(tag));
         !self.too_large && messages(&self.sent).all(is_one)
     }
 
-    /// It is not to run again, whatever happens.
+    /// Drops the kept messages, so that the unit is never rerun.
     pub fn on_enough(&mut self, ledger: &mut Ledger) {
         self.forget(ledger);
         self.too_large = true;
     }
 
-    /// The hook at "server lost".  The unit is over with it.
+    /// Ends the unit because its server is lost, and returns what is known about it.
     ///
-    /// A read that was not kept can't run again.  It had no effect, so it is told like one whose
-    /// answer was partly seen: safe to retry.
+    /// A read that was not kept can't be rerun. It is reported like a read whose answer was partly
+    /// seen.
     pub fn on_server_lost(mut self, ledger: &mut Ledger) -> Loss {
         let moment = match (self.stage, self.effect) {
             (Stage::Open, _) => Moment::Transaction,
@@ -268,7 +269,7 @@ impl Unit {
     }
 }
 
-/// Each of the messages that stand one behind the other.
+/// Iterates over concatenated messages.
 fn messages(mut sent: &[u8]) -> impl Iterator<Item = &[u8]> {
     let rules = Rules::new(Talker::Client, frame::Stage::Session);
     std::iter::from_fn(move || {
@@ -279,7 +280,7 @@ fn messages(mut sent: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The same, each as something of its own.
+/// Splits concatenated messages into separate buffers.
 fn apart(sent: Vec<u8>) -> Vec<Bytes> {
     let sent = Bytes::from(sent);
     messages(&sent).map(|one| sent.slice_ref(one)).collect()
@@ -300,9 +301,9 @@ mod tests {
         Ledger::new(100, 150)
     }
 
-    /// Of so many bytes beside its header.
+    /// A message with `length` bytes after its header.
     fn message(length: u8) -> Vec<u8> {
-        // A query has an end at least: what has no body is a Sync.
+        // A Query has at least a terminator, so the empty message is a Sync.
         let tag = if length == 0 { b'S' } else { b'Q' };
         let mut bytes = vec![tag, 0, 0, 0, length + 4];
         bytes.resize(HEADER + usize::from(length), b'x');

@@ -1,4 +1,4 @@
-//! Which replies are owed to whom.
+//! Tests of `pending_replies`: which replies are outstanding, and who gets them.
 
 use flightmode_pooler::pending_replies::{
     Failed, Flow, Instead, Reply, Sent, Step, Unasked, Whose,
@@ -18,7 +18,7 @@ fn send(flow: &mut Flow, steps: &[Step]) {
     }
 }
 
-/// Replies as letters; every `ReadyForQuery` says that nothing is open.
+/// Feeds replies by their tags. Every `ReadyForQuery` reports an idle session.
 fn hear(flow: &mut Flow, tags: &[u8]) {
     for tag in tags {
         let reply = flow.on_reply(*tag, Some(TxStatus::Idle)).unwrap();
@@ -80,7 +80,7 @@ fn pitfall_15_a_flush_without_a_sync_keeps_the_server() {
     assert!(flow.is_free());
 }
 
-/// What the error takes with it that comes now.
+/// Feeds an error, and returns the steps that it skips.
 fn failed(flow: &mut Flow) -> Failed {
     *flow.on_reply(b'E', None).unwrap().failed.unwrap()
 }
@@ -400,7 +400,7 @@ fn any_step() -> impl Strategy<Value = Step> {
     ])
 }
 
-/// A server that answers as the manual says, one message at a time; errors where `fails` says.
+/// A model server that answers as the manual says, with errors where `fails` has them.
 fn serve(steps: &[Step], fails: &[bool]) -> Vec<u8> {
     let (mut out, mut skipping) = (Vec::new(), false);
     for (step, fails) in steps.iter().zip(fails) {
@@ -429,7 +429,7 @@ fn serve(steps: &[Step], fails: &[bool]) -> Vec<u8> {
 }
 
 proptest! {
-    /// Whatever is sent ahead, each reply has its place, and nothing is owed in the end.
+    /// In any pipeline, each reply matches its step, and none is outstanding at the end.
     #[test]
     fn pitfall_16_every_pipeline_comes_out_even(
         steps in proptest::collection::vec((any_step(), proptest::bool::weighted(0.2)), 0..30),
@@ -453,7 +453,8 @@ proptest! {
         prop_assert_eq!(flow.ready_owed(), 0);
     }
 
-    /// Any message of a hostile server is taken or refused; a lost server answers every group.
+    /// Any message of a hostile server is accepted or refused. After a lost server, every group is
+    /// answered.
     #[test]
     fn pitfall_38_any_reply_is_owed_or_unasked(
         steps in proptest::collection::vec(any_step(), 0..20),

@@ -1,4 +1,4 @@
-//! What is taken for a read by its text alone.
+//! Tests of which statements count as reads, judging by their SQL.
 
 use flightmode_pooler::statement::{read, Statement};
 use flightmode_pooler::transaction::Effect;

@@ -1,4 +1,4 @@
-//! From the text of a statement to the settings of a session.
+//! Tests of how statements are classified, and how they change a session's settings.
 
 use std::rc::Rc;
 
@@ -475,7 +475,7 @@ fn pitfall_03_a_reset_before_a_savepoint_is_made_good_whatever_came_after_it() {
     known.commit();
     let came = [(b"a".to_vec(), Some(b"1".to_vec()))];
     assert_eq!(known.strays(), came, "the server has its own again");
-    // Sent ahead, so that nothing was made good in between.
+    // This is pipelined, so the proxy has restored nothing in between.
     known.set(b"a", Some(b"2"));
     known.rollback();
     assert_eq!(known.strays(), came);
@@ -514,7 +514,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// Against the plain model: a savepoint is a copy of everything.
+    /// Compares with a simple model, in which a savepoint is a copy of all settings.
     #[test]
     fn pitfall_03_savepoints_are_copies(
         steps in proptest::collection::vec(any_step(), 0..60),

@@ -1,8 +1,9 @@
-//! Logins for `bench/proxy.py`: each client comes over TLS with its password, asks one thing and leaves,
-//! again and again.  Tells how often that was, and in how many seconds.
+//! A login benchmark for `bench/proxy.py`. Each client repeatedly connects over TLS with its
+//! password, runs one query, and disconnects. Prints the number of logins and the seconds.
 //!
-//! They share one thread and one TLS configuration.  libpq makes a new one for each connection, which
-//! takes more of the machine than the proxy that is measured.  No session is resumed, as with libpq.
+//! The clients share one thread and one TLS configuration. libpq builds a new one for each
+//! connection, which would use more CPU than the proxy under test. As with libpq, no TLS session is
+//! resumed.
 
 use std::error::Error;
 use std::rc::Rc;
@@ -25,7 +26,7 @@ use tokio_rustls::{client::TlsStream, TlsConnector};
 
 type Wrong = Box<dyn Error>;
 
-/// Where they log in, and how.
+/// The address and settings for the logins.
 struct Place {
     port: u16,
     tls: TlsConnector,
@@ -70,7 +71,8 @@ fn trusting() -> TlsConnector {
     TlsConnector::from(Arc::new(settings))
 }
 
-/// Whatever a server proves: it has its work with that, and to check it would be half of a client's.
+/// Accepts any certificate and signature. The server still does its work, and checking it would be
+/// half of the client's cost.
 #[derive(Debug)]
 struct Trusting;
 
@@ -109,7 +111,7 @@ impl ServerCertVerifier for Trusting {
     }
 }
 
-/// How often it could.
+/// Logs in and out until `until`, and returns how often.
 async fn come_and_go(place: Rc<Place>, until: Instant) -> Result<u32, Wrong> {
     let mut count = 0;
     while Instant::now() < until {

@@ -1,5 +1,7 @@
-//! The data path without its launcher: settings from a file, then lines of JSON on standard
-//! input: news, `{"config": …}`, `{"command": …}`.  Ends with its input, or when it is asked to.
+//! Runs the proxy without its Python launcher.
+//!
+//! It reads its settings from a file, and then lines of JSON from standard input: topology updates,
+//! `{"config": …}` and `{"command": …}`. It exits at the end of its input, or on SHUTDOWN.
 
 use std::io::BufRead;
 use std::sync::Arc;
@@ -37,7 +39,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             Ok(Line::Command(command)) => println!("{:?}", proxy.command(&command)),
             Ok(Line::Config { config }) => {
                 match proxy.reload(&config) {
-                    // Each shard answers after it has taken them.
+                    // Each shard answers only after it has applied the settings.
                     Ok(()) => println!("reloaded, for {} clients", proxy.stats().clients),
                     Err(wrong) => println!("not reloaded: {wrong}"),
                 }
@@ -53,7 +55,7 @@ fn read(path: &str) -> Result<Config, Box<dyn std::error::Error>> {
     Ok(serde_json::from_str(&std::fs::read_to_string(path)?)?)
 }
 
-/// Tells what happens, and does what the console leaves to the launcher.
+/// Prints events, and carries out the console commands that need the launcher.
 fn watch(proxy: &Proxy, path: &str) {
     loop {
         for happened in proxy.events(Duration::from_secs(60)) {

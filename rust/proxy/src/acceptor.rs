@@ -1,11 +1,11 @@
-//! Where clients come in, until it is closed.
+//! A handle for a socket that accepts clients until it is closed.
 
 use std::os::fd::AsFd;
 
 use socket2::SockRef;
 use tokio::task::AbortHandle;
 
-/// A socket that listens, and the task that lets clients in by it.
+/// A listening socket's accept task.
 pub struct Port {
     pub task: AbortHandle,
     pub held_elsewhere: bool,
@@ -17,8 +17,8 @@ impl Port {
     }
 }
 
-/// Whether somebody else may hold this socket, so that it stays open when we close it: systemd does.
-/// Those of ours have `SO_REUSEPORT`, whichever of our processes has opened them.
+/// Whether another process, such as systemd, may hold this socket and keep it open after the proxy
+/// closes it. Sockets that any proxy process has opened have `SO_REUSEPORT`.
 pub fn is_held_elsewhere(socket: &impl AsFd) -> bool {
     !SockRef::from(socket).reuse_port().unwrap_or(false)
 }

@@ -1,4 +1,4 @@
-//! What a client is doing and since when: for its limits of time, and for what is counted.
+//! Tracks what a client is doing and since when, for its timeouts and for the statistics.
 
 use std::cell::Cell;
 
@@ -8,24 +8,24 @@ use crate::stats::Counts;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Doing {
-    /// Between transactions, and it has said nothing.
+    /// Idle, between transactions.
     #[default]
     Idle,
-    /// It needs a server and has none.
+    /// Waiting for a server.
     Waiting,
-    /// A server works for it.
+    /// A server is running its statement.
     Running,
-    /// In a transaction, and it has said nothing.
+    /// Idle inside a transaction.
     InTransaction,
 }
 
-/// See the module.  All times are those of the shard's clock, in seconds.
+/// One client's activity. All times are seconds on the shard's clock.
 #[derive(Default)]
 pub struct Pace {
     doing: Cell<Doing>,
     since_s: Cell<f64>,
     transaction_since_s: Cell<Option<f64>>,
-    /// A cancel was sent for what it runs now.
+    /// A cancel request was sent for the current statement.
     struck: Cell<bool>,
 }
 
@@ -40,7 +40,7 @@ impl Pace {
         self.doing.get()
     }
 
-    /// For how long it has been doing that.
+    /// The seconds since the current activity began.
     pub fn for_s(&self, now_s: f64) -> f64 {
         now_s - self.since_s.get()
     }
@@ -55,12 +55,12 @@ impl Pace {
         self.turn(Doing::Waiting, now_s);
     }
 
-    /// Whether more that goes to its server changes nothing here.
+    /// Whether `on_sent` would change nothing.
     pub fn is_under_way(&self) -> bool {
         self.doing.get() == Doing::Running && self.transaction_since_s.get().is_some()
     }
 
-    /// Something of the client goes to its server.
+    /// Notes that a message of the client goes to its server.
     pub fn on_sent(&self, now_s: f64) {
         if self.doing.get() != Doing::Running {
             self.turn(Doing::Running, now_s);
@@ -70,7 +70,7 @@ impl Pace {
         }
     }
 
-    /// The server is done with a group.  `behind`: there is more that the client sent ahead.
+    /// Counts a finished query or group. `behind`: more pipelined requests are in flight.
     pub fn on_ready(&self, status: TxStatus, behind: bool, now_s: f64, counts: &Counts) {
         counts.on_query(self.for_s(now_s));
         if status == TxStatus::Idle {
@@ -84,7 +84,7 @@ impl Pace {
         }
     }
 
-    /// What it waited for, or had under way, is over; nothing is counted.
+    /// Ends a wait or a request without counting it.
     pub fn on_over(&self, status: TxStatus, now_s: f64) {
         self.transaction_since_s.set(None);
         let doing = match status {
@@ -94,7 +94,7 @@ impl Pace {
         self.turn(doing, now_s);
     }
 
-    /// A cancel is about to be sent; `false` if one was already for the same statement.
+    /// Notes a cancel request. Returns `false` if one was already sent for this statement.
     pub fn strike(&self) -> bool {
         !self.struck.replace(true)
     }

@@ -1,16 +1,16 @@
-//! Secrets of users that the list does not have: asked of the database, by a session of its own.
+//! Looks up the secrets of users that are not in the users file, with a query to the database.
 //!
 //! Rules
-//! - that session is nobody else's and its `search_path` is `pg_catalog` alone: no client can
-//!   put a function of its own in the way (CVE-2025-12819), and so the query has to qualify the
-//!   names of its own;
-//! - the name goes as a value, never into the text;
-//! - an answer is believed for a short time, and for a shorter one after it did not fit; for
-//!   longer only while nobody answers, so that a client that comes in an outage is held like
-//!   the others, and at once no more when a server refuses what was made of it;
-//! - who was known before waits two seconds at most: names that somebody made up must not keep others
-//!   out while a server hangs;
-//! - who was not is held as long as a login may take, until a server answers.
+//! - The query has a session of its own, whose `search_path` is only `pg_catalog`. So no client can
+//!   substitute a function (CVE-2025-12819). The query must schema-qualify its other names.
+//! - The user name is a bound parameter, never part of the SQL.
+//! - An answer is cached briefly, and even more briefly after a failed login. It is dropped at once
+//!   when a server refuses the credentials made from it.
+//! - An expired answer is used while no server answers. So a client that connects during an outage
+//!   is held like the others.
+//! - A known user waits at most two seconds for the query. Invented names must not lock real users
+//!   out while a server hangs.
+//! - An unknown user waits for a server's answer until the login times out.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -33,15 +33,16 @@ use crate::users::{known_of, private, Known};
 
 const BELIEVED_S: f64 = 10.0;
 const DOUBTED_S: f64 = 1.0;
-/// Nobody has so many users; somebody may guess so many names.
+/// The size of the cache. No cluster has this many users, but an attacker may try more names.
 const KEPT: usize = 10_000;
-/// A secret has some two hundred bytes.
+/// The longest message of an answer. A secret has about 200 bytes.
 const LONGEST: usize = 64 << 10;
 const WITHIN: Duration = Duration::from_secs(5);
-/// So long a user waits whose last answer would do: longer than a server that is merely busy needs,
-/// or an old password would be good for as long as it is; but drivers give up after some seconds too.
+/// How long a known user waits before the cached answer is used. A busy server must be able to
+/// answer in this time, or an old password would work while it is busy. But drivers give up after a
+/// few seconds.
 const KNOWN_WITHIN: Duration = Duration::from_secs(2);
-/// A server that failed is left alone for so long.
+/// The pause before a server that has failed is asked again.
 const AGAIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
@@ -62,12 +63,12 @@ impl Answer {
     }
 }
 
-/// What the database said to one query; other settings do not change it.
+/// The cached answers of one query. They survive a reload that keeps the query.
 struct Answers {
     query: AuthQuery,
     began: Instant,
     by_user: RefCell<HashMap<String, Answer>>,
-    /// Whether a secret of SCRAM was among them; `None`: there was no secret yet.
+    /// Whether any answer was a SCRAM secret. `None` before the first secret.
     has_scram: Cell<Option<bool>>,
 }
 
@@ -85,14 +86,14 @@ impl Answers {
         self.began.elapsed().as_secs_f64()
     }
 
-    /// What is believed without asking.
+    /// The cached answer, if it has not expired.
     fn fresh(&self, user: &str) -> Option<Answer> {
         let by_user = self.by_user.borrow();
         let answer = by_user.get(user)?;
         answer.holds(self.now_s()).then(|| answer.clone())
     }
 
-    /// What was last known of a user, however long ago.
+    /// The user's last known secret, however old.
     fn last(&self, user: &str) -> Option<Known> {
         let by_user = self.by_user.borrow();
         by_user.get(user).and_then(|answer| answer.known.clone())
@@ -106,7 +107,7 @@ impl Answers {
         }
         let mut by_user = self.by_user.borrow_mut();
         if by_user.len() >= KEPT {
-            // Names that nobody has go first: those of users are needed in the next outage.
+            // Evict unknown names first. Real users' secrets are needed in the next outage.
             by_user.retain(|_, answer| answer.known.is_some());
         }
         if by_user.len() >= KEPT {
@@ -121,24 +122,24 @@ impl Answers {
     }
 }
 
-/// Where the database can be asked.
+/// Which server to ask.
 pub struct Place {
-    /// Now, if anywhere.
+    /// Returns the server to ask now, if there is one.
     pub now: Box<dyn Fn() -> Option<(NodeId, Target)>>,
-    /// Changes when that may have changed.
+    /// Signals that `now` may return another server.
     pub news: watch::Receiver<Option<NodeId>>,
 }
 
-/// Why there is no answer.
+/// Why a query has no answer.
 #[derive(Clone, Debug, thiserror::Error)]
 enum Failure {
-    /// There may be one soon.
+    /// A temporary failure. A retry may succeed soon.
     #[error("{0}")]
     Passing(String),
-    /// Somebody has to mend something.
+    /// A failure that an operator must fix.
     #[error("{0}")]
     Lasting(String),
-    /// The server's own error, and it may be for this name alone.
+    /// An error from the server, which may concern only this user name.
     #[error("{0}")]
     Answered(String),
 }
@@ -147,31 +148,32 @@ impl From<ConnectError> for Failure {
     fn from(wrong: ConnectError) -> Self {
         let words = wrong.to_string();
         match wrong.verdict() {
-            // A primary that has just started lets nobody in yet.
+            // A primary that has just started refuses logins for a moment.
             Some(_) if !wrong.is_barred() => Self::Lasting(words),
             _ => Self::Passing(words),
         }
     }
 }
 
-/// Asked by one at a time.
+/// A connection that runs one query at a time.
 type Session = tokio::sync::Mutex<Option<(NodeId, Server)>>;
 
-/// See the module.
+/// Runs the query, and caches its answers.
 pub struct Asked {
     answers: Rc<Answers>,
     place: Place,
     mock_key: [u8; 32],
-    /// For users who were known before, and for all other names: however many somebody makes up,
-    /// the others have their turn.
+    /// One connection for known users and one for other names, so that invented names can't delay
+    /// real users.
     for_known: Session,
     for_others: Session,
-    /// Which server last had no answer for anybody, and when.
+    /// The last failure that concerned all users: its node, time and cause.
     failed: RefCell<Option<(NodeId, Instant, Failure)>>,
 }
 
 impl Asked {
-    /// `before`: what was asked until now; its answers go on if the query is the same.
+    /// Returns `None` if no query is configured. Keeps the cache of `before` if the query is the
+    /// same.
     pub fn new(
         config: &Config,
         mock_key: [u8; 32],
@@ -193,24 +195,24 @@ impl Asked {
         })
     }
 
-    /// A server refused what was made of the answer.
+    /// Drops a user's answer, because a server has refused the credentials made from it.
     pub fn forget(&self, user: &str) {
         self.answers.by_user.borrow_mut().remove(user);
     }
 
-    /// What the user said did not fit to the answer.
+    /// Shortens the life of a user's answer, because the client's proof did not match it.
     pub fn doubt(&self, user: &str) {
         if let Some(answer) = self.answers.by_user.borrow_mut().get_mut(user) {
             answer.doubted = true;
         }
     }
 
-    /// Whether users have secrets of SCRAM, as far as is known.
+    /// Whether any user has a SCRAM secret. True until a secret has been seen.
     pub fn has_scram(&self) -> bool {
         self.answers.has_scram.get().unwrap_or(true)
     }
 
-    /// What is known of a user.  Raises when no server has said it by `until`, or none will.
+    /// Looks up a user's secret. Fails if no server answers by `until`, or after a permanent error.
     pub async fn get(self: &Rc<Self>, user: &str, until: Instant) -> Result<Option<Known>, String> {
         if let Some(answer) = self.answers.fresh(user) {
             return Ok(answer.known);
@@ -225,12 +227,12 @@ impl Asked {
             .map_err(|wrong| wrong.to_string())
     }
 
-    /// What is known now of a user; `last`, if that takes too long.
+    /// Asks for a known user's secret again. Returns `last` if that fails or takes too long.
     async fn renewed(self: &Rc<Self>, user: &str, last: Known, until: Instant) -> Option<Known> {
-        // The other half is for the proof.
+        // Leave half of the time for the client's proof.
         let half = until.saturating_duration_since(Instant::now()) / 2;
         let (asked, user) = (Rc::clone(self), user.to_owned());
-        // It goes on without its client: an answer that comes late is there for the next one.
+        // The query outlives this client, so that a late answer is cached for the next one.
         let question =
             tokio::task::spawn_local(async move { asked.ask(&asked.for_known, &user).await });
         match tokio::time::timeout(half.min(KNOWN_WITHIN), question).await {
@@ -239,14 +241,14 @@ impl Asked {
         }
     }
 
-    /// What is known of a user, as soon as a server says it.  Raises what will not pass.
+    /// Retries until a server answers. Fails only on an error that a retry can't fix.
     async fn awaited(&self, user: &str) -> Result<Option<Known>, Failure> {
         let mut news = self.place.news.clone();
         loop {
             news.mark_unchanged();
             match self.ask(&self.for_others, user).await {
                 Err(Failure::Passing(_)) => {
-                    // Either will do: it is asked again.
+                    // Ask again after a pause or a topology update, whichever comes first.
                     let _ = tokio::time::timeout(AGAIN, news.changed()).await;
                 }
                 told => return told,
@@ -254,12 +256,12 @@ impl Asked {
         }
     }
 
-    /// Who can be asked now.  Raises why nobody can.
+    /// The server to ask now, or the reason why there is none.
     fn askable(&self) -> Result<(NodeId, Target), Failure> {
         let found = (self.place.now)();
         let found = found.ok_or_else(|| Failure::Passing("no server is available".to_owned()))?;
         match &*self.failed.borrow() {
-            // Those who waited for their turn do not each wait for a host that is gone.
+            // Queued logins must not each wait for a dead host's timeout.
             Some((node, at, wrong)) if *node == found.0 && at.elapsed() < AGAIN => {
                 Err(wrong.clone())
             }
@@ -267,11 +269,11 @@ impl Asked {
         }
     }
 
-    /// Ask once, when it is our turn.
+    /// Waits for the connection, and runs the query once.
     async fn ask(&self, session: &Session, user: &str) -> Result<Option<Known>, Failure> {
         self.askable()?;
         let mut session = session.lock().await;
-        // Somebody may have asked for the same while we waited for our turn.
+        // Another login may have asked for the same user meanwhile.
         if let Some(answer) = self.answers.fresh(user) {
             return Ok(answer.known);
         }
@@ -287,7 +289,7 @@ impl Asked {
         };
         if let Err(wrong) = &said {
             tracing::warn!(user, "auth_query: {wrong}");
-            // What was said of one name alone must not keep others out.
+            // An error about one name must not lock other users out.
             if !matches!(wrong, Failure::Answered(_)) {
                 *self.failed.borrow_mut() = Some((node, Instant::now(), wrong.clone()));
             }
@@ -297,7 +299,7 @@ impl Asked {
         Ok(known)
     }
 
-    /// Until it is another server that is asked.
+    /// Waits until `node` is no longer the server to ask.
     async fn left(&self, node: NodeId) {
         let mut news = self.place.news.clone();
         while (self.place.now)().is_some_and(|(now, _)| now == node) {
@@ -316,7 +318,7 @@ impl Asked {
     ) -> Result<Option<String>, Failure> {
         let sql = &self.answers.query.sql;
         if let Some((of, mut server)) = session.take().filter(|(of, _)| *of == node) {
-            // It may have died while it was idle: then another one is asked.
+            // The connection may have died while idle. Then a new one is opened.
             if let Ok(answer) = run(&mut server, sql, user).await {
                 *session = Some((of, server));
                 return answer.map_err(Failure::Answered);
@@ -355,10 +357,10 @@ impl Asked {
     }
 }
 
-/// What the database said: an error of its own leaves the session usable.
+/// The query's result. An SQL error leaves the connection usable.
 type Answered = Result<Option<String>, String>;
 
-/// Ask.  Raises when the session is of no more use.
+/// Runs the query. The outer error means that the connection is broken.
 async fn run(server: &mut Server, sql: &str, user: &str) -> Result<Answered, String> {
     let mut bytes = Vec::new();
     let text = 25_u32.to_be_bytes();
@@ -368,7 +370,7 @@ async fn run(server: &mut Server, sql: &str, user: &str) -> Result<Answered, Str
         types: &text,
     })
     .write(&mut bytes);
-    // No formats; one value; no formats of the result.
+    // No parameter formats, one value, and no result formats.
     let mut values = vec![0, 0, 0, 1];
     values.extend_from_slice(&(user.len() as i32).to_be_bytes());
     values.extend_from_slice(user.as_bytes());
@@ -424,7 +426,7 @@ async fn run(server: &mut Server, sql: &str, user: &str) -> Result<Answered, Str
     }
 }
 
-/// The last value of a row: the query gives the secret alone, or the name before it.
+/// The last column of a row. The query returns either the secret, or the name and the secret.
 fn last_of(body: &[u8]) -> Option<String> {
     let mut rest = body.get(2..)?;
     let mut last = None;

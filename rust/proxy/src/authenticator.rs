@@ -1,4 +1,4 @@
-//! What a client meets before it is in.
+//! Holds what a login needs: the TLS settings, the users and their secrets.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,23 +11,23 @@ use crate::auth_query::Asked;
 use crate::config::Method;
 use crate::users::{Known, Users};
 
-/// See the module.
+/// The TLS settings and secrets of one loaded configuration.
 pub struct Authenticator {
     pub acceptor: Option<TlsAcceptor>,
     pub tls_only: bool,
-    /// The digest of our certificate, for clients that bind their channel to it; without one
-    /// they are not offered to.
+    /// The digest of the proxy's certificate, for channel binding. Without it, channel binding is
+    /// not offered.
     pub end_point: Option<Vec<u8>>,
     pub users: Users,
-    /// By database: what its own user logs in with.
+    /// For each database with a fixed user, that user's credential.
     pub secrets: BTreeMap<String, Credential>,
     pub mock_key: [u8; 32],
-    /// Where those are asked for that the list does not have.
+    /// Looks up the users that are not in the users file.
     pub asked: Option<Rc<Asked>>,
 }
 
 impl Authenticator {
-    /// What is known of a user.  Raises when nobody could be asked for it by `until`.
+    /// Looks up a user's secret. Fails if `auth_query` gets no answer by `until`.
     pub async fn known(
         &self,
         user: &str,
@@ -43,10 +43,10 @@ impl Authenticator {
         }
     }
 
-    /// Whether a user has to prove itself by SCRAM.
+    /// Whether the user must authenticate with SCRAM.
     ///
-    /// As in Postgres, that is so also where a rule says md5, if its secret is one of SCRAM.  Who is
-    /// not known is asked as such users are: else the question would tell who is.
+    /// As in Postgres, an md5 rule uses SCRAM if the user's secret is a SCRAM verifier. An unknown
+    /// user gets the same method as real users, or the method would reveal which users exist.
     pub fn is_by_scram(&self, method: Method, known: Option<&Known>) -> bool {
         match (method, known) {
             (Method::Scram, _) | (Method::Md5, Some(Known::Scram(_))) => true,
@@ -58,14 +58,14 @@ impl Authenticator {
         }
     }
 
-    /// A server refused what was made of the answer.
+    /// Drops a user's cached secret, because a server has refused it.
     pub fn forget(&self, user: &str) {
         if let Some(asked) = &self.asked {
             asked.forget(user);
         }
     }
 
-    /// What a user said did not fit to what is known: it may have changed.
+    /// Notes that a client's proof did not match the cached secret, which may have changed.
     pub fn doubt(&self, user: &str) {
         if let Some(asked) = &self.asked {
             asked.doubt(user);

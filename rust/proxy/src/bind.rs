@@ -1,8 +1,8 @@
-//! The sockets that clients come in by: opened here, or handed over already open.
+//! Opens the listening sockets, or adopts inherited ones, and accepts clients on them.
 //!
-//! Rule: all of them are opened before any shard starts, so that what is wrong is told once.  Of
-//! TCP each shard has one of its own and the kernel spreads the clients; one that was handed
-//! over, or is a file, is shared by all shards.
+//! All sockets are opened before any shard starts, so that an error is reported once. Each shard
+//! has its own TCP socket, and the kernel spreads the clients. An inherited socket or a Unix socket
+//! is shared by all shards.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -23,7 +23,7 @@ use crate::server::peer;
 use crate::shard::serve;
 use crate::start_error::StartError;
 
-/// A socket that listens.
+/// A listening socket.
 pub struct Opened {
     socket: Socket,
     kind: Kind,
@@ -35,7 +35,7 @@ impl Opened {
         Ok(Self { socket, kind })
     }
 
-    /// What tells it from other sockets: copies have the same.
+    /// Identifies the socket. Its duplicates have the same inode.
     pub fn inode(&self) -> Option<PathBuf> {
         let number = self.socket.as_raw_fd();
         std::fs::read_link(format!("/proc/self/fd/{number}")).ok()
@@ -46,8 +46,8 @@ impl Opened {
     }
 }
 
-/// For each shard its sockets.  Of `handed` those come first that are in the settings too; one
-/// that is not is for clients as well.
+/// Opens the sockets of each shard. An inherited socket in `handed` replaces the configured one
+/// with the same address. One that is not configured accepts clients too.
 pub fn open_all(config: &Config, handed: Vec<OwnedFd>) -> Result<Vec<Vec<Opened>>, StartError> {
     let shards = config.shards.max(1);
     let mut all: Vec<Vec<Opened>> = (0..shards).map(|_| Vec::new()).collect();
@@ -61,7 +61,7 @@ pub fn open_all(config: &Config, handed: Vec<OwnedFd>) -> Result<Vec<Vec<Opened>
         share(&Opened { socket, kind }, &mut all)?;
         known.push(place);
     }
-    // Files before TCP: whoever sees the port open finds the console there as well.
+    // Open the Unix sockets first, so that the console exists as soon as the TCP port is open.
     if let Some(path) = &config.admin.unix {
         file(config, path, 0o600, &known, &mut all)?;
     }
@@ -171,14 +171,14 @@ fn file(
 }
 
 fn unix(path: &Path, mode: u32) -> io::Result<Socket> {
-    // Left by one that was killed: nobody answers there.
+    // Remove a socket file that a killed process has left.
     if std::os::unix::net::UnixStream::connect(path).is_err() && path.exists() {
         std::fs::remove_file(path)?;
     }
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.set_nonblocking(true)?;
     socket.bind(&socket2::SockAddr::unix(path)?)?;
-    // Nobody gets in before the file has its mode, for nobody listens yet.
+    // No client can connect before the mode is set, because the socket is not listening yet.
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
     socket.listen(4096)?;
     Ok(socket)
@@ -225,10 +225,11 @@ impl Listener {
     }
 }
 
-/// A client whose host vanished while it had the turn leaves its server within a minute.
+/// Sets TCP keepalive, so that an idle client whose host has vanished frees its server within a
+/// minute.
 ///
-/// No limit for what was sent and not taken (`TCP_USER_TIMEOUT`): the kernel would also cut off
-/// who is there and does not read for a while, as one that works on each row of a long answer.
+/// `TCP_USER_TIMEOUT` is not set. It would also disconnect a live client that pauses reading, for
+/// example to process each row of a long result.
 fn tune(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
@@ -238,7 +239,7 @@ fn tune(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
-/// Let clients in, until it is closed.
+/// Accepts clients on this socket until its `Port` is closed.
 pub fn begin(opened: Opened, hub: &Rc<Hub>) -> io::Result<()> {
     let held_elsewhere = is_held_elsewhere(&opened.socket);
     let (listener, kind) = (Listener::new(opened.socket)?, opened.kind);
@@ -249,7 +250,8 @@ pub fn begin(opened: Opened, hub: &Rc<Hub>) -> io::Result<()> {
             match listener.accept().await {
                 Ok((stream, address)) => let_in(stream, address, &hub, kind),
                 Err(wrong) => {
-                    // Out of descriptors, mostly: those who are in go on, and some will leave.
+                    // Usually the descriptors have run out. Connected clients continue, and some
+                    // will leave.
                     tracing::error!("could not accept a client: {wrong}");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
@@ -268,10 +270,10 @@ pub fn begin(opened: Opened, hub: &Rc<Hub>) -> io::Result<()> {
     Ok(())
 }
 
-/// To the login, if there is room for one more that has not logged in.  Else it is closed at once:
-/// it has not said yet in which way it could be told why.
+/// Starts the login, if the limit of pending logins allows it. Otherwise closes the connection
+/// without an error message, because the client has not yet said which protocol it speaks.
 fn let_in(stream: Stream, address: Option<SocketAddr>, hub: &Rc<Hub>, kind: Kind) {
-    // Whoever may open the file of the console gets in when nobody else does.
+    // The console's Unix socket is exempt from the limits, so an operator always gets in.
     if kind.admin {
         tokio::task::spawn_local(serve(stream, address, Rc::clone(hub), kind, None));
         return;

@@ -1,4 +1,4 @@
-//! A client asks to cancel what it runs, by its key, or somebody does it for it.
+//! Cancels a client's statement, for a cancel request or for the proxy itself.
 
 use std::rc::Rc;
 
@@ -10,15 +10,15 @@ use crate::events::Happened;
 use crate::hub::{Hub, PoolOf};
 use crate::server::{self, CANCEL_WITHIN};
 
-/// Stop what the client with this key runs, and nobody else's, whichever shard it is at.  Returns
-/// when that is done: who cancels may send its next statement after this.
+/// Cancels the statement of the client with this key, on whichever shard it is. Returns only when
+/// that is done, because the sender may then start its next statement.
 pub async fn cancel(hub: &Rc<Hub>, key: &CancelKey) {
     let (done, mut all) = tokio::sync::mpsc::unbounded_channel::<bool>();
     let wanted = key.clone();
     hub.shards.each(move |hub| {
         let (hub, key, done) = (Rc::clone(hub), wanted.clone(), done.clone());
         tokio::task::spawn_local(async move {
-            // Nobody listens when the one who cancels has gone.
+            // The receiver is gone if the sender of the request has disconnected.
             let _ = done.send(cancel_here(&hub, &key).await);
         });
     });
@@ -34,7 +34,7 @@ pub async fn cancel(hub: &Rc<Hub>, key: &CancelKey) {
     }
 }
 
-/// Whether the client is here.
+/// Cancels the statement if the client is on this shard, and returns whether it is.
 async fn cancel_here(hub: &Rc<Hub>, key: &CancelKey) -> bool {
     let found = hub.clients.borrow().iter().find_map(|(id, entry)| {
         let fits = CancelKey::new(id.0 as u32, &entry.secret).is_some_and(|own| own == *key);
@@ -47,12 +47,13 @@ async fn cancel_here(hub: &Rc<Hub>, key: &CancelKey) -> bool {
     });
     let is_here = found.is_some();
     match found {
-        // Its server is known to itself alone, and it may have ended in this very moment.
+        // A replication client cancels by itself, since only it knows its server. It may just have
+        // left.
         Some((.., Some(events))) => drop(events.send(Event::Cancelled)),
         Some((client, pool, Some(server), Some(of_server), None)) => {
             strike(hub, client, &pool, server, &of_server).await;
         }
-        // Its statement has not begun: it waits for a server, or there is none.
+        // The statement has not started, because the client has no server.
         Some((client, pool, None, _, None)) => {
             pool.tell(client, Event::Cancelled);
             pool.leave(client);
@@ -62,7 +63,7 @@ async fn cancel_here(hub: &Rc<Hub>, key: &CancelKey) -> bool {
     is_here
 }
 
-/// Cancel what a client runs at a server, if the server is still its own.
+/// Sends a cancel request to a server, if the server still belongs to this client.
 pub async fn strike(
     hub: &Rc<Hub>,
     client: ClientId,
@@ -77,7 +78,7 @@ pub async fn strike(
     if let Some(target) = target {
         if let Err(wrong) = server::cancel(&target, key, CANCEL_WITHIN).await {
             tracing::warn!("a cancel request failed: {wrong}");
-            // It may strike yet, and must not strike the next client.
+            // The request may still arrive, and must not hit the next client.
             pool.machine.borrow_mut().close_after(server);
         }
     }

@@ -1,18 +1,18 @@
-//! How many clients there are, in all shards: for limits that hold for the whole proxy.
+//! Counts the clients of all shards, for the limits that apply to the whole proxy.
 //!
-//! Asked when a client comes in and told when it leaves, and never between: one lock will do.
+//! The counts change only at login and disconnect, so one lock is enough.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
 use crate::config::Config;
 
-/// Whom a client is counted under.
+/// The keys under which a client is counted.
 #[derive(Clone, Copy)]
 pub struct Who<'a> {
     pub user: &'a str,
     pub database: &'a str,
-    /// Empty for a client that came by a file.
+    /// Empty for a client on a Unix socket.
     pub address: &'a str,
 }
 
@@ -24,12 +24,12 @@ struct Counts {
     addresses: HashMap<String, usize>,
 }
 
-/// See the module.
+/// The client counts, shared by all shards.
 #[derive(Default)]
 pub struct Census(Mutex<Counts>);
 
 impl Census {
-    /// Count one more, if no limit forbids it.  Raises the words of the first that does.
+    /// Counts a new client. Fails with the message of the first limit that it would exceed.
     pub fn enter(&self, who: Who, config: &Config) -> Result<(), String> {
         let mut counts = self.counts();
         if let Some(words) = counts.limit(who, config) {
@@ -39,22 +39,23 @@ impl Census {
         Ok(())
     }
 
-    /// Count one that was let in elsewhere.
+    /// Counts a client without checking the limits, because another process has already admitted
+    /// it.
     pub fn enter_anyway(&self, who: Who) {
         self.counts().add(who);
     }
 
-    /// How many of a user are in.
+    /// The number of a user's clients.
     pub fn of_user(&self, user: &str) -> usize {
         self.counts().users.get(user).map_or(0, |count| *count)
     }
 
-    /// The names of those who are in.
+    /// The users that have clients.
     pub fn users(&self) -> Vec<String> {
         self.counts().users.keys().cloned().collect()
     }
 
-    /// How many are in.
+    /// The number of all clients.
     pub fn all(&self) -> usize {
         self.counts().all
     }

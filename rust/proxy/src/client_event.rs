@@ -1,41 +1,42 @@
-//! What a client hears from the shard, by its `inbox`.
+//! The events that a shard sends to a client's task, through its `inbox`.
 
 use flightmode_pooler::pool::ServerId;
 
 use crate::server::Server;
 
-/// A server is the client's now.
+/// A server that the pool has granted.
 pub struct Granted {
     pub id: ServerId,
     pub server: Box<Server>,
-    /// How old its data are, if older than asked for.
+    /// The server's lag, if its data are older than the client asked for.
     pub stale_s: Option<f64>,
 }
 
-/// See the module.
+/// An event for one client.
 pub enum Event {
     Granted(Granted),
     /// The server must not be used any more.
     Void(ServerId),
-    /// Its server has not answered for seconds: is the host still there?
+    /// The server has not answered for seconds. Check whether its host is alive.
     Doubt,
-    /// It has waited long enough.
+    /// The wait for a server has timed out.
     Expired,
-    /// It waits behind this many.
+    /// The client is still waiting, with this many clients ahead.
     Ahead(usize),
-    /// Too many wait.
+    /// The wait queue is full.
     Refused,
-    /// Its user wants it to wait no longer.
+    /// A cancel request has ended the wait.
     Cancelled,
-    /// It goes to another process when it can.
+    /// Move to the new proxy process as soon as possible.
     Move,
-    /// Something has come on a channel that it listens to, or is to be said of that.
+    /// A notification, or a change of the shared listener, is waiting.
     Mail,
-    /// The primary will have none of its user or database: an SQLSTATE and words.
+    /// The primary refuses the client's user or database, with this SQLSTATE and message.
     Denied(String, String),
-    /// Whether the server that has ended its session goes on (see `relay::ended`).
+    /// Whether Postgres is still running after it ended the session (see
+    /// `relay::server_terminated`).
     Judged(bool),
-    /// It is sent away: now, or when it is between two transactions.
+    /// Disconnect the client, at once or between two transactions.
     Leave {
         sqlstate: &'static str,
         words: &'static str,

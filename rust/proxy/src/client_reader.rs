@@ -1,4 +1,4 @@
-//! What a client has sent and we have not taken yet, message by message.
+//! Buffers a client's input, and splits it into messages.
 
 use std::collections::VecDeque;
 
@@ -6,31 +6,31 @@ use bytes::{Buf, Bytes, BytesMut};
 use flightmode_wire::frame::{Frame, FrameError, Rules, Stage, Talker};
 use flightmode_wire::round::Asked;
 
-/// A longer row of a COPY goes on in parts.
+/// A longer `CopyData` message is forwarded in parts.
 const WHOLE: usize = 64 << 10;
-/// A longer message is split off from where it is; a copy of a shorter one costs less than that.
+/// A longer message is split off the buffer. A shorter one is copied, which is cheaper.
 const COPIED: usize = 4 << 10;
 
-/// See the module.
+/// A client's unprocessed input.
 pub struct Source {
     pub unread: BytesMut,
-    /// Messages that are to be taken once more, before the others.
+    /// Messages to rerun, before the new input.
     again: VecDeque<Bytes>,
-    /// And these may have been carried out, and are to be read only.
+    /// The messages in `again` may already have run, so they must be rerun read-only.
     again_reads: bool,
     rules: Rules,
-    /// What is left of a message of which a part was taken, and whether anybody wants it.
+    /// The remaining bytes of a partly taken message, and whether to forward them.
     part: Option<(usize, bool)>,
 }
 
-/// What comes next.
+/// The next message.
 pub enum Next {
     Whole {
         tag: u8,
         body_first: Option<u8>,
         length: usize,
     },
-    /// A row of a COPY that is longer than what is here.
+    /// A long `CopyData` message that has not arrived completely.
     Long,
 }
 
@@ -47,7 +47,7 @@ impl Source {
         }
     }
 
-    /// Whether there is room, or need, for more bytes of the client.
+    /// Whether to read more: the buffer has room, or the next message is incomplete.
     pub fn wants_more(&self, limit: usize) -> bool {
         let needed = match self.frame() {
             Ok(Some(frame)) if !is_row(frame) => frame.len,
@@ -56,7 +56,7 @@ impl Source {
         self.unread.len() < limit.max(needed)
     }
 
-    /// What can be taken now.  Raises when it is not the protocol.
+    /// The next message that can be taken. Fails on a protocol violation.
     pub fn next(&self) -> Result<Option<Next>, FrameError> {
         if let Some(message) = self.again.front() {
             return Ok(Some(whole(message, message.len())));
@@ -68,9 +68,9 @@ impl Source {
         })
     }
 
-    /// The whole messages that are here.
+    /// The complete messages that are waiting.
     pub fn messages(&self) -> impl Iterator<Item = &[u8]> {
-        // What is left of a row that goes on in parts is no message.
+        // The rest of a partly forwarded row is not a message.
         let mut rest = if self.is_inside() {
             &[]
         } else {
@@ -85,7 +85,7 @@ impl Source {
         self.again.iter().map(|message| &message[..]).chain(unread)
     }
 
-    /// What is here, if it is a round and nothing else (see `wire::round`).
+    /// The input, if it is exactly one request for the fast path (see `wire::round`).
     pub fn round(&self) -> Option<Asked> {
         if !self.again.is_empty() || self.part.is_some() || self.unread.len() > COPIED {
             return None;
@@ -93,7 +93,7 @@ impl Source {
         Asked::read(self.rules, &self.unread)
     }
 
-    /// The whole message that `next` has found, so long, in the place of what is in `into`.
+    /// Moves the message that `next` has found into `into`, replacing its content.
     pub fn take(&mut self, length: usize, into: &mut BytesMut) {
         into.clear();
         if let Some(message) = self.again.pop_front() {
@@ -106,7 +106,7 @@ impl Source {
         }
     }
 
-    /// The front of a long row; the rest comes by `take_part`.
+    /// Takes the start of a long row. `take_part` takes the rest.
     pub fn take_long(&mut self, wanted: bool) -> Bytes {
         let length = self.frame().ok().flatten().map_or(0, |frame| frame.len);
         let bytes = self.unread.split().freeze();
@@ -114,7 +114,7 @@ impl Source {
         bytes
     }
 
-    /// More of a long row, and whether anybody wants it; `None`: no row is under way.
+    /// Takes more of a long row, and says whether to forward it. `None` if no row is in progress.
     pub fn take_part(&mut self) -> Option<(Bytes, bool)> {
         let (left, wanted) = self.part?;
         let bytes = self.unread.split_to(left.min(self.unread.len())).freeze();
@@ -123,14 +123,14 @@ impl Source {
         Some((bytes, wanted))
     }
 
-    /// The server is gone: nobody wants the rest of the row.
+    /// Discards the rest of the row, because the server is gone.
     pub fn forget_part(&mut self) {
         if let Some((_, wanted)) = &mut self.part {
             *wanted = false;
         }
     }
 
-    /// A long message that has to be whole before it can go on, and is not.
+    /// Whether the input ends inside a long message that must be buffered completely.
     pub fn is_inside_long(&self) -> bool {
         let frame = self.frame().ok().flatten();
         frame.is_some_and(|frame| {
@@ -142,7 +142,7 @@ impl Source {
         self.part.is_some()
     }
 
-    /// Whether nothing of the client is here.
+    /// Whether there is no input.
     pub fn is_empty(&self) -> bool {
         self.again.is_empty() && self.unread.is_empty()
     }
@@ -151,17 +151,17 @@ impl Source {
         !self.is_empty() && matches!(self.next(), Ok(Some(_)))
     }
 
-    /// Whether something is to be taken once more.
+    /// Whether messages are waiting for a rerun.
     pub fn has_again(&self) -> bool {
         !self.again.is_empty()
     }
 
-    /// Whether that is to run at a server that does not write.
+    /// Whether that rerun must be read-only.
     pub fn is_to_be_read(&self) -> bool {
         self.again_reads && self.has_again()
     }
 
-    /// Take these once more; `is_read`: at a server that does not write.
+    /// Queues messages for a rerun. `is_read`: it must be read-only.
     pub fn again(&mut self, messages: Vec<Bytes>, is_read: bool) {
         self.again_reads = is_read || self.is_to_be_read();
         for message in messages.into_iter().rev() {
@@ -169,7 +169,7 @@ impl Source {
         }
     }
 
-    /// The message that waited for a server, and is not to be carried out.
+    /// Removes the message that has waited for a server, so that it does not run.
     pub fn drop_statement(&mut self) -> Option<Bytes> {
         let Ok(Some(Next::Whole { length, .. })) = self.next() else {
             return None;
@@ -195,7 +195,7 @@ fn is_row(frame: Frame) -> bool {
     frame.tag == b'd' && frame.len > WHOLE
 }
 
-/// A client that talks about nothing needs no server.
+/// Whether this message needs a server. The proxy can handle the others alone.
 pub fn needs_server(tag: u8, body_first: Option<u8>) -> bool {
     match tag {
         b'X' | b'H' | b'd' | b'c' | b'f' | b'S' => false,

@@ -1,20 +1,20 @@
-//! The clock of a shard.
+//! A shard's clock, which can cache the current time.
 //!
-//! Intuition: while one client is worked for, the time is asked for again and again, by its pace,
-//! its pool and its counts, and nobody waits in between.  So the clock stands still for as long
-//! as that lasts, and is read at most once.
+//! Handling one client's event asks for the time again and again: for its activity, its pool and
+//! its statistics. Nothing waits in between. So the clock is frozen meanwhile, and read at most
+//! once.
 
 use std::cell::Cell;
 use std::time::Instant;
 
-/// See the module.
+/// A monotonic clock that can be frozen.
 pub struct Clock {
     began: Instant,
     stands: Cell<bool>,
     at_s: Cell<Option<f64>>,
 }
 
-/// While it lives, the clock stands still: never across a wait.
+/// Freezes the clock until it is dropped. Never hold it across an `await`.
 pub struct Standing<'a>(&'a Clock);
 
 impl Clock {
@@ -26,7 +26,7 @@ impl Clock {
         }
     }
 
-    /// Since the shard began.
+    /// The seconds since the shard started.
     pub fn now_s(&self) -> f64 {
         if let Some(at_s) = self.at_s.get() {
             return at_s;
@@ -55,7 +55,7 @@ impl Drop for Standing<'_> {
 mod tests {
     use super::*;
 
-    /// Until the clock of the machine has gone on.
+    /// Waits until the system's clock has advanced.
     fn later() {
         let before = Instant::now();
         while Instant::now() == before {

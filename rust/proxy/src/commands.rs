@@ -1,4 +1,4 @@
-//! What is said to shards, and how somebody asks all of them.
+//! Sends commands and questions to the shards.
 
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -12,10 +12,10 @@ use crate::client_counts::Census;
 use crate::config::News;
 use crate::pending_logins::PendingLogins;
 
-/// A shard that does not answer in this time is busy with something that has no end.
+/// A shard that does not answer in this time is considered stuck.
 const ANSWER_WITHIN: Duration = Duration::from_millis(900);
 
-/// Done by a shard, on its thread, with what its clients share (`hub::Hub`).
+/// A job that runs on a shard's thread, with the shard's state (`hub::Hub`).
 pub type Job<H> = Box<dyn FnOnce(&Rc<H>) + Send>;
 
 pub enum Order<H> {
@@ -24,11 +24,11 @@ pub enum Order<H> {
     Stop,
 }
 
-/// What an operator asks for.  Without a database: all of them.
+/// An operator's command. Without a database, it applies to all of them.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(tag = "command", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Command {
-    /// Grant no server until `Resume`; what runs ends on its own.
+    /// Grant no server until `Resume`. Running transactions may finish.
     Pause {
         #[serde(default)]
         database: Option<String>,
@@ -37,30 +37,30 @@ pub enum Command {
         #[serde(default)]
         database: Option<String>,
     },
-    /// Servers are replaced, each when nobody uses it.
+    /// Replace each server as soon as it is idle.
     Reconnect {
         #[serde(default)]
         database: Option<String>,
     },
-    /// Nobody is let in any more; each client is sent away between two transactions, and whoever
-    /// is left after `within_s` in the middle of one.
+    /// Refuse new clients, and disconnect each client between transactions. After `within_s`,
+    /// disconnect the rest even inside a transaction.
     Drain { within_s: f64 },
-    /// One client is sent away at once; its number is that of SHOW CLIENTS.
+    /// Disconnect one client at once. Its id is that of SHOW CLIENTS.
     KillClient { id: u64 },
-    /// Clients and servers are closed at once, and new ones wait for `Resume`.
+    /// Close all clients and servers at once. New clients wait for `Resume`.
     Kill {
         #[serde(default)]
         database: Option<String>,
     },
 }
 
-/// What came of it.
+/// The result of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Outcome {
-    /// Clients and servers that it concerned.
+    /// The numbers of clients and servers that it affected.
     pub clients: usize,
     pub servers: usize,
-    /// Why it was not done: an SQLSTATE, and words.
+    /// The SQLSTATE and message, if the command was refused.
     pub wrong: Option<(&'static str, String)>,
 }
 
@@ -81,18 +81,19 @@ impl Outcome {
     }
 }
 
-/// All shards of a proxy.
+/// A handle to all shards of a proxy.
 pub struct Shards<H> {
     inboxes: Arc<[mpsc::UnboundedSender<Order<H>>]>,
-    /// The listening sockets, for who takes over; ours no more once nobody is to come in.
+    /// The listening sockets, kept for a takeover. They are dropped when the proxy stops accepting
+    /// clients.
     sockets: Arc<Mutex<Vec<OwnedFd>>>,
     pub census: Arc<Census>,
     pub pending_logins: Arc<PendingLogins>,
-    /// Whose copy this is.
+    /// The shard that owns this copy.
     number: usize,
 }
 
-// Derived, it would ask for what shards share to be cloned.
+// Written by hand, because a derived `Clone` would require `H: Clone`.
 impl<H> Clone for Shards<H> {
     fn clone(&self) -> Self {
         Self {
@@ -116,7 +117,7 @@ impl<H: 'static> Shards<H> {
         }
     }
 
-    /// The copy of one of them.
+    /// A copy of the handle for the shard with this number.
     #[must_use]
     pub fn of(&self, number: usize) -> Self {
         Self {
@@ -129,7 +130,7 @@ impl<H: 'static> Shards<H> {
         self.number
     }
 
-    /// Its part of what all of them may have together.
+    /// This shard's share of a limit for the whole proxy.
     pub fn share(&self, total: usize) -> usize {
         total / self.count() + usize::from(self.number < total % self.count())
     }
@@ -144,7 +145,7 @@ impl<H: 'static> Shards<H> {
 
     pub fn tell(&self, make: impl Fn() -> Order<H>) {
         for inbox in &*self.inboxes {
-            // A shard that has ended serves nobody.
+            // A shard that has ended needs no commands.
             let _ = inbox.send(make());
         }
     }
@@ -153,13 +154,13 @@ impl<H: 'static> Shards<H> {
         self.tell(|| Order::Do(Box::new(job.clone())));
     }
 
-    /// One of them does it; `number` may be any.
+    /// Runs the job on one shard. `number` is taken modulo the number of shards.
     pub fn one(&self, number: usize, job: impl FnOnce(&Rc<H>) + Send + 'static) {
         let inbox = &self.inboxes[number % self.count()];
         let _ = inbox.send(Order::Do(Box::new(job)));
     }
 
-    /// The answers of all, for a task.
+    /// Runs `question` on every shard, and collects the answers.
     pub async fn ask<T: Send + 'static>(
         &self,
         question: impl Fn(&Rc<H>) -> T + Clone + Send + 'static,
@@ -175,7 +176,7 @@ impl<H: 'static> Shards<H> {
         answers
     }
 
-    /// The same for a thread; without those that do not answer in time.
+    /// Like `ask`, but blocks the thread, and leaves out shards that do not answer in time.
     pub fn ask_now<T: Send + 'static>(
         &self,
         question: impl Fn(&Rc<H>) -> T + Clone + Send + 'static,

@@ -1,5 +1,6 @@
-//! What the proxy is told to be, as the launcher writes it.  Every setting but `listen` and
-//! `nodes` has a default; an unknown one is an error.
+//! The proxy's configuration, as the Python launcher writes it.
+//!
+//! Every setting except `listen` and `nodes` has a default. An unknown setting is an error.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use flightmode_pooler::topology::Lsn;
 use serde::{Deserialize, Serialize};
 
-/// The whole of it.
+/// The whole configuration.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
@@ -40,14 +41,14 @@ pub struct Config {
     pub proxy_protocol: bool,
 }
 
-/// Where clients come in.
+/// An address to listen on.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(untagged, deny_unknown_fields)]
 pub enum Listen {
     Tcp {
         host: String,
         port: u16,
-        /// Each connection begins with a header that says whom it is from.
+        /// Each connection begins with a PROXY header that names the real client.
         #[serde(default)]
         proxy_protocol: bool,
     },
@@ -58,12 +59,12 @@ pub enum Listen {
     },
 }
 
-/// Who comes in by a socket.
+/// How a socket's connections are treated.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Kind {
-    /// Each connection begins with a header that says whom it is from.
+    /// Each connection begins with a PROXY header that names the real client.
     pub proxied: bool,
-    /// The console, for who may open the file.
+    /// This is the console's Unix socket. Its file permissions decide who may connect.
     pub admin: bool,
 }
 
@@ -121,7 +122,7 @@ pub enum PoolMode {
     Statement,
 }
 
-/// A database as clients name it; `*` is every other.
+/// A database, under the name that clients use. `*` matches every other name.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Database {
@@ -129,17 +130,17 @@ pub struct Database {
     pub pool_size: usize,
     pub min_pool_size: usize,
     pub reserve: usize,
-    /// Its name at the server, if that is another.
+    /// Its name on the server, if that differs.
     pub dbname: Option<String>,
     pub settings: BTreeMap<String, String>,
     pub max_db_connections: usize,
-    /// Instead of that of `times`.
+    /// Overrides `times.query_wait_s`.
     pub query_wait_s: Option<f64>,
-    /// Its clients at once; 0: `limits.per_database`.
+    /// The maximum number of its clients. 0 means `limits.per_database`.
     pub max_clients: usize,
-    /// Who logs in at the server, whoever the client is: all of its clients share that pool.
+    /// A fixed user for all server logins. All clients of the database then share one pool.
     pub user: Option<String>,
-    /// That user's password, on one line; without it what the users file says.
+    /// A file with that user's password on one line. The default is the users file's entry.
     pub secret_file: Option<PathBuf>,
 }
 
@@ -166,14 +167,14 @@ impl Default for Database {
 pub struct User {
     pub pool_mode: Option<PoolMode>,
     pub max_connections: usize,
-    /// Its servers at once, in all databases; 0: no limit.
+    /// The maximum number of the user's servers, over all databases. 0 means no limit.
     pub max_servers: usize,
-    /// Its own limits of time, instead of those of `times`.
+    /// Timeouts that override those of `times`.
     pub query_wait_s: Option<f64>,
     pub client_idle_s: Option<f64>,
     pub idle_in_transaction_s: Option<f64>,
     pub query_s: Option<f64>,
-    /// The size of its pools and their reserve, instead of a database's.
+    /// A pool size and reserve that override the database's.
     pub pool_size: Option<usize>,
     pub reserve: Option<usize>,
 }
@@ -184,9 +185,9 @@ pub struct Auth {
     pub rules: Vec<Rule>,
     pub users_file: Option<PathBuf>,
     pub query: Option<AuthQuery>,
-    /// A secret that stays and that all proxies have: the salts of unknown users follow from it, so
-    /// that they are the same everywhere and after a restart, as those of users are.  It MUST NOT
-    /// be guessable: anybody gets a salt, and could try guesses on it.
+    /// A lasting secret that all proxies share. The mock salts of unknown users derive from it. So
+    /// they are the same on every proxy and after a restart, like real salts. It MUST NOT be
+    /// guessable: anybody can get a salt, and test guesses against it.
     pub salt_file: Option<PathBuf>,
 }
 
@@ -210,7 +211,7 @@ pub enum Method {
     Reject,
 }
 
-/// A line as in `pg_hba.conf`; the first that fits decides.
+/// An access rule, as in `pg_hba.conf`. The first matching rule decides.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
@@ -225,7 +226,7 @@ pub struct Rule {
     pub method: Method,
 }
 
-/// Where secrets of users that the file does not have are asked for.
+/// The query that looks up the secrets of users that are not in the users file.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuthQuery {
@@ -241,11 +242,11 @@ pub struct Admin {
     pub unix: Option<PathBuf>,
     pub users: Vec<String>,
     pub stats_users: Vec<String>,
-    /// Other names of the console's database, for tools that know it by one.
+    /// More names for the console's database, for tools that expect a particular one.
     pub names: Vec<String>,
 }
 
-/// Zero: no limit.
+/// Limits on counts and sizes. Zero means no limit.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
@@ -276,7 +277,7 @@ impl Default for Limits {
     }
 }
 
-/// In seconds; zero: no limit.
+/// Timeouts in seconds. Zero means no limit.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Times {
@@ -291,7 +292,7 @@ pub struct Times {
 }
 
 impl Times {
-    /// Longest that a login at a server may take.
+    /// The time limit for a login to a server.
     pub fn server_connect(&self) -> Duration {
         Duration::from_secs_f64(self.server_connect_s.max(0.1))
     }
@@ -312,7 +313,7 @@ impl Default for Times {
     }
 }
 
-/// Who is who now, by the names of `nodes`.
+/// A topology update, with the node names of `Config::nodes`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct News {
@@ -337,12 +338,12 @@ pub struct StandbyNews {
     #[serde(default)]
     pub lag_bytes: u64,
     pub lag_s: f64,
-    /// As Postgres writes it: `0/3000000`.
+    /// The replayed WAL position in Postgres' notation: `0/3000000`.
     pub replayed: String,
 }
 
 impl StandbyNews {
-    /// Zero for what is none.
+    /// Parses `replayed`. An invalid position counts as zero.
     pub fn lsn(&self) -> Lsn {
         let parse = |part: &str| u64::from_str_radix(part, 16).ok();
         let both = self.replayed.split_once('/');
@@ -352,7 +353,7 @@ impl StandbyNews {
 }
 
 impl Config {
-    /// The settings of a database as clients name it.
+    /// The settings of the database that clients know by this name.
     pub fn database(&self, name: &str) -> Option<Database> {
         if self.databases.is_empty() {
             return Some(Database::default());
@@ -361,7 +362,7 @@ impl Config {
         found.cloned()
     }
 
-    /// The limits of time that hold for a user's clients.
+    /// The timeouts for a user's clients.
     pub fn times_of(&self, user: &str) -> Times {
         let mut times = self.times.clone();
         if let Some(own) = self.users.get(user) {
@@ -374,14 +375,14 @@ impl Config {
         times
     }
 
-    /// How long clients of a user's pool wait while its servers serve others.
+    /// How long this user's clients may wait while all servers of their pool are busy.
     pub fn query_wait_of(&self, database: &Database, user: &str) -> f64 {
         let own = self.users.get(user).and_then(|user| user.query_wait_s);
         let own = own.or(database.query_wait_s);
         own.unwrap_or(self.times.query_wait_s)
     }
 
-    /// The size of a user's pool of a database, and its reserve.
+    /// The size and reserve of this user's pool in a database.
     pub fn size_of(&self, database: &Database, user: &str) -> (usize, usize) {
         let own = self.users.get(user);
         let size = own.and_then(|user| user.pool_size);
@@ -392,7 +393,7 @@ impl Config {
         )
     }
 
-    /// How a user of a database is pooled.
+    /// The pool mode of this user in a database.
     pub fn mode_of(&self, database: &Database, user: &str) -> PoolMode {
         let of_user = self.users.get(user).and_then(|user| user.pool_mode);
         of_user.or(database.pool_mode).unwrap_or_default()

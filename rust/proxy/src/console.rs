@@ -1,6 +1,7 @@
-//! The console: a database of our own that answers operators in the words of `PgBouncer`.
+//! The admin console: a virtual database that accepts `PgBouncer`'s commands.
 //!
-//! Only the simple protocol is spoken here, as psql does.  What is shown is the sum of all shards.
+//! It supports only the simple query protocol, which psql uses. Its figures are sums over all
+//! shards.
 
 mod listeners;
 mod show;
@@ -28,11 +29,11 @@ use crate::relay::about;
 use crate::server::peer;
 use crate::stats::PoolStats;
 
-/// The name that clients ask for.
+/// The console's database name.
 pub const DATABASE: &str = "flightmode";
-/// Nobody types more.
+/// The longest command, in bytes.
 const LONGEST: usize = 16 << 10;
-/// How often a PAUSE looks whether everything has ended.
+/// How often PAUSE checks whether all servers are closed.
 const LOOK: Duration = Duration::from_millis(20);
 const DRAIN_WITHIN_S: f64 = 60.0;
 
@@ -52,11 +53,11 @@ const HELP: &str = "
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rights {
     Admin,
-    /// SHOW, and nothing else.
+    /// May only run SHOW.
     Stats,
 }
 
-/// What is to be done.
+/// A parsed console command.
 #[derive(Debug, PartialEq)]
 enum Asked {
     Nothing,
@@ -80,12 +81,13 @@ fn wrong(sqlstate: &'static str, message: impl Into<String>) -> Wrong {
     }
 }
 
-/// Whether a client that asks for this database asks for the console.
+/// Whether this database name means the console.
 pub fn is_console(config: &Config, database: &str) -> bool {
     database == DATABASE || config.admin.names.iter().any(|name| name == database)
 }
 
-/// The settings for a login by the file of the console: whoever may open it may do everything.
+/// The configuration for a login through the console's Unix socket. Anybody who can open that
+/// socket is trusted.
 pub fn by_file(config: &Config) -> Config {
     let mut open = config.clone();
     open.auth.rules = vec![Rule {
@@ -109,7 +111,7 @@ fn rights(admin: &Admin, user: &str, kind: Kind) -> Option<Rights> {
     }
 }
 
-/// Until the operator leaves.
+/// Serves a console connection until it closes.
 pub async fn serve(
     guest: Guest,
     hub: &Rc<Hub>,
@@ -154,7 +156,7 @@ struct Console {
     user: String,
     hub: Rc<Hub>,
     rights: Rights,
-    /// The rest of a group of the extended protocol goes on to its Sync.
+    /// After an error, extended-protocol messages are skipped until the next Sync.
     skipping: bool,
 }
 
@@ -292,7 +294,7 @@ impl Console {
         Ok(())
     }
 
-    /// Until nothing runs any more, or the operator leaves.
+    /// Waits until the paused pools have no servers, or the operator disconnects.
     async fn wait_for_end(&mut self, database: Option<&str>) -> Result<(), Wrong> {
         let shards = self.hub.shards.clone();
         let ended = async {
@@ -327,7 +329,7 @@ fn ready(out: &mut Vec<u8>) {
     FromServer::ReadyForQuery(TxStatus::Idle).write(out);
 }
 
-/// Read a command.  Names of databases may be quoted as in SQL.
+/// Parses a command. A database name may be quoted as in SQL.
 fn read(text: &str) -> Result<Asked, Wrong> {
     let text = text.trim().trim_end_matches(';').trim_end();
     let (verb, rest) = text

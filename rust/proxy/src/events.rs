@@ -1,8 +1,11 @@
-//! What the launcher should hear of: for its log, and to ask the store again.
+//! Passes events from the shards to the Python launcher, which logs them or refreshes the topology.
 //!
-//! Rules: an event never holds up a client.  Those of which somebody outside can cause as many as
-//! they like are dropped if nobody takes them, and how many were dropped is told with the next; the
-//! others (the primary is in recovery) are told once, and so never lost.
+//! Rules
+//! - An event never delays a client.
+//! - Events that outsiders can cause without limit are dropped when the queue is full. The next
+//!   batch says how many were dropped.
+//! - Other events, such as a primary in recovery, are never dropped. Duplicates in the queue are
+//!   merged.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -10,22 +13,22 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-/// As many of those that may be dropped are kept until they are taken.
+/// How many droppable events the queue holds.
 const KEPT: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Happened {
-    /// The supposed primary of this term is in recovery.  Writers are held until it says that it
-    /// no longer is, or there are news of a later revision: ask the store.
+    /// The supposed primary of this term is in recovery. Writers are held until it leaves recovery,
+    /// or until a later revision arrives. The launcher should refresh the topology.
     FoundInRecovery { node: String, term: u64 },
-    /// A client was not let in.
+    /// A client's login was refused.
     LoginRefused {
         client: String,
         sqlstate: String,
         reason: String,
     },
-    /// A client waits for a server for long.
+    /// A client has waited a long time for a server.
     PoolWait {
         database: String,
         user: String,
@@ -38,28 +41,28 @@ pub enum Happened {
         user: String,
         reason: String,
     },
-    /// A client was ended, or its statement cancelled, for a limit of time.
+    /// A timeout has disconnected a client, or cancelled its statement.
     LimitOfTime {
         client: u64,
         user: String,
         database: String,
         reason: String,
     },
-    /// The console asks for the settings to be read again: `Proxy::reload`.
+    /// The console asks for a reload of the configuration (`Proxy::reload`).
     ReloadAsked { by: String },
-    /// The console asks for the end.
+    /// The console asks for a shutdown.
     StopAsked { by: String },
-    /// A cancel for nobody here: of a client that another process still has, if one hands over
-    /// to us.
+    /// A cancel request matched no client. During a takeover, the old process may still have that
+    /// client.
     CancelUnknown { client: u32, secret: Vec<u8> },
     /// Every client has left.
     Drained,
-    /// So many events were not taken in time.
+    /// This many events were dropped, because the queue was full.
     Dropped { count: u64 },
 }
 
 impl Happened {
-    /// Whether somebody outside can cause as many as they like.
+    /// Whether outsiders can cause any number of these events.
     fn is_of_many(&self) -> bool {
         match self {
             Self::LoginRefused { .. }
@@ -92,7 +95,7 @@ impl Queue {
             }
             self.of_many += 1;
         } else if self.waiting.contains(&happened) {
-            // The launcher has not heard it yet.
+            // The same event is still in the queue.
             return;
         }
         self.waiting.push_back(happened);
@@ -121,7 +124,7 @@ impl Shared {
     }
 }
 
-/// Where shards put them.
+/// The sending end, used by the shards.
 #[derive(Clone)]
 pub struct Sink(Arc<Shared>);
 
@@ -132,7 +135,7 @@ impl Sink {
     }
 }
 
-/// Where the launcher takes them.
+/// The receiving end, used by the launcher.
 pub struct Source(Arc<Shared>);
 
 pub fn channel() -> (Sink, Source) {
@@ -141,7 +144,7 @@ pub fn channel() -> (Sink, Source) {
 }
 
 impl Source {
-    /// All there are; waits up to `within` for the first.
+    /// Takes all queued events. Waits up to `within` for the first.
     pub fn take(&self, within: Duration) -> Vec<Happened> {
         let queue = self.0.queue();
         let is_empty = |queue: &mut Queue| queue.waiting.is_empty();

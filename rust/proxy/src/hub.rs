@@ -1,6 +1,7 @@
-//! What all clients of a shard share: the pools, who is who, and who may be cancelled by which key.
+//! The state that all clients of a shard share: the pools, the topology and the client table.
 //!
-//! The pools decide (`pooler::pool`); here their acts are carried out.  One thread, no locks.
+//! The pools' state machines (`pooler::pool`) decide, and the hub carries out their actions. It
+//! lives on one thread, and needs no locks.
 
 mod admin;
 mod credentials;
@@ -48,52 +49,53 @@ use crate::stats_periods::Periods;
 use crate::takeover::Moving;
 pub use outage_stats::refuse;
 
-/// What one unit may keep to run again, and all units of a shard.
+/// The bytes that may be kept for reruns: by one transaction, and by a whole shard.
 const KEPT_BY_UNIT: usize = 1 << 20;
 const KEPT_IN_ALL: usize = 64 << 20;
-/// Servers that were closed while nobody used them are noticed after so long.
+/// How often idle servers are checked for a closed connection, in seconds.
 const SWEEP_S: f64 = 0.5;
 
-/// Users and databases have pools of their own.
+/// Identifies a pool. Each pair of database and user has its own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PoolKey {
     pub database: String,
     pub user: String,
 }
 
-/// A server of a pool, from the beginning of its login.
+/// A pool's server, from the start of its login.
 struct Opened {
     node: NodeId,
     since_s: f64,
-    /// While no client has it.
+    /// The connection, while no client has it.
     idle: Option<Box<Server>>,
 }
 
-/// The servers of one user of one database.
+/// The pool of one user in one database: its state machine, servers and counters.
 pub struct PoolOf {
     pub key: PoolKey,
     pub mode: Cell<PoolMode>,
-    /// How long its clients wait while its servers serve others; zero: as long as they are held.
+    /// How long a client may wait while all servers are busy. Zero means `hold_for_s`.
     pub query_wait_s: Cell<f64>,
     pub machine: RefCell<Pool>,
     servers: RefCell<ByNumber<ServerId, Opened>>,
     pub waiting: RefCell<ByNumber<ClientId, inbox::Sender<Event>>>,
     pub identity: RefCell<Identity>,
-    /// Since when the primary refuses what its clients proved themselves with.
+    /// Since when the primary has refused the credential from the clients' logins.
     pub outdated_since_s: Cell<Option<f64>>,
     pub barred: RefCell<Barred>,
-    /// What a server of this pool last said of itself at its login.
+    /// The parameters that a server of this pool last reported at its login.
     pub reported: RefCell<Option<Rc<Values>>>,
     pub variants: Variants,
-    /// With which settings clients come in.
+    /// Shared copies of the clients' startup settings.
     pub starts: Variants,
     /// How often a server has found the plan of a prepared statement stale.
     pub stale_plans: Cell<u64>,
-    /// When a server was last asked for what it stands on, and what it said of tables.
+    /// When a server was last asked for its baseline, and its answer about tables (see
+    /// `session_baseline`).
     pub ground_at_s: Cell<f64>,
     pub tables: RefCell<Vec<u8>>,
     tick: Notify,
-    /// When the machine is looked at next, whatever happens.
+    /// When the timer task next calls the state machine.
     wakes_at_s: Cell<f64>,
     pub failure: RefCell<Option<String>>,
     pub in_reserve: Cell<bool>,
@@ -102,7 +104,7 @@ pub struct PoolOf {
     pub audience: Audience,
 }
 
-/// See the module.
+/// The shared state of one shard.
 pub struct Hub {
     pub config: RefCell<Rc<Config>>,
     pub targets: RefCell<BTreeMap<NodeId, Target>>,
@@ -111,21 +113,21 @@ pub struct Hub {
     pub pools: RefCell<BTreeMap<PoolKey, Rc<PoolOf>>>,
     pub ledger: RefCell<Ledger>,
     pub catalog: RefCell<Catalog>,
-    /// In boxes, for a table is twice as large as what is in it.
+    /// Boxed, because a hash table can have twice as many slots as entries.
     pub clients: RefCell<ByNumber<ClientId, Box<Entry>>>,
-    /// Who is at the console; counted nowhere, and sent away by nobody.
+    /// The console's connections. No limit counts them, and no command disconnects them.
     pub operators: RefCell<BTreeMap<ClientId, Operator>>,
-    /// The term, for who has a server of its own.
+    /// The current term, for replication clients, which have their own server.
     pub term: watch::Sender<u64>,
-    /// Where something may begin, for who waits for that outside of every pool.
+    /// The node that accepts new transactions, for tasks that wait outside the pools.
     pub serving: watch::Sender<Option<NodeId>>,
     pub auth: RefCell<Option<Rc<Authenticator>>>,
-    /// The names of databases that are paused; none: all of them.
+    /// The paused databases. `None` stands for all of them.
     pub paused: RefCell<BTreeSet<Option<String>>>,
     pub draining: Cell<bool>,
-    /// And nobody is left since.
+    /// The drain has finished: no client is left.
     pub drained: Cell<bool>,
-    /// The last client has left.
+    /// Signals that the last client has left.
     pub left: Notify,
     pub listeners: RefCell<Vec<Port>>,
     pub moving: Moving,
@@ -134,19 +136,19 @@ pub struct Hub {
     pub memory: Memory,
     pub logins: RefCell<Logins>,
     pub holds: RefCell<Holds>,
-    /// Limits of time have changed.
+    /// Signals that the timeouts have changed.
     pub timed: Notify,
-    /// Since when there was no primary, and until when there was none.
+    /// When the current outage began, and when the last one ended.
     pub no_primary_since_s: Cell<Option<f64>>,
     pub no_primary_until_s: Cell<f64>,
     pub told_in_recovery: Cell<Option<(u64, NodeId)>>,
-    /// Nodes that took no more sessions.
+    /// The nodes that have recently refused a login because they were full.
     full: RefCell<BTreeMap<NodeId, server_limits::Full>>,
     next_client: Cell<u64>,
     pub clock: Clock,
 }
 
-/// A client as others find it.
+/// A client's entry in the shard's table.
 pub struct Entry {
     pub secret: Vec<u8>,
     pub pool: Rc<PoolOf>,
@@ -154,15 +156,15 @@ pub struct Entry {
     pub address: String,
     pub events: inbox::Sender<Event>,
     pub about: About,
-    /// It has a server of its own, which no pool knows.
+    /// This is a replication client. Its server belongs to no pool.
     pub replicates: bool,
 }
 
-/// What a client is doing, and which server it has for that.
+/// A client's current activity and server.
 #[derive(Default)]
 pub struct Whereabouts {
     pub server: Cell<Option<ServerId>>,
-    /// The key of that server.
+    /// That server's cancel key.
     pub key: RefCell<Option<Rc<CancelKey>>>,
     pub pace: Pace,
 }
@@ -175,24 +177,24 @@ impl Whereabouts {
         })
     }
 
-    /// It has no server any more.
+    /// Notes that the client no longer has a server.
     pub fn on_parted(&self) {
         self.server.set(None);
         self.key.borrow_mut().take();
     }
 }
 
-/// Somebody at the console.
+/// A connection to the console.
 pub struct Operator {
     pub database: String,
     pub address: String,
     pub about: About,
 }
 
-/// What an operator is told of a client.
+/// The details of a client that the console shows.
 #[derive(Clone, Debug, Default)]
 pub struct About {
-    /// As it proved to be; its server may be logged in as somebody else.
+    /// The authenticated user. The client's server may be logged in as another.
     pub user: String,
     pub port: u16,
     pub application: String,
@@ -200,7 +202,7 @@ pub struct About {
     pub since_s: f64,
 }
 
-/// What this shard's pool of a database may do: each has its part of what all have.
+/// The limits of this shard's pool. Each shard gets its share of the configured size.
 pub fn limits_of(database: &Database, user: &str, hub: &Hub) -> Limits {
     let (size, _) = hub.config().size_of(database, user);
     let size = hub.shards.share(size).max(1);
@@ -282,7 +284,7 @@ impl Hub {
         ClientId(id)
     }
 
-    /// What is kept in memory for clients, in bytes.
+    /// The memory used for clients, in bytes.
     pub fn memory_used(&self) -> usize {
         let clients = self.clients.borrow().len();
         let of_texts = self.catalog.borrow().bytes();
@@ -294,15 +296,15 @@ impl Hub {
         self.memory.is_over(self.memory_used())
     }
 
-    /// One that has gone has nothing to lose.
+    /// Sends an event to a client, if it is still connected.
     pub fn tell(&self, client: ClientId, event: Event) {
         if let Some(entry) = self.clients.borrow().get(&client) {
             let _ = entry.events.send(event);
         }
     }
 
-    /// The pool of a user of a database; made when the first comes.  A database with a user of its
-    /// own has one pool for all.
+    /// Finds the pool of a user in a database, or creates it. A database with a fixed user has one
+    /// pool for all its clients.
     pub fn pool(
         self: &Rc<Self>,
         key: &PoolKey,
@@ -313,7 +315,7 @@ impl Hub {
         let mut key = key.clone();
         if let Some(user) = &database.user {
             key.user.clone_from(user);
-            // What a client proved itself with is nothing that another user could use.
+            // The client's credential is useless for the fixed user.
             credential = None;
         }
         if let Some(found) = self.pools.borrow().get(&key) {
@@ -364,11 +366,11 @@ impl Hub {
         Some(pool)
     }
 
-    /// A pool for a user or database that the primary does not know goes with its last client: who
-    /// guesses names must not fill our memory.  Other pools stay, for their servers and for what
-    /// is told to logins while there is no primary.
+    /// Removes an unused pool whose user or database the primary refuses, so that guessed names
+    /// can't fill the memory. Other pools stay: their servers are useful, and logins need their
+    /// parameters during an outage.
     fn forget(&self, pool: &Rc<PoolOf>) -> bool {
-        // One is the table's and one is `keep_time`'s: nobody else can come back to it.
+        // Only the table and `keep_time` hold a reference, so no client can still use the pool.
         let is_alone = Rc::strong_count(pool) == 2;
         let machine = pool.machine.borrow();
         let goes = is_alone && machine.is_unwelcome() && machine.is_empty();
@@ -378,14 +380,15 @@ impl Hub {
         goes
     }
 
-    /// News of the cluster, to every pool.
+    /// Applies a topology update to the hub and every pool.
     pub fn on_news(self: &Rc<Self>, news: &News) {
         let topology = self.topology_of(news);
         let change = self.topology.borrow_mut().accept(topology.clone());
         if change == Change::Ignored {
             return;
         }
-        // Not for each piece of news: who replicates would be cut off by a lag.
+        // Signal only a new term or a lost primary, or each change of lag would disconnect
+        // replication clients.
         self.term.send_if_modified(|term| {
             std::mem::replace(term, news.term) != news.term || change == Change::PrimaryGone
         });
@@ -399,7 +402,7 @@ impl Hub {
         }
     }
 
-    /// Where it is; `None`: it is in the settings no more.
+    /// The node's address. `None` if it was removed from the configuration.
     pub fn target_of(&self, node: NodeId) -> Option<Target> {
         self.targets.borrow().get(&node).cloned()
     }
@@ -418,7 +421,7 @@ impl Hub {
         Rc::new(fresh.auth(place, self.auth().as_deref()))
     }
 
-    /// The primary; without one, a standby knows the users as well.
+    /// The node for `auth_query`: the primary, or else a standby, which has the same users.
     fn knows_users(&self) -> Option<(NodeId, Target)> {
         let topology = self.topology.borrow();
         let standby = topology.standbys.first().map(|standby| standby.node);

@@ -1,6 +1,6 @@
-//! A queue within one thread: what a client is told by others of its shard.
+//! A single-threaded queue for the events of one client.
 //!
-//! It costs an idle client a few words, where a channel between threads keeps a block of slots.
+//! It costs an idle client a few words. A channel between threads would keep a block of slots.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -14,13 +14,13 @@ struct Inner<T> {
     is_closed: bool,
 }
 
-/// Where others put things.
+/// The sending end.
 pub struct Sender<T>(Rc<RefCell<Inner<T>>>);
 
-/// Where its owner takes them.
+/// The receiving end.
 pub struct Receiver<T>(Rc<RefCell<Inner<T>>>);
 
-/// Two ends of a queue without a limit.
+/// Creates an unbounded queue.
 pub fn inbox<T>() -> (Sender<T>, Receiver<T>) {
     let inner = Rc::new(RefCell::new(Inner {
         queue: VecDeque::new(),
@@ -37,7 +37,7 @@ impl<T> Clone for Sender<T> {
 }
 
 impl<T> Sender<T> {
-    /// Raises what was to be sent when nobody takes anything any more.
+    /// Queues a value. Returns it as the error if the receiver is closed.
     pub fn send(&self, value: T) -> Result<(), T> {
         let mut inner = self.0.borrow_mut();
         if inner.is_closed {
@@ -54,7 +54,7 @@ impl<T> Sender<T> {
 }
 
 impl<T> Receiver<T> {
-    /// The oldest one; `None` after `close`, when all are taken.
+    /// Polls for the oldest value. `None` once the queue is closed and empty.
     pub fn poll_recv(&mut self, cx: &mut Context) -> Poll<Option<T>> {
         let mut inner = self.0.borrow_mut();
         match inner.queue.pop_front() {
@@ -82,12 +82,12 @@ impl<T> Receiver<T> {
         poll_fn(|cx| self.poll_recv(cx)).await
     }
 
-    /// One that is there already.
+    /// Takes a value without waiting.
     pub fn try_recv(&mut self) -> Option<T> {
         self.0.borrow_mut().queue.pop_front()
     }
 
-    /// Nothing more comes in.
+    /// Refuses further values.
     pub fn close(&mut self) {
         self.0.borrow_mut().is_closed = true;
     }

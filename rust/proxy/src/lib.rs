@@ -1,25 +1,24 @@
-//! The shell around the pooler: sockets, TLS and timers.
+//! The proxy's I/O: sockets, TLS and timers around the `pooler` crate.
 //!
-//! # Layout, from the top down: a module needs only those below it
+//! A *shard* is one thread with its own clients and pools. The `pooler` crate defines the other
+//! terms.
 //!
-//! - [`Proxy`]: started, told news, asked, stopped; each shard is a thread of its own
-//! - `listen`: sockets; `shard`: a connection from its first byte on; `times`: limits of time
-//! - `console`: what operators type; `replication`: a client with a server of its own
-//! - `relay`: one client at work, in parts: `exchange` (messages), `hearing` (notifications),
-//!   `limits`, `refused`, `settling`, `parting`; `moving`: it goes to the process that takes this
-//!   one's place; `source`: what it has said
-//! - `cancel`, `names` (prepared statements), `overview` (how it is now)
-//! - `listener`: the connection that listens for all clients of a pool
-//! - `hub`: what the clients of a shard share: pools and who holds what; carries out what
-//!   `pooler::pool` decides, and what an operator asks for
-//! - what the hub holds: `authenticator` (with `auth_query`: who is let in), `audience` and
-//!   `mail` (who listens to what), `port`, `transfer`, `memory`, `pace`, `variants`, and [`orders`]
-//!   for all shards with `census` and `pending_logins`
-//! - `login`: the proof of who a client is; `fresh`: settings with what their files say
-//! - `server`: a session at a Postgres server; `reach`: whether its host is still there;
-//!   `patience`: how long its login may take;
-//!   `stream`: any connection; `tls`, `secrets`
-//! - [`stats`], [`events`]: what it tells of itself; [`config`]: what it is told to be
+//! # Layout, from the top down: a module uses only those below it
+//!
+//! - [`Proxy`]: starts, controls and stops the shards
+//! - `bind`: opens the sockets; `shard`: serves a connection; `timeouts`, `liveness`: periodic
+//!   checks
+//! - `console`: the admin console; `replication`: replication clients
+//! - `relay`: relays one client's messages; `client_reader`: buffers its input
+//! - `cancel`: cancel requests; `prepared`: prepared statements; `snapshot`: the current state
+//! - `notify_connection`: the shared LISTEN connection of a pool
+//! - `hub`: a shard's shared state; carries out the actions of `pooler::pool` and of operators
+//! - the hub's parts: `authenticator`, `auth_query`, `notify_subscribers`, `notify_queue`,
+//!   `acceptor`, `takeover`, `memory`, `activity`, `server_parameters`; and for all shards
+//!   [`commands`], `client_counts` and `pending_logins`
+//! - `login`: authenticates a client; `loaded_config`: the configuration with its files
+//! - `server`: a connection to Postgres; `login_backoff`: its login timeout; `net`, `tls`, `users`
+//! - [`stats`], [`events`]: what the proxy reports; [`config`]: its configuration
 
 #![deny(unsafe_code)]
 
@@ -92,9 +91,10 @@ use stats::Stats;
 pub use takeover::Parcel;
 use takeover::Parcels;
 
-/// Those who are sent away may take so long to hear it, and the servers to end what they run.
+/// The time after the grace period, for clients to receive their error and for their statements to
+/// be cancelled.
 const FAREWELLS: Duration = Duration::from_secs(8);
-/// How often it is looked whether anybody is left.
+/// How often `wind_down` checks whether clients are left.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// A running proxy.  It is stopped when it is dropped.
@@ -108,9 +108,9 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Listen and serve.  `sockets` listen already (systemd, or a proxy that hands over); one
-    /// that is in the settings is not opened again.  Raises when it can't listen, or its files
-    /// are not as they must be.
+    /// Starts the proxy. `sockets` are already listening, inherited from systemd or from an old
+    /// proxy; their addresses are not opened again. Fails if it can't listen, or if a configured
+    /// file is invalid.
     pub fn start(config: &Config, sockets: Vec<OwnedFd>) -> Result<Self, StartError> {
         let mut mock_key = [0; 32];
         server::fill(&mut mock_key);
@@ -121,7 +121,7 @@ impl Proxy {
         let shards = Shards::new(inboxes);
         let mut known = HashSet::new();
         for socket in opened.iter().flatten() {
-            // Shards may share one; an heir that got each copy would hand on a multiple of them.
+            // Keep one copy of a shared socket, or each takeover would multiply the copies.
             if socket.inode().is_some_and(|inode| !known.insert(inode)) {
                 continue;
             }
@@ -169,37 +169,37 @@ impl Proxy {
         started.map_err(|wrong| StartError::Thread(wrong.to_string()))?
     }
 
-    /// Who is who now.  Returns at once.
+    /// Sends a topology update to the shards. Returns at once.
     pub fn topology(&self, news: &News) {
         self.shards.tell(|| Order::News(news.clone()));
     }
 
-    /// From now on these settings, for those who are in too where that can be: users, rules,
-    /// limits, times, databases, nodes and certificates.  Where it listens and its shards stay.
-    /// Raises when a file is not as it must be; then nothing has changed.
+    /// Applies a new configuration: users, rules, limits, timeouts, databases, nodes and
+    /// certificates. Connected clients get it too, where possible. The listening addresses and the
+    /// number of shards stay. If a file is invalid, it fails and changes nothing.
     pub fn reload(&self, config: &Config) -> Result<(), StartError> {
         let fresh = Arc::new(Fresh::read(config, self.mock_key)?);
         self.shards.each(move |hub| hub.reload(&fresh));
         Ok(())
     }
 
-    /// Do this.  It has begun when this returns; `stats` and `events` tell of the rest.
+    /// Starts a command on all shards. `stats` and `events` show its progress.
     pub fn command(&self, command: &Command) -> Outcome {
         Outcome::sum(self.shards.ask_now(self.shards.prepared(command)))
     }
 
-    /// How it is.  Less than a second, also if a shard does not answer.
+    /// Collects the statistics. Takes less than a second, even if a shard does not answer.
     pub fn stats(&self) -> Stats {
         Stats::sum(self.shards.ask_now(snapshot::of))
     }
 
-    /// What has happened since the last call; waits up to `within` if nothing has.
+    /// The events since the last call. Waits up to `within` if there are none.
     pub fn events(&self, within: Duration) -> Vec<Happened> {
         self.happened.take(within)
     }
 
-    /// Copies of the listening sockets, for the one that takes over; after a drain only of those
-    /// that somebody else holds too.
+    /// Duplicates the listening sockets, for a takeover. After a drain, only those remain that
+    /// another process holds too.
     pub fn sockets(&self) -> io::Result<Vec<OwnedFd>> {
         let sockets = self.shards.sockets();
         sockets
@@ -214,26 +214,26 @@ impl Proxy {
         each.contains(&true)
     }
 
-    /// Hand every client over: nobody comes in any more, and each is to be taken with `parcel`
-    /// when it is between two transactions, until `is_given_away`.
+    /// Begins a takeover. The proxy stops accepting clients, and packs each client between two
+    /// transactions. Call `parcel` until `is_given_away`.
     pub fn give_away(&self) {
         let heir = self.parcels.sender();
         self.shards.each(move |hub| hub.give_away(heir.clone()));
     }
 
-    /// Whether nobody is left, beside the parcels that were not taken.
+    /// Whether all clients have been packed. Some parcels may still be waiting.
     pub fn is_given_away(&self) -> bool {
         let all = self.shards.ask_now(Hub::is_given_away);
         all.len() == self.shards.count() && all.into_iter().all(|is_done| is_done)
     }
 
-    /// The next client to hand over; waits up to `within`.
+    /// Takes the next packed client. Waits up to `within`.
     pub fn parcel(&self, within: Duration) -> Option<Parcel> {
         self.parcels.take(within)
     }
 
-    /// Serve a client that another process had, or (`stays`) one that nobody else wanted.  Raises
-    /// what is wrong with it; whoever had it has it still.
+    /// Serves a client from another process, or takes back one that the new process has refused
+    /// (`stays`). If the parcel is invalid, it fails, and the sender keeps the client.
     pub fn adopt(&self, parcel: Parcel, stays: bool) -> Result<(), String> {
         let unpacked = unpack(parcel, stays)?;
         let turn = self.next.fetch_add(1, Ordering::Relaxed);
@@ -241,7 +241,7 @@ impl Proxy {
         Ok(())
     }
 
-    /// Cancel what the client with this key runs, as its own request would.
+    /// Cancels the statement of the client with this key, like a cancel request.
     pub fn cancel(&self, client: u32, secret: &[u8]) {
         if let Some(key) = CancelKey::new(client, secret) {
             self.shards.one(0, move |hub| {
@@ -251,7 +251,7 @@ impl Proxy {
         }
     }
 
-    /// It is not handed over after all: listen again.  `config`: where, as at the start.
+    /// Aborts a takeover, and listens again on the addresses of `config`.
     pub fn keep(&self, config: &Config) -> Result<(), StartError> {
         let sockets = self.sockets().map_err(|wrong| StartError::Listen {
             what: "a copy of a socket".to_owned(),
@@ -267,15 +267,16 @@ impl Proxy {
                 }
             });
         }
-        // A client that was about to leave has left by then, and the caller can take it back.
+        // Wait for the shards, so that the caller can take back a client that was just being
+        // packed.
         self.shards.ask_now(|_| ());
         Ok(())
     }
 
-    /// Nobody comes in any more, and clients leave between two transactions.  Who has not after
-    /// `grace` is sent away, and what it runs is cancelled.  Returns when nobody is left.
+    /// Stops accepting clients, and disconnects each between two transactions. After `grace`, it
+    /// disconnects the rest and cancels their statements. Returns when no client is left.
     ///
-    /// News count meanwhile: whoever waits for a primary may get one yet.
+    /// Topology updates still apply, so a held client may yet get a primary.
     pub fn wind_down(&self, grace: Duration) {
         let until = Instant::now() + grace + FAREWELLS;
         let within_s = grace.as_secs_f64();
@@ -292,11 +293,11 @@ impl Proxy {
         all.len() == self.shards.count() && all.into_iter().all(|is_drained| is_drained)
     }
 
-    /// Close everything.
+    /// Stops all shards, and closes all connections.
     pub fn stop(&mut self) {
         self.shards.tell(|| Order::Stop);
         for thread in self.threads.drain(..) {
-            // One that panicked has ended too.
+            // A thread that has panicked has ended too.
             let _ = thread.join();
         }
     }
@@ -308,14 +309,14 @@ impl Drop for Proxy {
     }
 }
 
-/// What a shard's thread runs on: all of its tasks stay where they are.
+/// Builds a shard's runtime. Its tasks never leave the thread.
 fn runtime() -> io::Result<LocalRuntime> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default())
 }
 
-/// What a shard's thread begins with.
+/// The input of a shard's thread.
 struct Shard {
     fresh: Arc<Fresh>,
     opened: Vec<Opened>,

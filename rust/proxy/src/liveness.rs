@@ -1,13 +1,13 @@
-//! Whether the host of a server is still there while a client waits for its answer; and that of a
-//! client while a server is its own.
+//! Detects a dead host, of a server that a client waits for, or of a client that holds a server.
 //!
-//! Keepalives ask only a connection on which nothing is under way.  For the others the kernel has
-//! `TCP_USER_TIMEOUT`, which can't be used: it also ends a server that reads nothing for a while, because a
-//! row is locked or its disk is busy, and a client would hear that its transaction is lost.  So we ask
-//! what the kernel knows: who reads nothing acknowledges what has arrived, and who is gone does not.
+//! Keepalives probe only a connection without unacknowledged data. For other connections the kernel
+//! has `TCP_USER_TIMEOUT`, but that also closes a server that merely stops reading, because of a
+//! row lock or a busy disk. Its client would lose a transaction. So the proxy asks the kernel
+//! directly: a live host acknowledges data even if its process does not read, and a dead host does
+//! not.
 //!
-//! A client that has closed its end is mostly noticed by reading.  But nothing is read from one that waits
-//! and has said much already: of that the kernel is asked as well.
+//! A client's disconnect is usually noticed by reading. The proxy does not read from a waiting
+//! client whose buffer is full, so it asks the kernel about that too.
 //!
 //! Source: tcp(7), `TCP_INFO`; poll(2), `POLLRDHUP`.
 
@@ -22,34 +22,35 @@ use crate::activity::Doing;
 use crate::client_event::Event;
 use crate::hub::Hub;
 
-/// So long without a word, for what was sent.
+/// A server is lost if it acknowledges no data for this long.
 const SILENT: Duration = Duration::from_secs(3);
-/// The same of a client: it may come back from a tunnel, and only its server waits for it.
+/// The same limit for a client. It is longer: a client's network may come back, and only one server
+/// waits for it.
 const CLIENT_SILENT: Duration = Duration::from_secs(30);
 const EVERY: Duration = Duration::from_secs(1);
 
-/// For as long as the shard lives: whoever has waited for long looks after its server.
+/// Every second, asks each client that has waited long to check its server's host.
 pub async fn keep(hub: Rc<Hub>) {
     loop {
         tokio::time::sleep(EVERY).await;
         let now_s = hub.now_s();
         for entry in hub.clients.borrow().values() {
             let pace = &entry.at.pace;
-            // Also of one that is being brought to its settings.
+            // This includes a client whose settings are being applied.
             if pace.doing() != Doing::Idle && pace.for_s(now_s) >= SILENT.as_secs_f64() {
-                // It may be on its way out.
+                // The client may be disconnecting.
                 let _ = entry.events.send(Event::Doubt);
             }
         }
     }
 }
 
-/// Whether something was sent to the server, and nothing of it was acknowledged for seconds.
+/// Whether data for the server have been unacknowledged for `SILENT`.
 pub fn is_lost(server: &TcpStream) -> bool {
     is_silent(server, SILENT)
 }
 
-/// The same of a client: keepalives do not ask after one that has an answer under way.
+/// Like `is_lost`, for a client. Keepalives do not probe it while an answer is unacknowledged.
 pub fn is_client_lost(client: &TcpStream) -> bool {
     is_silent(client, CLIENT_SILENT)
 }
@@ -60,7 +61,7 @@ fn is_silent(stream: &TcpStream, within: Duration) -> bool {
     })
 }
 
-/// Whether a client has closed its end, also where bytes stand before that which nobody has read.
+/// Whether the client has closed its end, even if unread bytes come before that.
 #[expect(
     unsafe_code,
     reason = "of Tokio only a task can learn it, and not past unread bytes"
@@ -71,17 +72,18 @@ pub fn has_hung_up(client: BorrowedFd) -> bool {
         events: libc::POLLRDHUP,
         revents: 0,
     };
-    // SAFETY: it is the one entry that is announced, and outlives the call, which does not wait.
+    // SAFETY: `asked` is the one entry that is passed, and it outlives the call, which does not
+    // wait.
     unsafe { libc::poll(&raw mut asked, 1, 0) > 0 }
 }
 
 #[expect(unsafe_code, reason = "no well-kept library asks this of the kernel")]
 fn info(stream: &TcpStream) -> Option<libc::tcp_info> {
-    // SAFETY: it consists of integers, for which zero is a value.
+    // SAFETY: `tcp_info` consists of integers, for which zero is valid.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
     let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
-    // SAFETY: the kernel writes at most `length` bytes into `info`, and both outlive the call; an older
-    // one writes fewer, and the rest stays zero.
+    // SAFETY: the kernel writes at most `length` bytes into `info`, and both outlive the call. An
+    // older kernel writes fewer, and the rest stays zero.
     let done = unsafe {
         libc::getsockopt(
             stream.as_raw_fd(),

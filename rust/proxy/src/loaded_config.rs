@@ -1,4 +1,4 @@
-//! Settings with what their files say.
+//! Loads the files that a configuration names: users, secrets and certificates.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,11 +15,11 @@ use crate::start_error::StartError;
 use crate::tls;
 use crate::users::{private, Known, Users};
 
-/// Checked: it can be taken by every shard.
+/// A validated configuration with its files' content, ready for every shard.
 pub struct Fresh {
     pub config: Config,
     users: Users,
-    /// By database: what its own user logs in with.
+    /// For each database with a fixed user, that user's credential.
     secrets: BTreeMap<String, Credential>,
     acceptor: Option<tokio_rustls::TlsAcceptor>,
     end_point: Option<Vec<u8>>,
@@ -28,8 +28,8 @@ pub struct Fresh {
 }
 
 impl Fresh {
-    /// Raises when a file is not as it must be: then nothing has changed.  `mock_key`: what the
-    /// salts of unknown users follow from, unless the settings name a secret for that.
+    /// Reads the files, and fails if one is invalid. `mock_key` seeds the salts of unknown users,
+    /// unless `salt_file` has a key.
     pub fn read(config: &Config, mock_key: [u8; 32]) -> Result<Self, StartError> {
         let mock_key = match &config.auth.salt_file {
             Some(path) => long_word(&private(path)?).unwrap_or(mock_key),
@@ -55,8 +55,8 @@ impl Fresh {
         })
     }
 
-    /// `place`: where the database can be asked for users that the list does not have.  `before`:
-    /// the `Authenticator` until now.
+    /// Builds a shard's `Authenticator`. `place` says where `auth_query` runs. `before` is the
+    /// previous one, whose cache may be kept.
     pub fn auth(&self, place: Place, before: Option<&Authenticator>) -> Authenticator {
         let before = before.and_then(|auth| auth.asked.as_deref());
         Authenticator {
@@ -70,7 +70,7 @@ impl Fresh {
         }
     }
 
-    /// `None`: it is not in the settings.
+    /// The node's address and TLS settings. `None` if it is not configured.
     pub fn target(&self, name: &str) -> Option<Target> {
         let node = self.config.nodes.get(name)?;
         Some(Target {
@@ -83,13 +83,13 @@ impl Fresh {
     }
 }
 
-/// The first 32 bytes of a secret; `None`: it is shorter, so that somebody might guess it.
+/// The first 32 bytes of a secret. `None` if it is shorter, and so could be guessed.
 fn long_word(secret: &str) -> Option<[u8; 32]> {
     let word = secret.split_whitespace().next()?;
     word.as_bytes().first_chunk().copied()
 }
 
-/// What databases with a user of their own log in with.  Raises when a file can't be read.
+/// Reads the credentials of the databases' fixed users. Fails if a file can't be read.
 fn own_secrets(config: &Config, users: &Users) -> Result<BTreeMap<String, Credential>, StartError> {
     let mut secrets = BTreeMap::new();
     for (name, database) in &config.databases {
@@ -100,7 +100,7 @@ fn own_secrets(config: &Config, users: &Users) -> Result<BTreeMap<String, Creden
                 let line = text.lines().next().unwrap_or_default();
                 Some(Zeroizing::new(line.as_bytes().to_vec()))
             }
-            // Who has the secret of SCRAM only can tell a password from another, and not log in.
+            // A SCRAM verifier can check a password, but can't log in.
             (None, Some(Known::Password { word, .. })) => Some(word.clone()),
             (None, _) => None,
         };

@@ -1,6 +1,7 @@
-//! A client comes in: TLS, the start-up packet, and the proof of who it is.
+//! Handles a client's login: TLS, the startup packet and authentication.
 //!
-//! Rule: until that proof, a client may make us keep `preauth_bytes` and wait `preauth_s`, no more.
+//! Until it is authenticated, a client may use at most `preauth_bytes` of memory and `preauth_s` of
+//! time.
 
 use std::io;
 use std::net::IpAddr;
@@ -26,35 +27,35 @@ use crate::net::stream::Stream;
 use crate::server::{fill, nonce};
 use crate::users::{method_for, Known};
 
-/// The part of `preauth_s` after which nobody is asked any more who a user is: its client can
-/// still be told so, or say its password.
+/// The share of `preauth_s` that looking up the user may take. The rest is for the error or the
+/// password.
 const KNOWN_WITHIN: f64 = 0.9;
 
-/// A client that has proved who it is.
+/// An authenticated client.
 pub struct Guest {
     pub stream: Stream,
     pub unread: BytesMut,
     pub user: String,
     pub database: String,
-    /// Its start-up parameters that are settings.
+    /// The startup parameters that are settings.
     pub settings: Vec<(Vec<u8>, Vec<u8>)>,
     pub credential: Option<Credential>,
-    /// What has to be told before the login ends.
+    /// A `NegotiateProtocolVersion` message that must be sent before the login ends.
     pub negotiation: Vec<u8>,
     pub secret_len: usize,
-    /// It wants to replicate, and needs a server of its own.
+    /// The `replication` parameter. Such a client needs a server of its own.
     pub replication: Option<Vec<u8>>,
 }
 
-/// What came of it.
+/// What a new connection turned out to be.
 pub enum Arrival {
     Guest(Box<Guest>),
-    /// The connection that it came by MUST stay open until the server has struck or never will:
-    /// who cancels takes its end for that, and sends the next statement.
+    /// A cancel request. Its connection MUST stay open until the request can have no further
+    /// effect. The sender takes the close as that signal, and then starts its next statement.
     Cancel(CancelKey, Stream),
 }
 
-/// Why a client was turned away.
+/// Why a login failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
     #[error("the connection broke: {0}")]
@@ -73,7 +74,7 @@ fn told(sqlstate: &'static str, message: impl Into<String>) -> Refused {
     }
 }
 
-/// Receive a client.  The caller puts a limit of time around it.
+/// Runs the login of a new connection. The caller must apply a timeout.
 pub async fn receive(
     mut stream: Stream,
     address: Option<IpAddr>,
@@ -95,7 +96,7 @@ pub async fn receive(
             if let Refused::Told { sqlstate, message } = &refused {
                 let mut bytes = Vec::new();
                 Report::new("FATAL", sqlstate, message).write_error(&mut bytes);
-                // It may have gone already.
+                // The client may already have disconnected.
                 let _ = stream.write_all(&bytes).await;
                 let _ = stream.shutdown().await;
             }
@@ -168,7 +169,7 @@ async fn greet(
     }
 }
 
-/// Wait for that many bytes in all.
+/// Reads until `unread` has `wanted` bytes.
 async fn more(
     stream: &mut Stream,
     unread: &mut BytesMut,
@@ -275,8 +276,9 @@ fn guest_of(
     })
 }
 
-/// JDBC asks for more digits of a number, and gets all that there are in any case: since Postgres 12 each
-/// value above 0 means the same.  To set it would cost a question at each change of clients.
+/// Whether a startup setting can be ignored. JDBC sets `extra_float_digits`, but since Postgres 12
+/// every value above 0 means full precision, like the default. Applying it would cost a query at
+/// each change of client.
 fn is_usual(name: &[u8], value: &[u8]) -> bool {
     name == b"extra_float_digits" && matches!(value, [b'1'..=b'3'])
 }
@@ -409,7 +411,7 @@ async fn scram(
     let secret = match known {
         Some(Known::Scram(secret)) => secret.clone(),
         Some(Known::Password { scram, .. }) => scram.clone(),
-        // It takes as long to fail as with a wrong password.
+        // A mock secret fails as slowly as a wrong password.
         Some(Known::Md5(_)) | None => Secret::mock(user.as_bytes(), &auth.mock_key),
     };
     let binding = match &auth.end_point {
@@ -481,7 +483,8 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// The common name of a certificate that our own CA has signed.  rustls has checked it.
+/// The common name of the client's certificate. rustls has already verified it against the
+/// configured CA.
 fn common_name(stream: &Stream) -> Option<String> {
     let Stream::ClientTls(tls) = stream else {
         return None;

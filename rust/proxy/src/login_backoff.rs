@@ -1,12 +1,13 @@
-//! How long a server may take for a login: longer after one that was given up.
+//! Adapts the timeout of server logins: it grows after each login that timed out.
 //!
-//! Intuition: a login that is given up has cost the server as much as one that ends well.  With one
-//! limit for all times nobody gets into a server that is busy, and whoever tries again keeps it busy.
-//! After a failover everybody tries at once.
+//! An abandoned login costs the server as much as a successful one. With a fixed timeout, no login
+//! to an overloaded server succeeds, and the retries keep it overloaded. After a failover, all
+//! pools log in at once.
 //!
 //! Rules
-//! - who is given up has had twice as long as the one before;
-//! - the next one has twice as long as the last that got in, or the usual time.
+//! - After a timeout, the next login gets twice as long.
+//! - After a success, the next login gets twice the time that it took, and at least the usual
+//!   timeout.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -16,18 +17,18 @@ use tokio::time::{timeout, Instant};
 
 use crate::login_refusal::ConnectError;
 
-/// Half of the time that clients are held by default.
+/// The longest timeout: half of the default `hold_for_s`.
 const MOST: Duration = Duration::from_secs(15);
 
-/// With one server.
+/// The login timeout of one node.
 #[derive(Debug, Default)]
 pub struct Patience {
-    /// In microseconds, where it is more than usual.
+    /// The adapted timeout, in microseconds. It applies if it exceeds the usual one.
     own: AtomicU64,
 }
 
 impl Patience {
-    /// What the server does for a login, or `Timeout`.
+    /// Runs a login with the current timeout, and adapts the timeout.
     pub async fn with<T>(
         &self,
         usual: Duration,
@@ -49,7 +50,7 @@ impl Patience {
     }
 
     fn on_given_up(&self, after: Duration) {
-        // Of those who tried at one time each says so, and they count once.
+        // Concurrent logins that time out double the timeout only once.
         self.own.fetch_max(twice(after), Relaxed);
     }
 
@@ -66,7 +67,7 @@ fn twice(time: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    /// How many seconds a server is given that takes so many, each time.
+    /// The timeout of each attempt, in seconds, if a login takes `takes_s`.
     fn given(patience: &Patience, takes_s: u64, times: usize) -> Vec<u64> {
         let takes = Duration::from_secs(takes_s);
         let next = |_| {

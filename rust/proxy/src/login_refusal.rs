@@ -1,10 +1,10 @@
-//! Why a server lets us in no more, and for how long that is so.
+//! Classifies a failed server login: why it failed, and whether a retry can succeed.
 
 use std::io;
 
 use flightmode_wire::report::Report;
 
-/// Why there is no session.
+/// Why a server login failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     #[error("the server can't be reached: {0}")]
@@ -15,14 +15,14 @@ pub enum ConnectError {
     Refused {
         sqlstate: String,
         message: String,
-        /// The name of what refused, which no translation changes.
+        /// The Postgres function that raised the error. Unlike the message, it is never translated.
         routine: String,
     },
     #[error("protocol error: {0}")]
     Protocol(String),
 }
 
-/// What has all the sessions that it may have.
+/// Whose connection limit was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crowded {
     Node,
@@ -30,16 +30,16 @@ pub enum Crowded {
     Database,
 }
 
-/// Classes of errors, and a code, that a login meets again until somebody mends something: the user,
-/// the database, rights, or a setting that it comes with.  All others pass: the server starts, ends,
-/// is full, or fails.
+/// The SQLSTATE classes, and one code, that a login gets until somebody fixes the user, the
+/// database, a privilege or a startup setting. All other errors are temporary: the server is
+/// starting, stopping, full or failing.
 const LASTING: [&str; 7] = ["0A", "22", "28", "3D", "3F", "42", "55000"];
 
-/// How long `pg_hba.conf` may keep clients out before it is taken for what somebody has written.
+/// How long a refusal by `pg_hba.conf` counts as temporary.
 const BARRED_FOR_S: f64 = 10.0;
 
 impl ConnectError {
-    /// What the server said instead of letting us in.
+    /// Converts the server's `ErrorResponse`.
     pub fn said(report: &Report) -> Self {
         let text = |kind: u8| {
             let field = report.field(kind).unwrap_or_default();
@@ -60,7 +60,7 @@ impl ConnectError {
         }
     }
 
-    /// What the server said of this user or database, if it will say so again.
+    /// The SQLSTATE and message, if a retry would get the same error.
     pub fn verdict(&self) -> Option<(&str, &str)> {
         match self {
             Self::Refused {
@@ -72,7 +72,7 @@ impl ConnectError {
         }
     }
 
-    /// What is full, if that is why (`miscinit.c`, `postinit.c`).
+    /// Whose connection limit refused the login, if one did (`miscinit.c`, `postinit.c`).
     pub fn crowded(&self) -> Option<Crowded> {
         match self {
             Self::Refused {
@@ -86,25 +86,26 @@ impl ConnectError {
         }
     }
 
-    /// Whether `pg_hba.conf` has no place for this client (`auth.c`).
+    /// Whether `pg_hba.conf` refused the login (`auth.c`).
     pub fn is_barred(&self) -> bool {
         matches!(self, Self::Refused { sqlstate, routine, .. }
             if sqlstate == "28000" && routine == "ClientAuthentication")
     }
 }
 
-/// Since when `pg_hba.conf` has kept a user out.
+/// Tracks how long `pg_hba.conf` has refused a user.
 ///
-/// A primary that has just started lets nobody in until it may lead (S8).  Then it says the same as
-/// one whose rules leave this user out for good.
+/// A primary that has just started refuses all clients until it may lead (S8). Its error is the
+/// same as for a user that the rules exclude for good.
 #[derive(Debug, Default)]
 pub struct Barred {
-    /// The first of these refusals, and the last.
+    /// The times of the first and the last refusal.
     span_s: Option<(f64, f64)>,
 }
 
 impl Barred {
-    /// Whether this refusal may be over in a moment.
+    /// Records a failure, and returns whether it is a `pg_hba.conf` refusal that may still be
+    /// temporary.
     pub fn may_pass(&mut self, failure: &ConnectError, now_s: f64) -> bool {
         if !failure.is_barred() {
             self.span_s = None;

@@ -1,32 +1,32 @@
-//! What a shard keeps in memory for its clients, and what happens above the cap.
+//! Accounts for the memory that a shard uses for its clients, and enforces its cap.
 //!
-//! Intuition: what is kept gets less when it goes on its way.  So above the cap nobody comes in,
-//! who has something to send is not read from until it is sent, and a long message whose rest has
-//! no place ends its client.  Everybody else goes on, and so the cap is left again.
+//! Above the cap, new clients are refused. A client with unsent data is not read from until they
+//! are sent. A client whose long message does not fit is disconnected. All others continue, and as
+//! buffers drain, the shard falls below the cap again.
 
 use std::cell::Cell;
 
-/// Above the cap, a client that keeps less than this goes on as before.
+/// A client that buffers less than this is not slowed down above the cap.
 pub const FREE: usize = 16 << 10;
-/// What a client costs that says nothing: its state and its empty buffers.
+/// The cost of an idle client: its state and its empty buffers.
 const PER_CLIENT: usize = 4 << 10;
 
-/// See the module.
+/// A shard's buffered bytes, and its cap.
 #[derive(Default)]
 pub struct Memory {
     buffered: Cell<usize>,
-    /// Zero: none.
+    /// In bytes. Zero means no cap.
     cap: Cell<usize>,
 }
 
 impl Memory {
-    /// `memory_mb` is that of the whole process.
+    /// Sets this shard's share of `memory_mb`, which applies to the whole process.
     pub fn set_cap(&self, memory_mb: usize, shards: usize) {
         self.cap.set((memory_mb << 20) / shards.max(1));
     }
 
-    /// In bytes, with `clients` that are in and what is kept to run something again: their units, and
-    /// the texts that they have prepared.
+    /// The bytes in use. `to_run_again` is the size of the messages kept for reruns, and of the
+    /// prepared statements.
     pub fn used(&self, clients: usize, to_run_again: usize) -> usize {
         self.buffered.get() + to_run_again + clients * PER_CLIENT
     }
@@ -36,7 +36,7 @@ impl Memory {
         cap > 0 && used >= cap
     }
 
-    /// A client keeps `now` bytes and kept `before`.
+    /// Records that a client now buffers `now` bytes instead of `before`.
     pub fn account(&self, before: usize, now: usize) {
         let buffered = self.buffered.get() + now;
         self.buffered.set(buffered.saturating_sub(before));

@@ -1,4 +1,4 @@
-//! Sockets and their buffers: what the proxy reads from and writes to.
+//! Sockets and their buffers.
 
 pub mod buffers;
 pub mod prefixed;

@@ -1,15 +1,14 @@
-//! The connection that listens for all clients of a pool.
+//! The server connection that listens on behalf of all clients of a pool.
 //!
-//! It is there while anybody listens.  `pooler::channels` decides what is said to its server; here
-//! that is said, and what comes is given to those who listen (`mail`).
+//! It exists while any client listens. `pooler::listen_pool` decides which commands to send. This
+//! module sends them, and passes notifications to the clients' queues (`notify_queue`).
 //!
 //! Rules
-//! - a client's LISTEN goes to its own server when this one has the channel, and not before
-//!   (`hearing`);
-//! - it ends with the term, with PAUSE and with other settings of its database, and is opened anew.
-//!   Who had a channel meanwhile is told that there was a gap;
-//! - nobody waits here without an end: who waits for a channel that can't be had in time listens
-//!   at its own server.
+//! - A client's LISTEN goes to its own server only after this connection has the channel (see
+//!   `relay::notifications`).
+//! - The connection is reopened after a new term, a PAUSE, or a change of its database. Clients
+//!   that had a channel are told about the gap.
+//! - No wait is unbounded. A client whose channel is not ready in time listens on its own server.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -32,15 +31,15 @@ use crate::notify_queue::{Mail, Note};
 use crate::prepared::identifier;
 use crate::server::{self, Server};
 
-/// Who waits for a channel waits no longer than this, and neither do we for an answer.
+/// The longest wait of a client for its channel, and of this connection for an answer.
 const WITHIN: Duration = Duration::from_secs(5);
-/// Between two logins.
+/// The first pause between two logins.
 const PAUSE: Duration = Duration::from_millis(100);
-/// A longer message of a server is none that it has for who listens, in bytes.
+/// The longest message that this connection accepts, in bytes. No notification is that long.
 const LONGEST: usize = 1 << 20;
 
 impl PoolOf {
-    /// The client wants a channel; it hears by its mail when it is there, or that it will not be.
+    /// Subscribes a client to a channel. Its `mail` is woken when the channel is active or refused.
     pub fn listen(
         self: &Rc<Self>,
         hub: &Rc<Hub>,
@@ -66,8 +65,8 @@ impl PoolOf {
         self.audience.changed.notify_one();
     }
 
-    /// The client is to hear by its mail when all that was notified of before this has come.
-    /// When so many of its fences are passed; `None`: nothing listens now.
+    /// Asks to wake the client when all earlier notifications have arrived. Returns the value that
+    /// `mail.passed` will have then. `None` if there is no connection.
     pub fn fence(&self, id: ClientId, mail: &Mail) -> Option<u32> {
         self.audience.told.at.get()?;
         self.audience.channels.borrow_mut().fence(id);
@@ -76,18 +75,18 @@ impl PoolOf {
         Some(mail.fences.get())
     }
 
-    /// The client listens no more.
+    /// Removes a client that no longer listens.
     pub fn forget_listener(&self, id: ClientId) {
         self.audience.channels.borrow_mut().forget_fences(id);
         self.audience.mails.borrow_mut().remove(&id);
     }
 }
 
-/// As long as anybody listens.
+/// Keeps a connection open while any client listens.
 async fn keep(hub: Rc<Hub>, pool: Rc<PoolOf>) {
     let mut patience = Patience::new();
     while pool.audience.is_wanted() {
-        // Of the moment before the login: a term that ends during it is not missed.
+        // Subscribe before the login, so that a term that ends during it is not missed.
         let terms = hub.term.subscribe();
         let Some((node, server)) = log_in(&hub, &pool, &mut patience).await else {
             continue;
@@ -101,15 +100,15 @@ async fn keep(hub: Rc<Hub>, pool: Rc<PoolOf>) {
             tokio::time::sleep(PAUSE).await;
         }
     }
-    // Nothing waits in between: who comes now begins another.
+    // There is no `await` since the last check, so the next client starts a new task.
     pool.audience.is_running.set(false);
 }
 
-/// With what keeps it from a session.
+/// The timers for a connection that can't be opened.
 struct Patience {
-    /// Then those who wait are refused.
+    /// When to refuse the waiting clients.
     until: Instant,
-    /// Before the next login, if one fails.
+    /// The pause after the next failed login.
     pause: Duration,
 }
 
@@ -122,7 +121,8 @@ impl Patience {
     }
 }
 
-/// A session where something may begin.  `None`: there is none now, or nobody wants it any more.
+/// Tries once to connect to the serving primary. Returns `None`, after a wait, if that is not
+/// possible now.
 async fn log_in(
     hub: &Rc<Hub>,
     pool: &Rc<PoolOf>,
@@ -176,9 +176,9 @@ struct Session<'a> {
     hub: &'a Rc<Hub>,
     pool: &'a Rc<PoolOf>,
     server: Server,
-    /// An error came, and not yet the end of its answer.
+    /// The current command has failed, and its `ReadyForQuery` has not come yet.
     is_refused: bool,
-    /// What we ask for ourselves is not answered yet.
+    /// The initial SET is not answered yet.
     is_new: bool,
 }
 
@@ -195,12 +195,12 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Why it has ended.
+    /// Runs the connection until it ends, and returns the reason.
     async fn run(mut self, mut terms: watch::Receiver<u64>) -> String {
         let pool = self.pool;
-        // It is idle for as long as nobody notifies.  Servers before 14 know no such limit.
+        // The connection is idle between notifications. Servers before 14 do not have this setting.
         self.say(b"SET idle_session_timeout = 0");
-        // Since it owes an answer, or has last said something while it did.
+        // When the wait for an answer began, or the server last sent something.
         let (mut heard, mut was_asked) = (Instant::now(), true);
         loop {
             self.say_all();
@@ -234,12 +234,13 @@ impl<'a> Session<'a> {
             if let Some(why) = self.take_all() {
                 return why;
             }
-            // Who it came for is to take it before more comes: what is kept for each has a bound.
+            // Let the clients take their notifications before reading more, because their queues
+            // are bounded.
             tokio::task::yield_now().await;
         }
     }
 
-    /// Ready when something has come, or with why nothing more will.
+    /// Ready when data have arrived, or with the reason why the connection has ended.
     fn poll(&mut self, cx: &mut Context) -> Poll<Option<String>> {
         let server = &mut self.server;
         if let Err(wrong) = write(&mut server.stream, &mut server.unsent, cx) {
@@ -276,7 +277,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// What has come; why it ends.
+    /// Handles the received messages. Returns a reason if the connection must end.
     fn take_all(&mut self) -> Option<String> {
         let rules = Rules::new(Talker::Server, Stage::Session);
         let mut unread = std::mem::take(&mut self.server.unread);
@@ -318,7 +319,8 @@ impl<'a> Session<'a> {
             }
             FromServer::Error(report) => {
                 let code = report.sqlstate().unwrap_or("XX000");
-                // In recovery nobody listens; it will not be for long.
+                // LISTEN fails in recovery, which ends soon. So reconnect instead of refusing the
+                // channel.
                 if report.is_fatal() || code == "25006" {
                     return Some(code.to_owned());
                 }
@@ -329,13 +331,13 @@ impl<'a> Session<'a> {
         None
     }
 
-    /// A goodbye, and why.
+    /// Sends Terminate, and returns `why`.
     async fn part(mut self, why: &str) -> String {
         let mut bytes = Vec::new();
         FromClient::Terminate.write(&mut bytes);
         self.server.unsent.extend_from_slice(&bytes);
         let server = &mut self.server;
-        // It may be gone already.
+        // The server may already be gone.
         poll_fn(|cx| Poll::Ready(write(&mut server.stream, &mut server.unsent, cx).is_ok())).await;
         why.to_owned()
     }

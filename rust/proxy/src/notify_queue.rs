@@ -1,8 +1,8 @@
-//! What has come for one client on the channels that it listens to, until it can be told.
+//! Queues one client's notifications until they can be sent.
 //!
-//! Intuition: one connection hears for many, so a client that does not read must not hold it up.
-//! What comes for such a client is kept up to a bound; beyond that nothing is, and the client is
-//! ended, for it would go on believing that it has heard everything.
+//! One connection listens for many clients, so a client that does not read must not block it. Each
+//! queue is bounded. If it overflows, the client is disconnected, because it would otherwise assume
+//! that it has received everything.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -15,14 +15,14 @@ use crate::client_event::Event;
 use crate::inbox;
 use crate::memory::FREE;
 
-/// What is kept for a client that is in a transaction or does not read, in bytes.
+/// The most bytes queued for a client that is in a transaction or does not read.
 const MOST: usize = 1 << 20;
-/// What one costs beside its message.
+/// The overhead of one queued notification, in bytes.
 const EACH: usize = 64;
 
-/// A notification, one for all who get it.
+/// A notification, shared by all its receivers.
 pub struct Note {
-    /// The server's process that has notified.
+    /// The pid of the backend that has sent it.
     pub pid: u32,
     pub channel: Vec<u8>,
     /// The whole message.
@@ -30,7 +30,7 @@ pub struct Note {
 }
 
 impl Note {
-    /// `message`: a whole one that was read as this.
+    /// Copies a complete `NotificationResponse`, whose fields are `pid` and `channel`.
     pub fn new(pid: u32, channel: &[u8], message: &[u8]) -> Rc<Self> {
         Rc::new(Self {
             pid,
@@ -43,7 +43,7 @@ impl Note {
         self.message.len() + EACH
     }
 
-    /// The message as one of another process.
+    /// Writes the message with another `pid`.
     pub fn write(&self, pid: u32, out: &mut BytesMut) {
         let (head, rest) = self.message.split_at(HEADER);
         out.extend_from_slice(head);
@@ -52,34 +52,34 @@ impl Note {
     }
 }
 
-/// What the client has to hear of the listener itself.
+/// Whether the client must be told about a gap in its notifications.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Gap {
     #[default]
     No,
-    /// Something may have been lost, and more may be.
+    /// Notifications may have been lost, and the listener is not back yet.
     Open,
-    /// The listener has everything again.
+    /// The listener has all channels again.
     Over,
 }
 
-/// See the module.
+/// One client's notification queue, and its state with the shared listener.
 pub struct Mail {
     events: inbox::Sender<Event>,
-    /// With whether the client itself has notified.
+    /// Each notification, and whether this client has sent it.
     notes: RefCell<VecDeque<(Rc<Note>, bool)>>,
-    /// The server's process that works for this client and for no other.
+    /// The pid of the backend that serves only this client now.
     pub own: Cell<Option<u32>>,
     bytes: Cell<usize>,
     is_over: Cell<bool>,
     pub gap: Cell<Gap>,
-    /// What it waits for will not come soon.
+    /// The channel that the client waits for will not be ready in time.
     pub refused: Cell<bool>,
-    /// How often it has asked to hear when all that was notified of before that has come, and how
-    /// often that has come to pass.
+    /// How many fences the client has requested, and how many have passed. A fence passes when all
+    /// earlier notifications have arrived.
     pub fences: Cell<u32>,
     pub passed: Cell<u32>,
-    /// It was woken, and has not looked yet.
+    /// An `Event::Mail` is pending.
     woken: Cell<bool>,
 }
 
@@ -99,10 +99,10 @@ impl Mail {
         })
     }
 
-    /// The client is to look.
+    /// Wakes the client's task, unless a wake-up is pending.
     pub fn wake(&self) {
         if !self.woken.replace(true) {
-            // One that has gone does not.
+            // The client may have disconnected.
             let _ = self.events.send(Event::Mail);
         }
     }
@@ -111,7 +111,7 @@ impl Mail {
         self.woken.set(false);
     }
 
-    /// `is_short`: the shard keeps more than it is to.
+    /// Queues a notification. `is_short`: the shard is above its memory cap.
     pub fn put(&self, note: &Rc<Note>, is_short: bool) {
         let bytes = self.bytes.get() + note.cost();
         let is_full = bytes > MOST || (bytes > FREE && is_short);
@@ -128,14 +128,14 @@ impl Mail {
         self.wake();
     }
 
-    /// The oldest, and whether it is the client's own.
+    /// Takes the oldest notification, and says whether this client has sent it.
     pub fn take(&self) -> Option<(Rc<Note>, bool)> {
         let (note, is_own) = self.notes.borrow_mut().pop_front()?;
         self.bytes.set(self.bytes.get() - note.cost());
         Some((note, is_own))
     }
 
-    /// Those for which this does not hold were never there.
+    /// Drops the notifications for which `is_kept` is false.
     pub fn keep(&self, is_kept: impl Fn(&Note) -> bool) {
         let mut notes = self.notes.borrow_mut();
         notes.retain(|(note, _)| is_kept(note));
@@ -143,7 +143,7 @@ impl Mail {
             .set(notes.iter().map(|(note, _)| note.cost()).sum());
     }
 
-    /// There was more than is kept: what came is lost.
+    /// Whether the queue has overflowed, and notifications are lost.
     pub fn is_over(&self) -> bool {
         self.is_over.get()
     }

@@ -1,6 +1,6 @@
-//! Who of a pool listens to what, and the mail of each.
+//! The listening clients of a pool, with their channels and queues.
 //!
-//! What hears for them is in `listener`.
+//! The connection that listens for them is in `notify_connection`.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -14,20 +14,20 @@ use tokio::sync::Notify;
 use crate::notify_queue::{Gap, Mail, Note};
 use crate::stats::ListenerStats;
 
-/// Counters since the start, and how it is now.
+/// The listener's counters and its current connection.
 #[derive(Default)]
 pub struct Told {
-    /// From the server.
+    /// Notifications received from the server.
     pub notifications: Cell<u64>,
-    /// To clients' mail.
+    /// Notifications put into clients' queues.
     pub given: Cell<u64>,
-    /// Clients that had a gap.
+    /// How often a client had a gap.
     pub gaps: Cell<u64>,
-    /// Where it listens, as which process and since when.
+    /// The connection's node, backend pid and start time.
     pub at: Cell<Option<(NodeId, u32, f64)>>,
 }
 
-/// See the module.
+/// The listening clients of one pool.
 #[derive(Default)]
 pub struct Audience {
     pub channels: RefCell<Channels>,
@@ -39,8 +39,7 @@ pub struct Audience {
 }
 
 impl Audience {
-    /// What concerns its connection has changed: it is paused or no longer is, or it has to be
-    /// another one.
+    /// Wakes the listener's task after a pause, a resume or a reload. `renews`: it must reconnect.
     pub fn on_changed(&self, renews: bool) {
         self.renews.set(self.renews.get() || renews);
         self.changed.notify_one();
@@ -69,14 +68,15 @@ impl Audience {
         }
     }
 
-    /// Who waits need not wait any more.
+    /// Tells the clients that wait for a channel that it will not be ready in time.
     pub fn refuse_waiting(&self) {
         for id in self.channels.borrow().waiting() {
             self.wake(id, |mail| mail.refused.set(true));
         }
     }
 
-    /// `is_short`: the shard keeps more than it is to.
+    /// Queues a notification for its channel's clients. `is_short`: the shard is above its memory
+    /// cap.
     pub fn on_note(&self, note: &Rc<Note>, is_short: bool) {
         let told = &self.told;
         told.notifications.set(told.notifications.get() + 1);
@@ -119,7 +119,7 @@ impl Audience {
         for id in gaps {
             self.wake(id, |mail| mail.gap.set(Gap::Open));
         }
-        // Nothing more comes from there.
+        // No more notifications come from that connection, so every fence has passed.
         for mail in self.mails.borrow().values() {
             mail.passed.set(mail.fences.get());
             mail.wake();

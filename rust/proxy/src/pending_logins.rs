@@ -1,12 +1,11 @@
-//! Connections that have not logged in yet: how many there are, in all shards.
+//! Limits the connections that have not logged in yet, over all shards.
 //!
-//! Intuition: the limits of the census hold for who is in, and come too late for who never tries.
-//! What such a crowd takes are descriptors, and without one no session at a server can be opened
-//! when a failover needs it.
+//! The limits in `client_counts` apply only after a login, so they miss connections that never log
+//! in. These use up file descriptors, and a failover needs descriptors for new servers.
 //!
 //! Rules
-//! - a part of all descriptors is kept for servers, the console and files: no client gets those;
-//! - of the rest, half is enough for who is on the way in, and half of that for one address.
+//! - Some descriptors are reserved for servers, the console and files. Clients never get them.
+//! - Pending logins may use half of the rest, and one address may use half of that.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -15,12 +14,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::client_counts::Census;
 use crate::config::Config;
 
-/// What Postgres and most services have if nobody says anything.
+/// The usual default of `RLIMIT_NOFILE`.
 const USUAL_FILES: usize = 1024;
-/// Kept of all descriptors: a quarter, and this at most.
+/// A quarter of the descriptors is reserved, up to this number.
 const MOST_RESERVED: usize = 1024;
 
-/// See the module.
+/// The counts of pending logins.
 pub struct PendingLogins {
     files: usize,
     counts: Mutex<Counts>,
@@ -32,7 +31,7 @@ struct Counts {
     addresses: HashMap<IpAddr, usize>,
 }
 
-/// While it lives, a connection counts as on its way in.
+/// Counts a connection as pending until it is dropped.
 pub struct PendingLogin {
     pending_logins: Arc<PendingLogins>,
     address: Option<IpAddr>,
@@ -50,12 +49,12 @@ impl PendingLogins {
         Self { files, counts }
     }
 
-    /// As many clients have room beside what is kept for servers.
+    /// How many descriptors clients may use.
     fn room(&self) -> usize {
         self.files - (self.files / 4).min(MOST_RESERVED)
     }
 
-    /// What an operator should hear before it hurts.
+    /// A warning, if `max_clients` needs more descriptors than there are.
     pub fn shortage(&self, config: &Config) -> Option<String> {
         let (files, room, most) = (self.files, self.room(), config.limits.max_clients);
         (most == 0 || most > room).then(|| {
@@ -66,9 +65,9 @@ impl PendingLogins {
         })
     }
 
-    /// Count one more, if there is room.  Raises the words for the log.
+    /// Counts a new connection. Fails with a log message if there is no room.
     ///
-    /// Without an `address` it came by a file, or by a proxy that has yet to say whom it is from.
+    /// `address` is `None` for a Unix socket, and before a balancer's PROXY header is read.
     pub fn enter(
         self: &Arc<Self>,
         address: Option<IpAddr>,
@@ -135,7 +134,7 @@ fn soft_files(limits: &str) -> Option<usize> {
         .lines()
         .find_map(|line| line.strip_prefix("Max open files"))?;
     let soft = line.split_whitespace().next()?;
-    // As many as the kernel can count, or a number.
+    // Treat it as the kernel's usual maximum.
     if soft == "unlimited" {
         return Some(1 << 20);
     }

@@ -1,4 +1,5 @@
-//! A client's prepared statements, on their way to whichever server it has.
+//! Tracks a client's prepared statements, so that they work on whichever server it gets. Also
+//! builds the SQL that applies its settings.
 
 use std::collections::VecDeque;
 
@@ -10,36 +11,36 @@ use flightmode_wire::client::{Object, Parse};
 
 use crate::hub::Hub;
 
-/// A Parse or Close of the client that is not answered yet, or a Query among them.
+/// A client's Parse or Close in flight, or a Query between them.
 enum Pending {
     Parse {
         name: Vec<u8>,
-        /// None: a name that is taken.
+        /// `None` if the name already exists, so that the Parse will fail.
         id: Option<StatementId>,
-        /// The server was asked; else it has the statement already.
+        /// Whether the Parse was sent to the server. If not, the server already has the statement.
         asked: bool,
     },
     Close(Vec<u8>),
     ClosePortal,
     /// A Parse or Close of the unnamed statement.
     Unnamed {
-        /// What it is again if an error skips this.
+        /// The previous unnamed statement, which returns if an error skips this message.
         before: Vec<u8>,
-        /// So its server has another client's then.
+        /// If this message is skipped, the server still has another client's unnamed statement.
         is_first_here: bool,
     },
-    /// The same: a query ends the unnamed statement.
+    /// A simple query, which destroys the unnamed statement. Holds the previous one.
     Query(Vec<u8>),
 }
 
-/// See the module.
+/// One client's prepared statements.
 #[derive(Default)]
 pub struct Statements {
-    /// Its Parse; empty: there is none.
+    /// The Parse message of the unnamed statement. Empty if there is none.
     unnamed: Vec<u8>,
-    /// Whether that was bound already.
+    /// Whether the unnamed statement has been bound.
     unnamed_ran: bool,
-    /// Only of a client that has prepared anything: most of those that are idle have not.
+    /// Allocated at the client's first Parse. Most idle clients have prepared nothing.
     known: Option<Box<Known>>,
 }
 
@@ -47,9 +48,9 @@ pub struct Statements {
 struct Known {
     names: Names,
     pending: VecDeque<Pending>,
-    /// Bytes of the names in it.
+    /// The bytes that `pending` holds.
     pending_bytes: usize,
-    /// Those that we asked the server to parse, in the client's place.
+    /// The Parse messages in flight that the proxy has sent on the client's behalf.
     injected: VecDeque<Option<StatementId>>,
 }
 
@@ -76,11 +77,11 @@ impl Known {
     }
 }
 
-/// A longer unnamed statement is not kept for later once it has run.
+/// A longer unnamed statement is dropped once it has run.
 const LONGEST_KEPT: usize = 64 << 10;
 
 impl Statements {
-    /// Bytes that are kept for this client alone.
+    /// The memory that only this client uses, in bytes.
     pub fn bytes(&self) -> usize {
         self.unnamed.capacity() + self.pending_bytes() + self.bytes_of_names()
     }
@@ -89,7 +90,7 @@ impl Statements {
         self.known.as_ref().map_or(0, |known| known.names.bytes())
     }
 
-    /// Bytes of the texts that it has names for, and of the names.
+    /// Like `bytes`, plus the SQL of its named statements, which other clients may share.
     pub fn bytes_of_texts(&self, hub: &Hub) -> usize {
         let catalog = hub.catalog.borrow();
         let named = self.known.iter().flat_map(|known| known.names.iter());
@@ -97,8 +98,8 @@ impl Statements {
         self.bytes() + contents.map(|content| content.bytes()).sum::<usize>()
     }
 
-    /// The client's group is over.  An INSERT of 50 MB must not be kept until the next one comes.  Who
-    /// binds it once more without a Parse hears that there is none (26000).
+    /// Drops a long unnamed statement at the end of its group, so that an INSERT of 50 MB is not
+    /// kept. Binding it again without a Parse fails with 26000.
     pub fn on_ready(&mut self) {
         if self.unnamed_ran && self.unnamed.len() > LONGEST_KEPT {
             self.set_unnamed(None);
@@ -109,12 +110,13 @@ impl Statements {
         self.unnamed_ran = true;
     }
 
-    /// Of what waits for an answer: in bytes.
+    /// The bytes held for messages in flight.
     pub fn pending_bytes(&self) -> usize {
         self.known.as_ref().map_or(0, |known| known.pending_bytes)
     }
 
-    /// Whether a statement's name may yet lead elsewhere than it does, or its server not have it.
+    /// Whether an outstanding reply may still change what a name means, or whether the server has
+    /// it.
     pub fn has_pending(&self) -> bool {
         let of_name = |pending: &Pending| match pending {
             Pending::Parse { .. } | Pending::Close(_) => true,
@@ -131,7 +133,7 @@ impl Statements {
         self.known.get_or_insert_with(Box::default)
     }
 
-    /// Where a client's name leads, also before its Parse is answered.
+    /// Looks up a name, including a Parse or Close in flight.
     pub fn find(&self, name: &[u8]) -> Option<StatementId> {
         let known = self.known.as_ref()?;
         let last = known
@@ -150,7 +152,7 @@ impl Statements {
         last.unwrap_or_else(|| known.names.get(name))
     }
 
-    /// What the client has names for, to be carried to another process.
+    /// The client's named statements, for a takeover.
     pub fn contents(&self, hub: &Hub) -> Vec<(Vec<u8>, Content)> {
         let catalog = hub.catalog.borrow();
         let named = self.known.iter().flat_map(|known| known.names.iter());
@@ -159,7 +161,7 @@ impl Statements {
             .collect()
     }
 
-    /// The same, in that process.
+    /// Restores the statements in the new process.
     pub fn carried(kept: Vec<(Vec<u8>, Content)>, unnamed: Vec<u8>, hub: &Hub) -> Self {
         let mut statements = Self {
             unnamed,
@@ -176,12 +178,13 @@ impl Statements {
         Some(self.unnamed.as_slice()).filter(|parse| !parse.is_empty())
     }
 
-    /// The unnamed statement lives until the next one or the next simple query.
+    /// Replaces the unnamed statement. It lives until the next one, or the next simple query.
     pub fn set_unnamed(&mut self, parse: Option<&[u8]>) {
         self.unnamed_ran = false;
         match parse {
             Some(parse) => {
-                // Mostly the same again, or one like it; but a long one is not paid for ever.
+                // Reuse the buffer, since the next statement is usually similar. But do not keep an
+                // oversized one.
                 let is_much = self.unnamed.capacity() > (4 << 10).max(2 * parse.len());
                 if is_much {
                     self.unnamed = Vec::new();
@@ -193,19 +196,19 @@ impl Statements {
         }
     }
 
-    /// A name of the client leads to the same text under other settings.
+    /// Points a name at a statement, for example at the same SQL under other settings.
     pub fn lead(&mut self, name: &[u8], id: StatementId, hub: &Hub) {
         let names = &mut self.known().names;
         names.on_parsed(name, id, &mut hub.catalog.borrow_mut());
     }
 
-    /// Of one that has a name.
+    /// Records the Parse of a named statement.
     pub fn on_parse_sent(&mut self, name: &[u8], id: Option<StatementId>, asked: bool) {
         let name = name.to_vec();
         self.known().push(Pending::Parse { name, id, asked });
     }
 
-    /// `is_first_here`: as in `on_unnamed_sent`.
+    /// Records a Close. `is_first_here` is as for `on_unnamed_sent`.
     pub fn on_close_sent(&mut self, object: Object, is_first_here: bool) {
         let pending = match object {
             Object::Portal(_) => Pending::ClosePortal,
@@ -218,8 +221,8 @@ impl Statements {
         self.known().push(pending);
     }
 
-    /// `in_group`: something before it may fail, and this is skipped then.  `is_first_here`: its
-    /// server has another client's.
+    /// Records the Parse of the unnamed statement. `in_group`: an earlier error may skip it.
+    /// `is_first_here`: the server has another client's unnamed statement.
     pub fn on_unnamed_sent(&mut self, parse: &[u8], in_group: bool, is_first_here: bool) {
         let before = if in_group {
             std::mem::take(&mut self.unnamed)
@@ -233,7 +236,7 @@ impl Statements {
         self.set_unnamed(Some(parse));
     }
 
-    /// A simple query, which ends the unnamed statement unless it is skipped.
+    /// Records a simple query, which destroys the unnamed statement unless it is skipped.
     pub fn on_query_sent(&mut self, in_group: bool) {
         let before = std::mem::take(&mut self.unnamed);
         let is_behind = |known: &Known| !known.pending.is_empty();
@@ -242,7 +245,7 @@ impl Statements {
         }
     }
 
-    /// One is done, or never will be (`dropped`).
+    /// Records that a simple query has completed, or was skipped (`dropped`).
     pub fn on_query_over(&mut self, dropped: bool) {
         let Some(known) = &mut self.known else { return };
         if !matches!(known.pending.front(), Some(Pending::Query(_))) {
@@ -257,7 +260,7 @@ impl Statements {
         self.known().injected.push_back(id);
     }
 
-    /// The oldest Parse or Close of the client is done.
+    /// Completes the client's oldest Parse or Close.
     pub fn on_named(&mut self, hub: &Hub) {
         match self.known().pop() {
             Some(Pending::Parse {
@@ -268,13 +271,14 @@ impl Statements {
         }
     }
 
-    /// The oldest Parse of ours is done.
+    /// Completes the proxy's oldest Parse.
     pub fn on_injected_done(&mut self) {
         self.known().injected.pop_front();
     }
 
-    /// The oldest Parse or Close of the client will never be: a name that was to be closed leads
-    /// where it did.  `ran`: it is what has failed.  What the server does not have after all.
+    /// Drops the client's oldest Parse or Close, which has failed (`ran`) or was skipped. A name
+    /// that it would have closed stays valid. Returns the statement that the server therefore
+    /// lacks.
     pub fn on_dropped(&mut self, ran: bool, hub: &Hub) -> Option<StatementId> {
         match self.known().pop()? {
             Pending::Parse { id, asked, .. } => {
@@ -283,7 +287,7 @@ impl Statements {
                 asked.then_some(id)
             }
             Pending::Unnamed { before, .. } => {
-                // A Parse that fails has ended the one before it.
+                // A failed Parse has still destroyed the previous unnamed statement.
                 self.is_unnamed_again(if ran { Vec::new() } else { before });
                 None
             }
@@ -291,7 +295,7 @@ impl Statements {
         }
     }
 
-    /// The unnamed statement is this one, up to where the client has sent something else.
+    /// Restores the unnamed statement, up to the next message in flight that replaces it.
     fn is_unnamed_again(&mut self, parse: Vec<u8>) {
         let known = self.known();
         let next = known.pending.iter_mut().find_map(|pending| match pending {
@@ -339,8 +343,7 @@ impl Statements {
         }
     }
 
-    /// What was under way is not any more; the names stay, and the statement without one is what it
-    /// was before.
+    /// Forgets the messages in flight. The names stay, and the previous unnamed statement returns.
     pub fn on_server_lost(&mut self, hub: &Hub) {
         let Some(known) = &mut self.known else { return };
         known.pending_bytes = 0;
@@ -360,14 +363,14 @@ impl Statements {
         }
     }
 
-    /// The client has gone.
+    /// Releases all statements of a client that has disconnected.
     pub fn forget(&mut self, hub: &Hub) {
         self.on_server_lost(hub);
         self.close_all(hub);
     }
 }
 
-/// What makes a Parse the same as another.
+/// Builds the identity of a Parse.
 pub fn content(parse: &Parse, under: Under, stale_before: u64) -> Content {
     Content {
         stale_before,
@@ -377,8 +380,8 @@ pub fn content(parse: &Parse, under: Under, stale_before: u64) -> Content {
     }
 }
 
-/// The statements that bring a server to a client's settings, one text or two: the encoding of a
-/// text is that which holds when it comes, so what changes it goes ahead of everything else.
+/// Builds the queries that apply a client's settings. A change of `client_encoding` gets a query of
+/// its own, first, because the server decodes a whole query when it arrives.
 pub fn set_all(changes: &[Change]) -> Vec<Vec<u8>> {
     let (encoding, others): (Vec<_>, Vec<_>) = changes
         .iter()
@@ -398,7 +401,8 @@ fn set_in_one(changes: Vec<&Change>) -> Vec<u8> {
             continue;
         };
         if name == DATE_STYLE {
-            // What the value does not say is the server's own, and not the last client's.
+            // A part that the value omits must come from the server's default, not from the
+            // previous client.
             reset(name, &mut sql);
         }
         sql.extend_from_slice(b"SELECT pg_catalog.set_config(");
@@ -421,7 +425,7 @@ fn reset(name: &[u8], sql: &mut Vec<u8>) {
     sql.push(b';');
 }
 
-/// A text that means the same whatever `standard_conforming_strings` says.
+/// Writes a string literal that is valid for either value of `standard_conforming_strings`.
 fn literal(text: &[u8], sql: &mut Vec<u8>) {
     if text.contains(&b'\\') {
         sql.push(b'E');
@@ -436,7 +440,7 @@ fn literal(text: &[u8], sql: &mut Vec<u8>) {
     sql.push(b'\'');
 }
 
-/// In double quotes.
+/// Writes a quoted identifier.
 pub fn identifier(name: &[u8], sql: &mut Vec<u8>) {
     sql.push(b'"');
     for byte in name {

@@ -351,7 +351,7 @@ impl Relay {
                 Report::new("NOTICE", "01000", &words).write_notice(&mut self.out());
             }
             Event::Refused => self.fail("53300", "too many clients are waiting for a server"),
-            // It goes when it has taken its turn, and is in already.
+            // The client is already logged in. It moves at the end of this turn, if it can.
             Event::Move => (),
             Event::Denied(sqlstate, words) => self.on_denied(&sqlstate, &words),
             Event::Judged(goes_on) => self.on_judged(goes_on),

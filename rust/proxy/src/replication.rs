@@ -1,7 +1,7 @@
-//! A client that replicates: it has a server of its own, and bytes go both ways unread.
+//! Relays a replication client's bytes to and from a server of its own, without parsing them.
 //!
-//! It is counted, listed, cancelled and sent away like the others.  It ends with the term, for a
-//! primary of an old term must not be replicated from.
+//! Such a client is counted, listed, cancelled and disconnected like any other. Its connection ends
+//! with the term, because nobody may replicate from a primary of an old term.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -21,8 +21,8 @@ use crate::login_refusal::ConnectError;
 use crate::relay::about;
 use crate::server::{self, connect, peer, Identity, Server, Target, CANCEL_WITHIN};
 
-/// Until either side closes, the term ends, or it is sent away.  It is counted already.
-/// `known_by`: its number and the secret of its cancel key.
+/// Serves a client that is already counted, until a side closes, the term ends, or it is
+/// disconnected. `known_by` is its id and its cancel key's secret.
 pub async fn replicate(
     guest: Guest,
     hub: &Rc<Hub>,
@@ -107,12 +107,12 @@ impl Replica {
                 }
                 event = self.events.recv() => match event {
                     Some(Event::Cancelled) => strike(target.clone(), key.clone()),
-                    // It may be inside a message: nothing can be told.
+                    // The stream may be inside a message, so no error can be sent.
                     Some(Event::Leave { at_once: true, words, .. }) => {
                         tracing::info!(client = who, "replication ends: {words}");
                         return;
                     }
-                    // What it has under way may end by itself; it can't go elsewhere.
+                    // Other events do not apply: the stream may end by itself, and can't move.
                     Some(_) => (),
                     None => return,
                 },
@@ -120,7 +120,8 @@ impl Replica {
         }
     }
 
-    /// Held like every client that is new; none in time is an error, and so is its leave.
+    /// Waits for a primary, for up to `hold_for_s`. Fails on a timeout, or if the client is told to
+    /// leave.
     async fn primary(&mut self, hub: &Rc<Hub>, config: &Config) -> Result<Target, String> {
         let hold_for = Duration::from_secs_f64(config.times.hold_for_s);
         let mut serving = hub.serving.subscribe();
@@ -141,7 +142,7 @@ impl Replica {
                 }
                 event = self.events.recv() => match event {
                     Some(Event::Leave { words, .. }) => return Err(words.to_owned()),
-                    // It has nothing under way.
+                    // Other events do not apply, because nothing is in flight.
                     Some(_) => (),
                     None => return Err("the proxy is shutting down".to_owned()),
                 },
@@ -155,7 +156,7 @@ impl Replica {
         for (name, value) in &*server.reported {
             FromServer::ParameterStatus { name, value }.write(&mut bytes);
         }
-        // Not the server's, which would pass by our own check.
+        // Send the proxy's cancel key. The server's would bypass the proxy's check.
         if let Some(key) = self.own_key.clone() {
             FromServer::BackendKeyData(key).write(&mut bytes);
         }

@@ -1,6 +1,6 @@
-//! A session at a Postgres server: connect, log in, cancel.
+//! A connection to Postgres: connect, log in and cancel.
 //!
-//! Rule: nothing here waits without a deadline, and nothing a server says makes us keep more than
+//! Rules: every wait has a deadline, and no message from a server makes the proxy buffer more than
 //! the table in `wire::frame` allows.
 
 use std::future::poll_fn;
@@ -31,19 +31,19 @@ use crate::net::buffers::lend;
 use crate::net::stream::{read, read_now, write_now, Stream};
 use crate::session_baseline::{self, Ground};
 
-/// Where a server is and how it is spoken to.
+/// A node's address and TLS settings.
 #[derive(Clone)]
 pub struct Target {
-    /// A name or address; with a leading `/` the directory of its Unix socket.
+    /// A host name or address. With a leading `/`, the directory of a Unix socket.
     pub host: String,
     pub port: u16,
     pub tls: Option<Arc<rustls::ClientConfig>>,
-    /// Without TLS is better than not at all.
+    /// Continue without TLS if the server does not offer it.
     pub tls_optional: bool,
     pub patience: Arc<Patience>,
 }
 
-/// Who logs in.
+/// The user, database, credential and startup settings of a login.
 #[derive(Clone)]
 pub struct Identity {
     pub user: Vec<u8>,
@@ -52,30 +52,30 @@ pub struct Identity {
     pub startup: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// A session that is logged in and idle.
+/// A connection that has logged in.
 pub struct Server {
     pub stream: Stream,
-    /// What came and was not read yet.
+    /// Bytes that were received and not processed yet.
     pub unread: BytesMut,
-    /// What is still to be sent.
+    /// Bytes that are waiting to be sent.
     pub unsent: BytesMut,
     pub reported: Rc<Values>,
-    /// It said last that it is one (`in_hot_standby`).
+    /// The last reported value of `in_hot_standby`.
     pub is_standby: bool,
-    /// It said that it ends at once: its connection may be open for a moment more.
+    /// It has announced an immediate shutdown. Its socket may stay open for a moment.
     pub ends: bool,
     pub key: Option<Rc<CancelKey>>,
-    /// The settings that were given to it for its clients.
+    /// The client settings that are in effect on it.
     pub settings: Rc<Values>,
     pub prepared: Prepared,
-    /// Who had it last.
+    /// The client that used it last.
     pub last_client: Option<ClientId>,
-    /// What it stood on when it logged in; `None`: it can't be asked.
+    /// Its baseline at login (see `session_baseline`). `None` if it could not be asked.
     pub ground: Option<Box<Ground>>,
 }
 
-/// Log in.  Raises in time whatever the server does: `usual` is how long its host may take to answer,
-/// and the server as well unless it is known to be slow.
+/// Connects and logs in. `usual` is the timeout for connecting, and also for the login unless the
+/// server is known to be slow.
 pub async fn connect(
     target: &Target,
     identity: &Identity,
@@ -87,7 +87,7 @@ pub async fn connect(
     target.patience.with(usual, login).await
 }
 
-/// The same for a pool, which also asks what the server stands on.
+/// Like `connect`, and also asks for the server's baseline.
 pub async fn connect_for_pool(
     target: &Target,
     identity: &Identity,
@@ -120,11 +120,11 @@ async fn enter(
     log_in(stream, identity, binding, most_prepared).await
 }
 
-/// How long a connection may take that only hands its key over.
+/// The timeout of a cancel request.
 pub const CANCEL_WITHIN: Duration = Duration::from_secs(5);
 
-/// Ask the server to stop what the session runs.  Returns when the server has closed, so that it
-/// has struck or never will.
+/// Sends a cancel request. Returns when the server has closed that connection, so that the request
+/// can have no further effect.
 pub async fn cancel(
     target: &Target,
     key: &CancelKey,
@@ -144,8 +144,8 @@ pub async fn cancel(
     done.unwrap_or(Err(ConnectError::Timeout))
 }
 
-/// Whether the server takes anybody in now: it asks who it is, or refuses for another reason than that
-/// it starts or ends.
+/// Whether the server accepts logins now. It does if it asks for authentication, or refuses for a
+/// reason other than a startup or shutdown.
 pub async fn lets_in(target: &Target, within: Duration) -> bool {
     let ask = async {
         let mut stream = open(target).await?;
@@ -180,7 +180,7 @@ async fn open(target: &Target) -> Result<Stream, ConnectError> {
     secure(reach(target).await?, target).await
 }
 
-/// A connection, which the kernel of its host takes however busy the server is.
+/// Opens the socket. The host's kernel accepts it, however busy the server is.
 async fn reach(target: &Target) -> Result<Stream, ConnectError> {
     if target.host.starts_with('/') {
         let path = format!("{}/.s.PGSQL.{}", target.host, target.port);
@@ -191,8 +191,8 @@ async fn reach(target: &Target) -> Result<Stream, ConnectError> {
     Ok(Stream::Tcp(stream))
 }
 
-/// A host that vanished is noticed in seconds, not in a quarter of an hour; while it is to answer, by
-/// `reach`.
+/// Sets TCP keepalive, so that a vanished host is noticed in seconds instead of a quarter of an
+/// hour. `liveness` covers connections with unacknowledged data.
 pub fn tune(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);
@@ -203,7 +203,7 @@ pub fn tune(stream: &TcpStream) -> io::Result<()> {
     socket.set_tcp_keepalive(&keepalive)
 }
 
-/// With TLS, where that is wanted.
+/// Starts TLS, if it is configured.
 async fn secure(way: Stream, target: &Target) -> Result<Stream, ConnectError> {
     let (mut stream, tls) = match (way, &target.tls) {
         (Stream::Tcp(stream), Some(tls)) => (stream, Arc::clone(tls)),
@@ -237,8 +237,8 @@ fn binding_of(stream: &Stream) -> Binding {
     };
     let (_, connection) = tls.get_ref();
     let certificate = connection.peer_certificates().and_then(<[_]>::first);
-    // Whoever can't bind must not say that it could: Postgres takes that for an offer that
-    // somebody changed, and refuses.
+    // Without a hash, do not claim to support channel binding. Postgres would suspect a downgrade
+    // attack, and refuse.
     let hash = certificate.and_then(|found| crate::tls::end_point(found));
     hash.map_or(Binding::Impossible, Binding::EndPoint)
 }
@@ -361,7 +361,7 @@ fn authenticate(
             started.finish(proof).map_err(|wrong| protocol(&wrong))?;
         }
         Authentication::CleartextPassword | Authentication::Md5Password(_) => {
-            // It will say so each time: nobody waits for another answer.
+            // Report it as a permanent error, because a retry would get the same request.
             let words =
                 "the server asks for a password in a form that is not safe; use scram-sha-256";
             return Err(ConnectError::refused("28P01", words));
@@ -375,7 +375,7 @@ fn authenticate(
     Ok(())
 }
 
-/// Eighteen random bytes in printable form.
+/// A SCRAM nonce: 18 random bytes, as 24 printable characters.
 pub fn nonce() -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut bytes = [0; 24];
@@ -386,9 +386,9 @@ pub fn nonce() -> String {
         .collect()
 }
 
-/// Random bytes of the system.
+/// Fills `bytes` from the system's random source.
 pub fn fill(bytes: &mut [u8]) {
-    // Linux gives them or the machine is not able to do anything safely.
+    // Without random bytes, no login can be made safe.
     if getrandom::fill(bytes).is_err() {
         std::process::abort();
     }
@@ -398,7 +398,7 @@ fn protocol(wrong: &dyn std::error::Error) -> ConnectError {
     ConnectError::Protocol(wrong.to_string())
 }
 
-/// For a log line.
+/// Formats a client's address for the log.
 pub fn peer(address: Option<SocketAddr>) -> String {
     address.map_or_else(
         || "a local client".to_owned(),
@@ -406,11 +406,11 @@ pub fn peer(address: Option<SocketAddr>) -> String {
     )
 }
 
-/// What servers report since version 14.
+/// Servers report this parameter since version 14.
 const STANDBY: &[u8] = b"in_hot_standby";
 
 impl Server {
-    /// What it stands on, of one that has just logged in.  One that does not say it is never judged by it.
+    /// Asks a new server for its baseline. `None` if it can't say: then it is never checked.
     pub async fn ask_for_ground(&mut self) -> Option<Ground> {
         let mut bytes = Vec::new();
         client::FromClient::Query(session_baseline::question(&self.reported)?).write(&mut bytes);
@@ -435,7 +435,7 @@ impl Server {
         }
     }
 
-    /// It reports a setting.
+    /// Records a `ParameterStatus`.
     pub fn on_status(&mut self, name: &[u8], value: &[u8]) {
         Rc::make_mut(&mut self.reported).insert(name.to_vec(), value.to_vec());
         if name == STANDBY {
@@ -443,12 +443,12 @@ impl Server {
         }
     }
 
-    /// Whether all that was said to it is on its way.
+    /// Whether all output has been written to the socket.
     pub fn has_sent(&self) -> bool {
         self.unsent.is_empty() && !self.stream.is_sending()
     }
 
-    /// Send something, to one that has all that was for it; what its socket has no room for is `unsent`.
+    /// Sends bytes, and queues in `unsent` what the socket does not take. `unsent` must be empty.
     pub fn send(&mut self, bytes: &[u8]) {
         let sent = write_now(&self.stream, bytes);
         if sent < bytes.len() {
@@ -457,8 +457,8 @@ impl Server {
         }
     }
 
-    /// Until it has been ready so often; nobody hears what it says.  `inside`: so much is left of a
-    /// message of which a part was taken.
+    /// Discards the server's output until it has sent `ready` more `ReadyForQuery`. `inside` is
+    /// what remains of a partly processed message.
     pub async fn finish(&mut self, inside: usize, ready: usize) -> io::Result<()> {
         self.stream.write_all(&self.unsent).await?;
         self.stream.flush().await?;
@@ -486,8 +486,8 @@ impl Server {
         }
     }
 
-    /// Whether it is still there and has nothing to say.  Settings that it reports are taken note
-    /// of; anything else that nobody asked for ends it.
+    /// Whether an idle server is still usable. Parameters and notices are consumed. Any other
+    /// message, or a closed socket, makes it unusable.
     pub fn is_quiet(&mut self) -> bool {
         loop {
             match read_now(&mut self.stream, &mut self.unread) {

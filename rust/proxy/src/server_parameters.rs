@@ -1,24 +1,24 @@
-//! What servers say of themselves, kept once for all that say the same.
+//! Shares one copy of the reported parameters among servers that have the same values.
 //!
-//! Whether a client has heard what its next server says is asked at each checkout.  For the same
-//! pointer that costs nothing; for two equal maps it costs more than all else that is done there.
+//! Each checkout compares the server's parameters with those that the client knows. Comparing
+//! pointers is free. Comparing two equal maps costs more than the rest of the checkout.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
 use flightmode_pooler::guc::Values;
 
-/// As many differ in what clients set in a pool; beyond it the oldest is no longer shared.
+/// How many different sets are kept. Beyond that, the oldest is no longer shared.
 const MOST: usize = 16;
 
-/// See the module.
+/// The distinct sets of values in one pool.
 #[derive(Default)]
 pub struct Variants {
     known: RefCell<Vec<Rc<Values>>>,
 }
 
 impl Variants {
-    /// The same values, in the place where others who have the same have them.
+    /// Returns the shared copy of these values.
     pub fn shared(&self, values: &Rc<Values>) -> Rc<Values> {
         let mut known = self.known.borrow_mut();
         if let Some(found) = known.iter().find(|found| *found == values) {

@@ -1,26 +1,27 @@
-//! What a session stands on, and what may change beneath it: the settings that it began with
-//! (`ALTER ROLE … SET`), and tables.
+//! Detects changes that make an open session stale: of its default settings (`ALTER ROLE … SET`),
+//! and of tables.
 //!
-//! Intuition: without a proxy a client that comes after such a change has a session from after it.  So
-//! each server is asked when it logs in, and once more before it first serves a client that is new.
-//! What this proxy has seen itself needs no question (`pooler::touches`).
+//! Without a proxy, a client that connects after such a change gets a new session. So the proxy
+//! asks each server for a *baseline* at its login, and again when it is the first server of a new
+//! client. Changes that pass through this proxy need no query (`pooler::invalidation`).
 
 use flightmode_pooler::guc::Values;
 
-/// Clients that come in such a short time have one question together.
+/// Clients that arrive within this time share one query.
 pub const ASKED_FOR_S: f64 = 0.002;
 
-/// What was so when the server was asked.
+/// A server's baseline: fingerprints of the default settings and the tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ground {
     pub settings: Vec<u8>,
-    /// Changes with each column that is made, altered or dropped in its database.
+    /// Changes whenever a column is created, altered or dropped in the database.
     pub tables: Vec<u8>,
 }
 
-/// The question; `None` for a server of which nobody knows whose session it is.
+/// The baseline query. `None` if the server does not report its session user or version.
 ///
-/// Up to Postgres 14 what was done to a table is in a file, for which a session may have to wait.
+/// Tables are left out up to Postgres 14. Their statistics are in a file there, which a session may
+/// have to wait for.
 pub fn question(reported: &Values) -> Option<&'static [u8]> {
     reported.get(&b"session_authorization"[..])?;
     let version = reported.get(&b"server_version"[..])?;
@@ -41,7 +42,7 @@ const WITH_TABLES: &[u8] = b"SELECT pg_catalog.hashtext(pg_catalog.string_agg(\
     pg_catalog.pg_stat_get_tuples_updated(1249), ' ', \
     pg_catalog.pg_stat_get_tuples_deleted(1249)) FROM pg_catalog.pg_db_role_setting";
 
-/// The one row of the answer; `None`: it is of something else.
+/// Parses the row of the baseline query. `None` if it has another form.
 pub fn read(row: &[u8]) -> Option<Ground> {
     let (columns, mut rest) = row.split_first_chunk()?;
     if u16::from_be_bytes(*columns) != 2 {

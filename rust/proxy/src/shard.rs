@@ -1,4 +1,4 @@
-//! One thread: its listeners, its clients, its pools.
+//! Serves a new connection on a shard: the login, and then the console, replication or the relay.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use crate::relay::{relay_of, Entering};
 use crate::replication::replicate;
 use crate::server::{self, fill};
 
-/// A connection, from its first byte to its last.
+/// Runs a connection's login, and passes it on to what it asks for.
 pub async fn serve(
     mut stream: Stream,
     mut address: Option<SocketAddr>,
@@ -33,7 +33,8 @@ pub async fn serve(
     let Some(auth) = hub.auth() else {
         return;
     };
-    // Who comes during a drain is told to go: that has no end, and nobody is to wait for it.
+    // A login during a drain is refused, and must not keep the process alive: such logins may never
+    // stop.
     let entering = (!hub.draining.get()).then(|| Entering::new(&hub));
     let within = Duration::from_secs_f64(config.limits.preauth_s.max(0.1));
     let arrival = tokio::time::timeout(within, async {
@@ -51,7 +52,7 @@ pub async fn serve(
             drop(stream);
         }
         Ok(Ok(Arrival::Guest(guest))) => {
-            // From here on the census counts it.
+            // From here on, `client_counts` counts the client.
             drop(pending);
             let by = (address, kind, entering);
             welcome(*guest, by, &hub, &config).await;
@@ -120,7 +121,8 @@ async fn welcome(
     match relay.begin().await {
         Ok(()) => {
             hub.logins.borrow_mut().accepted += 1;
-            // In a task of its own: this one has room for a login, which is a lot for an idle client.
+            // Use a new task. This one is sized for a login, which is too much memory for an idle
+            // client.
             tokio::task::spawn_local(relay.run());
         }
         Err((sqlstate, words)) => {

@@ -1,4 +1,4 @@
-//! How a shard is now, and all of them.
+//! Collects the current statistics of one shard, or of all shards.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,7 +14,7 @@ impl Shards<Hub> {
     }
 }
 
-/// How a shard is now.
+/// The current statistics of one shard.
 pub fn of(hub: &Rc<Hub>) -> Stats {
     let now_s = hub.now_s();
     let mut pools: BTreeMap<_, PoolStats> = BTreeMap::new();

@@ -1,10 +1,10 @@
-//! Why the proxy did not start, or did not take other settings.
+//! The errors of starting or reloading the proxy.
 
 use std::io;
 
 use crate::users::UsersError;
 
-/// See the module.
+/// Why the proxy could not start, or could not apply a new configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("{what}: {wrong}")]

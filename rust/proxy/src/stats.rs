@@ -1,6 +1,7 @@
-//! What is counted, and how it is told.
+//! The proxy's counters, and the statistics that it reports.
 //!
-//! Each shard counts for itself, without locks; who asks gets an answer from each, and the sum.
+//! Each shard counts for itself, without locks. A request collects the figures of all shards, and
+//! adds them up.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -10,20 +11,21 @@ use serde::Serialize;
 use crate::config::PoolMode;
 use crate::stats_periods::Totals;
 
-/// Upper bounds of what a time is counted under, in seconds; beyond them there is one more.
+/// The upper bounds of the histogram buckets, in seconds. One more bucket holds longer times.
 pub const BOUNDS_S: [f64; 16] = [
     0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0,
     60.0,
 ];
 const KINDS: usize = BOUNDS_S.len() + 1;
 
-/// How many took how long; `counts[i]` are those of at most `BOUNDS_S[i]` and above the one before.
+/// A histogram of durations. `counts[i]` has those up to `BOUNDS_S[i]` and above the previous
+/// bound.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Histogram {
     pub counts: [u64; KINDS],
 }
 
-/// Counters of one pool: cells, for only one thread touches them.
+/// One pool's counters. They are `Cell`s, because only one thread uses them.
 #[derive(Default)]
 pub struct Counts {
     transactions: Cell<u64>,
@@ -48,7 +50,7 @@ fn add_s(cell: &Cell<f64>, more_s: f64) {
     cell.set(cell.get() + more_s);
 }
 
-/// Most are of the first kinds.
+/// Finds the bucket by a linear search, because most times fall into the first ones.
 fn kind(s: f64) -> usize {
     let is_within = |bound: &f64| s <= *bound;
     BOUNDS_S.iter().position(is_within).unwrap_or(KINDS - 1)
@@ -71,17 +73,17 @@ impl Counts {
         add(&self.waits[kind(s)], 1);
     }
 
-    /// A client prepares a statement under a name.
+    /// Counts a client's Parse of a named statement.
     pub fn on_client_parse(&self) {
         add(&self.client_parses, 1);
     }
 
-    /// And a server has to parse it.
+    /// Counts a Parse that a server had to run.
     pub fn on_server_parse(&self) {
         add(&self.server_parses, 1);
     }
 
-    /// A statement with a name is run.
+    /// Counts a Bind of a named statement.
     pub fn on_bind(&self) {
         add(&self.binds, 1);
     }
@@ -119,7 +121,7 @@ impl Counts {
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Sums {
     pub transactions: u64,
-    /// Groups of messages that a server was done with: simple queries and Syncs.
+    /// Completed simple queries and Syncs.
     pub queries: u64,
     /// From clients.
     pub received_bytes: u64,
@@ -128,8 +130,8 @@ pub struct Sums {
     pub wait_s: f64,
     pub query_s: f64,
     pub transaction_s: f64,
-    /// Statements that clients have prepared under names, those of them that a server had to parse,
-    /// and how often they were run.
+    /// Clients' Parses of named statements. The next two count the Parses on servers, and the
+    /// Binds.
     pub client_parses: u64,
     pub server_parses: u64,
     pub binds: u64,
@@ -140,7 +142,7 @@ pub struct Sums {
 }
 
 impl Sums {
-    /// As `periods::KINDS` has them.
+    /// The sums in the order of `stats_periods::KINDS`.
     pub fn totals(&self) -> Totals {
         let micros = |s: f64| (s * 1e6) as u64;
         [
@@ -180,26 +182,26 @@ impl Sums {
     }
 }
 
-/// What listens for the clients of one pool.
+/// The statistics of a pool's shared listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ListenerStats {
-    /// Connections that listen: one for each shard where somebody does.
+    /// Listening connections: one for each shard that has a listening client.
     pub listeners: usize,
     pub listened_channels: usize,
     pub listening_clients: usize,
-    /// From servers, each once for all who listen.
+    /// Received from servers, counted once however many clients listen.
     pub notifications: u64,
-    /// To clients.
+    /// Passed on to clients.
     pub notifications_sent: u64,
-    /// Clients that may have missed some, for the connection was lost.
+    /// How often a client may have missed notifications, because the connection was lost.
     pub listen_gaps: u64,
 }
 
 impl ListenerStats {
-    /// Of another shard.
+    /// Adds another shard's figures.
     pub fn add(&mut self, other: &Self) {
         self.listeners += other.listeners;
-        // Some are the same.
+        // Shards may have the same channels, so a sum would count them twice.
         self.listened_channels = self.listened_channels.max(other.listened_channels);
         self.listening_clients += other.listening_clients;
         self.notifications += other.notifications;
@@ -208,29 +210,29 @@ impl ListenerStats {
     }
 }
 
-/// One pool: a user of a database.
+/// The statistics of one pool.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct PoolStats {
     pub database: String,
     pub user: String,
     pub mode: PoolMode,
-    /// A server works for them, or is kept for their transaction.
+    /// Clients that run a statement, or are in a transaction.
     pub clients_active: usize,
     pub clients_idle: usize,
     pub clients_waiting: usize,
     pub servers_active: usize,
     pub servers_idle: usize,
-    /// Free, but for a cancel that may still strike.
+    /// Free, but reserved until a cancel request in flight has arrived.
     pub servers_cancelled: usize,
     pub servers_login: usize,
-    /// How long the first in the queue waits now.
+    /// How long the first client in the queue has waited.
     pub oldest_wait_s: f64,
     pub paused: bool,
     /// Why the last login to a server failed, if it did.
     pub failure: Option<String>,
     #[serde(flatten)]
     pub sums: Sums,
-    /// What was done in so many seconds before now.
+    /// The length of the recent period in seconds, and its counts.
     #[serde(skip)]
     pub recent_s: f64,
     #[serde(skip)]
@@ -240,7 +242,7 @@ pub struct PoolStats {
 }
 
 impl PoolStats {
-    /// Open, or being opened, with those that listen.
+    /// All servers that are open or being opened, including listeners.
     pub fn servers(&self) -> usize {
         self.listener.listeners
             + self.servers_active
@@ -289,7 +291,7 @@ pub struct TopologyStats {
     pub primary: Option<String>,
     /// The primary must not be used: its permission has ended, or it was found in recovery.
     pub fenced: bool,
-    /// It is about to be stopped on purpose: whoever comes waits.
+    /// A planned stop of the primary is near, so new transactions wait.
     pub parting: bool,
     pub standbys: Vec<StandbyStats>,
 }
@@ -302,26 +304,26 @@ pub struct Logins {
     pub refused: BTreeMap<String, u64>,
 }
 
-/// Waits that a missing primary caused.
+/// The waits that a missing primary has caused.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Holds {
     /// Clients held now.
     pub now: usize,
-    /// Waits that ended well.
+    /// Waits that ended with a server.
     pub resumed: u64,
     /// Waits that ended with an error.
     pub expired: u64,
     pub longest_s: f64,
 }
 
-/// All of it, of one shard or of all.
+/// The statistics of one shard, or of the whole proxy.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Stats {
     pub version: &'static str,
     pub shards: usize,
     pub uptime_s: f64,
     pub clients: usize,
-    /// What is kept for clients: buffers, and statements that may have to run again.
+    /// The memory used for clients: buffers, and statements kept for reruns.
     pub memory_bytes: usize,
     pub draining: bool,
     pub bounds_s: Vec<f64>,
@@ -332,7 +334,7 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// The sum of what the shards have told.
+    /// Adds up the statistics of the shards.
     pub fn sum(all: Vec<Self>) -> Self {
         let mut all = all.into_iter();
         let Some(mut sum) = all.next() else {

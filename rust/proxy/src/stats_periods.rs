@@ -1,14 +1,14 @@
-//! What was done lately, beside what was done in all: monitoring made for `PgBouncer` reads both.
+//! Counts recent activity. Monitoring tools for `PgBouncer` read it besides the totals.
 
 use std::cell::Cell;
 
-/// As long as there (`stats_period`).
+/// The default of `PgBouncer`'s `stats_period`.
 const PERIOD_S: f64 = 60.0;
 
-/// How many of each: see [`KINDS`].
+/// One counter for each of [`KINDS`].
 pub type Totals = [u64; KINDS.len()];
 
-/// What is counted, by the names that they have there.  Times are in microseconds.
+/// The counters, under `PgBouncer`'s names. Times are in microseconds.
 pub const KINDS: [&str; 10] = [
     "xact_count",
     "query_count",
@@ -22,10 +22,10 @@ pub const KINDS: [&str; 10] = [
     "bind_count",
 ];
 
-/// Since when something is counted, and what had been done by then.
+/// The start of a period, and the totals at that time.
 type Mark = (f64, Totals);
 
-/// The beginnings of this period and of the one before it.
+/// The starts of the current and the previous period.
 pub struct Periods {
     newer: Cell<Mark>,
     older: Cell<Mark>,
@@ -40,14 +40,14 @@ impl Periods {
         }
     }
 
-    /// To be called now and then.
+    /// Begins a new period if the current one is over. Call it regularly.
     pub fn turn(&self, now_s: f64, totals: impl FnOnce() -> Totals) {
         if now_s - self.newer.get().0 >= PERIOD_S {
             self.older.set(self.newer.replace((now_s, totals())));
         }
     }
 
-    /// What was done in the last seconds, one to two periods, and how many those are.
+    /// The recent time span in seconds (one to two periods), and the counts within it.
     pub fn recent(&self, now_s: f64, totals: Totals) -> (f64, Totals) {
         let (since_s, before) = self.older.get();
         let mut recent = totals;

@@ -1,6 +1,6 @@
-//! Clients on their way to the process that takes this one's place, and who has to stay.
+//! The state of a takeover: the clients on their way to a new process, and those that must stay.
 //!
-//! How one goes and comes in is in `relay::moving`.
+//! `relay::takeover` packs and unpacks a client.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -13,14 +13,14 @@ use flightmode_pooler::pool::ClientId;
 
 use crate::acceptor::Port;
 
-/// A client on its way.
+/// A packed client: its socket and its serialized state.
 pub struct Parcel {
     pub socket: OwnedFd,
-    /// What is known of it, with what proves it to its servers: never for a log.
+    /// Contains the pool's credential. Never log it.
     pub state: Vec<u8>,
 }
 
-/// Where the launcher takes them, and where shards put them.
+/// The queue of packed clients, from the shards to the launcher.
 pub struct Parcels {
     sender: Sender<Parcel>,
     receiver: Mutex<Receiver<Parcel>>,
@@ -39,22 +39,22 @@ impl Parcels {
         self.sender.clone()
     }
 
-    /// The next one; waits up to `within`.
+    /// Takes the next parcel. Waits up to `within`.
     pub fn take(&self, within: Duration) -> Option<Parcel> {
         let receiver = self.receiver.lock().unwrap_or_else(PoisonError::into_inner);
         receiver.recv_timeout(within).ok()
     }
 }
 
-/// A shard's part in it.
+/// A shard's takeover state.
 #[derive(Default)]
 pub struct Moving {
     pub heir: RefCell<Option<Sender<Parcel>>>,
-    /// Those that the heir did not want.
+    /// The clients that the new process has refused.
     pub stay: RefCell<BTreeSet<ClientId>>,
-    /// Connections that need this process, beside its clients.
+    /// Tasks other than clients that keep this process alive.
     pub bound: Cell<usize>,
-    /// Connections that are not in yet.
+    /// Logins in progress.
     pub entering: Cell<usize>,
     pub admin_listeners: RefCell<Vec<Port>>,
     carried: Cell<u64>,
@@ -73,8 +73,8 @@ impl Moving {
         self.stay.borrow_mut().remove(&id);
     }
 
-    /// A carried client keeps the 32 bits that its cancel key has; those above keep it apart from
-    /// clients that came in here.
+    /// Assigns the id of a client from another process. The low 32 bits stay, because its cancel
+    /// key has them. The high bits keep it distinct from local clients.
     pub fn number(&self, id: u32) -> ClientId {
         self.carried.set(self.carried.get() + 1);
         ClientId((self.carried.get() << 32) | u64::from(id))

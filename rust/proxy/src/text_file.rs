@@ -1,8 +1,9 @@
-//! Text as people save it: with a byte-order mark, in UTF-16, with the line ends of Windows.
+//! Decodes text files as editors save them: with a byte-order mark, in UTF-16, or with Windows line
+//! ends.
 
 use std::io::{Error, ErrorKind};
 
-/// The text, with `\n` at the ends of its lines.
+/// Decodes a file's bytes, and converts its line ends to `\n`.
 pub fn decoded(data: &[u8]) -> Result<String, Error> {
     let text = match data {
         [0xEF, 0xBB, 0xBF, rest @ ..] => utf8(rest)?,

@@ -1,4 +1,4 @@
-//! Limits of time of clients: one look at all of them now and then, and no timer for each.
+//! Enforces the clients' timeouts, by one periodic scan instead of a timer for each client.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use crate::hub::{Entry, Hub};
 
 use flightmode_pooler::pool::ClientId;
 
-/// How often clients are looked at: often enough for the smallest limit; `None`: there is none.
+/// The scan's interval, which suits the shortest timeout. `None` if no timeout is set.
 fn period(config: &Config) -> Option<Duration> {
     let of_users = config.users.keys().map(|user| config.times_of(user));
     let limits = of_users.chain([config.times.clone()]).flat_map(|times| {
@@ -27,7 +27,7 @@ fn period(config: &Config) -> Option<Duration> {
     Some(Duration::from_secs_f64((smallest / 8.0).clamp(0.02, 1.0)))
 }
 
-/// For as long as the shard lives.
+/// Scans the clients for as long as the shard runs.
 pub async fn keep(hub: Rc<Hub>) {
     loop {
         match period(&hub.config()) {
@@ -58,7 +58,7 @@ fn look(hub: &Rc<Hub>) {
     let leave = |id: ClientId, entry: &Entry, sqlstate, words| {
         let at_once = true;
         tell(id, entry, words);
-        // It may be on its way out already.
+        // The client may already be disconnecting.
         let _ = entry.events.send(Event::Leave {
             sqlstate,
             words,

@@ -1,4 +1,4 @@
-//! Certificates and keys from files, and what TLS is told with them.
+//! Loads certificates and keys, and builds the TLS configurations for clients and servers.
 
 use std::io;
 use std::path::Path;
@@ -27,8 +27,8 @@ fn wrong(path: &Path, words: impl std::fmt::Display) -> io::Error {
     )
 }
 
-/// Suites with the short hash come first: a login hashes more than it encrypts, and processors have
-/// instructions for that one.
+/// Prefers the cipher suites with SHA-256. A login hashes more than it encrypts, and processors
+/// accelerate that hash.
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     provider.cipher_suites.sort_by_key(|suite| {
@@ -41,7 +41,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// A chain, our own first.
+/// Reads a certificate chain. The proxy's own certificate comes first.
 pub fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_file_iter(path)
         .map_err(|why| wrong(path, why))?
@@ -61,7 +61,7 @@ fn roots(path: &Path) -> io::Result<RootCertStore> {
     Ok(store)
 }
 
-/// What clients meet.
+/// The TLS configuration for client connections.
 pub fn server_settings(
     chain: Vec<CertificateDer<'static>>,
     key: &Path,
@@ -87,15 +87,15 @@ pub fn server_settings(
         .map_err(|why| wrong(key, why))?;
     settings.alpn_protocols = vec![b"postgresql".to_vec()];
     settings.ignore_client_order = true;
-    // As PostgreSQL does it (be-secure-openssl.c): no client resumes a session, and both ends would
-    // pay for each ticket.
+    // Disable session resumption, like Postgres (be-secure-openssl.c). No client uses it, and each
+    // ticket costs both ends time.
     settings.session_storage = Arc::new(NoServerSessionStorage {});
     settings.send_tls13_tickets = 0;
     Ok(settings)
 }
 
-/// What takes clients in, with the digest of our certificate.  Raises `io::Error` with the path in its
-/// words.
+/// Builds the acceptor for clients, and the certificate's digest for channel binding. An error
+/// names the file.
 pub fn acceptor(tls: &ClientTls) -> io::Result<(Option<TlsAcceptor>, Option<Vec<u8>>)> {
     let (Some(cert), Some(key)) = (&tls.cert, &tls.key) else {
         return Ok((None, None));
@@ -106,7 +106,7 @@ pub fn acceptor(tls: &ClientTls) -> io::Result<(Option<TlsAcceptor>, Option<Vec<
     Ok((Some(TlsAcceptor::from(Arc::new(settings))), end_point))
 }
 
-/// What servers meet; `None`: no TLS.
+/// The TLS configuration for server connections. `None` if TLS is disabled.
 pub fn client_settings(tls: &ServerTls) -> io::Result<Option<Arc<ClientConfig>>> {
     if tls.mode == ServerTlsMode::Disable {
         return Ok(None);
@@ -136,8 +136,8 @@ pub fn client_settings(tls: &ServerTls) -> io::Result<Option<Arc<ClientConfig>>>
     Ok(Some(Arc::new(settings)))
 }
 
-/// What the two ends of a channel bind to: the server's certificate, hashed as it was signed (RFC
-/// 5929, 4.1).  `None` where the signature names no hash (Ed25519): nothing can be bound then.
+/// The channel binding value: the server's certificate, hashed with its signature's hash (RFC 5929,
+/// 4.1). `None` if the signature names no hash (Ed25519), so that binding is impossible.
 pub fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let hash = signed_with(&parsed.signature_algorithm)?;
@@ -150,7 +150,7 @@ fn signed_with(algorithm: &AlgorithmIdentifier) -> Option<EndPointHash> {
     if name != PSS {
         return hash_named(&name);
     }
-    // Its hash is not in its name.
+    // With RSA-PSS, the hash is a parameter.
     match SignatureAlgorithm::try_from(algorithm).ok()? {
         SignatureAlgorithm::RSASSA_PSS(more) => {
             hash_named(&more.hash_algorithm_oid().to_id_string())
@@ -159,7 +159,7 @@ fn signed_with(algorithm: &AlgorithmIdentifier) -> Option<EndPointHash> {
     }
 }
 
-/// By the name of a signature (RSA, then ECDSA) or of the hash itself.
+/// The hash for the OID of an RSA signature, an ECDSA signature or a hash.
 fn hash_named(name: &str) -> Option<EndPointHash> {
     Some(match name {
         "1.2.840.113549.1.1.11" | "1.2.840.10045.4.3.2" | "2.16.840.1.101.3.4.2.1" => {
@@ -174,7 +174,7 @@ fn hash_named(name: &str) -> Option<EndPointHash> {
         "1.2.840.113549.1.1.14" | "1.2.840.10045.4.3.1" | "2.16.840.1.101.3.4.2.4" => {
             EndPointHash::Sha224
         }
-        // MD5, then SHA-1: too weak to bind by.
+        // MD5 and SHA-1 are too weak, so the RFC uses SHA-256 instead.
         "1.2.840.113549.1.1.4"
         | "1.2.840.113549.2.5"
         | "1.2.840.113549.1.1.5"
@@ -184,7 +184,7 @@ fn hash_named(name: &str) -> Option<EndPointHash> {
     })
 }
 
-/// `prefer` and `require` of libpq: encrypted, whoever it is.
+/// Accepts any certificate, like libpq's `prefer` and `require`: encryption without authentication.
 #[derive(Debug)]
 struct Encrypted(Arc<CryptoProvider>);
 

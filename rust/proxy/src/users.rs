@@ -1,4 +1,4 @@
-//! Who may come in: the list of users, and the rules in the order of `pg_hba.conf`.
+//! Reads the users file, and matches logins against rules in the style of `pg_hba.conf`.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,21 +11,21 @@ use zeroize::Zeroizing;
 use crate::config::{Method, Rule, RuleType};
 use crate::text_file::decoded;
 
-/// What is known of a user.
+/// A user's secret.
 #[derive(Clone)]
 pub enum Known {
-    /// The password itself, and what its user is asked: derived once, because whoever names the
-    /// user can make us ask.
+    /// A plain password, and its SCRAM secret. That is derived once, because anybody can start a
+    /// login as this user.
     Password {
         word: Zeroizing<Vec<u8>>,
         scram: Secret,
     },
     Scram(Secret),
-    /// Of older lists: `md5` and the digest of password and name.
+    /// An old-style secret: `md5` and the digest of the password and the name.
     Md5(String),
 }
 
-/// The list of users, one a line: `"name" "secret"`, as poolers have it.
+/// The users file. As in other poolers, each line is `"name" "secret"`.
 #[derive(Clone, Default)]
 pub struct Users {
     by_name: HashMap<Vec<u8>, Known>,
@@ -42,9 +42,8 @@ pub enum UsersError {
 }
 
 impl Users {
-    /// Raises when the file is not there, not private, or has a line that is none.
-    /// A name whose secret is empty, or can't be read, is as one that is not listed: no password
-    /// is its own.
+    /// Reads the file. Fails if it is missing, readable by others, or has an invalid line. A user
+    /// with an empty or invalid secret counts as not listed, so no password matches.
     pub fn load(path: &Path, process_key: &[u8]) -> Result<Self, UsersError> {
         let shown = path.display().to_string();
         let text = private(path)?;
@@ -81,20 +80,20 @@ impl Users {
         self.by_name.get(user)
     }
 
-    /// Whether somebody's secret is one of SCRAM.
+    /// Whether any user has a SCRAM secret.
     pub fn has_scram(&self) -> bool {
         let mut all = self.by_name.values();
         all.any(|known| matches!(known, Known::Scram(_)))
     }
 }
 
-/// What a secret says; `None`: nothing that anybody could prove.
+/// Parses a secret. `None` if it is empty or invalid.
 pub fn known_of(secret: String, user: &[u8], process_key: &[u8]) -> Option<Known> {
     let secret = Zeroizing::new(secret);
     if secret.is_empty() {
         return None;
     }
-    // One that is broken is not a password that happens to look so.
+    // A broken SCRAM secret must not be taken for a plain password.
     if secret.starts_with("SCRAM-SHA-256$") {
         return Secret::from_str(&secret).ok().map(Known::Scram);
     }
@@ -107,7 +106,7 @@ pub fn known_of(secret: String, user: &[u8], process_key: &[u8]) -> Option<Known
     Some(Known::Password { word, scram })
 }
 
-/// A text in quotes, in which two quotes are one, and what follows it.
+/// Reads a quoted string, in which `""` is one quote. Returns it and the rest of the line.
 fn quoted(line: &str) -> Option<(String, &str)> {
     let mut rest = line.strip_prefix('"')?;
     let mut text = String::new();
@@ -125,7 +124,7 @@ fn quoted(line: &str) -> Option<(String, &str)> {
     }
 }
 
-/// What a file says that nobody else may read.
+/// Reads a file, and fails if its group or others have any access to it.
 pub fn private(path: &Path) -> Result<Zeroizing<String>, UsersError> {
     use std::os::unix::fs::PermissionsExt;
     let shown = path.display().to_string();
@@ -144,7 +143,7 @@ pub fn private(path: &Path) -> Result<Zeroizing<String>, UsersError> {
     decoded(&data).map(Zeroizing::new).map_err(unreadable)
 }
 
-/// How a client has to prove who it is.  Without any rule: by password from everywhere.
+/// The method of the first matching rule, or `Reject`. Without any rules, every client uses SCRAM.
 pub fn method_for(
     rules: &[Rule],
     address: Option<IpAddr>,

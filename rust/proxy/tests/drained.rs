@@ -1,4 +1,4 @@
-//! A drained proxy tells who comes that it goes, also where the port can't be closed.
+//! Tests that a drained proxy refuses new clients with an error, if it can't close the port.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -21,7 +21,7 @@ fn proxy_at(port: u16, passed: Vec<OwnedFd>) -> Proxy {
     Proxy::start(&config, passed).expect("it starts")
 }
 
-/// A port that stays open whatever the proxy does, as those of systemd do.
+/// A port that stays open whatever the proxy does, like a socket that systemd holds.
 fn held() -> (TcpListener, u16, Vec<OwnedFd>) {
     let held = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = held.local_addr().expect("its address").port();
@@ -84,7 +84,7 @@ fn a_drained_proxy_closes_a_port_of_its_own() {
     loop {
         match TcpStream::connect(("127.0.0.1", port)).map_err(|wrong| wrong.kind()) {
             Err(ErrorKind::ConnectionRefused) => break,
-            // The kernel resets what it had taken for a socket that closes in that moment.
+            // The kernel resets the connections that were queued when the socket closed.
             Ok(_) | Err(ErrorKind::ConnectionReset) => {
                 assert!(Instant::now() < until, "it goes on listening");
             }

@@ -1,4 +1,4 @@
-//! Who is logging in when the proxy stops or hands over is told, and not cut off.
+//! Tests that a client that is logging in during a stop or takeover gets an answer.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use flightmode_wire::startup::{Opening, Startup, V3_0};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A proxy, and a connection to it that has said nothing yet but is known to it.
+/// A proxy, and a connection that it has accepted and that has sent nothing yet.
 fn proxy_with_a_visitor() -> (Proxy, TcpStream) {
     let probe = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = probe.local_addr().expect("its own port").port();
@@ -46,7 +46,7 @@ fn log_in(visitor: &mut TcpStream) {
 fn who_logs_in_while_the_proxy_stops_is_told_so() {
     let (proxy, mut visitor) = proxy_with_a_visitor();
     let stops = std::thread::spawn(move || proxy.wind_down(PATIENCE));
-    // Nobody gets in by now, so it has begun.
+    // Once the port refuses connections, the stop has begun.
     let address = visitor.peer_addr().expect("its address");
     let until = Instant::now() + PATIENCE;
     while TcpStream::connect(address).is_ok() {

@@ -1,6 +1,6 @@
-//! The proxy as Python sees it: JSON in, calls that return at once.
+//! The Python binding of the proxy (`flightmode._native`). It takes and returns JSON.
 //!
-//! Threads inside never take the interpreter's lock, so a slow Python costs no client anything.
+//! The proxy's threads never take the interpreter's lock, so a slow Python delays no client.
 
 use std::os::fd::{FromRawFd, IntoRawFd, OwnedFd};
 use std::sync::{PoisonError, RwLock};
@@ -14,14 +14,14 @@ use serde::de::DeserializeOwned;
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 
-/// A running proxy; settings, news, orders and answers are texts of JSON.
+/// A running proxy. Settings, topology updates, commands and answers are JSON strings.
 #[pyclass(frozen)]
 struct Proxy {
     shell: RwLock<Option<Shell>>,
 }
 
 impl Proxy {
-    /// Raises `RuntimeError` when it was stopped.
+    /// Runs a call without the interpreter's lock. Raises `RuntimeError` if the proxy was stopped.
     fn with<T: Send>(&self, py: Python<'_>, run: impl FnOnce(&Shell) -> T + Send) -> PyResult<T> {
         py.detach(|| {
             let shell = self.shell.read().unwrap_or_else(PoisonError::into_inner);
@@ -38,14 +38,14 @@ impl Proxy {
 
 #[pymethods]
 impl Proxy {
-    /// Listen and serve.  `sockets`: numbers of descriptors that listen already; they are this
-    /// one's from now on.  Raises `ValueError` for settings that make no sense (a file of users,
-    /// a certificate), `OSError` when it can't listen.
+    /// Starts the proxy. `sockets` are descriptors that already listen; the proxy takes ownership
+    /// of them. Raises `ValueError` for invalid settings, users files or certificates, and
+    /// `OSError` if it can't listen.
     #[new]
     #[pyo3(signature = (settings, sockets = Vec::new()))]
     fn new(py: Python<'_>, settings: &str, sockets: Vec<i32>) -> PyResult<Self> {
         let config: config::Config = read(settings)?;
-        // SAFETY: the caller gives them away, as the documentation of the class says.
+        // SAFETY: the caller gives up ownership of the descriptors, as documented above.
         let owned = |fd| unsafe { OwnedFd::from_raw_fd(fd) };
         let sockets = sockets.into_iter().map(owned).collect();
         let shell = py
@@ -56,37 +56,38 @@ impl Proxy {
         })
     }
 
-    /// Who is who now.
+    /// Applies a topology update.
     fn topology(&self, py: Python<'_>, news: &str) -> PyResult<()> {
         let news: config::News = read(news)?;
         self.with(py, |shell| shell.topology(&news))
     }
 
-    /// Other settings, for who is in too.  Raises `ValueError`; then nothing has changed.
+    /// Applies new settings, also to connected clients. Raises `ValueError` and changes nothing if
+    /// they are invalid.
     fn reload(&self, py: Python<'_>, settings: &str) -> PyResult<()> {
         let config: config::Config = read(settings)?;
         self.with(py, |shell| shell.reload(&config))?
             .map_err(|wrong| not_started(&wrong))
     }
 
-    /// Carry out an order; what came of it.
+    /// Carries out a command, and returns its outcome.
     fn command(&self, py: Python<'_>, order: &str) -> PyResult<String> {
         let command: Command = read(order)?;
         self.with(py, |shell| write(&shell.command(&command)))?
     }
 
-    /// How it is.  Takes less than a second.
+    /// Returns the statistics. Takes less than a second.
     fn stats(&self, py: Python<'_>) -> PyResult<String> {
         self.with(py, |shell| write(&shell.stats()))?
     }
 
-    /// What has happened since the last call; waits up to `within_s` if nothing has.
+    /// Returns the events since the last call. Waits up to `within_s` if there are none.
     fn events(&self, py: Python<'_>, within_s: f64) -> PyResult<String> {
         let within = duration(within_s)?;
         self.with(py, |shell| write(&shell.events(within)))?
     }
 
-    /// Copies of the sockets that listen, for the process that takes this one's place.
+    /// Duplicates the listening sockets, for a takeover.
     fn sockets(&self, py: Python<'_>) -> PyResult<Vec<i32>> {
         let sockets = self.with(py, Shell::sockets)??;
         Ok(sockets.into_iter().map(IntoRawFd::into_raw_fd).collect())
@@ -97,48 +98,48 @@ impl Proxy {
         self.with(py, Shell::is_paused)
     }
 
-    /// Hand every client over: each is to be taken with `parcel`.
+    /// Begins a takeover. Collect each client with `parcel`.
     fn give_away(&self, py: Python<'_>) -> PyResult<()> {
         self.with(py, Shell::give_away)
     }
 
-    /// Whether nobody is left, beside those that `parcel` gives.
+    /// Whether all clients have been packed. `parcel` may still have some.
     fn is_given_away(&self, py: Python<'_>) -> PyResult<bool> {
         self.with(py, Shell::is_given_away)
     }
 
-    /// The next client to hand over: its socket, and what is known of it.
+    /// Takes the next packed client: its socket and its state.
     fn parcel(&self, py: Python<'_>, within_s: f64) -> PyResult<Option<(i32, Vec<u8>)>> {
         let within = duration(within_s)?;
         let parcel = self.with(py, |shell| shell.parcel(within))?;
         Ok(parcel.map(|parcel| (parcel.socket.into_raw_fd(), parcel.state)))
     }
 
-    /// Serve a client of another process.  `stays`: it is not handed over again.  The socket is
-    /// this one's from now on.  Raises `ValueError` for what is no client.
+    /// Serves a client from another process, and takes ownership of its socket. With `stays`, it is
+    /// not handed over again. Raises `ValueError` for an invalid state.
     #[pyo3(signature = (socket, state, stays = false))]
     fn adopt(&self, py: Python<'_>, socket: i32, state: Vec<u8>, stays: bool) -> PyResult<()> {
-        // SAFETY: the caller gives it away, as the documentation says.
+        // SAFETY: the caller gives up ownership of the descriptor, as documented above.
         let socket = unsafe { OwnedFd::from_raw_fd(socket) };
         let parcel = Parcel { socket, state };
         self.with(py, |shell| shell.adopt(parcel, stays))?
             .map_err(PyValueError::new_err)
     }
 
-    /// Cancel what a client runs, as its own request would.
+    /// Cancels a client's statement, like a cancel request.
     fn cancel(&self, py: Python<'_>, client: u32, secret: &[u8]) -> PyResult<()> {
         self.with(py, |shell| shell.cancel(client, secret))
     }
 
-    /// Nothing is handed over any more, and who is here stays: listen again.
+    /// Aborts a takeover: keeps the remaining clients, and listens again.
     fn keep(&self, py: Python<'_>, settings: &str) -> PyResult<()> {
         let config: config::Config = read(settings)?;
         self.with(py, |shell| shell.keep(&config))?
             .map_err(|wrong| not_started(&wrong))
     }
 
-    /// Let clients leave between two transactions, for up to `grace_s`; then close everything.
-    /// News are taken until then.  May be repeated.
+    /// Disconnects clients between transactions for up to `grace_s`, and then closes everything.
+    /// Topology updates apply until then. It may be called again.
     #[pyo3(signature = (grace_s = 0.0))]
     fn stop(&self, py: Python<'_>, grace_s: f64) -> PyResult<()> {
         let grace = duration(grace_s)?;
@@ -166,19 +167,19 @@ fn write(value: &impl Serialize) -> PyResult<String> {
     serde_json::to_string(value).map_err(|wrong| PyRuntimeError::new_err(wrong.to_string()))
 }
 
-/// Whether these settings can be read.  Raises `ValueError` with the place.
+/// Checks that these settings can be parsed. Raises `ValueError` with the position.
 #[pyfunction]
 fn check(settings: &str) -> PyResult<()> {
     read::<config::Config>(settings).map(drop)
 }
 
-/// Whether this is a client that could be adopted.  Raises `ValueError` with what is wrong.
+/// Checks that a client's state can be adopted. Raises `ValueError` with the reason.
 #[pyfunction]
 fn check_parcel(state: &[u8]) -> PyResult<()> {
     flightmode_proxy::check_parcel(state).map_err(PyValueError::new_err)
 }
 
-/// Write what happens to standard error, one JSON object a line, from `level` on.
+/// Logs to standard error, one JSON object on each line, from `level` upwards.
 #[pyfunction]
 fn log_to_stderr(level: &str) {
     // A second call changes nothing: the first one's subscriber stays.

@@ -1,7 +1,7 @@
-//! What clients say after the start-up packet.
+//! The messages that a client sends after its startup packet.
 //!
-//! Names and texts are borrowed from the buffer; a `Bind` keeps its values as one range, so that
-//! a statement can be renamed without touching them.
+//! Names and SQL are borrowed from the buffer. A `Bind` keeps its values as one slice, so that its
+//! statement can be renamed without touching them.
 
 use crate::cursor::{message, text, Cursor, Malformed};
 
@@ -19,7 +19,7 @@ pub enum Object<'a> {
 pub struct Parse<'a> {
     /// The statement's name; empty is the unnamed one.
     pub name: &'a [u8],
-    /// Its text.
+    /// Its SQL.
     pub sql: &'a [u8],
     /// The types of its parameters as they were sent: four bytes each, without the count.
     pub types: &'a [u8],
@@ -54,7 +54,7 @@ pub enum FromClient<'a> {
     Parse(Parse<'a>),
     /// Make a portal of a statement and values.
     Bind(Bind<'a>),
-    /// Ask for the shape of a statement or portal.
+    /// Ask for the description of a statement or portal.
     Describe(Object<'a>),
     /// Run a portal; at most `max_rows`, 0 for all.
     Execute {
@@ -67,7 +67,7 @@ pub enum FromClient<'a> {
     Close(Object<'a>),
     /// End of a group: the server answers `ReadyForQuery`.
     Sync,
-    /// Send what is ready, without an end of the group.
+    /// Send the pending replies, without ending the group.
     Flush,
     /// Rows of a COPY.
     CopyData(&'a [u8]),
@@ -77,7 +77,7 @@ pub enum FromClient<'a> {
     CopyFail(&'a [u8]),
     /// Call a function by its number (large objects).
     FunctionCall(FunctionCall<'a>),
-    /// Goodbye.
+    /// Close the connection.
     Terminate,
 }
 
@@ -152,8 +152,8 @@ impl Parse<'_> {
 }
 
 impl Bind<'_> {
-    /// Append everything before the values, with their length counted in; the values follow from
-    /// where they are, uncopied.
+    /// Append the message up to its values, with a length that includes them. The caller sends the
+    /// values from their own buffer.
     pub fn write_head(&self, out: &mut Vec<u8>) {
         let at = out.len();
         message(out, b'B', |out| {
@@ -165,7 +165,7 @@ impl Bind<'_> {
     }
 }
 
-/// The portal's and the statement's name of a `Bind` whose values have not all come yet.
+/// Reads the portal and statement names of a `Bind` whose values may be incomplete.
 pub fn bind_names(body: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
     let mut at = Cursor::new(body, name_of(b'B'));
     Ok((at.text()?, at.text()?))
@@ -248,8 +248,8 @@ fn name_of(tag: u8) -> &'static str {
     }
 }
 
-/// What a client answers to a request for authentication (`p`): which of these it is, the
-/// request tells.
+/// The client's first message of a SASL exchange. All authentication messages have the tag `p`, so
+/// only the server's request tells which one it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SaslInitialResponse<'a> {
     /// The mechanism that the client chose.

@@ -1,11 +1,11 @@
-//! A place in the body of a message.  Every step is checked; a short body is an error, never a
-//! panic.
+//! Reads and writes the fields of a message's body. Every read is checked: a short body is an
+//! error, never a panic.
 
-/// A message whose frame was right and whose body was not.
+/// A message with a valid frame and an invalid body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {what}")]
 pub struct Malformed {
-    /// What was being read, in the manual's words.
+    /// The name of the message, as in the manual.
     pub what: &'static str,
 }
 
@@ -42,7 +42,7 @@ impl<'a> Cursor<'a> {
         Ok(self.array::<1>()?[0])
     }
 
-    /// Counts are sixteen bits and never negative (a server takes up to 65535 parameters).
+    /// Reads a count. It is unsigned, because a server accepts up to 65535 parameters.
     pub(crate) fn count(&mut self) -> Result<usize, Malformed> {
         Ok(usize::from(u16::from_be_bytes(self.array()?)))
     }
@@ -55,9 +55,9 @@ impl<'a> Cursor<'a> {
         Ok(u32::from_be_bytes(self.array()?))
     }
 
-    /// The bytes up to a NUL, which is stepped over.
+    /// Reads a string, and skips its NUL.
     pub(crate) fn text(&mut self) -> Result<&'a [u8], Malformed> {
-        // Most names are empty, and a search has a price before its first byte.
+        // Most names are empty, and a search has a setup cost.
         let end = match self.rest.first() {
             Some(0) => 0,
             _ => memchr::memchr(0, self.rest).ok_or(self.malformed())?,
@@ -67,7 +67,7 @@ impl<'a> Cursor<'a> {
         Ok(text)
     }
 
-    /// A value with its length before it; `None` is NULL.
+    /// Reads a value after its length. `None` is NULL.
     pub(crate) fn value(&mut self) -> Result<Option<&'a [u8]>, Malformed> {
         match self.i32()? {
             -1 => Ok(None),
@@ -110,8 +110,8 @@ pub(crate) fn untyped(out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
     out[at..at + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// Append a text and its NUL.  A NUL inside would end it early and let its tail be read as the
-/// next field, so the text is cut there.
+/// Append a string and its NUL. The string is cut at an embedded NUL, or its tail would be read as
+/// the next field.
 pub(crate) fn text(out: &mut Vec<u8>, text: &[u8]) {
     let end = text
         .iter()

@@ -1,16 +1,17 @@
-//! Where a message begins and ends, without reading it.
+//! Finds the boundaries of messages without parsing their bodies.
 //!
-//! Intuition: on the hot path a proxy needs five bytes of each message and the range that
-//! follows.  What those five bytes may say is a short table: every type has a least and a
-//! greatest length, and most types may not come at all before the login is done.
+//! On the hot path, the proxy needs only each message's five header bytes. A short table says which
+//! headers are valid: each type has a minimum and a maximum length, and most types are not allowed
+//! during the login.
 //!
-//! Rule: a length is checked before a byte of the body is waited for, so that neither side can
-//! make us keep more than the table allows.  Long messages are handed on in parts.
+//! The length is checked before any byte of the body is awaited, so neither side can make the proxy
+//! buffer more than the table allows. Long messages are forwarded in parts.
 //!
-//! Source: Postgres manual, "Message Formats"; limits of `libpq-be.h` (`PQ_SMALL_MESSAGE_LIMIT`,
-//! `PQ_LARGE_MESSAGE_LIMIT`) and of libpq's own check of short messages (30000 bytes).
+//! Source: Postgres manual, "Message Formats"; the limits of `libpq-be.h`
+//! (`PQ_SMALL_MESSAGE_LIMIT`, `PQ_LARGE_MESSAGE_LIMIT`), and libpq's own check of short messages
+//! (30000 bytes).
 
-/// Type and length: one byte and four.
+/// The size of a header: one byte for the type, and four for the length.
 pub const HEADER: usize = 5;
 
 /// The greatest body that Postgres itself can hold, in bytes (`MaxAllocSize`).
@@ -19,11 +20,12 @@ pub const LARGEST: usize = 0x3fff_fffe;
 const SMALL_FROM_CLIENT: usize = 10_000 - 4;
 const PASSWORD: usize = 8_192;
 const SMALL_FROM_SERVER: usize = 30_000;
-/// An error is read whole before it goes on, and so are the names of 1664 columns at most.
+/// The limit for messages that are buffered completely: an error, or the description of up to 1664
+/// columns.
 const WHOLE_FROM_SERVER: usize = 1 << 20;
 const CANCEL_KEY: std::ops::RangeInclusive<usize> = 8..=4 + 256;
 
-/// Who speaks.
+/// The side that sends a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Talker {
     /// What a client sends.
@@ -32,27 +34,27 @@ pub enum Talker {
     Server,
 }
 
-/// How far the connection is.
+/// The phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// From the start-up packet to the first `ReadyForQuery`.
     Login,
-    /// After it.
+    /// After the login.
     Session,
 }
 
-/// What may come, and how long it may be.
+/// The allowed types and lengths of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// Who speaks.
+    /// The sending side.
     pub talker: Talker,
-    /// How far the connection is.
+    /// The connection's phase.
     pub stage: Stage,
-    /// The greatest body of the types that may be long, in bytes; at most [`LARGEST`] counts.
+    /// The longest body of a type that may be long, in bytes. Capped at [`LARGEST`].
     pub longest: usize,
 }
 
-/// A message's type and place.
+/// A message's type and length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame {
     /// The first byte.
@@ -62,16 +64,16 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// The bytes after the header, of a message that begins `bytes`; `None` if they are fewer.
+    /// The body of the message at the start of `bytes`. `None` if it is incomplete.
     pub fn body<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         bytes.get(HEADER..self.len)
     }
 }
 
-/// Bytes that can't be the protocol.  The connection is of no more use.
+/// A violation of the protocol. The connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// No such message from this side at this stage.
+    /// This side may not send this type in this phase.
     #[error("unexpected message type 0x{tag:02x}")]
     Unexpected {
         /// The first byte.
@@ -82,7 +84,7 @@ pub enum FrameError {
     Length {
         /// The first byte.
         tag: u8,
-        /// The length as it was sent; it counts itself.
+        /// The length as it was sent, which includes its own four bytes.
         len: u32,
         /// The least that is allowed.
         least: usize,
@@ -101,9 +103,9 @@ impl Rules {
         }
     }
 
-    /// The message that begins `bytes`; `None` while its header is incomplete.
+    /// Reads the header at the start of `bytes`. `None` while it is incomplete.
     ///
-    /// A wrong type is an error at its first byte already.
+    /// An invalid type is reported as soon as its byte is there.
     #[inline]
     pub fn peek(&self, bytes: &[u8]) -> Result<Option<Frame>, FrameError> {
         let Some(&tag) = bytes.first() else {
@@ -126,7 +128,7 @@ impl Rules {
         }
     }
 
-    /// Least and greatest body of a type; `None` if it may not come.
+    /// The minimum and maximum body length of a type. `None` if it is not allowed.
     fn body_range(&self, tag: u8) -> Option<(usize, usize)> {
         let longest = self.longest.min(LARGEST);
         match (self.talker, self.stage) {
@@ -184,29 +186,29 @@ fn from_server(tag: u8, longest: usize) -> Option<(usize, usize)> {
     })
 }
 
-/// What the bytes at hand hold next.
+/// What comes next in the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scan {
-    /// Nothing yet: at least this many more bytes must come.
+    /// At least this many more bytes are needed.
     Need(usize),
-    /// A whole message: step over `len` bytes.
+    /// A complete message. Consume `len` bytes.
     Whole(Frame),
-    /// A stretch of a long message: step over `ready` bytes.
+    /// A part of a long message. Consume `ready` bytes.
     Part {
         /// The message it belongs to.
         frame: Frame,
-        /// Bytes that may go on now.
+        /// The bytes that can be forwarded now.
         ready: usize,
         /// Bytes that are still to come after them.
         left: usize,
-        /// Whether this is the first stretch; it begins with the header.
+        /// Whether this is the first part, which begins with the header.
         first: bool,
     },
 }
 
-/// Walks over a stream of messages, wherever the network has cut it.
+/// Splits a stream into messages, wherever the network has cut it.
 ///
-/// The caller shows the bytes that it has not stepped over yet, and steps as it is told.
+/// The caller passes the bytes that it has not consumed, and consumes what each result says.
 #[derive(Clone, Debug)]
 pub struct Scanner {
     rules: Rules,
@@ -215,8 +217,8 @@ pub struct Scanner {
 }
 
 impl Scanner {
-    /// Messages of more than `whole_up_to` bytes come in parts, the first of at least that length,
-    /// so that names at the front of a long message can be read.
+    /// A message longer than `whole_up_to` comes in parts. The first part has at least that length,
+    /// so that the names at its start can be read.
     pub fn new(rules: Rules, whole_up_to: usize) -> Self {
         Self {
             rules,
@@ -225,7 +227,7 @@ impl Scanner {
         }
     }
 
-    /// Use other rules from the next message on (the login is done).
+    /// Changes the rules from the next message on, for example after the login.
     pub fn set_rules(&mut self, rules: Rules) {
         self.rules = rules;
     }
@@ -235,7 +237,7 @@ impl Scanner {
         self.under_way.is_some()
     }
 
-    /// What `bytes` begin with.  After an error the stream is of no more use.
+    /// Classifies the start of `bytes`. After an error, the stream must be closed.
     pub fn scan(&mut self, bytes: &[u8]) -> Result<Scan, FrameError> {
         if let Some((frame, left)) = self.under_way {
             return Ok(self.part(frame, left, bytes.len(), false));

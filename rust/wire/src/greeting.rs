@@ -1,12 +1,11 @@
-//! The order in which a connection may begin, and the one answer to each step.
+//! Checks the order of the packets before a login, and decides the answer to each.
 //!
-//! Intuition: before the login a client may ask twice for encryption, once for each kind, and
-//! every extra turn is a way in for somebody: loops of requests (CVE-2026-6479), or bytes that a
-//! man in the middle puts before the handshake to be read as if they had come after it
-//! (CVE-2021-3935).
+//! A client may request TLS once and GSS encryption once. Anything more invites attacks: loops of
+//! requests (CVE-2026-6479), or bytes that a man in the middle puts before the handshake, so that
+//! they are read as if they were encrypted (CVE-2021-3935).
 //!
-//! Rule: one request of each kind; nothing may lie in the buffer when TLS begins; once TLS runs,
-//! nothing but a cancel or the start-up packet is left to say.
+//! Rules: each request is allowed once. The buffer must be empty when TLS begins. Inside TLS, only
+//! a cancel request or the startup packet may follow.
 
 use crate::startup::{CancelKey, Opening, Startup, TLS_FIRST_BYTE};
 
@@ -15,11 +14,11 @@ use crate::startup::{CancelKey, Opening, Startup, TLS_FIRST_BYTE};
 pub struct Offer {
     /// There is a certificate.
     pub tls: bool,
-    /// Nothing but a request for TLS is heard in plain text.
+    /// Without TLS, only requests for encryption are accepted.
     pub tls_only: bool,
 }
 
-/// What has to be done next.
+/// What the caller must do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<'a> {
     /// Answer `N` and read the next packet.
@@ -32,7 +31,7 @@ pub enum Step<'a> {
     Login(Startup<'a>),
 }
 
-/// Why a connection ends before it began.  The text is for the client and for the log.
+/// Why a connection is refused before its login. The text goes to the client and the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// A second request of a kind, or one after TLS began.
@@ -41,10 +40,10 @@ pub enum Refusal {
     /// Bytes between the request and the handshake.
     #[error("received unencrypted data after SSL request")]
     BytesBeforeTls,
-    /// TLS is a must and was not asked for.
+    /// TLS is required, and the client has not requested it.
     #[error("connection requires TLS; add sslmode=require")]
     PlainText,
-    /// TLS at once, and there is no certificate.
+    /// The client began direct TLS, and there is no certificate.
     #[error("direct TLS is not available")]
     NoTls,
     /// Direct TLS is only safe when the handshake names the protocol.
@@ -52,7 +51,7 @@ pub enum Refusal {
     NoAlpn,
 }
 
-/// How far a connection is before its login.
+/// The state of a connection before its login.
 #[derive(Clone, Copy, Debug)]
 pub struct Greeting {
     offer: Offer,
@@ -72,7 +71,7 @@ impl Greeting {
         }
     }
 
-    /// Whether the very first byte begins a TLS handshake; an error if we can't take it.
+    /// Whether the connection's first byte begins a TLS handshake. An error if TLS is not offered.
     pub fn is_direct_tls(&self, first_byte: u8) -> Result<bool, Refusal> {
         let fresh = !(self.asked_ssl || self.asked_gss || self.in_tls);
         match (fresh && first_byte == TLS_FIRST_BYTE, self.offer.tls) {
@@ -81,12 +80,12 @@ impl Greeting {
         }
     }
 
-    /// A handshake that was asked for by packet is done.
+    /// Records a handshake that followed an `SSLRequest`.
     pub fn tls_done(&mut self) {
         self.in_tls = true;
     }
 
-    /// A direct handshake is done; `alpn` is what it agreed on.
+    /// Records a direct handshake, whose negotiated protocol is `alpn`.
     pub fn direct_tls_done(&mut self, alpn: Option<&[u8]>) -> Result<(), Refusal> {
         if alpn == Some(b"postgresql") {
             self.in_tls = true;
@@ -101,7 +100,7 @@ impl Greeting {
         self.in_tls
     }
 
-    /// A packet came, with `more` bytes behind it in the buffer.
+    /// Handles a packet. `more` is the number of buffered bytes after it.
     pub fn on<'a>(&mut self, opening: Opening<'a>, more: usize) -> Result<Step<'a>, Refusal> {
         match opening {
             Opening::Ssl => self.on_ssl(more),

@@ -1,21 +1,21 @@
-//! Bytes to Postgres messages and back, protocol 3.0 and 3.2.
+//! Parses and writes the messages of Postgres' protocol, versions 3.0 and 3.2.
 //!
-//! This crate has no sockets, no clock and no dice: bytes, lengths and nonces come in as
-//! arguments, values go out.  What it refuses, it refuses by a value; nothing panics.
+//! This crate uses no sockets, clock or randomness: bytes, lengths and nonces are arguments.
+//! Invalid input is an error value, never a panic.
 //!
 //! # Layout
 //!
-//! - [`frame`]: where a message begins and ends, with a hard limit for each type; no copies
-//! - [`startup`]: what comes before the first typed message: TLS, GSS, cancel, parameters
-//! - [`greeting`]: the order in which those may come, and the one answer to each
-//! - [`client`]: what clients say
-//! - [`server`]: what servers say
+//! - [`frame`]: message boundaries, with a hard limit for each type; copies nothing
+//! - [`startup`]: the packets before the first typed message: TLS, GSS, cancel, parameters
+//! - [`greeting`]: the allowed order of those packets, and the answer to each
+//! - [`client`]: clients' messages
+//! - [`server`]: servers' messages
 //! - [`report`]: the fields of errors and notices
-//! - [`round`]: what most clients say, and are answered, in one piece
+//! - [`round`]: recognises the most common requests and answers as a whole
 //! - [`scram`]: both sides of SCRAM-SHA-256 and -PLUS, from passwords or from keys
 //!
-//! Source: Postgres manual, "Frontend/Backend Protocol".  Texts stay bytes, for their encoding
-//! is the client's own affair.
+//! Source: Postgres manual, "Frontend/Backend Protocol". Strings stay bytes, because the client
+//! chooses their encoding.
 
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]

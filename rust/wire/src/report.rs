@@ -1,13 +1,13 @@
-//! Errors and notices: the same fields under two tags.
+//! `ErrorResponse` and `NoticeResponse`, which have the same fields.
 //!
-//! Rule: every field may be missing, any may be there twice, unknown ones are kept.  A hostile
-//! server gets no further than a report without a code.
+//! Any field may be missing or repeated, and unknown fields are kept. At worst, a hostile server
+//! produces a report without a code.
 //!
 //! Source: Postgres manual, "Error and Notice Message Fields".
 
 use crate::cursor::{message, text, Cursor, Malformed};
 
-/// The fields as they came, in their order.
+/// The fields of an error or notice, in their original order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report<'a> {
     fields: Vec<(u8, &'a [u8])>,
@@ -28,7 +28,7 @@ impl<'a> Report<'a> {
         Ok(Self { fields })
     }
 
-    /// One of our own: severity, SQLSTATE and message.
+    /// Builds a report from a severity, an SQLSTATE and a message.
     pub fn new(severity: &'a str, code: &'a str, message: &'a str) -> Self {
         let severity = severity.as_bytes();
         Self {
@@ -41,14 +41,14 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// The same with one more field (`D` detail, `H` hint).
+    /// Adds a field (`D` detail, `H` hint).
     #[must_use]
     pub fn with(mut self, kind: u8, value: &'a str) -> Self {
         self.fields.push((kind, value.as_bytes()));
         self
     }
 
-    /// The same, and the connection ends with it.
+    /// Changes the severity to FATAL.
     #[must_use]
     pub fn fatal(mut self) -> Self {
         for (kind, value) in &mut self.fields {
@@ -67,7 +67,7 @@ impl<'a> Report<'a> {
             .map(|(_, value)| *value)
     }
 
-    /// The five letters of the code, if it is one.
+    /// The SQLSTATE, if it is there and well-formed.
     pub fn sqlstate(&self) -> Option<&'a str> {
         let code = self.field(b'C')?;
         let is_code = code.len() == 5 && code.iter().all(u8::is_ascii_alphanumeric);
@@ -86,13 +86,14 @@ impl<'a> Report<'a> {
 
     /// Whether this notice says that a commit did not wait for its standby.
     ///
-    /// What follows it looks like success and is not one.  Its text is translated and its code
-    /// is a general one; the name of the routine is neither.
+    /// The tag that follows looks like a success, but is none. The notice is recognised by its
+    /// routine, because its text is translated and its code is generic.
     pub fn is_unconfirmed_commit(&self) -> bool {
         self.field(b'R') == Some(b"SyncRepWaitForLSN")
     }
 
-    /// Whether this notice says that the server ends at once, without another word (`postgres.c`).
+    /// Whether this notice announces an immediate exit, after which nothing more is sent
+    /// (`postgres.c`).
     pub fn is_quick_death(&self) -> bool {
         self.field(b'R') == Some(b"quickdie")
     }

@@ -1,11 +1,11 @@
-//! A round: all that a client says up to its turn to listen, and all that it is answered.
+//! Recognises a *round*: one complete request of a client, and its complete answer.
 //!
-//! Intuition: between two transactions most clients say one of three things: a query, or a statement
-//! with its values, which is either sent with them and has no name, or was prepared.  And most answers
-//! are rows and nothing else.  Whoever has both in one piece need not go through them message by message.
+//! Most requests have one of three forms: a simple query, an unnamed statement with its values, or
+//! the values for a prepared statement. Most answers have only rows and a tag. If both arrive in
+//! one piece, the proxy need not handle each message.
 //!
-//! Rule: what is not exactly that is no round.  A wrong message, a second one, an error, a notice:
-//! for these there is the long way.
+//! Anything else is no round, and takes the slow path: an unexpected or additional message, an
+//! error, or a notice.
 
 use std::ops::Range;
 
@@ -13,39 +13,39 @@ use crate::client::FromClient;
 use crate::frame::{Rules, HEADER};
 use crate::server::TxStatus;
 
-/// `ReadyForQuery`, up to its status.
+/// `ReadyForQuery`, without its status byte.
 const READY: &[u8] = b"Z\0\0\0\x05";
 const PARSED: &[u8] = b"1\0\0\0\x04";
 const BOUND: &[u8] = b"2\0\0\0\x04";
 
-/// `Describe` of the portal without a name.
+/// `Describe` of the unnamed portal.
 const DESCRIBED: &[u8] = b"D\0\0\0\x06P\0";
-/// Its `Execute`, up to its number of rows.
+/// `Execute` of the unnamed portal, without its row limit.
 const EXECUTED: &[u8] = b"E\0\0\0\x09\0";
 const SYNC: &[u8] = b"S\0\0\0\x04";
 
-/// How a client asks.
+/// The form of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// By a simple query.
+    /// A simple query.
     Query,
-    /// By a statement without a name; so many bytes are its `Parse`, with the header.
+    /// An unnamed statement. The number is the length of its `Parse`, with the header.
     Unnamed(usize),
-    /// By one that has a name.
+    /// A named prepared statement.
     Named,
 }
 
-/// What a client asks in a round.
+/// The request of a round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asked {
-    /// How.
+    /// Its form.
     pub way: Way,
-    /// Where the text is in the bytes; or, of a statement that has one, its name.
+    /// The position of the SQL in the request, or of the name of a prepared statement.
     pub words: Range<usize>,
 }
 
 impl Asked {
-    /// `None`: it is no round, or not all of it is here.
+    /// Recognises a request. `None` if it is no round, or is incomplete.
     pub fn read(rules: Rules, bytes: &[u8]) -> Option<Self> {
         let (first, rest) = split(rules, bytes)?;
         match first {
@@ -53,7 +53,7 @@ impl Asked {
                 way: Way::Query,
                 words: HEADER..HEADER + sql.len(),
             }),
-            // Behind the end of its name, which is all that there is of that.
+            // The SQL follows the NUL of the empty statement name.
             FromClient::Parse(parse) if parse.name.is_empty() => {
                 let (second, behind) = split(rules, rest)?;
                 let is_its = matches!(second, FromClient::Bind(bind) if bind.statement.is_empty());
@@ -62,7 +62,7 @@ impl Asked {
                     words: HEADER + 1..HEADER + 1 + parse.sql.len(),
                 })
             }
-            // The same of its portal.
+            // The statement's name follows the NUL of the empty portal name.
             FromClient::Bind(bind) if !bind.statement.is_empty() => {
                 is_run(first, rest).then_some(Self {
                     way: Way::Named,
@@ -74,8 +74,8 @@ impl Asked {
     }
 }
 
-/// A round that begins with a `Bind`, for a server that knows its statement under another name: what
-/// goes before that name, and what behind it.  `words`: where the client's is.
+/// Renames the statement of a round that begins with a `Bind`. Returns the bytes before the new
+/// name, and those after it. `words` is the position of the old name.
 pub fn renamed<'a>(bytes: &'a [u8], words: &Range<usize>, name: &[u8]) -> ([u8; 6], &'a [u8]) {
     let length = bytes
         .get(1..HEADER)
@@ -88,15 +88,15 @@ pub fn renamed<'a>(bytes: &'a [u8], words: &Range<usize>, name: &[u8]) -> ([u8; 
     )
 }
 
-/// The first message, and what comes behind it.
+/// Splits off the first message.
 fn split(rules: Rules, bytes: &[u8]) -> Option<(FromClient<'_>, &[u8])> {
     let frame = rules.peek(bytes).ok()??;
     let message = FromClient::read(frame.tag, frame.body(bytes)?).ok()?;
     Some((message, &bytes[frame.len..]))
 }
 
-/// Whether a `Bind` is of the portal without a name, and what comes `behind` it runs that, and ends:
-/// two or three messages that differ in how many rows are wanted.
+/// Whether `bind` creates the unnamed portal, and `behind` is exactly an optional Describe, an
+/// Execute and a Sync for it.
 fn is_run(bind: FromClient, behind: &[u8]) -> bool {
     let rest = behind.strip_prefix(DESCRIBED).unwrap_or(behind);
     let rest = rest.strip_prefix(EXECUTED);
@@ -104,8 +104,8 @@ fn is_run(bind: FromClient, behind: &[u8]) -> bool {
     ends && matches!(bind, FromClient::Bind(bind) if bind.portal.is_empty())
 }
 
-/// The tag, if `bytes` are the whole answer to a round: rows or none, that tag, and the server is ready,
-/// as expected `after` it.
+/// The command tag, if `bytes` are the complete answer to a round: any rows, one tag, and
+/// `ReadyForQuery` with the status `after`.
 pub fn tag_of(rules: Rules, bytes: &[u8], way: Way, after: TxStatus) -> Option<&[u8]> {
     let opening: &[&[u8]] = match way {
         Way::Query => &[],
@@ -121,7 +121,7 @@ pub fn tag_of(rules: Rules, bytes: &[u8], way: Way, after: TxStatus) -> Option<&
         bytes = bytes.strip_prefix(*message)?;
     }
     let is_query = way == Way::Query;
-    // Whoever has not asked for their description gets rows without one.
+    // Without a Describe, rows come without a `RowDescription`.
     let (mut is_first, mut has_rows) = (true, !is_query);
     while let Ok(Some(frame)) = rules.peek(bytes) {
         let body = frame.body(bytes)?;
@@ -130,7 +130,7 @@ pub fn tag_of(rules: Rules, bytes: &[u8], way: Way, after: TxStatus) -> Option<&
             b'T' if is_first => has_rows = true,
             b'n' if is_first && !is_query => (),
             b'D' if has_rows => (),
-            // Its text ends where it ends.
+            // The tag must end exactly at the end of its message.
             b'C' => {
                 let end = memchr::memchr(0, body)?;
                 let is_end = bytes.is_empty() && end + 1 == body.len();
@@ -190,7 +190,7 @@ mod tests {
         Asked::read(Rules::new(Talker::Client, Stage::Session), bytes)
     }
 
-    /// A group of a statement under this name, with its `Parse` or without.
+    /// The messages that run the statement `name`, with or without its `Parse`.
     fn group(parsed: bool, name: &'static [u8]) -> Vec<FromClient<'static>> {
         let all = [
             parse(name),

@@ -1,12 +1,13 @@
-//! What servers say.
+//! The messages that a server sends.
 //!
-//! Rows and their descriptions stay ranges: a proxy hands them on and never looks inside.
+//! Rows and their descriptions stay unparsed slices, because the proxy nearly always just forwards
+//! them.
 
 use crate::cursor::{message, text, Cursor, Malformed};
 use crate::report::Report;
 use crate::startup::CancelKey;
 
-/// Where the session stands, as `ReadyForQuery` says.
+/// The transaction status in `ReadyForQuery`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum TxStatus {
     /// `I`: in no transaction.
@@ -29,10 +30,10 @@ impl TxStatus {
     }
 }
 
-/// What the server wants before it lets a client in.
+/// The server's request for authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Authentication<'a> {
-    /// Nothing more.
+    /// The login has succeeded.
     Ok,
     /// The password itself.
     CleartextPassword,
@@ -44,7 +45,7 @@ pub enum Authentication<'a> {
     SaslContinue(&'a [u8]),
     /// The last one.
     SaslFinal(&'a [u8]),
-    /// A kind that we do not speak (Kerberos, GSS, SSPI).
+    /// An unsupported method (Kerberos, GSS, SSPI).
     Other {
         /// Its number.
         number: u32,
@@ -58,7 +59,7 @@ pub enum Authentication<'a> {
 pub enum FromServer<'a> {
     /// `R`.
     Authentication(Authentication<'a>),
-    /// `K`: how to cancel.
+    /// `K`: the key for cancel requests.
     BackendKeyData(CancelKey),
     /// `S`: a setting that is reported.
     ParameterStatus {
@@ -67,7 +68,7 @@ pub enum FromServer<'a> {
         /// Its value.
         value: &'a [u8],
     },
-    /// `v`: what of the start-up packet was not accepted.
+    /// `v`: the server does not support the startup packet's version or options.
     NegotiateProtocolVersion {
         /// Major version in the upper sixteen bits, minor in the lower.
         version: u32,
@@ -232,7 +233,7 @@ fn read_negotiation<'a>(at: &mut Cursor<'a>) -> Result<FromServer<'a>, Malformed
     let count = at.u32()?;
     let mut unknown = Vec::new();
     for _ in 0..count {
-        // Each takes a byte at least, so a wrong count ends with the body.
+        // Each name has at least one byte, so a wrong count fails at the end of the body.
         unknown.push(at.text()?);
     }
     Ok(FromServer::NegotiateProtocolVersion { version, unknown })

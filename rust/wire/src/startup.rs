@@ -1,7 +1,7 @@
-//! What comes before the first typed message.
+//! The packets before the first typed message: startup, cancel, and requests for encryption.
 //!
-//! Rule: a start-up packet is at most 10 000 bytes, as in Postgres, and its length is checked
-//! before a byte of it is waited for.
+//! As in Postgres, such a packet has at most 10 000 bytes. Its length is checked before any byte of
+//! its body is awaited.
 //!
 //! Source: Postgres manual, "Message Flow: Start-up", "Canceling Requests", "SSL Session
 //! Encryption", "GSSAPI Session Encryption"; protocol 3.2 of Postgres 18.
@@ -26,9 +26,9 @@ const SSL: u32 = 80_877_103;
 const GSS: u32 = 80_877_104;
 const SECRET_LENGTH: std::ops::RangeInclusive<usize> = 4..=256;
 
-/// Who may cancel what: a number and a secret of 4 (3.0) to 256 bytes (3.2).
+/// A cancel key: a number, and a secret of 4 bytes (3.0) or up to 256 bytes (3.2).
 ///
-/// It compares in constant time and does not show its secret.
+/// It compares secrets in constant time, and never prints them.
 #[derive(Clone, zeroize::ZeroizeOnDrop)]
 pub struct CancelKey {
     pid: u32,
@@ -44,12 +44,12 @@ impl CancelKey {
         })
     }
 
-    /// The number; for servers, that of the process.
+    /// The number. In a server's key, it is the backend's pid.
     pub fn pid(&self) -> u32 {
         self.pid
     }
 
-    /// For the process that may know whose it is, and for no log.
+    /// The secret, for passing a cancel request to another process. Never log it.
     pub fn secret(&self) -> &[u8] {
         &self.secret
     }
@@ -88,20 +88,20 @@ impl fmt::Debug for CancelKey {
 /// A setting's name and value.
 pub type Setting = (Vec<u8>, Vec<u8>);
 
-/// A packet of the time before the login.
+/// A packet before the login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Opening<'a> {
-    /// May we speak TLS?
+    /// `SSLRequest`.
     Ssl,
-    /// May we speak GSS encryption?
+    /// `GSSENCRequest`.
     Gss,
-    /// Cancel what this key's session runs.
+    /// `CancelRequest`: cancel the statement of this key's session.
     Cancel(CancelKey),
-    /// Let me in.
+    /// `StartupMessage`.
     Startup(Startup<'a>),
 }
 
-/// The version and parameters that a client comes with.
+/// The protocol version and parameters of a startup packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Startup<'a> {
     /// Major version in the upper sixteen bits, minor in the lower.
@@ -110,25 +110,26 @@ pub struct Startup<'a> {
     pub parameters: Vec<(&'a [u8], &'a [u8])>,
 }
 
-/// A packet that can't be a beginning.
+/// Why a connection's first packet is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpeningError {
-    /// Not a length that a start-up packet can have (HTTP, SSH and TLS end here).
+    /// The length is impossible. HTTP, SSH and TLS fail here.
     #[error("invalid length of startup packet: {0}")]
     Length(u32),
-    /// A protocol that we don't speak.
+    /// The protocol's major version is not supported.
     #[error("unsupported frontend protocol {}.{}", .0 >> 16, .0 & 0xffff)]
     Version(u32),
     /// The length was right and the content was not.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// Nobody says who they are.
+    /// The packet names no user.
     #[error("no PostgreSQL user name specified in startup packet")]
     NoUser,
 }
 
 impl<'a> Opening<'a> {
-    /// Read a packet from the front of `bytes`: it and its length; `None` while it is incomplete.
+    /// Reads the packet at the start of `bytes`, and returns it with its length. `None` while it is
+    /// incomplete.
     pub fn read(bytes: &'a [u8]) -> Result<Option<(Self, usize)>, OpeningError> {
         let Some(&[a, b, c, d]) = bytes.get(..4) else {
             return Ok(None);
@@ -209,19 +210,19 @@ impl<'a> Startup<'a> {
             .map(|(_, value)| *value)
     }
 
-    /// Who wants in.
+    /// The user's name.
     pub fn user(&self) -> &'a [u8] {
         self.parameter(b"user").unwrap_or_default()
     }
 
-    /// Where to; the user's name if nothing is said.
+    /// The database's name. The default is the user's name.
     pub fn database(&self) -> &'a [u8] {
         self.parameter(b"database")
             .filter(|name| !name.is_empty())
             .unwrap_or(self.user())
     }
 
-    /// What is spoken from here on, and what has to be answered first, once.
+    /// Chooses the protocol version, and says whether the client must be told about it.
     pub fn negotiate(&self) -> Negotiated<'a> {
         let unknown: Vec<_> = self
             .parameters
@@ -236,10 +237,10 @@ impl<'a> Startup<'a> {
         }
     }
 
-    /// The settings in `options`: `-c name=value`, `--name=value`, and the switches of one letter that a
-    /// client may give (manual, "postgres").
+    /// Parses the settings in `options`: `-c name=value`, `--name=value`, and the one-letter
+    /// switches that a client may give (manual, "postgres").
     ///
-    /// They are values for a list of allowed names, never a part of a statement.
+    /// Treat the results as data. Never put them into SQL unquoted.
     pub fn options(&self) -> Result<Vec<Setting>, Malformed> {
         read_options(self.parameter(b"options").unwrap_or_default())
     }
@@ -248,7 +249,7 @@ impl<'a> Startup<'a> {
 /// The outcome of [`Startup::negotiate`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Negotiated<'a> {
-    /// What both speak.
+    /// The version that both sides support.
     pub version: u32,
     /// Whether a `NegotiateProtocolVersion` with `version` and `unknown` is due, before anything
     /// else is sent.
@@ -258,7 +259,7 @@ pub struct Negotiated<'a> {
 }
 
 impl Negotiated<'_> {
-    /// How long a cancel key's secret this client can keep, in bytes.
+    /// The length of the cancel key's secret that this client can store, in bytes.
     pub fn secret_len(&self) -> usize {
         if self.version >= V3_2 {
             32
@@ -283,7 +284,7 @@ fn read_options(options: &[u8]) -> Result<Vec<Setting>, Malformed> {
         while let Some((letter, rest)) = letters.split_first() {
             letters = rest;
             let mut argument = || match std::mem::take(&mut letters) {
-                // It is the next word, unless it is here.
+                // The argument is the rest of this word, or else the next word.
                 [] => words.next().ok_or(BAD),
                 rest => Ok(rest.to_vec()),
             };
@@ -302,7 +303,7 @@ fn read_options(options: &[u8]) -> Result<Vec<Setting>, Malformed> {
     Ok(settings)
 }
 
-/// `name=value`.
+/// Parses `name=value`.
 fn long(setting: &[u8]) -> Option<Setting> {
     let equals = setting.iter().position(|byte| *byte == b'=')?;
     // Postgres reads `-` in a name as `_` (guc.c, ParseLongOption).
@@ -313,7 +314,7 @@ fn long(setting: &[u8]) -> Option<Setting> {
     (!name.is_empty()).then(|| (name, setting[equals + 1..].to_vec()))
 }
 
-/// What a letter stands for (`process_postgres_switches`).
+/// The setting that a switch stands for (`process_postgres_switches`).
 fn named(letter: u8) -> &'static [u8] {
     match letter {
         b'B' => b"shared_buffers",
@@ -325,7 +326,7 @@ fn named(letter: u8) -> &'static [u8] {
     }
 }
 
-/// `-d 2`: how much the server writes of what it does.
+/// Converts `-d 2` to a level of `log_min_messages`.
 fn debug(level: &[u8]) -> Setting {
     let value = match level {
         b"0" => b"notice".to_vec(),
@@ -334,7 +335,7 @@ fn debug(level: &[u8]) -> Setting {
     (b"log_min_messages".to_vec(), value)
 }
 
-/// `-fs`: a kind of plan that is not to be used; `-tpa`: what is measured.
+/// Converts `-fs`, which disables a kind of plan, or `-tpa`, which logs statistics.
 fn chosen(letter: u8, what: &[u8]) -> Option<Setting> {
     let (name, value): (&[u8], &[u8]) = match (letter, what) {
         (b'f', b"s") => (b"enable_seqscan", b"false"),
@@ -353,7 +354,7 @@ fn chosen(letter: u8, what: &[u8]) -> Option<Setting> {
     Some((name.to_vec(), value.to_vec()))
 }
 
-/// Words between spaces; a backslash keeps the next byte as it is (`pg_split_opts`).
+/// Splits at white space. A backslash escapes the next byte (`pg_split_opts`).
 fn split_words(options: &[u8]) -> Vec<Vec<u8>> {
     let mut words = Vec::new();
     let mut word: Option<Vec<u8>> = None;

@@ -1,5 +1,5 @@
-//! Frames: limits by type, long messages in parts, and the same messages wherever the network
-//! cuts the stream.
+//! Tests of framing: the limits of each type, long messages in parts, and streams that are cut
+//! anywhere.
 
 use flightmode_wire::client::FromClient;
 use flightmode_wire::frame::{Frame, FrameError, Rules, Scan, Scanner, Stage, Talker};
@@ -13,7 +13,8 @@ fn header(tag: u8, len: u32) -> Vec<u8> {
     [&[tag][..], &len.to_be_bytes()].concat()
 }
 
-/// All frames of a stream that arrives in `pieces`; long ones once, with their bytes counted.
+/// The frames of a stream that arrives in `pieces`. A long message is listed once, with its parts'
+/// lengths checked.
 fn frames(pieces: &[&[u8]], whole_up_to: usize) -> Result<Vec<Frame>, FrameError> {
     let mut scanner = Scanner::new(session(Talker::Client), whole_up_to);
     let (mut buffer, mut found) = (Vec::new(), Vec::new());

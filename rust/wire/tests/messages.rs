@@ -1,4 +1,4 @@
-//! Messages in both directions: what is written is read back, and what is not right is refused.
+//! Tests that messages of both sides are read back as written, and that invalid ones are refused.
 
 use flightmode_wire::client::{bind_names, Bind, FromClient, FunctionCall, Object, Parse};
 use flightmode_wire::client::{write_sasl_response, SaslInitialResponse};
@@ -8,7 +8,7 @@ use flightmode_wire::startup::CancelKey;
 use flightmode_wire::{Frame, Rules, Stage, Talker};
 use proptest::prelude::*;
 
-/// The one whole message in `bytes`, which must be a frame by the rules.
+/// Checks that `bytes` are exactly one valid frame, and returns it with its body.
 fn framed(bytes: &[u8], talker: Talker, stage: Stage) -> (Frame, &[u8]) {
     let frame = Rules::new(talker, stage).peek(bytes).unwrap().unwrap();
     assert_eq!(frame.len, bytes.len());
@@ -221,7 +221,7 @@ fn a_sasl_answer_is_read_as_it_was_written() {
 }
 
 proptest! {
-    /// Any body is a message or the one error, and a message is written as it was read.
+    /// Any body either parses or is `Malformed`. A parsed message is written as it was read.
     #[test]
     fn pitfall_38_any_body_is_a_message_or_the_one_error(
         tag in any::<u8>(),

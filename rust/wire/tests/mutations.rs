@@ -1,6 +1,6 @@
-//! A bounded fuzz driver that runs wherever the tests run: real conversations, spoiled.
+//! A bounded fuzzer that corrupts real conversations. It needs no special tools.
 //!
-//! It says its seed when it fails; `FLIGHTMODE_FUZZ_ROUNDS` or `_SECONDS` makes it run longer.
+//! A failure prints its seed. `FLIGHTMODE_FUZZ_ROUNDS` or `_SECONDS` makes it run longer.
 
 use flightmode_wire::client::{Bind, FromClient, Object, Parse};
 use flightmode_wire::report::Report;
@@ -8,7 +8,7 @@ use flightmode_wire::server::{Authentication, FromServer, TxStatus};
 use flightmode_wire::startup::{CancelKey, Opening, Startup, V3_2};
 use flightmode_wire::{Rules, Scan, Scanner, Stage, Talker};
 
-/// xorshift64*: good enough to spoil bytes, and the same on every machine.
+/// xorshift64*: good enough to corrupt bytes, and the same on every machine.
 struct Dice(u64);
 
 impl Dice {

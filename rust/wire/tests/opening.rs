@@ -1,4 +1,4 @@
-//! Before the login: packets, their order, versions, options.
+//! Tests of the packets before the login: their order, versions and options.
 
 use flightmode_wire::greeting::{Greeting, Offer, Refusal, Step};
 use flightmode_wire::startup::{CancelKey, Opening, OpeningError, Startup, V3_0, V3_2};

@@ -1,4 +1,4 @@
-//! SCRAM, each side against the other and against one that others wrote.
+//! Tests each side of SCRAM against the other, and against an independent implementation.
 
 use std::str::FromStr;
 use std::sync::LazyLock;
@@ -11,7 +11,7 @@ use proptest::prelude::*;
 
 const NONCE: &str = "fixedservernonce";
 
-/// Made once: 4096 rounds take a while in an unoptimised build.
+/// Derived once, because 4096 rounds are slow in an unoptimised build.
 fn secret() -> Secret {
     static SECRET: LazyLock<Secret> =
         LazyLock::new(|| Secret::from_password(b"pencil", b"saltsaltsaltsalt", 4096));
@@ -42,7 +42,7 @@ fn run(
 
 #[test]
 fn the_example_of_rfc_7677_is_met_to_the_letter() {
-    // The RFC's user has a name; Postgres ignores it, so only our server can play this example.
+    // The RFC's example names a user. Our client sends no name, so only our server can replay it.
     let salt = [
         91, 109, 153, 104, 157, 18, 53, 142, 236, 160, 75, 20, 18, 54, 250, 129,
     ];
@@ -117,7 +117,7 @@ fn pitfall_32_plus_is_offered_where_the_channel_can_be_bound() {
 
 #[test]
 fn pitfall_32_an_offer_without_plus_that_we_did_not_make_is_a_downgrade() {
-    // The man in the middle took PLUS away: a client that could bind says so with "y".
+    // A man in the middle has removed PLUS. A client that could bind says so with "y".
     let seen = run(PLAIN, password(b"pencil"), end_point(), end_point());
     assert_eq!(seen, Err(ScramError::Downgrade));
     assert!(run(PLAIN, password(b"pencil"), end_point(), Binding::Impossible).is_ok());

@@ -1,4 +1,4 @@
-//! What an operator asks of a pool: how it is, other limits, another name for its servers.
+//! Operator commands for a pool: show its state, change its limits, and close its servers.
 
 use super::{Act, ClientId, Limits, Pool, ServerId, State};
 use crate::topology::NodeId;
@@ -10,7 +10,7 @@ pub struct Census {
     pub active: usize,
     /// Free.
     pub idle: usize,
-    /// Free, but for a cancel that may still strike.
+    /// Free, but reserved until a cancel request in flight has arrived.
     pub shielded: usize,
     /// Logging in.
     pub connecting: usize,
@@ -23,9 +23,9 @@ pub struct Seen {
     pub node: NodeId,
     pub client: Option<ClientId>,
     pub connecting: bool,
-    /// It is closed when it is given back.
+    /// It will be closed at its checkin.
     pub closing: bool,
-    /// When it last came back.
+    /// The time of its last checkin.
     pub idle_since_s: f64,
 }
 
@@ -43,7 +43,7 @@ impl Pool {
         census
     }
 
-    /// Every server, in the order of their opening.
+    /// Lists the servers, oldest first.
     pub fn seen(&self) -> Vec<Seen> {
         let mut seen: Vec<_> = self
             .servers
@@ -68,12 +68,12 @@ impl Pool {
         self.paused
     }
 
-    /// Since when the first in the queue waits.
+    /// When the first client in the queue began to wait.
     pub fn oldest_wait_s(&self) -> Option<f64> {
         self.queue.front().map(|waiter| waiter.since_s)
     }
 
-    /// Other limits.  A pool that has become too large shrinks as its servers come back.
+    /// Changes the limits. A pool that is now too large shrinks as its servers are checked in.
     pub fn set_limits(&mut self, limits: Limits, now_s: f64) -> Vec<Act> {
         self.limits = limits;
         let mut acts = Vec::new();
@@ -104,7 +104,7 @@ impl Pool {
         acts
     }
 
-    /// One server is of no more use: closed now if nobody uses it, else when it is given back.
+    /// Closes one server: at once if it is free, and otherwise at its checkin.
     pub fn retire(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
         let mut acts = Vec::new();
         match self.servers.get_mut(&server) {
@@ -118,15 +118,15 @@ impl Pool {
         acts
     }
 
-    /// Another pool needs this server's place.  None is kept warm at its node until the next client
-    /// comes: it would take that place back before the other pool tries again.
+    /// Closes a server to make room for another pool. No server is kept warm on that node until the
+    /// next client comes: it would take the place back before the other pool tries again.
     pub fn give_up(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
         let node = self.servers.get(&server).map(|found| found.node);
         self.gave_way.extend(node);
         self.retire(server, now_s)
     }
 
-    /// Close every server at once, used or not; who waits goes on waiting.
+    /// Closes every server at once, even a busy one. Waiting clients stay in the queue.
     pub fn kill(&mut self, now_s: f64) -> Vec<Act> {
         let mut acts = Vec::new();
         for server in self.sorted(|_| true) {
@@ -136,7 +136,7 @@ impl Pool {
         acts
     }
 
-    /// Another pool has found the primary of this term in recovery.
+    /// Marks the primary of this term as unusable, because another pool has found it in recovery.
     pub fn doubt(&mut self, term: u64) -> bool {
         self.topology.doubt(term)
     }

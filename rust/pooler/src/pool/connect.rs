@@ -1,4 +1,4 @@
-//! Which sessions are opened: for those who wait, and to be kept warm.
+//! Decides which servers to open, for waiting clients and to keep some warm.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::{Act, NodeId, Pool, Server, ServerId, State};
 use crate::route::Wish;
 
 impl Pool {
-    /// Open what those who wait need, and what is to be kept warm.
+    /// Opens the servers that waiting clients need, and those to keep warm.
     pub(super) fn open(&mut self, now_s: f64, acts: &mut Vec<Act>) {
         self.look_for_absence(now_s);
         self.retry_at_s.retain(|_, at_s| now_s < *at_s);
@@ -36,22 +36,22 @@ impl Pool {
         }
     }
 
-    /// Whether a login may help a client with this wish, or nobody knows yet where to.
+    /// Whether a new server could help this client. Also true if it has no node yet.
     pub(super) fn may_open_for(&self, wish: &Wish) -> bool {
         let mut nodes = self.ways(wish).peekable();
         nodes.peek().is_none() || nodes.any(|node| self.count(node) < self.limits.size)
     }
 
-    /// The nodes that may serve the wish, as the turns go.
+    /// The nodes that may serve this client, in round-robin order.
     fn ways<'a>(&'a self, wish: &'a Wish) -> impl Iterator<Item = NodeId> + 'a {
         let turns = self.topology.standbys.len().max(1);
         (0..turns).filter_map(|step| self.route(wish, step).node())
     }
 
-    /// How many sessions those who wait could use at each node, with the logins under way.
+    /// How many servers the waiting clients could use on each node, including logins in progress.
     ///
-    /// Whoever has only one way is counted, for they may be thousands; the others take the first node
-    /// that has room.
+    /// Clients that need the primary are only counted, because there may be thousands. Each other
+    /// client takes the first node that has room.
     fn needed(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, usize> {
         let mut needed = BTreeMap::new();
         let mut room: BTreeMap<_, _> = nodes.iter().map(|node| (*node, self.room(*node))).collect();
@@ -76,7 +76,7 @@ impl Pool {
         needed
     }
 
-    /// For how many who wait there may be a session soon.
+    /// How many waiting clients could get a new server on this node soon.
     fn room(&self, node: NodeId) -> usize {
         if self.retry_at_s.contains_key(&node) {
             return 0;

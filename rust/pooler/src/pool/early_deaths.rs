@@ -1,7 +1,8 @@
-//! Servers that die before they serve.
+//! Slows down logins when servers die before they have served a statement.
 //!
-//! Intuition: it may be the node, or the settings of the client that was granted them.  If the same
-//! client had the last one too, it is rather the client: then it pauses alone, and the others go on.
+//! The cause may be the node, or the settings of the client that got the server. If the same client
+//! also had the previous such server, the client is the likelier cause. Then only that client
+//! pauses.
 
 use super::{Act, ClientId, Pool, ServerId, State};
 
@@ -9,13 +10,13 @@ use super::{Act, ClientId, Pool, ServerId, State};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Suspect {
     client: ClientId,
-    /// It is granted nothing until then.
+    /// The client gets no server before this time.
     rests_until_s: Option<f64>,
 }
 
 impl Pool {
-    /// `closed` for one that has not served.  If the next ones end like it, that is a thousand a
-    /// second.
+    /// Like `closed`, for a server that has not served. Adds a pause, or a thousand logins a second
+    /// could fail in the same way.
     pub fn closed_unused(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
         if let Some(found) = self.servers.get(&server) {
             let until_s = now_s + self.limits.retry_s;
@@ -43,7 +44,7 @@ impl Pool {
         self.suspect?.rests_until_s
     }
 
-    /// Time has passed: it may have its turn again.
+    /// Ends the client's pause when it is over.
     pub(super) fn end_rest(&mut self, now_s: f64, acts: &mut Vec<Act>) {
         if self.rests_until_s().is_none_or(|until_s| now_s < until_s) {
             return;

@@ -1,26 +1,26 @@
-//! For how long there was no server for who may write: only that is the cluster's fault, and not the
-//! time in a queue.
+//! Measures how long the pool had no server on the primary. Only that time counts as an outage;
+//! waiting for a busy server does not.
 
 use super::{Pool, Server, State};
 
-/// See the module.
+/// The accumulated outage time.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Absence {
-    /// All that are over.
+    /// The total of the outages that have ended.
     before_s: f64,
     since_s: Option<f64>,
 }
 
 impl Pool {
-    /// All in all; what counts is the difference between two times.
+    /// The total outage time so far. Callers use the difference between two readings.
     pub fn absent_s(&self, now_s: f64) -> f64 {
         let Absence { before_s, since_s } = self.absence;
         before_s + since_s.map_or(0.0, |since_s| now_s - since_s)
     }
 
-    /// After whatever may have begun or ended one.
+    /// Updates the outage time. Call it after any event that may begin or end an outage.
     pub(super) fn look_for_absence(&mut self, now_s: f64) {
-        // The first that is found will do: each client that has to wait for a server comes by here.
+        // Stop at the first open server: this runs for each client that has to wait.
         let serving = self.topology.serving();
         let is_open =
             |server: &Server| Some(server.node) == serving && server.state != State::Connecting;

@@ -1,4 +1,4 @@
-//! The servers of a pool: which there are, and which are let go.
+//! Counts a pool's servers, and decides which of them to close.
 
 use super::{Act, NodeId, Pool, Server, ServerId, State};
 
@@ -12,7 +12,7 @@ impl Pool {
         self.servers.is_empty()
     }
 
-    /// Close what no longer is what it was opened to be; mark what has been promoted.
+    /// Closes the servers whose node has lost its role. Marks those whose standby was promoted.
     pub(super) fn close_void(&mut self, acts: &mut Vec<Act>) {
         let (term, writable) = (self.topology.term, self.topology.writable());
         let topology = &self.topology;
@@ -35,8 +35,9 @@ impl Pool {
         }
     }
 
-    /// It may not be opened: pools that share a limit have reached it.  Whoever waits asks again soon;
-    /// one that was only to be kept open is thought of again when time has passed.
+    /// Cancels a login, because the pools that share a limit have reached it. If clients are
+    /// waiting, the login is retried soon. A server that was only to be kept warm waits for a later
+    /// tick.
     pub fn no_room(&mut self, server: ServerId, now_s: f64) -> Vec<Act> {
         let mut acts = Vec::new();
         let gone = self.forget(server);
@@ -58,7 +59,7 @@ impl Pool {
         }
     }
 
-    /// When the node has one that is to be closed, if nothing happens until then.
+    /// When the node's next unused server is due to be closed, if nothing happens before.
     pub(super) fn unused_at_s(&self, node: NodeId) -> Option<f64> {
         let longest = self.idle.get(&node)?.first()?;
         let idle_since_s = self.servers.get(longest)?.idle_since_s;
@@ -89,8 +90,8 @@ impl Pool {
         }
     }
 
-    /// Nobody may have a session that does not need one: those that serve nobody are closed, and
-    /// none is opened before a client wants it.
+    /// Closes all servers that are not busy, and opens none until a client needs one. This is for
+    /// statements that need a database without sessions.
     pub fn give_up_idle(&mut self) -> Vec<Act> {
         let mut acts = Vec::new();
         self.used_at_s = Some(f64::NEG_INFINITY);
@@ -131,7 +132,7 @@ impl Pool {
         found
     }
 
-    /// Sessions of a node that are open or being opened.
+    /// The number of servers on a node that are open or being opened.
     pub fn sessions_at(&self, node: NodeId) -> usize {
         self.count(node)
     }

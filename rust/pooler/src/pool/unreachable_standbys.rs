@@ -1,18 +1,19 @@
-//! Standbys that this machine can't reach, or that will have none of our user: the news do not know.
+//! Routes around standbys that this machine can't reach, or that refuse the pool's user. The
+//! topology does not show these faults.
 //!
-//! Rule: after a login that failed readers go elsewhere, but to sessions that are open there.  One
-//! login is tried again and again meanwhile, and nobody waits for it.
+//! After a failed login, readers go to other nodes, or to the servers that are already open on that
+//! standby. The pool keeps retrying one login there, and no client waits for it.
 
 use super::{route, Act, NodeId, Pool, Route, State, Wish};
 
 impl Pool {
-    /// Where the one who comes `step` turns later goes.
+    /// The route for a client that comes `step` turns later.
     pub(super) fn route(&self, wish: &Wish, step: usize) -> Route {
         let turn = self.turn.wrapping_add(step);
         route(&self.topology, wish, &self.cut_off, turn)
     }
 
-    /// Who waits for that standby may be served elsewhere.
+    /// Delays the next login to the node. Clients that waited for a standby may now go elsewhere.
     pub(super) fn on_login_failed(&mut self, node: NodeId, now_s: f64, acts: &mut Vec<Act>) {
         self.retry_at_s.insert(node, now_s + self.limits.retry_s);
         if self.topology.is_standby(node) && self.cut_off.insert(node) {
@@ -20,15 +21,15 @@ impl Pool {
         }
     }
 
-    /// How many logins are to be tried for nobody: one where no reader goes now, as long as the pool
-    /// is used at all.
+    /// How many probing logins to start: one for a standby that is cut off, while the pool is in
+    /// use.
     pub(super) fn asks_again(&self, node: NodeId) -> usize {
         let serves = || {
             self.servers
                 .values()
                 .any(|one| one.state != State::Connecting)
         };
-        // Readers whom the primary refuses wait, and this may be whom they wait for.
+        // Readers that the primary refuses may be waiting for exactly this standby.
         let waits = || self.queue.iter().any(|one| one.wish.may_read_elsewhere());
         let is_used = || waits() || (!self.unwelcome && serves());
         let is_asked = || self.connecting(node) > 0;

@@ -1,4 +1,4 @@
-//! What the client says, read: which statements are under way, and what they can do.
+//! Classifies a client's messages: which statements are in flight, and what they can do.
 
 use super::bound_set_config::with_values;
 use super::{
@@ -6,13 +6,13 @@ use super::{
     Said, Session, Statement, Step, Text, Touch, Values,
 };
 
-/// How a client's texts are to be read, as its server says.  Asked for each text, so it is looked
-/// up when the server says something and not then.
+/// The server's parameters that decide how SQL is split into tokens. Cached, because they are
+/// needed for each statement and rarely change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
     pub standard_strings: bool,
-    /// A text in an encoding whose second bytes may look like a quote or backslash is not read,
-    /// unless it has none of those letters (see `reads`).
+    /// False for an encoding in which a character's second byte may look like a quote or backslash.
+    /// Then only ASCII can be read (see `reads`).
     pub is_possible: bool,
 }
 
@@ -31,12 +31,12 @@ impl Reading {
         let encoding = reported(b"client_encoding");
         Self {
             standard_strings: reported(b"standard_conforming_strings") != Some(b"off"),
-            // Not even a standby makes a statement harmless: it may be promoted before it reads it.
+            // This holds on a standby too: it may be promoted before it runs the statement.
             is_possible: !encoding.is_some_and(|found| AMBIGUOUS.contains(&found)),
         }
     }
 
-    /// Whether this text can be read.  ASCII is the same in every encoding.
+    /// Whether this SQL can be read. ASCII is the same in every encoding.
     pub(super) fn reads(self, sql: &[u8]) -> bool {
         self.is_possible || sql.is_ascii()
     }
@@ -50,7 +50,7 @@ impl Reading {
         }
     }
 
-    /// Whether texts may have to be read in another way after this SET.
+    /// Whether this setting may change how later SQL must be read.
     fn changes_with(self, name: &[u8], value: Option<&[u8]>) -> bool {
         const ON: [&[u8]; 6] = [b"on", b"true", b"t", b"yes", b"y", b"1"];
         const PLAIN: [&[u8]; 6] = [
@@ -75,7 +75,8 @@ impl Reading {
     }
 }
 
-/// The functions that libpq calls by number (`FunctionCall`); they change nothing of a session.
+/// The large-object functions, which libpq calls by OID (`FunctionCall`). They leave no session
+/// state.
 ///
 /// Source: `pg_proc.dat`; libpq's `fe-lobj.c`.
 const LARGE_OBJECTS: [u32; 13] = [
@@ -89,7 +90,7 @@ impl Default for Reading {
 }
 
 impl Session {
-    /// What the message will do, and that it is under way.
+    /// Records a message as in flight, and returns what it can do to the database.
     pub(super) fn note(&mut self, message: &FromClient) -> Effect {
         match *message {
             FromClient::Query(sql) => {
@@ -128,7 +129,7 @@ impl Session {
                 let said = if LARGE_OBJECTS.contains(&call.oid) {
                     Said::Other
                 } else {
-                    // Such as `set_config`.
+                    // It could be any function, such as `set_config`.
                     Said::Pins(Pin::Unreadable)
                 };
                 self.on_running(Step::FunctionCall, alone(said))
@@ -146,9 +147,9 @@ impl Session {
         });
         match last {
             Some(Some(text)) => Rc::clone(text),
-            // The server knows it if an error drops what closes it, and it may be a SET.
+            // If an error skips the Close, the server still has the statement, and it may be a SET.
             Some(None) => unreadable(),
-            // There is none, unless by a PREPARE, which has pinned if that matters.
+            // An unknown name can only come from SQL PREPARE, which has already pinned the client.
             None => {
                 let found = self.statements.get(name).map(Rc::clone);
                 found.unwrap_or_else(|| alone(Said::Other))
@@ -177,17 +178,18 @@ impl Session {
             match &statement.said {
                 Said::Pins(pin) => {
                     self.pins.insert(*pin);
-                    // It may fail, or be over with its transaction.
+                    // The statement may fail, or its object may end with the transaction.
                     self.doubt(*pin);
                 }
-                // Who has listened at its server has it all there.
+                // A client that listens on its own server keeps all its channels there.
                 Said::Listen(_) if self.may_listen_itself() => self.listens_itself(),
                 Said::Listen(channel) => {
                     let listening = self.listening.get_or_insert_default();
                     listening.on_sent(channel.clone());
                 }
                 Said::Notify => self.on_listening(Listening::on_notify_sent),
-                // What comes behind it may be here already, and be read otherwise by the server.
+                // Pipelined SQL after it may already be classified, and the server may read it
+                // differently.
                 said if said
                     .parts()
                     .iter()
@@ -217,7 +219,7 @@ impl Session {
     }
 }
 
-/// Whether a text opens a transaction before anything in it can have an effect.
+/// Whether these statements open a transaction before any of them can write.
 fn opens_first(all: &[Statement]) -> bool {
     let first = all
         .iter()
@@ -225,7 +227,7 @@ fn opens_first(all: &[Statement]) -> bool {
     first.is_some_and(|one| one.said == Said::Begin)
 }
 
-/// A text of one statement that may write.
+/// Wraps a single statement that may write.
 fn alone(said: Said) -> Rc<Text> {
     Rc::new(Text::of_one(said, Effect::MayWrite))
 }

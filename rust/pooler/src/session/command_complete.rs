@@ -1,4 +1,4 @@
-//! What it means to a session that one of its statements is done, as the tag of the answer says.
+//! Updates a session when one of its statements completes (`CommandComplete`).
 
 use flightmode_wire::server::TxStatus;
 
@@ -9,15 +9,15 @@ use crate::startup_parameters::{in_words_of_server, DATE_STYLE};
 use crate::statement::{Pin, Said, Statement};
 
 impl Session {
-    /// The statement at hand is done.
+    /// Completes the current statement, with this command tag.
     pub(super) fn on_tag(&mut self, tag: &[u8]) -> Option<Deallocated> {
         let running = self.running.front_mut();
         let done = running.and_then(|running| {
             let is_query = running.step == Step::Query;
-            // Most say nothing that matters here, and cost no copy.
+            // Most statements do not affect the session, and are not copied.
             let done = running.pop().filter(|done| done.said != Said::Other);
             let done = done.cloned();
-            // The last tag of a query comes when it is committed (`exec_simple_query`).
+            // A simple query's last tag comes after its commit (`exec_simple_query`).
             self.has_ended = is_query && running.left().is_empty();
             done
         });
@@ -26,7 +26,7 @@ impl Session {
 
     pub(super) fn on_done(&mut self, done: Statement, tag: &[u8]) -> Option<Deallocated> {
         match done.said {
-            // Outside of a block the server warns of it, by the same tag, and commits.
+            // Outside a transaction block, the server warns, sends this tag, and commits.
             Said::PrepareTransaction
                 if tag == b"ROLLBACK" && self.flow.status() != TxStatus::Failed =>
             {
@@ -50,7 +50,8 @@ impl Session {
             Said::RollbackTo(name) => {
                 self.settings.rollback_to(&name);
                 self.on_listening(|listening| listening.rollback_to(&name));
-                // Which of them came after the savepoint is not kept: they pin on.
+                // The proxy does not record which unpins came after the savepoint, so all pins
+                // stay.
                 self.unpinned = Pins::default();
             }
             Said::Release(name) => {
@@ -66,7 +67,7 @@ impl Session {
             }
             Said::ResetAll => self.settings.reset_all(),
             Said::Pins(pin) => {
-                // What has undone one like it came before.
+                // This statement overrides an earlier one that would end the same pin.
                 self.unpinned.remove(pin);
             }
             Said::Unpins(Pin::Temporary) => self.unpinned.insert(Pin::Temporary),
@@ -131,8 +132,8 @@ impl Session {
         }
     }
 
-    /// `SET DateStyle = 'SQL'` keeps the order of day and month that held before it: the next server
-    /// may have another one.
+    /// Completes a partial `DateStyle`. `SET DateStyle = 'SQL'` keeps the previous order of day and
+    /// month, and the next server may have another order.
     fn in_full(&self, name: &[u8], value: Vec<u8>) -> Vec<u8> {
         if name != DATE_STYLE {
             return value;

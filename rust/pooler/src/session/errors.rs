@@ -1,4 +1,4 @@
-//! What an error takes with it, and what is left of the reasons to keep a server.
+//! Updates a session after an error: drops the skipped messages, and the pins that they added.
 
 use flightmode_wire::report::Report;
 use flightmode_wire::server::TxStatus;
@@ -8,7 +8,7 @@ use crate::pending_replies::{Failed, Step};
 use crate::statement::{Pin, Said};
 
 impl Running {
-    /// Whether something in it that is not done gives this reason.
+    /// Whether one of its remaining statements needs this pin.
     fn pins(&self, pin: Pin) -> bool {
         self.left().iter().any(|statement| match &statement.said {
             Said::Listen(_) => pin == Pin::Listen,
@@ -18,7 +18,7 @@ impl Running {
 }
 
 impl Session {
-    /// Whether what the client sends now may come to a transaction that has failed.
+    /// Whether a message sent now may arrive in a failed transaction.
     pub fn may_have_failed(&self) -> bool {
         let mut left = self.left();
         match self.flow.status() {
@@ -35,7 +35,7 @@ impl Session {
         if self.flow.is_in_query() {
             if let Some(query) = self.running.front_mut() {
                 let never_ran = is_refused && query.done == 0;
-                // The rest of it is skipped.
+                // The server skips the rest of the query.
                 query.done = query.text.statements.len();
                 if never_ran {
                     let pins = std::mem::take(&mut query.pins);
@@ -49,7 +49,8 @@ impl Session {
                 step if names(*step) => drop(self.naming.pop_front()),
                 Step::Execute | Step::Query | Step::FunctionCall => {
                     let run = self.running.pop_front();
-                    // The first is what has failed, and may have taken a lock before that.
+                    // The first is the statement that failed. It may have taken a lock before its
+                    // error.
                     if let Some(never_ran) = run.filter(|_| behind > 0 || is_refused) {
                         self.on_never_ran(never_ran.pins);
                     }
@@ -59,7 +60,8 @@ impl Session {
         }
     }
 
-    /// What was sent has bound the client to its server, and there is no reason to it.
+    /// Removes the pins of a message that never ran, or hands them to a later message that needs
+    /// them.
     fn on_never_ran(&mut self, pins: Pins) {
         for pin in pins.iter() {
             match self.running.iter_mut().find(|one| one.pins(pin)) {
@@ -69,7 +71,7 @@ impl Session {
         }
     }
 
-    /// Unless what was sent ahead pins anew.
+    /// Removes a pin, unless a statement in flight needs it.
     pub(super) fn unpin(&mut self, pin: Pin) {
         if !self.running.iter().any(|one| one.pins(pin)) {
             self.pins.remove(pin);
@@ -77,8 +79,8 @@ impl Session {
     }
 }
 
-/// Whether the server has not even begun with it: there is no such portal, or the transaction has
-/// failed before.
+/// Whether the server rejected the statement before running it: the portal does not exist, or the
+/// transaction had already failed.
 fn is_refused(report: &Report) -> bool {
     let told_by = report.field(b'R');
     told_by.is_some_and(|name| matches!(name, b"exec_simple_query" | b"exec_execute_message"))

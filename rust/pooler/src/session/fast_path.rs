@@ -1,8 +1,10 @@
-//! A client whose next words are a round and change nothing but data, or begin or end a transaction
-//! (see `wire::round`): of such a one the session need not hear before something else than its answer
-//! comes.
+//! The session's part of the fast path, which handles a whole request and its answer at once (see
+//! `wire::round`).
 //!
-//! Rule: what a round leaves behind is what its messages would have left, one by one.
+//! A request qualifies if it changes only data, or begins or ends a transaction. The session then
+//! needs its single messages only if something other than the expected answer arrives.
+//!
+//! Rule: a round leaves the session in the same state as its messages would, one by one.
 
 use std::rc::Rc;
 
@@ -12,7 +14,7 @@ use flightmode_wire::server::TxStatus;
 use super::{Effect, Ledger, Reading, Said, Session, Statement};
 use crate::statement_cache::Text;
 
-/// What a round says, and what its server is ready for after it.
+/// A request on the fast path: its statements, and the transaction status expected after it.
 #[derive(Clone, Debug)]
 pub struct Plain {
     pub text: Rc<Text>,
@@ -20,7 +22,7 @@ pub struct Plain {
 }
 
 impl Session {
-    /// Whether nothing of the client is under way, and all that was is known to have been done.
+    /// Whether nothing is in flight, and the session's state is simple enough for the fast path.
     pub fn is_at_rest(&self) -> bool {
         let is_known = match self.flow.status() {
             TxStatus::Idle => self.unit.is_untouched(),
@@ -34,13 +36,14 @@ impl Session {
             && !self.settings.has_strays()
     }
 
-    /// How texts are read, as far as its last server knows.
+    /// How to read SQL, according to the client's last server.
     pub fn reading(&self) -> Reading {
         self.reading
     }
 
-    /// What a text says, if the tag of its answer tells all that it changes: no setting, nothing that
-    /// binds the client to its server.  That holds for a server by which `reading` is the same.
+    /// Classifies SQL for the fast path. `None` if it changes a setting, pins, or has another
+    /// effect that its command tag does not show. The result is valid only on a server with the
+    /// same `reading`.
     pub fn plain(&self, sql: &[u8], is_query: bool) -> Option<Plain> {
         let text = if is_query {
             self.read(sql)
@@ -51,7 +54,7 @@ impl Session {
         Some(Plain { text, after })
     }
 
-    /// The same of a statement that the client has prepared.
+    /// Like `plain`, for a statement that the client has prepared.
     pub fn plain_prepared(&self, name: &[u8]) -> Option<Plain> {
         let text = self.statements.get(name)?;
         let after = after(text, self.flow.status())?;
@@ -59,7 +62,7 @@ impl Session {
         Some(Plain { text, after })
     }
 
-    /// A round was answered, by this `tag`; `said` is all of it.
+    /// Records a round that was answered with this command `tag`. `said` is the whole request.
     pub fn on_round(
         &mut self,
         round: &Plain,
@@ -95,7 +98,8 @@ impl Session {
     }
 }
 
-/// What the server is ready for after a text that changes nothing of the session but that.
+/// The transaction status after these statements. `None` if they change anything else in the
+/// session.
 fn after(text: &Text, before: TxStatus) -> Option<TxStatus> {
     let is_plain = |one: &Statement| one.said == Said::Other;
     if text.deafens {

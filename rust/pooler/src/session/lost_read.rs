@@ -1,25 +1,25 @@
-//! What looks like a read may have written all the same: by a view, an operator, or a function of the
-//! user's own that has the name of a known one.
+//! Decides how a read is rerun after its server is lost.
 //!
-//! So it runs again where it can't write.  If it wants to, it may have done so at the server that was
-//! lost, and its client is told of the doubt.
+//! A statement that looks like a read may still write: through a view, an operator, or a user's
+//! function with a built-in function's name. So it is rerun read-only. If it then tries to write,
+//! it may have done so on the lost server, and the client is told that the outcome is unknown.
 
 use super::{Session, Step};
 use crate::statement::Said;
 use crate::transaction::Effect;
 
-/// How what has only read, by its text, may run again.
+/// How statements that look like reads may be rerun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Again {
-    /// As it was: nothing of it can have been committed.
+    /// Unchanged, because nothing can have been committed.
     Same,
-    /// At a server that does not write.
+    /// In read-only mode.
     Reading,
-    /// Not at all: something in it needs the right to write, or gives it back.
+    /// Not at all: a statement needs write access, changes the read-only mode, or may show it.
     Never,
 }
 
-/// Whether it sets whether transactions may write.
+/// Whether the statement changes the read-only mode, or another mode of its transaction.
 fn gives_right(said: &Said) -> bool {
     match said {
         Said::Set { name, .. } | Said::SetLocal { name, .. } => {
@@ -30,24 +30,24 @@ fn gives_right(said: &Said) -> bool {
 }
 
 impl Session {
-    /// Whether what looks like a read, and has not to run again, may have been committed: its rows come
-    /// before that, so nobody knows.
+    /// Whether an apparent read may have committed a write. Rows are sent before the commit, so
+    /// they don't tell.
     pub(super) fn may_have_written(&self) -> bool {
-        // Nothing is committed before the end of a text or group.
+        // Nothing commits before the end of a query or group.
         self.unit.effect() == Effect::LooksRead && self.flow.ready_owed() > 0
     }
 
-    /// For what is under way now.
+    /// How the statements in flight may be rerun.
     pub(super) fn again(&self) -> Again {
-        // Nothing is committed before the end of a text or group.
+        // Nothing commits before the end of a query or group.
         if self.unit.effect() != Effect::LooksRead || self.flow.ready_owed() == 0 {
             return Again::Same;
         }
-        // Whether it goes on in a transaction, or in a group, that may want to write; has the right
-        // to write given back; or asks whether it has it.
+        // Read-only mode is unsuitable if the transaction or group continues and may write later,
+        // or if a statement changes or shows that mode.
         let mut needs_right = self.flow.is_in_group();
         let (mut is_open, mut is_alone) = (false, false);
-        // One that fails skips the rest of its text, and not what was sent behind that.
+        // An error skips the rest of its own query, but not the pipelined queries after it.
         let is_one_text = self.flow.ready_owed() == 1;
         let all = self.running.iter().flat_map(|running| {
             let all = running.left().iter().enumerate();
@@ -64,7 +64,7 @@ impl Session {
                 said @ (Said::Set { .. } | Said::SetLocal { .. } | Said::Sets(_)) => {
                     needs_right |= said.parts().iter().any(gives_right);
                 }
-                // SHOW.
+                // This is SHOW.
                 Said::Other if one.effect == Effect::ReadOnly => needs_right = true,
                 _ => is_alone |= !is_open && one.effect == Effect::LooksRead,
             }

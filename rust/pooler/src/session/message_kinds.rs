@@ -1,11 +1,11 @@
-//! What a message asks for, and which kind of answer one is.
+//! Maps client messages to steps, and server messages to their tags.
 
 use flightmode_wire::client::{FromClient, Object};
 use flightmode_wire::server::{FromServer, TxStatus};
 
 use crate::pending_replies::Step;
 
-/// Whether it waits in `naming` for its answer.
+/// Whether this step waits in `naming` for its answer.
 pub fn names(step: Step) -> bool {
     matches!(step, Step::Parse | Step::Close)
 }

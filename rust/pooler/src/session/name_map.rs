@@ -1,8 +1,9 @@
-//! Things that a client has under names: nearly always one, without a name.
+//! A map for a client's statements or portals. It is fastest for the unnamed one, which is usually
+//! the only one.
 
 use std::collections::BTreeMap;
 
-/// See the module.
+/// A map in which the empty name needs no allocation.
 #[derive(Debug)]
 pub(super) struct Named<T> {
     unnamed: Option<T>,
@@ -48,9 +49,9 @@ impl<T> Named<T> {
         self.clear_named();
     }
 
-    /// No DEALLOCATE ALL takes the statement without a name.
+    /// Removes the named entries. As with DEALLOCATE ALL, the unnamed one stays.
     pub fn clear_named(&mut self) {
-        // Asked at the end of each transaction, and a map without anything is not cleared for free.
+        // This runs after each transaction, and clearing even an empty map has a cost.
         if !self.named.is_empty() {
             self.named.clear();
         }

@@ -1,4 +1,4 @@
-//! A few pins, in two bytes: nearly every client has none, and each has several such sets.
+//! A set of pins in two bytes. Each client has several such sets, and they are nearly always empty.
 
 use crate::statement::Pin;
 
@@ -14,7 +14,7 @@ const ALL: [Pin; 9] = [
     Pin::Function,
 ];
 
-/// See the module.
+/// A set of pins, one bit each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pins(u16);
 
@@ -47,7 +47,7 @@ impl Pins {
         Self(self.0 & !others.0)
     }
 
-    /// Those that are in both.
+    /// The pins that are in both sets.
     pub fn and(self, others: Self) -> Self {
         Self(self.0 & others.0)
     }

@@ -1,19 +1,21 @@
-//! Reasons to keep a server that may be over: the server is asked whether they are.
+//! Asks the server whether a client's pins are still needed.
 //!
-//! Intuition: a cursor is closed, a lock is given back, a temporary table goes with its transaction.
-//! Whether that was the last of its kind the text does not tell, and the server knows.
+//! A client closes a cursor, releases a lock, or loses a temporary table with its transaction. The
+//! SQL does not tell whether that was the last object of its kind, but the server knows.
 //!
-//! Rule: it is asked between two transactions, by a client that has such a reason, after something
-//! that may have changed the answer.  All others pay nothing.
+//! The proxy asks only between transactions, only for a pinned client, and only after a statement
+//! that may have changed the answer. Other clients pay nothing.
 
 use super::{Mode, Pins, Session};
 use crate::statement::Pin;
 
-/// What is there as long as the reason is.  Operators are named in full: a client may have its own.
+/// For each pin, a query that has rows while the pin is needed. Operators are schema-qualified,
+/// because a client may define its own.
 const SIGNS: [(Pin, &str); 4] = [
     (
         Pin::Temporary,
-        // What goes when the session ends (`RemoveTempRelations`); 2615 is `pg_namespace`.
+        // The objects that are dropped with the session (`RemoveTempRelations`). 2615 is
+        // `pg_namespace`.
         "pg_catalog.pg_depend WHERE refclassid OPERATOR(pg_catalog.=) 2615::pg_catalog.oid \
          AND refobjid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()",
     ),
@@ -34,20 +36,19 @@ fn can_be_asked(pin: Pin) -> bool {
 }
 
 impl Session {
-    /// The reason may be over, or never have been one.
+    /// Notes that this pin may no longer be needed, or may never have been.
     pub(super) fn doubt(&mut self, pin: Pin) {
         if can_be_asked(pin) && self.pins.contains(pin) {
             self.doubted.insert(pin);
         }
     }
 
-    /// Whether there may be something to ask.
+    /// Whether any pin is waiting for a check.
     pub fn is_in_doubt(&self) -> bool {
         !self.doubted.is_empty()
     }
 
-    /// What the server is to be asked now, by a simple query; nothing, if another reason would be
-    /// left whatever it answers.
+    /// The simple query that checks the pins now. `None` if another pin would remain anyway.
     pub fn question(&mut self) -> Option<Vec<u8>> {
         if self.doubted.is_empty() || self.mode == Mode::Session || !self.flow.is_free() {
             return None;
@@ -58,7 +59,7 @@ impl Session {
         }
         self.doubted = Pins::default();
         self.asked = doubted;
-        // The number of rows has a bit for each that is there still.
+        // The row count has one bit for each pin that is still needed.
         let parts = SIGNS
             .iter()
             .enumerate()
@@ -75,12 +76,12 @@ impl Session {
         Some(parts.join(" UNION ALL ").into_bytes())
     }
 
-    /// Whether the server has such a question to answer.
+    /// Whether such a query is in flight.
     pub fn is_asking(&self) -> bool {
         !self.asked.is_empty()
     }
 
-    /// The tag of the answer.
+    /// Removes the pins that the answer's command tag shows to be unneeded.
     pub(super) fn on_told_what_is_left(&mut self, tag: &[u8]) {
         let rows = tag.strip_prefix(b"SELECT ").map(String::from_utf8_lossy);
         let Some(Ok(left)) = rows.map(|rows| rows.parse::<u32>()) else {
@@ -93,7 +94,7 @@ impl Session {
         }
     }
 
-    /// The answer is over, whatever it was.
+    /// Ends the check, whether or not it succeeded.
     pub(super) fn on_answer_over(&mut self) {
         self.asked = Pins::default();
     }

@@ -1,4 +1,4 @@
-//! Settings that a client came with and that its server has reset to its own (see `guc`).
+//! Restores a client's startup settings after a RESET has set the server's defaults (see `guc`).
 
 use super::Session;
 use crate::guc::Change;
@@ -6,8 +6,8 @@ use crate::startup_parameters::is_as;
 use crate::statement::{Said, Statement};
 
 impl Session {
-    /// What the client came with and a RESET has taken from its server: to be given to it again
-    /// between two transactions (in one, a ROLLBACK would take it back).
+    /// The startup settings that must be applied again. Apply them between transactions, because a
+    /// ROLLBACK would undo them.
     pub fn strays(&self) -> Vec<Change> {
         let is_there = |(name, value): &Change| {
             let value = value.as_deref();
@@ -18,8 +18,8 @@ impl Session {
         changes
     }
 
-    /// Whether something is under way that takes settings or prepared statements back: what is said
-    /// behind it means what it means only then.
+    /// Whether a statement in flight resets startup settings or removes prepared statements. Later
+    /// messages must wait, because their meaning depends on its outcome.
     pub fn takes_back(&self) -> bool {
         let start = self.settings.start();
         let takes = |said: &Said| match said {
@@ -31,13 +31,13 @@ impl Session {
         self.takes_names() || self.left().any(takes_settings)
     }
 
-    /// Whether something is under way that takes prepared statements away.
+    /// Whether a statement in flight removes prepared statements.
     pub fn takes_names(&self) -> bool {
         self.left()
             .any(|one| matches!(one.said, Said::DiscardAll | Said::Deallocate(_)))
     }
 
-    /// It was, or there is another server.
+    /// Forgets the strays, after they were applied again or the client got another server.
     pub fn on_put_back(&mut self) {
         self.settings.on_put_back();
     }

@@ -1,4 +1,4 @@
-//! What the loss of a server means to its client, and what the client is told.
+//! Decides what happens to a client whose server is lost: a rerun, an error, or a disconnect.
 
 use bytes::Bytes;
 use flightmode_wire::report::Report;
@@ -15,10 +15,10 @@ use crate::statement::{Pin, Said, Statement};
 use crate::transaction::Ledger;
 
 impl Session {
-    /// The server has refused what was sent for a reason that another would not have, and is given
-    /// up.  What is to be sent once more; `None`: the client has to hear of the error.
+    /// Gives up a server that has refused a request which another server would accept. Returns the
+    /// messages to send again. `None`: the client must get the error.
     pub fn on_refused(&mut self, ledger: &mut Ledger) -> Option<Vec<Bytes>> {
-        // What was sent behind it may have been carried out.
+        // Pipelined messages after the request may have run.
         if self.flow.ready_owed() > 1 || !self.pins.is_empty() {
             return None;
         }
@@ -39,9 +39,9 @@ impl Session {
         self.opened = None;
     }
 
-    /// The same for a plan that has gone stale, whose rows may look otherwise now.  A client that
-    /// asks in the same group what they look like is told; one that goes by what it was told
-    /// before would take them for the old ones, and has to hear of the error.
+    /// Like `on_refused`, for a stale plan, whose columns may have changed. The request is rerun
+    /// only if it describes each result again. Otherwise the client would read the new rows with
+    /// the old description, so it must get the error.
     pub fn on_stale_plan(&mut self, ledger: &mut Ledger) -> Option<Vec<Bytes>> {
         let sent = self.unit.refused()?;
         let count = |tag: u8| {
@@ -55,18 +55,18 @@ impl Session {
         self.on_refused(ledger)
     }
 
-    /// The server is gone: killed, cut off, fenced, or of an old term.
+    /// Handles a server that is gone: killed, cut off, fenced, or of an old term.
     pub fn on_server_lost(&mut self, ledger: &mut Ledger) -> Lost {
         self.lose(on_server_lost, true, ledger)
     }
 
-    /// The server goes on, and has ended this session while its client was idle.
+    /// Handles a running Postgres that has ended the session of an idle client.
     pub fn on_ended_idle(&mut self, ledger: &mut Ledger) -> Lost {
         self.lose(on_ended_idle, true, ledger)
     }
 
-    /// The server was to be the primary, and has refused to write as one in recovery does: it is
-    /// given up, and nothing that is under way there has an effect.
+    /// Gives up a supposed primary that has refused a write because it is in recovery. Nothing in
+    /// flight there has an effect.
     pub fn on_write_refused(&mut self, ledger: &mut Ledger) -> Lost {
         match self.on_refused(ledger) {
             Some(sent) => Lost::RunAgain(sent),
@@ -75,7 +75,7 @@ impl Session {
         }
     }
 
-    /// What was sent once more to be read (`Lost::ReadAgain`) wants to write.
+    /// Handles a read-only rerun (`Lost::ReadAgain`) that has tried to write.
     pub fn on_write_found(&mut self, ledger: &mut Ledger) -> Lost {
         self.lose(on_write_found, false, ledger)
     }
@@ -129,14 +129,14 @@ impl Session {
         self.tell(&failure, was_failed)
     }
 
-    /// Whether the client has heard that all it has sent is done and committed, and waits for no more
-    /// than the server's being ready.
+    /// Whether the client knows that all its statements have committed, and only waits for
+    /// `ReadyForQuery`.
     fn is_over_but_for_ready(&self) -> bool {
         let waits_for_ready = self.flow.owed() == 1 && self.flow.ready_owed() == 1;
         self.has_ended && waits_for_ready && !self.failed && !self.flow.is_in_group()
     }
 
-    /// Whether nothing is under way but one BEGIN.
+    /// Whether a single BEGIN is all that is in flight.
     fn is_only_beginning(&self) -> bool {
         let mut all = self.running.iter().flat_map(|one| &one.text.statements);
         let is_one =
@@ -145,13 +145,13 @@ impl Session {
         is_one && is_alone && self.flow.status() == TxStatus::Idle
     }
 
-    /// Whether what is under way leaves a transaction open.  What its client has sent behind that
-    /// belongs into it, and MUST NOT be carried out alone.
+    /// Whether the statements in flight leave a transaction open. The client's later messages then
+    /// belong to that transaction, and MUST NOT run outside it.
     fn is_left_open(&self) -> bool {
         let is_open = self.opened.unwrap_or(self.flow.status() != TxStatus::Idle);
         if self.is_only_beginning() && !self.unit.was_sent_ahead() {
-            // Its error says that it has not: some drivers send no ROLLBACK after that.  Who sends
-            // ahead has sent more, though.
+            // A failed BEGIN opens no transaction, so some drivers send no ROLLBACK after it. A
+            // pipelining client, however, has already sent more.
             return false;
         }
         leaves_open(is_open, self.left())
@@ -175,7 +175,8 @@ impl Session {
         Lost::Tell(out)
     }
 
-    /// From here on it needs no server, until it has left what it is in by `flow`.
+    /// Begins the emulated failed transaction. The client needs no server until it ends that
+    /// transaction or group.
     pub(super) fn begin_aftermath(&mut self, untold: Option<Failure>) {
         let mut aftermath = Aftermath::new(untold, self.flow.is_skipping(), self.flow.status());
         for (name, text) in self.statements.iter() {
@@ -186,9 +187,9 @@ impl Session {
         self.aftermath = Some(Box::new(aftermath));
     }
 
-    /// Whether the client is in a group that has only made statements ready and asked what they
-    /// look like, and has heard all of it.  Any server goes on from there: some drivers do this
-    /// before each new statement, by a Flush.
+    /// Whether the client's open group has only prepared, described or closed statements, and is
+    /// fully answered. Any server can continue from there. Some drivers do this, with a Flush,
+    /// before each new statement.
     pub(super) fn has_only_prepared(&self) -> bool {
         self.flow.is_quiet_in_group()
             && self.flow.status() == TxStatus::Idle
@@ -218,7 +219,7 @@ impl Session {
     }
 }
 
-/// Whether a transaction is open after these.
+/// Whether a transaction is open after these statements.
 pub(super) fn leaves_open<'a>(is_open: bool, all: impl Iterator<Item = &'a Statement>) -> bool {
     all.fold(is_open, |is_open, one| match one.said {
         Said::Begin => true,

@@ -1,4 +1,4 @@
-//! A client between two transactions, as it is carried to the process that takes this one's place.
+//! Saves and restores an idle session, so that a new proxy process can take its client over.
 
 use std::rc::Rc;
 
@@ -8,23 +8,22 @@ use super::client_messages::Reading;
 use super::{Mode, Session};
 use crate::guc::{Reported, Settings, Values};
 
-/// All that a session is while nothing is under way.  Its statements are not in it: who keeps
-/// their contents carries them.
+/// The state of an idle session. The caller transfers the prepared statements, because it has their
+/// SQL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Carried {
     pub settings: Values,
-    /// What RESET goes back to.
+    /// The values that RESET restores.
     pub start: Values,
-    /// What the client was told of its servers.
+    /// The parameters that the client has received.
     pub told: Values,
-    /// What the last of its servers said of itself.
+    /// The parameters of the client's last server.
     pub reported: Values,
 }
 
 impl Session {
-    /// What there is to carry; `None` while anything is under way, or something binds the client
-    /// to its server, or it listens: what comes while another process begins to do so would be
-    /// lost.
+    /// Saves the session. `None` if it is not idle, is pinned, or listens: notifications would be
+    /// lost until the new process listens too.
     pub fn carried(&self) -> Option<Carried> {
         let is_between = self.flow.is_free()
             && self.flow.status() == TxStatus::Idle

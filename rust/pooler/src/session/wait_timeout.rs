@@ -1,8 +1,8 @@
-//! What no server could take in time: its client hears an error, and it is not carried out.
+//! Fails a request that got no server in time, without running it.
 //!
-//! Intuition: Postgres refuses no BEGIN that is well written, so nobody who sends ahead reckons with
-//! it.  What such a client has sent behind it belongs into the transaction that there is not, and MUST
-//! NOT be carried out alone.
+//! Postgres never refuses a valid BEGIN, so a pipelining client does not expect that. The
+//! statements that it has sent after the BEGIN belong to a transaction that does not exist. They
+//! MUST NOT run on their own.
 
 use flightmode_wire::client::FromClient;
 use flightmode_wire::server::TxStatus;
@@ -10,19 +10,19 @@ use flightmode_wire::server::TxStatus;
 use super::server_lost::leaves_open;
 use super::Session;
 
-/// Whether a client waits for the answer that it is about to get.
+/// Whether the client is waiting for the error that it is about to get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
-    /// It has said nothing more for a while.
+    /// It has sent nothing more for a while.
     Yes,
-    /// More of it is here.
+    /// It has already sent more.
     No,
-    /// It had no time to show it: what it has sent ahead may be on its way.
+    /// Too little time has passed to tell. Pipelined messages may still be on their way.
     Unknown,
 }
 
 impl Session {
-    /// A message that goes to no server.
+    /// Notes whether a message that reaches no server would have opened a transaction.
     pub fn on_unserved(&mut self, message: &FromClient) {
         let text = match *message {
             FromClient::Query(sql) => self.read(sql),
@@ -39,12 +39,12 @@ impl Session {
         self.begins_unserved = leaves_open(self.begins_unserved, text.statements.iter());
     }
 
-    /// The end of such a text or group, and the state that its client is in now; `None`: no state
-    /// is right, and the connection has to end.
+    /// Ends the failed query or group, and returns the client's transaction status. `None`: no
+    /// status is safe, so close the connection.
     ///
-    /// Who has waited for this answer has begun nothing: some drivers send no ROLLBACK after the
-    /// error of a BEGIN.  So a failed transaction would stay with them for ever, and none would have
-    /// the others' statements carried out alone.
+    /// A client that waits for the answer is left idle: some drivers send no ROLLBACK after a
+    /// failed BEGIN, and would stay in a failed transaction for ever. A pipelining client is put
+    /// into a failed transaction, or its later statements would run on their own.
     pub fn on_unserved_over(&mut self, waits: Waits) -> Option<TxStatus> {
         match (std::mem::take(&mut self.begins_unserved), waits) {
             (false, _) | (true, Waits::Yes) => Some(TxStatus::Idle),

@@ -1,15 +1,16 @@
-//! Whether a statement only reads, as far as its text says.
+//! Decides from its SQL whether a statement only reads.
 //!
-//! Rule: a call is harmless only if it is known to be.  A read that is taken for a write costs its
-//! client a doubt when the server is lost; a write that is taken for a read would be called safe
-//! to retry.
+//! Rule: a function call is harmless only if the function is on a list. If a read is mistaken for a
+//! write, its client is told after a lost server that the outcome is unknown. If a write were
+//! mistaken for a read, it would be reported as safe to retry.
 
 use std::sync::LazyLock;
 
 use crate::lexer::Token;
 use crate::transaction::Effect;
 
-/// What writes without a name that tells it is not seen: see [`Effect::LooksRead`].
+/// What the statement can do. Writes that its SQL does not show are missed: see
+/// [`Effect::LooksRead`].
 pub fn effect(words: &[Token]) -> Effect {
     if words[0].is("show") {
         return Effect::ReadOnly;
@@ -29,7 +30,8 @@ pub fn effect(words: &[Token]) -> Effect {
     }
 }
 
-/// The same of a SELECT with calls of `set_config` that are followed: these write nothing.
+/// Like `effect`, for a SELECT whose `set_config` calls the proxy follows. Those calls write
+/// nothing.
 pub fn effect_of_setting(words: &[Token]) -> Effect {
     let is_harmless = |at: usize| words[at].is_name("set_config") || is_harmless_call(words, at);
     if (0..words.len()).all(is_harmless) {
@@ -39,7 +41,7 @@ pub fn effect_of_setting(words: &[Token]) -> Effect {
     }
 }
 
-/// Whether the token at `at`, if it is called, is a function that is known and changes nothing.
+/// Whether the token at `at` is no call, or calls a known function that changes nothing.
 fn is_harmless_call(words: &[Token], at: usize) -> bool {
     let is_called = words.get(at + 1) == Some(&Token::Sign(b'('));
     if !is_called {
@@ -60,7 +62,8 @@ fn is_harmless_call(words: &[Token], at: usize) -> bool {
     }
 }
 
-/// `current_setting('transaction_read_only')`: where it runs again it would be told of that server.
+/// Whether this call may read a setting like `transaction_read_only`. A read-only rerun would
+/// change its result.
 fn asks_for_right(call: &[Token]) -> bool {
     match call {
         [function, _, argument, ..] if function.is_name("current_setting") => match argument {
@@ -78,13 +81,13 @@ fn is_known(name: &[u8]) -> bool {
         .is_ok()
 }
 
-/// Functions of Postgres that change nothing, in their order, a line each; without those whose names
-/// people like for functions of their own (`log`, `broadcast`).  A test holds them
-/// against the catalogue of a real server (`tests/integration/proxy/test_reads.py`).
+/// The built-in functions that change nothing, sorted, one on each line. Names that users often
+/// give their own functions (`log`, `broadcast`) are left out.
+/// `tests/integration/proxy/test_reads.py` checks the list against a real server's catalogue.
 static FUNCTIONS: LazyLock<Vec<&str>> =
     LazyLock::new(|| include_str!("functions.txt").lines().collect());
 
-/// Whether it stands before a parenthesis as a part of the grammar, and calls nothing.
+/// Whether the word before a parenthesis is part of the grammar, and not a function.
 fn is_key_word(words: &[Token], at: usize) -> bool {
     let (word, before) = (&words[at], at.checked_sub(1).map(|at| &words[at]));
     let follows = |names: &[&str]| before.is_some_and(|before| before.is_any(names));
@@ -98,7 +101,7 @@ fn is_key_word(words: &[Token], at: usize) -> bool {
         || (word.is_any(&["like", "ilike", "join"]) && before.is_some_and(ends_operand))
 }
 
-/// Behind it comes no function's name.
+/// Whether this token ends an operand, so that the next word can't be a function's name.
 fn ends_operand(token: &Token) -> bool {
     match token {
         Token::Sign(sign) => matches!(sign, b')' | b']'),
@@ -108,7 +111,7 @@ fn ends_operand(token: &Token) -> bool {
     }
 }
 
-/// Key words that Postgres takes for no function's name without quotes, neither the user's own.
+/// Key words that can't be a function's name without quotes, not even of a user's function.
 ///
 /// Source: Postgres manual, "SQL Key Words": reserved, or "cannot be function or type".
 const NEVER_FUNCTIONS: &[&str] = &[

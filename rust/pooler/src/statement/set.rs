@@ -1,4 +1,4 @@
-//! SET and RESET in all their forms: which setting gets which value.
+//! Reads the name and value from every form of SET and RESET.
 
 use super::transaction_modes::characteristics;
 use super::{set_to, until_the_end, Pin, Said};
@@ -11,7 +11,8 @@ pub(super) fn set(rest: &[Token]) -> Said {
     }
 }
 
-/// Apart from `set`, for who says LOCAL a million times is not to be followed a million calls deep.
+/// Reads what follows `SET [LOCAL]`. It is separate from `set`, so that a repeated LOCAL can't
+/// cause deep recursion.
 fn set_rest(rest: &[Token]) -> Said {
     match rest {
         [first, ..] if first.is_any(&["transaction", "constraints"]) => Said::SetTransaction,
@@ -52,7 +53,7 @@ fn set_time_zone(value: &[Token]) -> Said {
         [interval, Token::Text(offset), unit @ ..]
             if interval.is("interval") && is_offset(offset) && is_hours(unit) =>
         {
-            // As the server hands it on to itself (`flatten_set_variable_args`).
+            // The server builds the same text (`flatten_set_variable_args`).
             let value = [b"INTERVAL '", &offset[..], b"'"].concat();
             set_to(b"timezone".to_vec(), Some(value))
         }
@@ -60,7 +61,7 @@ fn set_time_zone(value: &[Token]) -> Said {
     }
 }
 
-/// `+01:00`: hours and minutes, with or without a unit that says so.
+/// Whether this is an offset in hours and minutes, such as `+01:00`.
 fn is_offset(text: &[u8]) -> bool {
     let signed = text.strip_prefix(b"+").or(text.strip_prefix(b"-"));
     match signed.unwrap_or(text) {
@@ -85,7 +86,7 @@ fn is_equals(tokens: &[Token]) -> bool {
         .is_some_and(|token| token.is("to") || *token == Token::Sign(b'='))
 }
 
-/// `name` or `name.name`, in small letters: settings' names have no case.
+/// Reads `name` or `name.name`, in lower case, because setting names ignore case.
 fn dotted(tokens: &[Token]) -> Option<Vec<u8>> {
     match tokens {
         [name] => Some(name.name()?.to_ascii_lowercase()),
@@ -109,7 +110,7 @@ fn set_value(name: &[u8], value: &[Token]) -> Said {
     }
 }
 
-/// A list of values as `set_config` takes it (`flatten_set_variable_args`).
+/// Joins a list of values into the text that `set_config` takes (`flatten_set_variable_args`).
 fn flatten(name: &[u8], value: &[Token]) -> Option<Vec<u8>> {
     const QUOTED_LISTS: [&[u8]; 4] = [
         b"search_path",
@@ -150,7 +151,8 @@ fn number(written: &[u8]) -> Vec<u8> {
     whole.map_or_else(|_| written.to_vec(), |whole| whole.to_string().into_bytes())
 }
 
-/// As the server does it, for it is what SHOW says; it would quote its key words too.
+/// Quotes a name as the server does, so that SHOW gives the same text. The server also quotes key
+/// words, which this does not.
 fn quote_name(name: &[u8]) -> Vec<u8> {
     let is_plain = |byte: &u8| matches!(byte, b'a'..=b'z' | b'_' | b'0'..=b'9');
     if name.first().is_some_and(|first| !first.is_ascii_digit()) && name.iter().all(is_plain) {
@@ -180,10 +182,11 @@ pub(super) fn reset(rest: &[Token]) -> Said {
     }
 }
 
-/// Whether each `set_config` says `true` at its end: whatever it sets, its transaction takes that
-/// along.  So a tenant is told to the policies of its rows, and that must not cost a server.
+/// Whether each `set_config` has a literal `true` as its last argument, so that its effect ends
+/// with the transaction. Applications select a tenant for row-level security in this way, and that
+/// must not pin.
 pub(super) fn sets_until_the_end(words: &[Token]) -> bool {
-    // For each parenthesis that is open, whether it is of such a call.
+    // For each open parenthesis, whether it belongs to a `set_config`.
     let mut open = Vec::new();
     for (at, token) in words.iter().enumerate() {
         let (before, behind) = (&words[..at], &words[at + 1..]);
@@ -206,7 +209,7 @@ pub(super) fn sets_until_the_end(words: &[Token]) -> bool {
     true
 }
 
-/// The one setting that no transaction takes back.
+/// Whether the first argument is `seed`, the one setting that outlasts its transaction anyway.
 fn is_seed(arguments: &[Token]) -> bool {
     matches!(arguments, [Token::Text(name), ..] if name.eq_ignore_ascii_case(b"seed"))
 }

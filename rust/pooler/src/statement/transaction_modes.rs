@@ -1,10 +1,10 @@
-//! What a transaction may be, as it is begun or as all of a session are (manual, "BEGIN").
+//! Reads the transaction modes of BEGIN and SET SESSION CHARACTERISTICS (manual, "BEGIN").
 
 use super::set_config::together;
 use super::{Pin, Said};
 use crate::lexer::Token;
 
-/// The words of a mode, and the setting that says the same of the transactions to come.
+/// A mode's key words, and the setting and value that make it the session's default.
 type Mode = (&'static [&'static str], &'static str, &'static str);
 
 const ISOLATION: &str = "default_transaction_isolation";
@@ -38,7 +38,7 @@ const MODES: [Mode; 8] = [
     (&["deferrable"], DEFERRABLE, "on"),
 ];
 
-/// All modes that are named, with or without commas; `None`: something else is, too.
+/// Reads a list of modes, with or without commas. `None` if it contains anything else.
 pub(super) fn modes(mut rest: &[Token]) -> Option<Vec<Mode>> {
     let mut found = Vec::new();
     while !rest.is_empty() {
@@ -57,7 +57,7 @@ pub(super) fn modes(mut rest: &[Token]) -> Option<Vec<Mode>> {
     Some(found)
 }
 
-/// `SET SESSION CHARACTERISTICS AS TRANSACTION …`, from behind the second word.
+/// Reads what follows `SET SESSION CHARACTERISTICS`.
 pub(super) fn characteristics(rest: &[Token]) -> Said {
     let modes = match rest {
         [word, transaction, rest @ ..] if word.is("as") && transaction.is("transaction") => {

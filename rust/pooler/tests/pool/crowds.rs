@@ -1,4 +1,4 @@
-//! Many wait at once, and not all of them for the same node.
+//! Tests of a pool in which many clients wait, for different nodes.
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn log_in_all(pool: &mut Pool, acts: &[Act], now_s: f64) -> Vec<(u64, ServerId)>
     granted(&[acts, &more].concat())
 }
 
-/// An idle session at a standby is of no use to writers, however many they are.
+/// An idle server on a standby is useless to writers, however many are waiting.
 #[test]
 fn thousands_who_were_held_are_served_without_looking_at_all_of_them_for_each() {
     let mut pool = Pool::new(
@@ -37,7 +37,7 @@ fn thousands_who_were_held_are_served_without_looking_at_all_of_them_for_each() 
         next += 1;
     }
     assert_eq!(served.len(), usize::try_from(count).unwrap());
-    // A moment where the queue is not walked; minutes where it is.
+    // This takes a moment, or minutes if each grant scans the whole queue.
     assert!(began.elapsed().as_secs() < 10, "{:?}", began.elapsed());
 }
 
@@ -63,7 +63,7 @@ fn readers_go_to_the_standby_that_has_room() {
         let acts = read(&mut pool, client, 0.0);
         assert_eq!(log_in_all(&mut pool, &acts, 0.0).len(), 1);
     }
-    // Long reads fill one; another one has come.
+    // Long reads fill one standby, and a second one joins.
     pool.on_topology(
         Topology {
             revision: 1,

@@ -1,8 +1,8 @@
-//! A standby that the cluster has, and this machine can't reach.
+//! Tests of a standby that the topology lists, but that this machine can't reach.
 
 use super::*;
 
-/// Readers wait for node 2, and there is a session at the primary.
+/// A pool whose readers wait for node 2, with one server on the primary.
 fn reading(warm: usize) -> (Pool, ServerId) {
     let mut pool = Pool::new(limits(4, warm), topology(1, Some(1), &[2]));
     let acts = checkout(&mut pool, 1, 0.0);
@@ -63,7 +63,7 @@ fn readers_go_to_the_primary_while_their_standby_is_out_of_reach_and_come_back()
         assert_eq!(node_of(&pool, server), NodeId(1));
         pool.checkin(server, 0.5);
 
-        // It is tried all the while.
+        // The pool keeps retrying the standby.
         pool.tick(0.6);
         let [login] = logins_to(&pool, 2)[..] else {
             panic!("{:?}", pool.seen());

@@ -1,4 +1,4 @@
-//! The pool: who serves and who waits, through faults.
+//! Tests of the pool: grants and waits, with and without faults.
 
 mod crowds;
 mod cut_off;
@@ -47,7 +47,7 @@ fn topology(term: u64, primary: Option<u32>, standbys: &[u32]) -> Topology {
     }
 }
 
-/// Log in wherever the pool wants to.
+/// Completes every login that the pool asks for.
 fn log_in(pool: &mut Pool, acts: &[Act], now_s: f64) -> Vec<Act> {
     let mut more = Vec::new();
     for act in acts {
@@ -417,7 +417,7 @@ fn a_reader_takes_any_standby_that_has_a_server_free() {
     assert_eq!(pool.checkout(ClientId(2), READER, 0.0, LATER), []);
 }
 
-/// What the pool has said so far, as the owner of the sockets knows it.
+/// The state that the owner of the sockets derives from the pool's actions.
 #[derive(Default)]
 struct World {
     node_of: BTreeMap<ServerId, NodeId>,

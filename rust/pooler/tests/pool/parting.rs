@@ -1,4 +1,4 @@
-//! A primary that is about to be stopped on purpose.
+//! Tests of a pool whose primary is about to stop for a planned reason.
 
 use super::*;
 

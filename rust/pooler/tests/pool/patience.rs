@@ -1,4 +1,4 @@
-//! How long who is waited for, and who is asked again.
+//! Tests of how long clients wait, and when logins are retried.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What a client has sent ahead belongs to what it takes for open, and is never carried out alone.
+//! Tests that pipelined statements never run outside the transaction that their client assumes.
 
 use flightmode_pooler::session::{Lost, Waits};
 use flightmode_wire::client::{Bind, FromClient, Parse};
@@ -6,7 +6,7 @@ use flightmode_wire::server::{FromServer, TxStatus};
 
 use crate::client::{words, Client};
 
-/// What a client hears of a text that nobody could take in time.
+/// Fails a query that got no server in time, and returns the client's status.
 fn is_refused(client: &mut Client, sql: &str, waits: Waits) -> Option<TxStatus> {
     client
         .session
@@ -14,7 +14,7 @@ fn is_refused(client: &mut Client, sql: &str, waits: Waits) -> Option<TxStatus> 
     client.session.on_unserved_over(waits)
 }
 
-/// The rest of what it has sent, as far as no server hears of it.
+/// Summarises the proxy's own answers to the rest of the pipeline.
 fn answers(client: &mut Client, rest: &[&str]) -> Vec<String> {
     let mut out = Vec::new();
     for sql in rest {

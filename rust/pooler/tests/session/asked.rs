@@ -1,8 +1,9 @@
-//! What binds a client is over when the server says so.
+//! Tests that a pin ends when the server confirms it, and that `set_config` follows the server's
+//! row.
 
 use super::*;
 
-/// The server is asked, and answers with so many rows.
+/// Sends the query that checks the pins, and answers it with this many rows.
 fn is_asked(client: &mut Client, rows: u32) {
     let sql = client
         .session
@@ -69,7 +70,7 @@ fn a_setting_with_a_bound_value_is_followed() {
     let sql = b"SELECT set_config('search_path', $1, false)";
     let (name, types) = (&b"s"[..], &b""[..]);
     client.says(&FromClient::Parse(Parse { name, sql, types }));
-    // No formats, one value, no formats of results.
+    // No parameter formats, one value, and no result formats.
     let values = b"\0\0\0\x01\0\0\0\x04shop\0\0";
     client.says(&FromClient::Bind(Bind {
         portal: b"",

@@ -1,4 +1,4 @@
-//! A client for tests: it speaks, hears, and loses its server.
+//! A test client, which sends messages, receives replies, and loses its server.
 
 use flightmode_pooler::guc::Values;
 use flightmode_pooler::pending_replies::{Sent, Whose};
@@ -9,7 +9,7 @@ use flightmode_wire::report::Report;
 use flightmode_wire::server::{FromServer, TxStatus};
 use flightmode_wire::{Rules, Stage, Talker};
 
-/// A session, and what was kept for it.
+/// A session and its ledger.
 pub struct Client {
     pub session: Session,
     pub ledger: Ledger,
@@ -35,7 +35,7 @@ impl Client {
         assert_eq!(self.says(&FromClient::Query(sql.as_bytes())), Sent::Forward);
     }
 
-    /// Parse, Bind and Execute by the unnamed statement, without a Sync.
+    /// Sends Parse, Bind and Execute for the unnamed statement, without a Sync.
     pub fn runs(&mut self, sql: &str) {
         let parse = Parse {
             name: b"",
@@ -67,14 +67,14 @@ impl Client {
         self.hears(&FromServer::ReadyForQuery(status));
     }
 
-    /// A query, its tag and the state after it.
+    /// Sends a query, and answers it with this tag and status.
     pub fn query(&mut self, sql: &str, tag: &str, status: TxStatus) {
         self.asks(sql);
         self.done(tag);
         self.ready(status);
     }
 
-    /// A LISTEN that no shared listener could take.
+    /// Runs a LISTEN that the shared listener can't serve.
     pub fn listens_itself(&mut self, sql: &str) {
         self.asks(sql);
         self.session.listens_itself();
@@ -100,7 +100,7 @@ impl Client {
         lost
     }
 
-    /// The codes and states that a client is told at the loss of its server.
+    /// Loses the server, and returns the codes and statuses that the client gets.
     pub fn is_told(&mut self) -> Vec<String> {
         match self.loses() {
             Lost::Tell(bytes) => words(&bytes),
@@ -109,7 +109,7 @@ impl Client {
     }
 }
 
-/// Codes, states and tags, in their order.
+/// Summarises replies as their codes, statuses and tags.
 pub fn words(mut rest: &[u8]) -> Vec<String> {
     let rules = Rules::new(Talker::Server, Stage::Session);
     let mut words = Vec::new();

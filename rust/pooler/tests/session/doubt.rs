@@ -1,4 +1,4 @@
-//! Whatever may have committed unheard is always named so.
+//! Tests that a client is always told when a commit's outcome is unknown.
 
 use flightmode_pooler::session::Lost;
 use flightmode_wire::server::TxStatus;
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use crate::client::{words, Client};
 
-/// One simple query each: text, and what it does to a server's transaction.
+/// The simple queries that the test combines.
 const QUERIES: [&str; 13] = [
     "begin",
     "commit",
@@ -23,13 +23,13 @@ const QUERIES: [&str; 13] = [
     "create function f() begin atomic select 1;end; begin; select 1",
 ];
 
-/// Where such a body ends is not known, so who sends one keeps its server.
+/// Whether the query has a `BEGIN ATOMIC` body. The proxy can't read it, so it pins.
 fn has_body(sql: &&str) -> bool {
     sql.contains("atomic")
 }
 
-/// What a server answers to a query, its state after it, and whether it has then committed
-/// something that a client could miss or do twice.
+/// A model of a server: its answers, its transaction status, and whether it has committed something
+/// that a client could miss or do twice.
 #[derive(Clone, Copy, Default)]
 struct Database {
     open: bool,
@@ -73,8 +73,8 @@ impl Database {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(3_000))]
 
-    /// Whatever was sent ahead and however much was answered: what may have committed unheard is
-    /// never run again, never passed over, and never called safe to retry.
+    /// With any pipeline and any number of replies, work that may have committed is never rerun,
+    /// never left unreported, and never called safe to retry.
     #[test]
     fn pitfall_53_what_may_have_committed_is_always_named_so(
         queries in proptest::collection::vec(proptest::sample::select(&QUERIES[..]), 1..10),
@@ -85,7 +85,7 @@ proptest! {
         let mut client = Client::new();
         let mut database = Database::default();
         let mut sent = 0;
-        // Whether the last one was sent before an answer had come.
+        // Whether the last query was sent before an earlier one was answered.
         let mut was_ahead = false;
         let answered = answered.min(queries.len());
         for sql in &queries[..answered] {
@@ -112,7 +112,7 @@ proptest! {
             .iter()
             .map(|sql| unheard.runs(sql).1)
             .fold(false, |any, commits| any | commits);
-        // The tag of the last statement of a text comes after its commit.
+        // A query's last tag comes after its commit.
         let mut is_heard = false;
         if tag_seen && sent > answered {
             let (tags, _) = database.runs(queries[answered]);

@@ -1,4 +1,4 @@
-//! LISTEN where the listener is shared: what counts, and when.
+//! Tests of when LISTEN and UNLISTEN take effect with the shared listener.
 
 use flightmode_pooler::guc::Values;
 use flightmode_pooler::session::{Lost, Mode, Session};

@@ -1,4 +1,4 @@
-//! What a client hears when its server is lost.
+//! Tests of what a client is told when its server is lost.
 
 use flightmode_pooler::transaction::Ledger;
 
@@ -79,14 +79,14 @@ fn a_read_whose_answer_was_begun_may_have_written_by_a_view_and_committed() {
     client.hears(&FromServer::RowDescription(&[0, 0]));
     assert_eq!(client.is_told(), ["08007", "Idle"]);
     assert!(client.session.may_release());
-    // Neither is said of what is committed by nothing that was sent.
+    // Without a Sync, nothing that was sent can have committed.
     client.runs("select * from t");
     client.says(&FromClient::Flush);
     client.hears(&FromServer::ParseComplete);
     assert_eq!(client.is_told()[0], "40001");
 }
 
-/// Parse and Describe of a named statement, and a Flush: the server has answered.
+/// Sends Parse and Describe of a named statement and a Flush, and answers them.
 fn prepares(client: &mut Client, sql: &str) {
     client.says(&FromClient::Parse(Parse {
         name: b"s",
@@ -259,7 +259,7 @@ fn what_belongs_into_a_lost_transaction_is_not_carried_out_alone() {
     client.asks("begin");
     assert_eq!(client.is_told(), ["08007", "Failed", "08007", "Failed"]);
     let mut out = Vec::new();
-    // Both were on their way.
+    // Both were pipelined.
     for sql in [&b"insert into t values (2)"[..], b"rollback"] {
         assert!(client.session.is_in_aftermath());
         let message = FromClient::Query(sql);
@@ -472,7 +472,7 @@ fn the_rest_of_a_group_that_was_told_needs_no_server() {
     assert_eq!(client.loses(), Lost::Nothing);
 }
 
-/// `reported` by its servers, from its login on: most servers say the same.
+/// Loses the server during a read. The parameter `reported` has applied since the login.
 fn read_under(reported: (&[u8], &[u8]), sql: &str) -> Lost {
     let mut client = Client::new();
     let values = Values::from([(reported.0.to_vec(), reported.1.to_vec())]);
@@ -536,7 +536,7 @@ fn who_has_heard_that_it_is_done_hears_of_no_doubt() {
     client.hears(&FromServer::BindComplete);
     client.done("COMMIT");
     assert_eq!(client.is_told(), ["Idle"]);
-    // What the proxy asks on its behalf is no answer that it waits for.
+    // The client does not wait for the answer to the proxy's own query.
     client.query("set a to 1", "SET", TxStatus::Idle);
     let ours = FromClient::Query(b"select 1");
     let ledger = &mut client.ledger;

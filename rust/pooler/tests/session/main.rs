@@ -1,4 +1,4 @@
-//! A client: what binds it to its server, and what it hears when that is lost.
+//! Tests of a session: its settings, its pins, and the loss of its server.
 
 mod ahead;
 mod asked;

@@ -1,4 +1,4 @@
-//! What is said in a round leaves the session as its messages would have left it, one by one.
+//! Tests that the fast path leaves a session in the same state as single messages would.
 
 use flightmode_wire::client::{Bind, FromClient, Object, Parse};
 use flightmode_wire::round::Way;
@@ -24,22 +24,22 @@ const TEXTS: [&str; 14] = [
     "select 1/0",
 ];
 
-/// How a client says something.
+/// The form of a request.
 #[derive(Clone, Copy, Debug)]
 enum How {
     Query,
     Unnamed,
-    /// It is given its name for that, or has it.
+    /// A named statement, which is prepared first if necessary.
     Named,
 }
 
-/// What a database answers, and its state after that.
+/// A model of a server's tags and transaction status.
 struct Database {
     status: TxStatus,
 }
 
 impl Database {
-    /// `None`: an error.
+    /// Runs a statement, and returns its tag. `None` for an error.
     fn runs(&mut self, sql: &str) -> Option<&'static str> {
         let (tag, after) = match (sql, self.status) {
             ("commit", TxStatus::Idle | TxStatus::Open) => ("COMMIT", TxStatus::Idle),
@@ -79,7 +79,7 @@ fn parse(name: &'static [u8], sql: &'static str) -> FromClient<'static> {
     })
 }
 
-/// All that the client says at once.
+/// The messages of one request.
 fn round(how: How, sql: &'static str) -> Vec<FromClient<'static>> {
     let (opening, statement) = match how {
         How::Query => return vec![FromClient::Query(sql.as_bytes())],
@@ -100,7 +100,7 @@ fn round(how: How, sql: &'static str) -> Vec<FromClient<'static>> {
     [opening, rest.to_vec()].concat()
 }
 
-/// By messages, whatever it is; `tag`: unless it fails.
+/// Handles the request message by message. Without a `tag`, it fails.
 fn goes_by_messages(
     client: &mut Client,
     how: How,
@@ -130,7 +130,7 @@ fn goes_by_messages(
     client.ready(after);
 }
 
-/// In one piece, if the session says that this is possible.
+/// Handles the request on the fast path, if the session allows that.
 fn goes_in_one_piece(
     client: &mut Client,
     how: How,
@@ -202,7 +202,7 @@ proptest! {
     }
 }
 
-/// The same comparison would pass if nothing ever went in one piece.
+/// The comparison above would also pass if nothing ever took the fast path.
 #[test]
 fn a_transaction_goes_in_rounds_from_its_begin_to_its_end() {
     let (mut client, mut database) = (

@@ -1,4 +1,4 @@
-//! SHOW LISTENERS: what listens for the clients of a pool.
+//! SHOW LISTENERS: the shared LISTEN connection of each pool.
 
 use std::rc::Rc;
 
@@ -20,7 +20,7 @@ pub const LISTENERS: Columns = &[
     ("gaps", Int),
 ];
 
-/// Those that are there or wanted.
+/// One row for each pool that has or needs a listener.
 pub fn listeners(hub: &Rc<Hub>) -> Vec<Row> {
     let now_s = hub.now_s();
     let row = |pool: &Rc<PoolOf>| {

@@ -1,4 +1,5 @@
-//! What SHOW shows.  A column has `PgBouncer`'s name where it means the same.
+//! Builds the tables of the SHOW commands. A column has `PgBouncer`'s name if it has the same
+//! meaning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -14,7 +15,7 @@ use crate::config::{Config, PoolMode};
 use crate::hub::{Hub, Operator, PoolOf};
 use crate::stats::{PoolStats, Stats};
 
-/// `None`: nothing of that name is shown.
+/// The table for `SHOW what`. `None` for an unknown name.
 pub async fn table(hub: &Rc<Hub>, what: &str) -> Option<Table> {
     let shards = hub.shards.clone();
     let (columns, rows) = match what {
@@ -79,17 +80,17 @@ fn pools(stats: &Stats) -> Vec<Row> {
         vec![
             pool.database.as_str().into(),
             pool.user.as_str().into(),
-            // As there: everybody who does not wait.
+            // As in `PgBouncer`, every client that does not wait is active.
             (pool.clients_active + pool.clients_idle).into(),
             pool.clients_waiting.into(),
-            // A client that cancels is none that is counted.
+            // Cancel requests are not counted as clients.
             0_usize.into(),
             0_usize.into(),
             pool.servers_active.into(),
             0_usize.into(),
             pool.servers_cancelled.into(),
             pool.servers_idle.into(),
-            // We never keep a server from clients because it was idle, or to test it.
+            // The proxy never holds an idle server back to test it.
             0_usize.into(),
             0_usize.into(),
             pool.servers_login.into(),
@@ -185,7 +186,7 @@ fn users(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
         let of: Vec<_> = stats.pools.iter().filter(|p| p.user == *name).collect();
         vec![
             name.as_str().into(),
-            // As there: a text, and an empty one where it is as the database says.
+            // As in `PgBouncer`, this is a text, which is empty if the database's value applies.
             settings
                 .pool_size
                 .map_or_else(String::new, |n| n.to_string())
@@ -258,7 +259,7 @@ fn lists(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
         ("login_servers", sum(|pool| pool.servers_login).into()),
         ("accepted_logins", stats.logins.accepted.into()),
         ("refused_logins", refused.into()),
-        // What is asked for there, and is not kept here.
+        // Tools expect these PgBouncer rows, which have no meaning here.
         ("free_clients", 0_usize.into()),
         ("login_clients", 0_usize.into()),
         ("dns_names", 0_usize.into()),
@@ -297,7 +298,7 @@ fn state(hub: &Rc<Hub>, stats: &Stats) -> Vec<Row> {
     ]
 }
 
-/// By the paths of our own settings; two more have the names by which exporters ask for them.
+/// The keys are the paths of the proxy's settings. Two more have the names that exporters expect.
 const CONFIG: Columns = &[
     ("key", Text),
     ("value", Text),
@@ -422,7 +423,7 @@ fn clients(hub: &Rc<Hub>) -> Vec<Row> {
     rows
 }
 
-/// Who looks is listed too, as there.
+/// The row of a console connection. `PgBouncer` lists those too.
 fn operator_row(id: ClientId, operator: &Operator, now_s: f64) -> Row {
     let (about, address) = (&operator.about, &operator.address);
     let for_s = now_s - about.since_s;

@@ -31,7 +31,7 @@ const STATS: Columns = &[
     ("avg_bind_count", Int),
 ];
 
-/// Of the totals, or of the averages alone.
+/// The columns of a table with only totals or only averages.
 const HALF: Columns = &[
     ("database", Text),
     ("xact_count", Int),
@@ -46,7 +46,7 @@ const HALF: Columns = &[
     ("bind_count", Int),
 ];
 
-/// What one database has done, in all and lately.
+/// One database's counters, in total and for the last period.
 #[derive(Default)]
 struct Done {
     totals: Totals,
@@ -63,7 +63,7 @@ impl Done {
         self.recent_s = self.recent_s.max(recent_s);
     }
 
-    /// Counts by the second; times by what took them.
+    /// Averages the last period: counts per second, and times per transaction or query.
     fn averages(&self) -> Totals {
         let by_second = |count: u64| (count as f64 / self.recent_s.max(1.0)) as u64;
         let mut averages = self.recent.map(by_second);
@@ -75,7 +75,7 @@ impl Done {
     }
 }
 
-/// One of them by its name.
+/// The table for `SHOW what`.
 pub fn table(what: &str, stats: &Stats) -> Table {
     let mut by_database: BTreeMap<&str, Done> = BTreeMap::new();
     for pool in &stats.pools {

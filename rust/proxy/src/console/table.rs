@@ -1,4 +1,4 @@
-//! Rows as a server sends them.
+//! Encodes a table as the protocol messages of a query result.
 
 use flightmode_wire::server::FromServer;
 use time::{Duration, OffsetDateTime};
@@ -56,7 +56,7 @@ impl From<f64> for Cell {
 
 pub type Row = Vec<Cell>;
 
-/// What a column holds, by the numbers that Postgres has for types.
+/// A column's type. The values are Postgres' type OIDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Type {
     Int = 20,
@@ -73,12 +73,12 @@ pub struct Table {
 }
 
 impl Table {
-    /// Its description and its rows; not the end of the command.
+    /// Writes `RowDescription` and the rows, without `CommandComplete`.
     pub fn write(&self, out: &mut Vec<u8>) {
         let mut body = count(self.columns.len());
         for (name, kind) in self.columns {
             body.extend_from_slice(name.as_bytes());
-            // No table, no column of one.
+            // The name's terminator, then zero for the table's OID and the column's number.
             body.extend_from_slice(&[0; 7]);
             body.extend_from_slice(&(*kind as u32).to_be_bytes());
             let width: i16 = if *kind == Type::Text { -1 } else { 8 };
@@ -107,7 +107,7 @@ impl Table {
     }
 }
 
-/// A moment so many seconds ago, as `2026-01-31 12:00:00 UTC`.
+/// Formats the time `s` seconds ago, as `2026-01-31 12:00:00 UTC`.
 pub fn ago(s: f64) -> String {
     moment(OffsetDateTime::now_utc() - Duration::seconds_f64(s))
 }

@@ -1,4 +1,4 @@
-//! A shard does what an operator asks for: pause, drain, other settings.
+//! Carries out an operator's commands on one shard: pause, resume, kill, drain and reload.
 
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,11 +16,11 @@ use crate::commands::{Command, Outcome, Shards};
 use crate::events::Happened;
 use crate::loaded_config::Fresh;
 
-/// What was run by clients that were sent away in the middle of it.
+/// How long a drain waits for the statements of disconnected clients to be cancelled.
 const CANCELLED_WITHIN: Duration = Duration::from_secs(2);
 
 impl Shards<Hub> {
-    /// What every shard has to do for a command.
+    /// Builds the job that each shard runs for a command.
     pub fn prepared(&self, command: &Command) -> impl Fn(&Rc<Hub>) -> Outcome + Clone + Send {
         if let Command::Drain { .. } = command {
             self.sockets().retain(is_held_elsewhere);
@@ -32,7 +32,7 @@ impl Shards<Hub> {
 }
 
 impl Hub {
-    /// From now on these settings.  A node keeps its number; those who are in stay in.
+    /// Applies a new configuration. Nodes keep their numbers, and clients stay connected.
     pub fn reload(self: &Rc<Self>, fresh: &Fresh) {
         let before = self.config();
         self.take_nodes(fresh);
@@ -49,7 +49,7 @@ impl Hub {
         self.timed.notify_one();
     }
 
-    /// Where the user is known before any client comes, so is what its pool has to have.
+    /// Creates the pools that have a fixed user and a `min_pool_size`, before any client connects.
     pub fn open_ahead(self: &Rc<Self>) {
         for (name, database) in &self.config().databases {
             if let (Some(user), true) = (&database.user, database.min_pool_size > 0) {
@@ -79,7 +79,7 @@ impl Hub {
 
     fn reload_pool(self: &Rc<Self>, pool: &Rc<PoolOf>, moved: bool) {
         let config = self.config();
-        // A database that is served no more keeps its clients until they leave.
+        // A database that was removed from the configuration keeps its clients until they leave.
         let Some(database) = config.database(&pool.key.database) else {
             return;
         };
@@ -96,7 +96,8 @@ impl Hub {
             let acts = pool.machine.borrow_mut().reconnect(now_s);
             pool.carry_out(self, acts);
         }
-        // Where it listens, and as whom, is no matter while it does; but in which database.
+        // A running listener must reconnect only if the database has changed, not for another node
+        // or user.
         let is_another = pool.identity.borrow().database != before;
         pool.audience.on_changed(is_another);
     }
@@ -111,7 +112,7 @@ impl Hub {
         pools
     }
 
-    /// `left`: the shards that are not drained yet.
+    /// Runs a command on this shard. `left` counts the shards that are not drained yet.
     pub fn carry_out(self: &Rc<Self>, command: &Command, left: &Arc<AtomicUsize>) -> Outcome {
         let database = match command {
             Command::Pause { database }
@@ -161,8 +162,8 @@ impl Hub {
             pool.machine.borrow_mut().pause();
             pool.audience.on_changed(false);
         }
-        // What is idle is closed now, what is used when it comes back: the database may be
-        // restarted then.
+        // Close idle servers now, and busy ones at their checkin, so that Postgres can be
+        // restarted.
         self.reconnect(pools);
     }
 
@@ -227,14 +228,16 @@ impl Hub {
         }
     }
 
-    /// Who comes now waits where somebody else holds the port, for the next process.
+    /// Stops accepting clients. If another process holds the socket, new clients wait there for the
+    /// next proxy.
     pub fn close_port(&self) {
         for listener in self.listeners.take() {
             listener.close();
         }
     }
 
-    /// Nobody is let in any more; who comes where somebody else holds the port is told so.
+    /// Refuses new clients, and disconnects the others. On a socket that another process holds, new
+    /// clients get an error.
     fn drain(self: &Rc<Self>, within_s: f64, left: &Arc<AtomicUsize>) {
         self.draining.set(true);
         self.drained.set(false);
@@ -250,10 +253,11 @@ impl Hub {
         tokio::task::spawn_local(async move {
             if tokio::time::timeout(within, hub.emptied()).await.is_err() {
                 hub.send_away(None, "the proxy is shutting down", true);
-                // Those who replicate end with a term, and with this.
+                // Replication clients disconnect when the term's channel signals.
                 hub.term.send_modify(|_| ());
                 hub.without_clients().await;
-                // What they ran is being cancelled; bytes for another process may go on without end.
+                // Wait for the cancel requests, but not for ever: relaying to another process may
+                // never end.
                 let _ = tokio::time::timeout(CANCELLED_WITHIN, hub.emptied()).await;
             }
             hub.drained.set(true);
@@ -263,8 +267,8 @@ impl Hub {
         });
     }
 
-    /// No client is left, nobody logs in, and nobody's bytes go through here to the process that
-    /// has taken over.
+    /// Waits until no client is left, no login is in progress, and no connection is relayed to a
+    /// new process.
     async fn emptied(&self) {
         let is_needed = || self.moving.has_entering() || self.moving.bound.get() > 0;
         while !self.clients.borrow().is_empty() || is_needed() {
@@ -278,7 +282,7 @@ impl Hub {
         }
     }
 
-    /// A client has gone.
+    /// Removes a client that has disconnected.
     pub fn on_left(&self, id: ClientId) {
         let gone = self.clients.borrow_mut().remove(&id);
         if let Some(gone) = gone {

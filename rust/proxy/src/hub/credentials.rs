@@ -1,11 +1,11 @@
-//! What the servers of a pool are logged in with: a password of our files, or what a client has
-//! proved itself with.
+//! Chooses the credential for a pool's servers: a password from the proxy's files, or the keys from
+//! a client's login.
 //!
 //! Rules
-//! - our files go first: a client may have come in before the password was changed;
-//! - what a client of another process brings may be older still: it is taken where there is nothing
-//!   else, or nothing that the server takes;
-//! - without a word of our files, only a client that logs in anew can bring a new password.
+//! - The files have priority, because a client may have logged in before the password changed.
+//! - A client from a takeover may have an even older credential. It is used only if the pool has
+//!   none, or none that the server accepts.
+//! - If the files have no password, only a new client login can supply a changed one.
 
 use flightmode_pooler::pool::admin::Seen;
 use flightmode_pooler::topology::NodeId;
@@ -17,11 +17,12 @@ use crate::config::Database;
 use crate::login_refusal::ConnectError;
 use crate::users::Known;
 
-/// Somebody else may bring the new password in this time.
+/// How long to wait for another client to log in with the new password.
 const OUTDATED_FOR_S: f64 = 1.0;
 
 impl Hub {
-    /// What our files say; `None`: nothing that a server could be logged in with.
+    /// The pool's password from the proxy's files. `None` if they have none that a server login can
+    /// use.
     pub fn listed(&self, key: &PoolKey, database: &Database) -> Option<Credential> {
         let auth = self.auth()?;
         match &database.user {
@@ -30,7 +31,8 @@ impl Hub {
                 let name = if is_named { &key.database } else { "*" };
                 auth.secrets.get(name).cloned()
             }
-            // The database has another user since a reload: whose secret this was is said nowhere.
+            // A reload has changed the database's fixed user, so the files have no secret for this
+            // pool.
             Some(_) => None,
             None => match auth.users.get(key.user.as_bytes()) {
                 Some(Known::Password { word, .. }) => Some(Credential::Password(word.clone())),
@@ -39,7 +41,7 @@ impl Hub {
         }
     }
 
-    /// Whether this pool has something to log in with that no server has refused since.
+    /// Whether the pool has a credential that the primary has not refused.
     pub fn can_log_in(&self, key: &PoolKey) -> bool {
         let pools = self.pools.borrow();
         pools.get(key).is_some_and(|pool| {
@@ -49,14 +51,14 @@ impl Hub {
 }
 
 impl PoolOf {
-    /// From now on.
+    /// Sets the credential for new server logins.
     pub fn log_in_with(&self, credential: Option<Credential>) {
         self.identity.borrow_mut().credential = credential;
         self.outdated_since_s.set(None);
     }
 
-    /// The primary has refused a login.  If it was one with what a client has proved, those that
-    /// wait are sent to log in anew, unless a server is left that will serve them.
+    /// Handles a failed server login. If the primary refuses a client's credential, and the pool
+    /// has no server left there, the waiting clients are told to log in again.
     pub fn on_login_refused(&self, hub: &Hub, node: NodeId, failure: &ConnectError) {
         let is_primarys = hub.topology.borrow().writable() == Some(node);
         let is_wrong = matches!(failure.verdict(), Some(("28P01", _)));
@@ -100,7 +102,7 @@ mod tests {
         runtime.block_on(async { test() });
     }
 
-    /// Settings with a list of users, which goes when they are read.
+    /// Loads a configuration with a temporary users file.
     fn listing(word: &str) -> Fresh {
         let name = format!("fm-proof-{}-{word}", std::process::id());
         let path = std::env::temp_dir().join(name);
@@ -124,7 +126,7 @@ mod tests {
             hub.pool(&key(), Some(password("old")));
             hub.reload(&listing("new"));
             assert!(logs_in_with(&hub, "new"));
-            // It began its login before the list was read again.
+            // This client began its login before the file was reloaded.
             hub.pool(&key(), Some(password("old")));
             assert!(logs_in_with(&hub, "new"));
         });

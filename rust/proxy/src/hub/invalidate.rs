@@ -1,4 +1,5 @@
-//! What statements of one client do to the servers of others (see `pooler::touches`).
+//! Invalidates the servers and plans that a client's statement has made stale (see
+//! `pooler::invalidation`).
 
 use std::rc::Rc;
 
@@ -11,7 +12,7 @@ impl Hub {
         pools
     }
 
-    /// Sessions in that database that serve nobody end, and none begins before somebody needs it.
+    /// Closes the idle servers of this database, and opens none until a client needs one.
     pub fn leave_database(self: &Rc<Self>, database: &[u8]) {
         for pool in self.pools_at(database) {
             let acts = pool.machine.borrow_mut().give_up_idle();
@@ -19,16 +20,16 @@ impl Hub {
         }
     }
 
-    /// Who prepares a text from now on has it planned anew; who has prepared it goes by what it was
-    /// told then.
+    /// Makes statements that are prepared from now on get a new plan. Existing ones keep their plan
+    /// and description.
     pub fn forget_plans(&self, database: &[u8]) {
         for pool in self.pools_at(database) {
             pool.stale_plans.set(pool.stale_plans.get() + 1);
         }
     }
 
-    /// Sessions begin with other settings: those that are there serve their clients to the end of
-    /// their transactions, and nobody after that.
+    /// Replaces all servers, because new sessions have other default settings. Busy servers finish
+    /// their transactions first.
     pub fn renew_servers(self: &Rc<Self>) {
         for pool in self.all_pools() {
             let acts = pool.machine.borrow_mut().reconnect(self.now_s());

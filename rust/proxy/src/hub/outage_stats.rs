@@ -1,4 +1,4 @@
-//! What a shard takes note of: that there is no primary, who was held for it, who was refused.
+//! Records a shard's outages, held clients and refused logins.
 
 use std::rc::Rc;
 
@@ -13,9 +13,9 @@ use crate::login_refusal::ConnectError;
 use crate::net::stream::Stream;
 
 impl PoolOf {
-    /// Clients that wait for the end of their login are told what a server said for good; those
-    /// that are in are held, for they were let in before.  Only the primary knows: a standby may
-    /// not have heard yet of a role or database that is there.
+    /// Passes a permanent login error to the waiting clients. Those still logging in are refused,
+    /// and admitted ones are held. Only the primary's error counts, because a standby may not have
+    /// replayed a new role or database yet.
     pub fn deny_logins(&self, hub: &Hub, node: NodeId, failure: &ConnectError) {
         let is_primarys = hub.topology.borrow().writable() == Some(node);
         let Some((sqlstate, message)) = failure.verdict().filter(|_| is_primarys) else {
@@ -29,7 +29,7 @@ impl PoolOf {
 }
 
 impl Hub {
-    /// There is a primary now, or there is none any more, or it begins nothing more.
+    /// Updates the outage times after the primary has appeared, gone, or begun to stop.
     pub fn on_primary(&self) {
         let serving = self.topology.borrow().serving();
         self.serving
@@ -45,7 +45,7 @@ impl Hub {
         }
     }
 
-    /// A client has waited; counted as held if there was no primary for a part of that time.
+    /// Counts a client's wait as a hold, if there was no primary for part of it.
     pub fn on_waited(&self, waited_s: f64, served: bool) {
         let began_s = self.now_s() - waited_s;
         let held =
@@ -61,7 +61,8 @@ impl Hub {
         }
     }
 
-    /// A session of a supposed primary is in recovery: nobody gets one there until there are news.
+    /// Holds all writers until the next topology update, because the supposed primary is in
+    /// recovery.
     pub fn on_primary_in_recovery(self: &Rc<Self>, node: NodeId) {
         let term = self.topology.borrow().term;
         if !self.topology.borrow_mut().doubt(term) {
@@ -74,7 +75,7 @@ impl Hub {
         self.tell_in_recovery(node);
     }
 
-    /// Writers meet a server in recovery where the news have a primary.  Told once a term.
+    /// Reports that the supposed primary is in recovery, once for each term and node.
     pub fn tell_in_recovery(&self, node: NodeId) {
         let term = self.topology.borrow().term;
         if self.told_in_recovery.replace(Some((term, node))) == Some((term, node)) {
@@ -89,9 +90,9 @@ impl Hub {
         self.sink.tell(Happened::FoundInRecovery { node, term });
     }
 
-    /// A client was not let in.
+    /// Counts and reports a refused login.
     pub fn on_refused(&self, client: &str, sqlstate: &str, reason: &str) {
-        // The launcher logs the event, and not every one of a crowd.
+        // The launcher logs these events, with a rate limit.
         tracing::debug!(client, sqlstate, "refused: {reason}");
         let mut logins = self.logins.borrow_mut();
         *logins.refused.entry(sqlstate.to_owned()).or_default() += 1;
@@ -103,12 +104,12 @@ impl Hub {
     }
 }
 
-/// Tell the client why it is not let in, and close it.
+/// Sends the client the reason for its refusal, and closes the connection.
 pub async fn refuse(mut stream: Stream, hub: &Rc<Hub>, sqlstate: &str, message: &str, who: &str) {
     hub.on_refused(who, sqlstate, message);
     let mut bytes = Vec::new();
     Report::new("FATAL", sqlstate, message).write_error(&mut bytes);
-    // It may have gone already.
+    // The client may already have disconnected.
     let _ = stream.write_all(&bytes).await;
     let _ = stream.shutdown().await;
 }

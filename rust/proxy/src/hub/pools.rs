@@ -1,4 +1,4 @@
-//! A pool at work: what its machine has decided is carried out, in time.
+//! Carries out the actions of a pool's state machine, and runs its timers.
 
 use super::{
     inbox, server, Act, CancelKey, ClientId, Database, Duration, Event, Happened, Hub, NodeId,
@@ -7,7 +7,8 @@ use super::{
 use crate::client_event::Granted;
 
 impl PoolOf {
-    /// As whom and with what its servers are opened from now on.  Whether that has changed.
+    /// Updates the credential, database and settings for new servers. Returns whether the database
+    /// or settings have changed.
     pub fn take_identity(&self, database: &Database, hub: &Hub) -> bool {
         let bytes = |text: &String| text.clone().into_bytes();
         let name = bytes(database.dbname.as_ref().unwrap_or(&self.key.database));
@@ -27,7 +28,7 @@ impl PoolOf {
         before.0 != identity.database || before.1 != identity.startup
     }
 
-    /// A session of this pool says that it is in recovery.
+    /// Handles a server of this pool that reports being in recovery.
     pub fn on_found_in_recovery(self: &Rc<Self>, hub: &Rc<Hub>, id: ServerId) {
         let was_primary = self.machine.borrow_mut().on_found_in_recovery(id);
         if let (true, Some(node)) = (was_primary, self.node_of(id)) {
@@ -35,20 +36,21 @@ impl PoolOf {
         }
     }
 
-    /// Do what the machine says.
+    /// Carries out the state machine's actions, and wakes the timer task.
     pub fn carry_out(self: &Rc<Self>, hub: &Rc<Hub>, acts: Vec<Act>) {
         self.act(hub, acts);
         self.tick.notify_one();
     }
 
-    /// The machine has something to do at that time, and maybe nobody would look at it then.
+    /// Wakes the timer task if it would sleep past `due_s`.
     fn due_at(&self, due_s: f64) {
         if due_s < self.wakes_at_s.get() {
             self.tick.notify_one();
         }
     }
 
-    /// The closing first, and who holds what is closed hears of it before anybody gets anything.
+    /// Carries out the actions. Closed servers come first, so that their clients know before any
+    /// grant.
     fn act(self: &Rc<Self>, hub: &Rc<Hub>, acts: Vec<Act>) {
         for act in &acts {
             match act {
@@ -112,17 +114,18 @@ impl PoolOf {
             stale_s,
         });
         if let Err(Event::Granted(Granted { id, server, .. })) = events.send(event) {
-            // The client left in this very moment: nothing was sent to its server.
+            // The client has just left, and has sent nothing to the server.
             self.checkin(hub, id, server);
         }
     }
 
-    /// A server that nobody has, for who was granted it.
+    /// Takes an idle server's connection, for a grant.
     fn take(&self, id: ServerId) -> Option<Box<Server>> {
         self.servers.borrow_mut().get_mut(&id)?.idle.take()
     }
 
-    /// A client wants a server.  What it gets at once; else it hears of it by `events`.
+    /// Returns an idle server, or queues the client. A queued client gets the result through
+    /// `events`.
     pub fn checkout(
         self: &Rc<Self>,
         hub: &Rc<Hub>,
@@ -157,15 +160,16 @@ impl PoolOf {
         None
     }
 
-    /// A client that waited has gone.
+    /// Removes a client from the wait queue.
     pub fn leave(&self, client: ClientId) {
         self.waiting.borrow_mut().remove(&client);
         self.machine.borrow_mut().leave(client);
     }
 
-    /// A client gives its server back.
+    /// Takes a server back from a client.
     pub fn checkin(self: &Rc<Self>, hub: &Rc<Hub>, id: ServerId, server: Box<Server>) {
-        // One that was closed meanwhile is in no table, and goes with its socket.
+        // If the pool has closed the server meanwhile, it has no entry, and its socket is dropped
+        // here.
         if let Some(opened) = self.servers.borrow_mut().get_mut(&id) {
             opened.idle = Some(server);
         }
@@ -175,13 +179,13 @@ impl PoolOf {
         self.due_at(now_s + hub.config.borrow().times.server_idle_s);
     }
 
-    /// The server is gone, or of no more use.  Whoever held it knows.
+    /// Removes a server that is lost or unusable. Its client already knows.
     pub fn lost(self: &Rc<Self>, hub: &Rc<Hub>, id: ServerId) {
         let acts = self.machine.borrow_mut().closed(id, hub.now_s());
         self.on_lost(hub, id, acts);
     }
 
-    /// The same before it has heard of its client.
+    /// Like `lost`, for a server that has not received any of its client's messages.
     pub fn lost_unused(self: &Rc<Self>, hub: &Rc<Hub>, id: ServerId) {
         let acts = self.machine.borrow_mut().closed_unused(id, hub.now_s());
         self.on_lost(hub, id, acts);
@@ -193,15 +197,15 @@ impl PoolOf {
         self.carry_out(hub, acts);
     }
 
-    /// The server will have none of this user or database.
+    /// Removes a server whose login was refused because of the user or database.
     fn denied(self: &Rc<Self>, hub: &Rc<Hub>, id: ServerId) {
         self.servers.borrow_mut().remove(&id);
         let acts = self.machine.borrow_mut().denied(id, hub.now_s());
         self.carry_out(hub, acts);
     }
 
-    /// What a server says of itself is told to the next client as our own; a primary's words rather
-    /// than a standby's.  Servers say the same, mostly: then they share it.
+    /// Records a server's parameters, which new clients get at their login. A primary's values have
+    /// priority over a standby's. Servers with equal values share one copy.
     pub fn note_reported(&self, server: &mut Server) {
         let mut known = self.reported.borrow_mut();
         match &*known {
@@ -213,15 +217,15 @@ impl PoolOf {
         }
     }
 
-    /// The encoding that its servers speak with who asks for none.
+    /// The default `client_encoding` of the pool's servers.
     pub fn encoding(&self) -> Option<Vec<u8>> {
         let known = self.reported.borrow();
         known.as_ref()?.get(&b"client_encoding"[..]).cloned()
     }
 
-    /// Plans of prepared statements have gone stale at one server, so at the others too: whoever
-    /// comes next has them parsed anew.  Whoever has a server keeps what it has there, and gets a
-    /// new plan when it parses the text again.
+    /// Forgets the prepared statements of idle servers, because a plan that is stale on one server
+    /// is stale on all. A client that has a server keeps its statements there, and gets a new plan
+    /// when it parses the SQL again.
     pub fn forget_prepared(&self) {
         self.stale_plans.set(self.stale_plans.get() + 1);
         for opened in self.servers.borrow_mut().values_mut() {
@@ -239,18 +243,19 @@ impl PoolOf {
         Some(self.servers.borrow().get(&server)?.since_s)
     }
 
-    /// The key of a server that nobody uses.
+    /// The cancel key of an idle server.
     pub fn key_of(&self, server: ServerId) -> Option<Rc<CancelKey>> {
         let servers = self.servers.borrow();
         servers.get(&server)?.idle.as_ref()?.key.clone()
     }
 }
 
-/// Log in, and tell the machine how it went.
+/// Logs in to a server, and reports the result to the state machine.
 async fn open(hub: Rc<Hub>, pool: Rc<PoolOf>, id: ServerId, node: NodeId) {
     let target = hub.target_of(node);
     let Some(target) = target else {
-        // It was taken out of the settings: a login that nobody makes would count as one for ever.
+        // The node was removed from the configuration. Report that, or the login would count as
+        // pending for ever.
         return pool.lost(&hub, id);
     };
     let identity = pool.identity.borrow().clone();
@@ -263,14 +268,15 @@ async fn open(hub: Rc<Hub>, pool: Rc<PoolOf>, id: ServerId, node: NodeId) {
             pool.outdated_since_s.set(None);
             let mut servers = pool.servers.borrow_mut();
             if let Some(opened) = servers.get_mut(&id) {
-                // One that is still in recovery is asked again before a writer's first statement.
+                // A server that is still in recovery is checked again before a writer's first
+                // statement.
                 opened.idle = Some(Box::new(server));
                 drop(servers);
                 let acts = pool.machine.borrow_mut().connected(id, hub.now_s());
                 pool.carry_out(&hub, acts);
             }
         }
-        // Another password has come meanwhile, and this says nothing of that.
+        // The credential has changed meanwhile, so this failure says nothing about the new one.
         Err(_) if pool.identity.borrow().credential != identity.credential => pool.lost(&hub, id),
         Err(failure) => {
             let words = failure.to_string();
@@ -281,7 +287,7 @@ async fn open(hub: Rc<Hub>, pool: Rc<PoolOf>, id: ServerId, node: NodeId) {
             }
             pool.on_login_refused(&hub, node, &failure);
             hub.on_crowded(node, &pool, &failure);
-            // What we logged in with was made of a secret that may be an old one.
+            // The credential may come from an outdated `auth_query` answer.
             if matches!(failure.verdict(), Some((code, _)) if code.starts_with("28")) {
                 if let Some(auth) = hub.auth() {
                     auth.forget(&pool.key.user);
@@ -312,7 +318,7 @@ async fn open(hub: Rc<Hub>, pool: Rc<PoolOf>, id: ServerId, node: NodeId) {
     }
 }
 
-/// Wakes the pool's machine when it asks for it, and looks after idle servers.
+/// Runs a pool's timers, and checks its idle servers.
 pub(super) async fn keep_time(hub: Rc<Hub>, pool: Rc<PoolOf>) {
     let mut sweep_s = hub.now_s() + SWEEP_S;
     loop {
@@ -324,7 +330,7 @@ pub(super) async fn keep_time(hub: Rc<Hub>, pool: Rc<PoolOf>) {
             () = tokio::time::sleep(wait) => (),
             () = pool.tick.notified() => (),
         }
-        // However often it is woken, what is due is done.
+        // Compare with the deadline, so that frequent wake-ups can't postpone the work.
         if hub.now_s() < next_s {
             continue;
         }
@@ -347,8 +353,8 @@ pub(super) async fn keep_time(hub: Rc<Hub>, pool: Rc<PoolOf>) {
 }
 
 impl PoolOf {
-    /// The oldest server that has had its time, if there is one: one by one, so that not all of
-    /// a pool log in at once.
+    /// Retires the oldest server if it has exceeded its lifetime. One at a time, so that a pool
+    /// does not reconnect all at once.
     fn retire(self: &Rc<Self>, hub: &Rc<Hub>) {
         let lifetime_s = hub.config.borrow().times.server_lifetime_s;
         let born = |seen: &Seen| self.born_of(seen.server).unwrap_or(f64::INFINITY);
@@ -366,7 +372,7 @@ impl PoolOf {
         }
     }
 
-    /// Servers that said something, or closed, while nobody used them.
+    /// Removes the idle servers that have sent something or closed their connection.
     fn sweep(self: &Rc<Self>, hub: &Rc<Hub>) {
         let is_gone = |opened: &mut Opened| {
             let idle = opened.idle.as_mut();
@@ -400,7 +406,7 @@ mod tests {
         stale_ok: false,
     };
 
-    /// A shard that nobody listens for, and a pool of it.
+    /// A shard without listening sockets, and one of its pools.
     fn shard() -> (Rc<Hub>, Rc<PoolOf>) {
         let text = r#"{"listen":[],"nodes":{"ams":{"host":"127.0.0.1","port":1}}}"#;
         let config: Config = serde_json::from_str(text).expect("settings");
@@ -427,7 +433,7 @@ mod tests {
             let (events_in, mut events) = inbox::inbox();
             pool.checkout(&hub, ClientId(1), &events_in, WRITER, 0.05);
             tokio::task::yield_now().await;
-            // What is due now is done by whatever wakes it first, not by a timer begun anew.
+            // Overdue work must run at the first wake-up, and not after a restarted timer.
             std::thread::sleep(Duration::from_millis(60));
             pool.tick.notify_one();
             let mut turns = 3;

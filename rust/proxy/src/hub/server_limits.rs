@@ -1,8 +1,8 @@
-//! Room for servers beyond one pool: what a node takes, the limits of a database and of a user, and the
-//! reserve of a pool.
+//! Enforces the server limits that pools share (of a node, a database and a user), and a pool's
+//! reserve.
 //!
-//! Rule: a server that nobody uses makes room at once for a client of another pool that waits.  One that
-//! is only to be kept open takes nobody's place: that one would be opened again in turn, without end.
+//! An idle server is closed at once to make room for a waiting client of another pool. A server
+//! that would only be kept warm displaces none, or the pools would displace each other for ever.
 
 use std::rc::Rc;
 
@@ -13,14 +13,14 @@ use flightmode_pooler::topology::NodeId;
 use super::{limits_of, Hub, PoolOf};
 use crate::login_refusal::{ConnectError, Crowded};
 
-/// A pool gets its reserve when somebody has waited for so long.
+/// A pool gets its reserve when a client has waited this long.
 const RESERVE_AFTER_S: f64 = 5.0;
-/// Of what a node takes, so many are left to others: to its superuser, a backup, a person with psql.
+/// Connections left free on a full node, for its superuser, a backup or psql.
 const LEFT_TO_OTHERS: usize = 5;
-/// After so long a node that was full may take more.
+/// How long the limit of a full node is remembered.
 const FULL_FOR_S: f64 = 60.0;
 
-/// What a node takes that was full.
+/// The limit that was learned from a full node.
 #[derive(Clone, Copy)]
 pub struct Full {
     most: usize,
@@ -31,7 +31,7 @@ pub struct Full {
 struct Shared<'a> {
     name: &'a str,
     most: usize,
-    /// Of one node only.
+    /// Set if the limit applies to one node only.
     node: Option<NodeId>,
 }
 
@@ -44,8 +44,8 @@ impl Shared<'_> {
 }
 
 impl Hub {
-    /// A login was refused for want of room, at the node or for its user or database: of those that
-    /// count there, the one that was not used for longest is given up.
+    /// Handles a login that hit the connection limit of a node, user or database. Closes the
+    /// longest idle of the servers that count towards that limit.
     pub fn on_crowded(self: &Rc<Self>, node: NodeId, at: &PoolOf, failure: &ConnectError) {
         let Some(crowded) = failure.crowded() else {
             return;
@@ -68,7 +68,7 @@ impl Hub {
         self.give_up_one(&pools, Some(node), None);
     }
 
-    /// Whether one of these pools had a server that nobody uses: the one idle for longest is closed.
+    /// Closes the longest idle server of these pools. Returns whether there was one.
     fn give_up_one(
         self: &Rc<Self>,
         pools: &[Rc<PoolOf>],
@@ -101,7 +101,7 @@ impl Hub {
         true
     }
 
-    /// What the node takes, if that is known.
+    /// The node's learned limit, or 0 if none is known.
     fn most_at(&self, node: NodeId) -> usize {
         let mut full = self.full.borrow_mut();
         let now_s = self.now_s();
@@ -111,15 +111,14 @@ impl Hub {
 }
 
 impl PoolOf {
-    /// Sessions at the node, without those that are being opened.
+    /// The number of open servers on the node, without logins in progress.
     fn open_at(&self, node: NodeId) -> usize {
         let seen = self.machine.borrow().seen();
         let is_open = |seen: &&Seen| seen.node == node && !seen.connecting;
         seen.iter().filter(is_open).count()
     }
 
-    /// Whether this login may be begun: neither its node nor its database nor its user has all its
-    /// servers.
+    /// Whether the limits of the node, the database and the user allow this login.
     pub fn has_room(self: &Rc<Self>, hub: &Rc<Hub>, server: ServerId, node: NodeId) -> bool {
         let config = hub.config();
         let of_database = config.database(&self.key.database);
@@ -141,8 +140,8 @@ impl PoolOf {
             && self.is_within(hub, server, &of_user, is_of_user)
     }
 
-    /// At the limit it may if somebody waits for it here, and another of those pools has a server that
-    /// nobody uses, which is closed for it.
+    /// Whether one limit allows the login. At the limit it does, if a client is waiting here and an
+    /// idle server of those pools can be closed.
     fn is_within(
         self: &Rc<Self>,
         hub: &Rc<Hub>,
@@ -173,7 +172,7 @@ impl PoolOf {
         false
     }
 
-    /// More servers while somebody waits for long, and no more than usual when nobody does.
+    /// Adds the reserve to the pool's size after a long wait, and removes it when no client waits.
     pub fn look_at_reserve(self: &Rc<Self>, hub: &Rc<Hub>) {
         let config = hub.config();
         let Some(database) = config.database(&self.key.database) else {

@@ -1,4 +1,4 @@
-//! For tests of this crate: a shard without servers, and a user of it.
+//! Test helpers: a shard without servers, and a user for it.
 
 use std::rc::Rc;
 
@@ -25,7 +25,7 @@ pub fn shard(fresh: &Fresh) -> Rc<Hub> {
     Hub::new(fresh, Shards::new(vec![inbox]), sink)
 }
 
-/// Whether the servers of `key()` are logged in with this.
+/// Whether the pool of `key()` logs in with this password.
 pub fn logs_in_with(hub: &Rc<Hub>, word: &str) -> bool {
     let pools = hub.pools.borrow();
     let identity = pools[&key()].identity.borrow();

@@ -1,26 +1,25 @@
-//! Buffers that a shard lends to whoever has something to put into one.
+//! A shard's pool of I/O buffers.
 //!
-//! Intuition: a client has bytes under way for a moment of its time.  What is idle keeps nothing,
-//! and what is not takes the buffer that somebody else has just given back: its memory is warm, and
-//! nobody asks the allocator.
+//! A client has data in flight only briefly, so an idle client keeps no buffer. An active one takes
+//! the most recently returned buffer, which is still in the CPU's cache and needs no allocation.
 
 use std::cell::RefCell;
 
 use bytes::BytesMut;
 
-/// In bytes; most of what clients and servers say at once is shorter.
+/// The size of a new buffer, in bytes. Most reads are shorter.
 const SIZE: usize = 4 << 10;
-/// One that has grown beyond this is not kept.
+/// A buffer that has grown beyond this is freed.
 const LARGEST: usize = 4 * SIZE;
-/// Kept at most.
+/// The most spare buffers to keep.
 const MOST: usize = 32;
 
 thread_local! {
-    /// A thread is a shard.
+    /// One pool for each shard's thread.
     static SPARE: RefCell<Vec<BytesMut>> = const { RefCell::new(Vec::new()) };
 }
 
-/// See to it that a buffer has room.
+/// Gives a buffer memory from the pool, if it has none.
 pub fn lend(buffer: &mut BytesMut) {
     if buffer.capacity() == 0 {
         let spare = SPARE.with_borrow_mut(Vec::pop);
@@ -28,12 +27,12 @@ pub fn lend(buffer: &mut BytesMut) {
     }
 }
 
-/// Give back the memory of a buffer, if there is nothing in it.
+/// Returns an empty buffer's memory to the pool.
 ///
-/// It may have some even without any capacity: what was read is gone from its front.
+/// A buffer can own memory even at zero capacity, because reading advances its start.
 #[inline]
 pub fn release(buffer: &mut BytesMut) {
-    // One that never had any points to where none is.
+    // A buffer that never had memory has a dangling pointer.
     if buffer.is_empty() && buffer.as_ptr() != std::ptr::dangling() {
         take_back(buffer);
     }
@@ -41,7 +40,7 @@ pub fn release(buffer: &mut BytesMut) {
 
 fn take_back(buffer: &mut BytesMut) {
     let mut own = std::mem::take(buffer);
-    // With its front again, unless others have a share of that.
+    // Reclaim the part that was read, unless other buffers share it.
     let is_large = own.try_reclaim(LARGEST + 1);
     if !is_large && own.try_reclaim(SIZE) {
         SPARE.with_borrow_mut(|spare| {

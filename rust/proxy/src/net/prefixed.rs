@@ -1,4 +1,4 @@
-//! A TCP connection whose first bytes were read before it was known what they are.
+//! A TCP stream that first replays some bytes that were already read from it.
 
 use std::io;
 use std::pin::Pin;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// See the module.
+/// Reads `front`, then `stream`.
 pub struct Prefixed {
     pub front: Bytes,
     pub stream: TcpStream,

@@ -1,7 +1,7 @@
-//! The header that a balancer puts before a connection, to say whom it is from.
+//! Reads the PROXY header, in which a load balancer names a connection's real client.
 //!
-//! Rule: it is read where the settings say that it is there, and nowhere else: anybody could
-//! write one.
+//! The header is accepted only on sockets that are configured for it, because anybody could forge
+//! one.
 //!
 //! Source: `HAProxy`, "The PROXY protocol", versions 1 and 2, section 2.2.
 
@@ -13,11 +13,11 @@ use tokio::io::AsyncReadExt;
 use crate::net::stream::Stream;
 
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-/// With all that may follow the addresses; the format allows more, nobody sends it.
+/// The longest header, with its extensions. The format allows more, but no balancer sends that.
 const LONGEST: usize = 4096;
 
-/// Read it.  `address`: the balancer's own, which is kept for connections of its own.  Raises
-/// `InvalidData` when it is not there.
+/// Reads the header, and returns the client's address. For the balancer's own connections it
+/// returns `address`. Fails with `InvalidData` if there is no valid header.
 pub async fn receive(
     stream: &mut Stream,
     address: Option<SocketAddr>,
@@ -31,7 +31,7 @@ pub async fn receive(
     let mut rest = vec![0; length];
     stream.read_exact(&mut rest).await?;
     match head[12] & 0x0f {
-        // LOCAL: the balancer looks whether we live.
+        // LOCAL: the balancer's health check.
         0 => Ok(address),
         1 => from(head[13], &rest),
         _ => Err(wrong("unknown PROXY protocol command")),
@@ -42,7 +42,7 @@ fn wrong(words: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, words)
 }
 
-/// `family`: of the address and of the transport, a half byte each.
+/// Reads the source address. `family` has the address family and the transport, four bits each.
 fn from(family: u8, rest: &[u8]) -> io::Result<Option<SocketAddr>> {
     let short = || wrong("the PROXY protocol header lacks its addresses");
     let port = |at: usize| {

@@ -1,10 +1,10 @@
-//! One byte stream, whatever carries it.
+//! A byte stream over TCP, a Unix socket or TLS.
 //!
-//! Intuition: whoever is woken mostly finds at once what has woken him, and nothing elsewhere.  So
-//! where it should be is tried (`hear`), and of everything else it is only asked to wake him.
+//! A task that wakes usually has data on one predictable socket, and on no other. So it tries that
+//! socket directly (`hear`), and only registers for wake-ups on the rest.
 //!
-//! Rule: what is tried costs a task nothing of its turn.  Whoever goes on as long as there is
-//! something has to look himself after those who wait (`relay`).
+//! These direct reads do not use up the task's Tokio budget. A caller that loops while there are
+//! data must yield by itself (see `relay`).
 
 use std::cell::RefCell;
 use std::io::{self, Read};
@@ -26,11 +26,11 @@ use crate::net::prefixed::Prefixed;
 pub enum Stream {
     Tcp(TcpStream),
     Unix(UnixStream),
-    /// To a server.
+    /// TLS to a server.
     Tls(Box<client::TlsStream<TcpStream>>),
-    /// From a client.
+    /// TLS from a client.
     ClientTls(Box<server::TlsStream<Prefixed>>),
-    /// The place of a stream that is being turned into another.
+    /// A placeholder while the stream is moved or upgraded.
     Gone,
 }
 
@@ -39,7 +39,7 @@ impl Stream {
         matches!(self, Self::Tls(_) | Self::ClientTls(_))
     }
 
-    /// Such as `TLSv1_3`; none for plain text.
+    /// The TLS version, such as `TLSv1_3`. `None` without TLS.
     pub fn tls_version(&self) -> Option<String> {
         let version = match self {
             Self::Tls(stream) => stream.get_ref().1.protocol_version(),
@@ -49,7 +49,7 @@ impl Stream {
         version.map(|version| format!("{version:?}"))
     }
 
-    /// What carries it over a network.
+    /// The underlying TCP stream, if there is one.
     pub fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Self::Tcp(stream) => Some(stream),
@@ -59,7 +59,7 @@ impl Stream {
         }
     }
 
-    /// What carries it, over a network or not.
+    /// The underlying socket, TCP or Unix.
     pub fn socket(&self) -> Option<BorrowedFd<'_>> {
         match self {
             Self::Unix(stream) => Some(stream.as_fd()),
@@ -67,8 +67,8 @@ impl Stream {
         }
     }
 
-    /// Whether something that was written is still here.  TLS takes what the socket has no room
-    /// for, and sends it only when it is asked to: whoever waits for a socket has to ask this too.
+    /// Whether TLS still buffers written data. TLS accepts more than the socket takes, and sends
+    /// the rest only on a flush. So a caller that waits for its writes must check this too.
     pub fn is_sending(&self) -> bool {
         match self {
             Self::Tls(stream) => stream.get_ref().1.wants_write(),
@@ -129,7 +129,7 @@ impl AsyncWrite for Stream {
 const READABLE: Interest = Interest::READABLE;
 
 thread_local! {
-    /// One for the whole shard: a client that waits for something to read needs no buffer.
+    /// One read buffer for the whole shard, so that a client that waits for data needs none.
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; 16 << 10].into());
 }
 
@@ -138,7 +138,7 @@ fn append(into: &mut BytesMut, found: &[u8]) {
     into.extend_from_slice(found);
 }
 
-/// Read once, and append it.
+/// Reads once, and appends the data to `into`.
 pub fn read(stream: &mut Stream, into: &mut BytesMut, cx: &mut Context) -> Poll<io::Result<usize>> {
     loop {
         match stream {
@@ -160,7 +160,8 @@ pub fn read(stream: &mut Stream, into: &mut BytesMut, cx: &mut Context) -> Poll<
     }
 }
 
-/// How much is here now, and is read; `None`: nothing, or only `read` can tell.
+/// Reads without waiting, and returns the length. `None`: there are no data, or only `read` can
+/// tell.
 pub fn hear(stream: &Stream, into: &mut BytesMut) -> Option<usize> {
     read_some(stream, into).ok()
 }
@@ -173,7 +174,8 @@ fn read_some(stream: &Stream, into: &mut BytesMut) -> io::Result<usize> {
     })
 }
 
-/// The same, of what is there now.  `WouldBlock`: nothing.  Nobody is woken when something comes.
+/// Like `read`, without waiting and without registering a wake-up. `WouldBlock` if there are no
+/// data.
 pub fn read_now(stream: &mut Stream, into: &mut BytesMut) -> io::Result<usize> {
     if let Stream::Tcp(_) | Stream::Unix(_) = stream {
         return read_some(stream, into);
@@ -184,8 +186,8 @@ pub fn read_now(stream: &mut Stream, into: &mut BytesMut) -> io::Result<usize> {
     }
 }
 
-/// Write what can be written at once, of what nobody keeps yet; how much that was.  What is wrong
-/// with the socket hears who writes the rest (`write`).
+/// Writes as much as the socket takes now, and returns the length. An error counts as zero: `write`
+/// reports it when it sends the rest.
 pub fn write_now(stream: &Stream, bytes: &[u8]) -> usize {
     let done = match stream {
         Stream::Tcp(stream) => stream.try_write(bytes),
@@ -195,7 +197,7 @@ pub fn write_now(stream: &Stream, bytes: &[u8]) -> usize {
     done.unwrap_or(0)
 }
 
-/// Write what can be written at once.
+/// Writes as much as the socket takes now, and removes that from `bytes`.
 pub fn write(stream: &mut Stream, bytes: &mut BytesMut, cx: &mut Context) -> io::Result<()> {
     while !bytes.is_empty() {
         match stream.poll_write_once(bytes, cx) {
@@ -214,7 +216,8 @@ pub fn write(stream: &mut Stream, bytes: &mut BytesMut, cx: &mut Context) -> io:
 }
 
 impl Stream {
-    /// What is there now.  `WouldBlock`: nothing, or (TLS) it takes somebody to wake to find out.
+    /// Reads without waiting. `WouldBlock` if there are no data, and always for TLS, which needs a
+    /// waker.
     fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
         let most = into.len();
         let mut short = None;
@@ -223,8 +226,8 @@ impl Stream {
             if length == 0 || length == most {
                 return Ok(length);
             }
-            // That was all, as Tokio's own streams take it too: until the kernel says otherwise
-            // there is nothing, and no call is spent on finding that out.
+            // A short read has emptied the socket. Clear its readiness, as Tokio's own streams do,
+            // to save a system call.
             short = Some(length);
             Err(io::ErrorKind::WouldBlock.into())
         };

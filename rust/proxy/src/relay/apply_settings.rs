@@ -1,5 +1,8 @@
-//! A server is brought to its client's settings, and a new primary is waited for: until that is
-//! done it hears nothing of its client.
+//! Prepares a server for its new client: applies the client's settings, and waits for a promotion
+//! to finish.
+//!
+//! This phase is called *settling*. None of the client's messages goes to the server before it
+//! ends.
 
 use std::time::Duration;
 
@@ -12,14 +15,14 @@ use flightmode_wire::server::FromServer;
 use super::{nap, Held, Phase, Relay, Work};
 use crate::prepared::set_all;
 
-/// A server that is granted late has as long to answer, whatever is left of the budget.
+/// The least time that a server gets to answer, even if the client's budget is nearly spent.
 const SETTLES_WITHIN: Duration = Duration::from_secs(1);
-/// Between two questions whether a server has left recovery.
+/// The pause between two checks whether a server has left recovery.
 const RECOVERY_PAUSE: Duration = Duration::from_millis(10);
 
 impl Relay {
-    /// What the client came with and has reset is its server's own now.  Whether something is to
-    /// be put back before the client says more; between two transactions, and not before.
+    /// Applies the startup settings again that a RESET has removed, but only between transactions.
+    /// Returns whether the client must wait for that.
     pub fn puts_back(&mut self) -> bool {
         let is_between = self.session.flow().is_free() && !self.source.is_inside();
         if !self.session.settings().has_strays() || self.phase.held().is_none() || !is_between {
@@ -33,7 +36,7 @@ impl Relay {
         self.phase.is_settling()
     }
 
-    /// Whether the server is asked if what binds the client to it is still there.
+    /// Asks the server whether the client's pins are still needed. Returns whether it has asked.
     pub(super) fn asks_what_is_left(&mut self) -> bool {
         let is_quiet = self.phase.held().is_some_and(Held::is_quiet);
         if !self.session.is_in_doubt() || !is_quiet || !self.source.is_empty() {
@@ -47,7 +50,8 @@ impl Relay {
         true
     }
 
-    /// A server has come, and differs from what its client goes by in this.
+    /// Begins to prepare a newly granted server. `changes` are the settings in which it differs
+    /// from the client.
     pub(super) fn begin_settling(&mut self, changes: &[Change], asks_value: Option<bool>) {
         let forgets = self.asks_for_anothers_value(asks_value);
         let question = self.asks_for_ground();
@@ -57,7 +61,7 @@ impl Relay {
             return self.is_no_longer_held();
         }
         self.settle();
-        // Before the client's settings, which may leave it no time.
+        // Ask before applying the client's settings, which may include a short `statement_timeout`.
         if let Some(sql) = question {
             self.send_ours(&FromClient::Query(sql));
         }
@@ -71,7 +75,7 @@ impl Relay {
         }
     }
 
-    /// The server is given these before it hears of its client.
+    /// Applies these settings before the client's next message.
     pub(super) fn settle_to(&mut self, changes: &[Change]) {
         self.settle();
         for sql in set_all(changes) {
@@ -79,8 +83,8 @@ impl Relay {
         }
     }
 
-    /// Nothing of the client goes to its server before that has answered.  One that never does is
-    /// given up when the budget is over.
+    /// Holds the client's messages back until the server has answered. If it does not answer within
+    /// the client's budget, it is given up.
     pub(super) fn settle(&mut self) {
         let now_s = self.hub.now_s();
         let left_s = self.held_since_s.unwrap_or(now_s) + self.budget_s() - now_s;
@@ -94,9 +98,9 @@ impl Relay {
         }
     }
 
-    /// A server has come.  For how long the client has waited for it: of that, the time in the queue
-    /// for servers that served others takes nothing from its patience with the cluster.  But all of it
-    /// counts for whom servers die of, or it would go on for ever.
+    /// Ends the wait for a server, and returns its duration. Time spent waiting for busy servers
+    /// does not count against the hold budget. After a server has died, all of the wait counts, or
+    /// the retries could go on for ever.
     pub(super) fn on_waited(&mut self) -> f64 {
         let Phase::Waiting(waiting) = self.phase else {
             return 0.0;
@@ -117,8 +121,8 @@ impl Relay {
         }
     }
 
-    /// Whether the server is to take writes and was a standby when it last spoke.  It says that
-    /// it no longer is before its next `ReadyForQuery`, and not a moment earlier.
+    /// Whether the client needs a primary, and its server last reported being a standby. A promoted
+    /// server reports the change only before its next `ReadyForQuery`.
     pub(super) fn is_in_recovery(&self) -> bool {
         self.wish.target == Target::Primary
             && self
@@ -127,10 +131,10 @@ impl Relay {
                 .is_some_and(|held| !held.is_stale && held.server.is_standby)
     }
 
-    /// The server has answered what it was asked before it hears of its client.
+    /// Continues after the server has answered the proxy's own queries.
     pub fn on_settled(&mut self) {
         if self.is_in_recovery() {
-            // It is being promoted.  What it would say now may lack what was committed.
+            // It is still being promoted, and a read now could miss committed data.
             self.work_on(Work::Settling(nap(RECOVERY_PAUSE)));
             let node = self
                 .phase
@@ -149,8 +153,8 @@ impl Relay {
         }
     }
 
-    /// What the server says of itself and the client has heard otherwise.  Not before it has the
-    /// client's settings: some drivers close a connection that speaks another encoding for a moment.
+    /// Sends the client the parameters in which this server differs. Call it only after the
+    /// settings are applied: some drivers disconnect if the encoding changes even briefly.
     fn tell_reported(&mut self) {
         let Some(held) = self.phase.held() else {
             return;
@@ -163,7 +167,8 @@ impl Relay {
         }
     }
 
-    /// A pause between two questions is over, or the budget of a server that has not answered.
+    /// Handles the settling timer: either the pause between two recovery checks is over, or the
+    /// server has not answered in time.
     pub(super) fn on_rested(&mut self) {
         let is_asked = self.session.flow().is_running();
         let since_s = self.held_since_s.unwrap_or_else(|| self.hub.now_s());
@@ -173,35 +178,36 @@ impl Relay {
             return;
         }
         if is_asked {
-            // Nothing of the client was sent there, so it loses nothing but its turn.
+            // None of the client's messages was sent, so it loses only this server.
             self.on_server_gone(true);
         } else {
             self.check_in();
         }
-        // Who only had its settings put back has asked for nothing.
+        // A client whose settings were only being restored has no request to fail.
         if self.source.has_whole() {
             self.on_expired();
         }
     }
 
-    /// The server does not take its client's settings.
+    /// Handles a server that rejects the client's settings.
     pub fn on_settings_refused(&mut self, report: &Report) {
         let code = report.sqlstate().unwrap_or("22023").to_owned();
         let words = String::from_utf8_lossy(report.field(b'M').unwrap_or_default()).into_owned();
         let undoes = self.phase.held().is_some_and(|held| held.undoes);
-        // It lives: the next one may come at once.
+        // The server did not die, so the next login needs no pause.
         self.work_on(Work::Open);
         self.on_server_gone(true);
-        // Not the client's: the time that the server's last one gave to its statements.
+        // A statement timeout here comes from the settings of the server's previous client.
         let is_last_ones = words.ends_with("statement timeout");
-        // Its user wanted the statement stopped, which had not even begun, if there is one.
+        // A cancel request has hit the proxy's query. Fail the client's statement, if one is
+        // waiting.
         if code == "57014" && !is_last_ones {
             if self.source.has_whole() {
                 self.fail(&code, &words);
             }
         } else if undoes || is_last_ones {
-            // It may be the last client's setting that can't be taken back: that costs the server,
-            // and this client asks for one that has no such settings.
+            // Perhaps the previous client's setting can't be reset. Only the server is dropped, and
+            // this client asks for another.
             tracing::warn!(
                 code,
                 "dropping a server connection whose settings can't be changed: {words}"

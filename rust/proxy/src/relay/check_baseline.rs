@@ -1,4 +1,5 @@
-//! A new client gets a server that knows what has changed since it logged in (see `ground`).
+//! Keeps a new client off servers that logged in before a change of the default settings, and
+//! notices changed tables (see `session_baseline`).
 
 use std::rc::Rc;
 
@@ -6,7 +7,7 @@ use super::Relay;
 use crate::session_baseline::{question, read, Ground, ASKED_FOR_S};
 
 impl Relay {
-    /// What the server is to be asked, if that is due.
+    /// The query for the server's baseline, if a check is due.
     pub(super) fn asks_for_ground(&self) -> Option<&'static [u8]> {
         if self.last_server.is_some() {
             return None;
@@ -20,15 +21,16 @@ impl Relay {
         question(&server.reported)
     }
 
-    /// A row that no client gets.
+    /// Handles a row that answers one of the proxy's own queries.
     pub(super) fn on_own_row(&mut self, row: &[u8]) {
         if let Some(held) = self.phase.held_mut().filter(|held| held.is_settling()) {
             held.ground = held.ground.take().or(read(row).map(Box::new));
         }
     }
 
-    /// Whether the server is given back for it began with settings that are no more.  Whoever is new
-    /// has the next one, and so have the others when they come back.
+    /// Compares the server's answer with its baseline. Returns whether the default settings have
+    /// changed since its login. Then all servers of the pool are replaced, and the client needs
+    /// another.
     pub(super) fn stands_on_old_ground(&mut self) -> bool {
         let Some(held) = self.phase.held_mut() else {
             return false;

@@ -1,4 +1,4 @@
-//! How a wait, a statement or the client itself comes to its end.
+//! Ends a client's wait, statement or connection.
 
 use flightmode_pooler::session::Waits;
 use tokio::time::timeout;
@@ -9,13 +9,13 @@ use super::{
     Report, TxStatus, CANCEL_ABANDONED,
 };
 
-/// How long a statement may still take whose client has left.
+/// How long a statement may keep running after its client has left.
 const LAST_WORDS: Duration = Duration::from_secs(1);
-/// What a client has sent ahead is here after that, also if a packet of it was lost and sent again.
+/// Pipelined messages arrive within this time, even if a packet had to be sent again.
 const MOMENT_S: f64 = 0.5;
 
 impl Relay {
-    /// Nobody could serve in time.
+    /// Fails the client's request, because it got no server in time.
     pub(super) fn on_expired(&mut self) {
         let now_s = self.hub.now_s();
         let held_s = now_s - self.held_since_s.take().unwrap_or(now_s);
@@ -36,16 +36,16 @@ impl Relay {
         self.fail(failure.sqlstate, &message);
     }
 
-    /// That an operator lets nobody to the database, if it is so.
+    /// The error message for a paused database. `None` if it is not paused.
     pub(super) fn pause(&self) -> Option<String> {
         let name = &self.pool.key.database;
         let words = || format!("database \"{name}\" is paused: run RESUME at the proxy's console");
         self.hub.is_paused(name).then(words)
     }
 
-    /// The primary will have none of its user or database, and will say so again.
+    /// Handles the primary's permanent refusal of the client's user or database.
     pub(super) fn on_denied(&mut self, sqlstate: &str, message: &str) {
-        // Whoever knows a new password has to log in with it: see `hub::proof`.
+        // After a password change, the client must log in again instead (see `hub::credentials`).
         let is_outdated = self.pool.outdated_since_s.get().is_some() && sqlstate == "28P01";
         let in_vain = self.pool.machine.borrow().waits_in_vain(self.id);
         if self.phase.is_waiting() && in_vain && !is_outdated {
@@ -54,7 +54,7 @@ impl Relay {
         }
     }
 
-    /// The statement (or group) that waits for a server fails; the connection stays.
+    /// Fails the statement or group that waits for a server. The connection stays open.
     pub fn fail(&mut self, sqlstate: &str, message: &str) {
         let hint = if self.source.is_to_be_read() {
             "Retry if the statement only reads; else first check whether the change was applied."
@@ -68,7 +68,7 @@ impl Relay {
         match self.phase {
             Phase::Waiting(_) => self.phase = Phase::Idle,
             Phase::Idle | Phase::Skipping => (),
-            // Word of a wait that is over.
+            // The event concerns a wait that has already ended.
             Phase::Serving(_) | Phase::Judging(_) | Phase::Ending(_) => return,
         }
         self.held_since_s = None;
@@ -83,14 +83,14 @@ impl Relay {
         }
     }
 
-    /// The client has its answer: what it says next has a budget and chances of its own.
+    /// Resets the hold budget and the retry counts, because the client has its answer.
     pub(super) fn on_told(&mut self) {
         self.was_held_s = 0.0;
         self.stale_plans = 0;
         self.reruns = 0;
     }
 
-    /// An error answers what the client has said, which goes to no server; of a group the rest too.
+    /// Answers a message with an error, without a server. The rest of its group is skipped.
     fn refuse(&mut self, said: &FromClient, report: Report) {
         let mut bytes = Vec::new();
         self.session.on_unserved(said);
@@ -113,7 +113,7 @@ impl Relay {
         self.at.pace.on_over(status, self.hub.now_s());
     }
 
-    /// Whether the client waits for what we are about to answer.
+    /// Whether the client is waiting for this answer, or has pipelined more.
     pub(super) fn waits(&self) -> Waits {
         if !self.source.is_empty() {
             Waits::No
@@ -142,8 +142,8 @@ impl Relay {
         self.hub.on_left(self.id);
     }
 
-    /// What the client had under way may end `within` this, as it would without a proxy: some say what
-    /// they want and leave.  But not for ever, nor when the server next has a row to send.
+    /// Closes a server whose client has left. A running statement gets `within` to finish, as it
+    /// could without a proxy: some clients send a statement and leave. After that it is cancelled.
     pub(super) fn abandon(&self, mut held: Held, within: Duration) {
         self.at.on_parted();
         let (hub, pool) = (Rc::clone(&self.hub), Rc::clone(&self.pool));
@@ -155,14 +155,14 @@ impl Relay {
         };
         let (key, owed) = (key.clone(), self.session.flow().ready_owed());
         let inside = held.passing.map_or(0, |(left, _)| left);
-        // This process is not to end before that has.
+        // Keep the process alive until this task has ended.
         let bound = Bound::new(&hub);
         tokio::task::spawn_local(async move {
             let end = held.server.finish(inside, owed);
             let may_end = owed > 0 && within > Duration::ZERO;
             let has_ended = may_end && timeout(within, end).await.is_ok();
             if !has_ended {
-                // It is closed in any case.
+                // The server is closed even if the cancel request fails.
                 if let Err(wrong) = server::cancel(&target, &key, CANCEL_ABANDONED).await {
                     tracing::debug!("could not cancel the statement of a lost client: {wrong}");
                 }
@@ -172,7 +172,8 @@ impl Relay {
         });
     }
 
-    /// A client that says goodbye between transactions leaves its server to the others.
+    /// Handles Terminate. Between transactions, the server of an unpinned client returns to the
+    /// pool.
     pub fn on_terminate(&mut self) {
         self.to_client.clear();
         let is_clean = self.session.flow().is_free() && self.session.pins().next().is_none();

@@ -1,18 +1,18 @@
-//! A client does something that the sessions of others have to know of (see `pooler::touches`).
+//! Tells all shards about statements that make other sessions stale (see `pooler::invalidation`).
 
 use super::Relay;
 use crate::hub::Hub;
 
 impl Relay {
-    /// Before a statement that wants a database for itself goes to its server: sessions there that
-    /// serve nobody end.  Postgres waits some seconds for them.
+    /// Closes the idle servers of a database that the next statement needs without sessions.
+    /// Postgres waits a few seconds for them.
     pub(super) fn make_way(&mut self) {
         for name in self.session.take_databases() {
             self.hub.shards.each(move |hub| hub.leave_database(&name));
         }
     }
 
-    /// What it has done is committed.
+    /// Invalidates plans or servers on all shards, after the client's transaction has ended.
     pub(super) fn tell_others(&mut self) {
         let Some(touched) = self.session.take_touched() else {
             return;

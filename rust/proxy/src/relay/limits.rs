@@ -1,5 +1,5 @@
-//! What a client may not do: keep more than there is, begin a transaction where only statements
-//! are pooled, stay when it is sent away.
+//! Enforces a client's limits: memory, the ban on transactions with statement pooling, and ordered
+//! disconnects.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use super::{Held, Listens, Phase, Relay};
 use crate::config::PoolMode;
 use crate::memory::FREE;
 
-/// Above the cap of memory a client may have so many bytes of them.
+/// Above the memory cap, a client's settings and statement names may use this many bytes.
 const MOST_NAMES: usize = 8 << 20;
 const NO_BLOCKS: &str = "transaction blocks are not allowed with pool_mode = statement";
 
 impl Relay {
-    /// After each turn: what it keeps is counted, and whether it is time to go.
+    /// Runs after each turn: counts the client's memory, and disconnects the client if that is due.
     pub fn on_worked(&mut self) {
         let of_server = self.phase.held().map_or(0, |held| {
             held.server.unsent.len() + held.server.unread.len()
@@ -41,8 +41,8 @@ impl Relay {
         self.leave_if_free();
     }
 
-    /// Above the cap of memory, what is here has to go on its way before more is read; and before a
-    /// commit is told, what it has notified of.
+    /// Whether to pause reading. Above the memory cap, buffered data must drain first. And a
+    /// commit's own notifications must arrive before its `ReadyForQuery` is forwarded.
     pub fn is_stalled(&self) -> bool {
         let unsent = self.phase.held().map_or(0, |held| held.server.unsent.len());
         let waits = self.to_client.len() + unsent;
@@ -50,7 +50,7 @@ impl Relay {
             || (waits > FREE && self.hub.is_short_of_memory())
     }
 
-    /// A client's group is done.
+    /// Handles the `ReadyForQuery` that ends a client's query or group.
     pub fn on_client_ready(&mut self, status: TxStatus) {
         self.statements.on_ready();
         let behind = self.session.flow().is_running();
@@ -62,13 +62,13 @@ impl Relay {
             self.tell_others();
         }
         if status != TxStatus::Idle && self.pool.mode.get() == PoolMode::Statement {
-            // In words that could not be read, or by a function.
+            // The transaction was begun by unreadable SQL, or by a function.
             self.end_with("0A000", NO_BLOCKS);
         }
     }
 
-    /// With `pool_mode = "statement"`, whether the message would have begun a transaction block
-    /// and was refused.
+    /// With `pool_mode = "statement"`, disconnects a client that begins a transaction block.
+    /// Returns whether it did.
     pub fn refuse_block(&mut self, message: &FromClient) -> bool {
         let (FromClient::Query(sql) | FromClient::Parse(Parse { sql, .. })) = message else {
             return false;
@@ -77,14 +77,13 @@ impl Relay {
         if !read(sql, true).is_ok_and(|all| all.iter().any(begins)) {
             return false;
         }
-        // With an error alone, what is on its way behind it would be carried out on its own: no
-        // wait has shown that there is nothing.
+        // A mere error is not enough: pipelined statements after the BEGIN would run on their own.
         let hint = "Set pool_mode = \"transaction\" for this database or user.";
         self.end_by(Report::new("FATAL", "0A000", NO_BLOCKS).with(b'H', hint));
         true
     }
 
-    /// It is sent away.
+    /// Disconnects the client, at once or when it is between two transactions.
     pub fn on_leave(&mut self, sqlstate: &'static str, words: &'static str, at_once: bool) {
         if at_once {
             self.end_with(sqlstate, words);
@@ -111,7 +110,7 @@ impl Relay {
         }
     }
 
-    /// The client is sent away.
+    /// Sends a FATAL error, and disconnects the client.
     pub fn end_with(&mut self, sqlstate: &str, message: &str) {
         self.end_by(Report::new("FATAL", sqlstate, message));
     }
@@ -120,7 +119,7 @@ impl Relay {
         if self.phase.is_ending() {
             return;
         }
-        // It would be taken for the rest of a row.
+        // Inside a partly forwarded message, the client would read the error as the rest of it.
         if !self.phase.is_in_message() {
             let mut bytes = Vec::new();
             report.fatal().write_error(&mut bytes);
@@ -129,14 +128,14 @@ impl Relay {
         self.end();
     }
 
-    /// Nothing of the client is taken any more, and what it has under way ends.
+    /// Stops processing the client's messages, and releases or abandons its server.
     pub(super) fn end(&mut self) {
         if self.phase.is_ending() {
             return;
         }
         let listens = |held: &Held| held.listens == Listens::Yes;
         if self.may_give_back() && !self.phase.held().is_some_and(listens) {
-            // What ends the client was not said to its server.
+            // The server has seen nothing of what ends the client, so it can be reused.
             self.check_in();
         }
         match std::mem::replace(&mut self.phase, Phase::Ending(None)) {

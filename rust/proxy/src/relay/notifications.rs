@@ -1,20 +1,22 @@
-//! What a client hears on the channels that it listens to, by the listener of its pool.
+//! Delivers notifications from the pool's shared listener to one client.
 //!
-//! Intuition: its LISTEN waits here until the listener has the channel, and then runs at the
-//! client's own server like any other statement.  What it hears comes by its mail and is put
-//! between two messages of its stream, where Postgres would put it: before the `ReadyForQuery`
-//! that ends a transaction, or while it is idle outside of one.
+//! The client's LISTEN waits until the listener has the channel. Then it runs on the client's own
+//! server, like any statement. Notifications arrive in the client's queue, and are inserted where
+//! Postgres would send them: before the `ReadyForQuery` that ends a transaction, or while the
+//! client is idle.
+//!
+//! A *fence* is an empty query on the listener's connection. When it is answered, all earlier
+//! notifications have arrived.
 //!
 //! Rules
-//! - while its LISTEN waits nothing goes to the client's server: what it sends behind it sees the
-//!   database no earlier than that;
-//! - what comes before the commit of its LISTEN is not for it;
-//! - its own server listens too, from the commit on: it is told UNLISTEN before it serves another,
-//!   and what it hears meanwhile goes nowhere;
-//! - of what it notifies itself it hears before its commit is told, and under the number that it
-//!   knows as its own.  That the server's number stood for this client and for no other is known
-//!   between two fences: what others had notified there has come before the first, and what this
-//!   client has before the second.
+//! - While a LISTEN waits, nothing goes to the client's server. So later statements see the
+//!   database only after the listener has the channel.
+//! - The client does not get notifications from before the commit of its LISTEN.
+//! - From that commit on, the client's own server listens too. Its notifications are dropped, and
+//!   it gets an UNLISTEN before it serves another client.
+//! - The client gets its own notifications before its commit is reported, with the pid that it
+//!   knows as its own. Two fences identify them. Other clients' notifications from the same backend
+//!   arrive before the first fence, and this client's before the second.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -35,66 +37,67 @@ const UNREAD: &str = "too many unread notifications for this client";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listens {
     No,
-    /// It is told LISTEN, and must be told UNLISTEN before it serves another client.
+    /// It was sent a LISTEN, and needs an UNLISTEN before it serves another client.
     Yes,
-    /// It has been told that as well.
+    /// The UNLISTEN was sent too.
     NoMore,
 }
 
-/// What a client wants when notifications may have been lost.
+/// What a client wants after notifications may have been lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnGap {
-    /// To be ended, as by a server that is lost: it connects again and looks for itself.
+    /// Disconnect it, as a lost server would. It then reconnects and checks the data.
     #[default]
     End,
-    /// To be told by a warning.
+    /// Send it a warning.
     Warn,
 }
 
-/// Whether what its server notifies of is the client's.
+/// Tracks whether notifications from the client's backend are the client's own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Own {
     Unknown,
-    /// What notifies waits for the first fence.
+    /// The statement that notifies waits for the first fence.
     Before,
     Yes,
-    /// A commit waits until so many fences are passed.
+    /// The commit's `ReadyForQuery` waits until this many fences have passed.
     After(u32),
-    /// It has waited.
+    /// That fence has passed.
     Passed,
 }
 
-/// A client that listens.
+/// The state of a client that uses the shared listener.
 pub struct Hearing {
     mail: Rc<Mail>,
-    /// What the listener knows that it wants.
+    /// The channels that the client has registered with the listener.
     channels: BTreeSet<Channel>,
-    /// What its LISTEN waits for.
+    /// The channels that its LISTEN waits for.
     awaited: Vec<Channel>,
-    /// What goes to its server waits until so many fences are passed.
+    /// Messages to its server are held until this many fences have passed.
     cork: Option<u32>,
-    /// What has come by then on channels that it does not listen to yet was before its LISTEN.
+    /// At that fence, drop the notifications on channels that the client does not have yet. They
+    /// precede its LISTEN.
     drops_early: bool,
     own: Own,
 }
 
 impl Hearing {
-    /// What is kept for it, in bytes.
+    /// The size of its queue, in bytes.
     pub fn bytes(&self) -> usize {
         self.mail.bytes()
     }
 
-    /// Nothing goes to its server yet.
+    /// Whether messages to its server are held back.
     pub fn is_corked(&self) -> bool {
         !self.awaited.is_empty() || self.cork.is_some()
     }
 
-    /// Nothing that comes from its server is taken yet.
+    /// Whether its server's output is held back.
     pub fn withholds(&self) -> bool {
         matches!(self.own, Own::After(_))
     }
 
-    /// What was to go there is gone with it.
+    /// Stops holding messages back, because they were lost with the server.
     pub fn on_server_lost(&mut self) {
         self.awaited.clear();
         self.cork = None;
@@ -109,7 +112,7 @@ impl Hearing {
 }
 
 impl Relay {
-    /// A message was taken for the client's server.  If it listens or notifies it waits for the
+    /// Checks a message on its way to the server. If it listens or notifies, it must wait for the
     /// listener.
     pub(crate) fn look_for_listen(&mut self, message: &FromClient) {
         let asked = self.session.take_asked();
@@ -122,7 +125,8 @@ impl Relay {
             return;
         };
         let begins_own = notifies && hearing.own == Own::Unknown;
-        // Who has no channel there listens at its own server, and nobody would tell it of a fence.
+        // A client without shared channels listens on its own server, and would never be told of a
+        // fence.
         if hearing.channels.is_empty() || (!listens && !begins_own) {
             return;
         }
@@ -130,7 +134,7 @@ impl Relay {
             return;
         };
         hearing.cork = Some(fence);
-        // If it has sent something ahead, that may be committing.
+        // Drop nothing if the client has pipelined: an earlier query may be committing.
         let is_query = matches!(message, FromClient::Query(_));
         hearing.drops_early = self.session.flow().ready_owed() == usize::from(is_query);
         if begins_own {
@@ -154,7 +158,8 @@ impl Relay {
             })
         });
         for channel in asked {
-            // In another encoding its names and payloads would be others.
+            // The listener uses the pool's encoding. In another one, names and payloads would
+            // differ.
             let has = if is_known {
                 self.pool
                     .listen(&self.hub, self.id, &hearing.mail, &channel)
@@ -172,8 +177,8 @@ impl Relay {
         }
     }
 
-    /// Whether what its own server has heard on this channel is for the client, and not the
-    /// listener's to tell.
+    /// Whether to forward a notification from the client's own server, because the listener does
+    /// not deliver it.
     pub(crate) fn hears_itself(&mut self, channel: &[u8]) -> bool {
         let shared = self.hearing.as_ref();
         let is_shared = shared.is_some_and(|hearing| hearing.channels.contains(channel));
@@ -182,14 +187,16 @@ impl Relay {
         }
         if let Some(held) = self.phase.held() {
             if held.listens == Listens::No {
-                // It was told to listen by what nobody could read, maybe for another client.
+                // SQL that the proxy could not see has made this server listen, perhaps for another
+                // client.
                 self.pool.machine.borrow_mut().close_after(held.id);
             }
         }
         false
     }
 
-    /// Everything that there is to hear, as far as it is time for it.
+    /// Sends the queued notifications and any report of a gap, if the client is between
+    /// transactions.
     pub(super) fn hear(&mut self) {
         self.drop_early();
         let hears = match &self.phase {
@@ -204,7 +211,7 @@ impl Relay {
         }
     }
 
-    /// What it listens to at this moment, to the client.
+    /// Moves the queued notifications on the client's current channels to its output.
     pub(crate) fn deliver(&mut self) {
         let (Some(hearing), Some(listening)) = (&self.hearing, self.session.listening()) else {
             return;
@@ -217,7 +224,7 @@ impl Relay {
             if listening.hears(&note.channel) {
                 let pid = match note.pid {
                     _ if is_own => own,
-                    // It would be taken for the client's own.
+                    // Another backend's pid must not look like the client's own.
                     pid if pid == own => 0,
                     pid => pid,
                 };
@@ -226,8 +233,8 @@ impl Relay {
         }
     }
 
-    /// Whether the end of a transaction, which `ready` begins with, is not told yet: what it has
-    /// notified of goes ahead.
+    /// Whether to hold back the `ReadyForQuery` in `ready`, because the transaction's own
+    /// notifications must come first.
     pub(crate) fn withholds(&mut self, ready: &[u8]) -> bool {
         let Some(hearing) = self.hearing.as_mut() else {
             return false;
@@ -245,7 +252,7 @@ impl Relay {
             },
             Own::After(_) => true,
             Own::Passed => {
-                // What it has sent ahead may notify too.
+                // Pipelined statements may notify too.
                 hearing.own = Own::Yes;
                 false
             }
@@ -253,7 +260,7 @@ impl Relay {
         }
     }
 
-    /// Something has come, or is to be said of that.
+    /// Handles `Event::Mail`: a notification, a passed fence, or a change of the listener.
     pub(super) fn look_at_mail(&mut self) {
         let Some(hearing) = self.hearing.as_mut() else {
             return;
@@ -279,7 +286,7 @@ impl Relay {
         self.look_at_awaited();
     }
 
-    /// What its LISTEN waits for, if that has come or never will.
+    /// Ends the wait for each channel that has become active or was refused.
     fn look_at_awaited(&mut self) {
         let Some(hearing) = self.hearing.as_mut() else {
             return;
@@ -303,8 +310,8 @@ impl Relay {
         }
     }
 
-    /// Nothing is under way, so nothing of it is committed yet: what has come on channels that the
-    /// client is about to listen to was before that.
+    /// Drops notifications on channels whose LISTEN is not committed. Nothing is in flight, so they
+    /// precede that commit.
     fn drop_early(&self) {
         let is_running = self.session.flow().is_running();
         let listening = self.session.listening().filter(|all| all.is_changing());
@@ -313,7 +320,7 @@ impl Relay {
         }
     }
 
-    /// What its transactions have come to.
+    /// Unsubscribes the channels that the client does not have after its transaction.
     fn give_up_channels(&mut self) {
         let Some(hearing) = &mut self.hearing else {
             return;
@@ -355,7 +362,7 @@ impl Relay {
         }
     }
 
-    /// It listens no more, or has gone.
+    /// Removes the client from the shared listener.
     pub(super) fn forget_hearing(&mut self) {
         if let Some(hearing) = self.hearing.take() {
             for channel in &hearing.channels {
@@ -365,7 +372,8 @@ impl Relay {
         }
     }
 
-    /// Before the server goes to another client.  Whether it has to answer first.
+    /// Sends `UNLISTEN *` before the server goes to another client. Returns whether its answer must
+    /// be awaited.
     pub(super) fn unlistens(&mut self) -> bool {
         let Some(held) = self.phase.held_mut() else {
             return false;

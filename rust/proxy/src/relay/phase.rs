@@ -42,7 +42,8 @@ pub enum Phase {
 #[derive(Clone, Copy, Debug)]
 pub struct Waiting {
     pub since_s: f64,
-    /// See `Pool::absent_s`; `None`: the client's settings may have killed its last server.
+    /// `Pool::absent_s` when the wait began. `None` on a retry: the client's settings may have
+    /// killed its last server.
     pub absent_s: Option<f64>,
 }
 
@@ -83,7 +84,7 @@ pub enum Work {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
     Writes,
-    /// The server may only read, and serves no other client afterwards (see `rereading`).
+    /// The server may only read, and serves no other client afterwards (see `retry_read`).
     OnlyReads,
 }
 

@@ -1,9 +1,10 @@
-//! A server that is to take writes refuses one as a standby does (25006): the news are wrong.
+//! Handles a supposed primary that refuses a write as a standby does (25006). The topology is then
+//! out of date.
 //!
-//! Whoever says of itself that it is no standby has refused for a reason of the client's own: a
-//! transaction that is read-only.  So this is for servers that say nothing of it (before Postgres
-//! 14), and for those that said that they are one; of all others it is known before they hear of
-//! a client (`Relay::on_settled`).
+//! If the server reports `in_hot_standby = off`, the error comes from the client's own read-only
+//! transaction. So this applies only to servers that report `on`, or that do not report it (before
+//! Postgres 14). A server that is known to be in recovery gets no writer in the first place
+//! (`Relay::on_settled`).
 
 use flightmode_pooler::route::Target;
 use flightmode_pooler::session::Session;
@@ -22,8 +23,8 @@ impl Relay {
             })
     }
 
-    /// News for all: nobody gets a server there until the store has been asked.  The client hears
-    /// nothing of a statement that has run nowhere, or that its transaction is to be retried.
+    /// Marks the node as unusable until the next topology update. The client's statement is rerun
+    /// elsewhere, or the client is told to retry its transaction.
     pub fn on_write_refused(&mut self) {
         let Some(held) = self.phase.held() else {
             return;

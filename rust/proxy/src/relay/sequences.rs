@@ -1,10 +1,11 @@
-//! What a sequence has given: `lastval()` and `currval()` are about the session, and that is shared.
+//! Keeps `lastval()` and `currval()` from returning another client's value.
 //!
-//! Rule: who asks at a server that others have had since is told, as by a new session, that there
-//! is no such value (55000).  Another client's would be taken for one's own, and written down.
+//! These functions depend on the session, which clients share. If others have used the server
+//! since, the client gets "not yet defined" (55000), as in a new session. Otherwise it might store
+//! another client's id.
 //!
-//! Only what is here when the server comes is looked at: see "What is not done" in
-//! docs/reference/proxy-pitfalls.md.
+//! Only the messages that are buffered when the server is granted are checked: see "What is not
+//! done" in docs/reference/proxy-pitfalls.md.
 
 use flightmode_pooler::sequences::names_value;
 use flightmode_wire::client::FromClient;
@@ -12,8 +13,8 @@ use flightmode_wire::client::FromClient;
 use super::{Held, Relay};
 
 impl Relay {
-    /// Whether the server that has come has to forget what sequences gave there.  `asks_value`: whether
-    /// the client's statement asks for that, if it was looked at.
+    /// Whether the newly granted server needs `DISCARD SEQUENCES`. `asks_value` says whether the
+    /// client's statement calls these functions, if that is already known.
     pub(super) fn asks_for_anothers_value(&self, asks_value: Option<bool>) -> bool {
         let is_anothers = |held: &Held| {
             let last = held.server.last_client;

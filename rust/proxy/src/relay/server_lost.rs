@@ -1,4 +1,4 @@
-//! A server is lost: what is under way there, and what its client is told.
+//! Handles the loss of a client's server: reruns the request, or sends the client an error.
 
 use flightmode_pooler::session::{Lost, Session};
 use flightmode_pooler::transaction::Ledger;
@@ -6,12 +6,12 @@ use flightmode_pooler::transaction::Ledger;
 use super::{Relay, MOST_RERUNS};
 
 impl Relay {
-    /// The server is gone.  `found`: we saw it first, and the pool has to hear of it.
+    /// Handles a lost server. `found`: the relay has noticed it first, so the pool must be told.
     pub fn on_server_gone(&mut self, found: bool) {
         self.lose_server(found, Session::on_server_lost);
     }
 
-    /// The same with what it means to the session.
+    /// Like `on_server_gone`. `meaning` decides what the loss means for the session.
     pub fn lose_server(&mut self, found: bool, meaning: fn(&mut Session, &mut Ledger) -> Lost) {
         let only_reads = self.only_reads();
         if let Some(in_message) = self.forget_server(found) {
@@ -19,7 +19,8 @@ impl Relay {
         }
     }
 
-    /// What the loss means to the client.  `in_message`: it has a part of one.
+    /// Carries out the session's verdict. `in_message`: the client has received only part of a
+    /// message.
     pub(super) fn on_lost(
         &mut self,
         in_message: bool,
@@ -29,7 +30,7 @@ impl Relay {
         let lost = meaning(&mut self.session, &mut self.hub.ledger.borrow_mut());
         let is_read = only_reads || matches!(lost, Lost::ReadAgain(_));
         match lost {
-            // It has half a message: whatever came behind that would be taken for the rest.
+            // The client would read any further bytes as the rest of that message.
             _ if in_message => self.end(),
             Lost::Nothing => (),
             Lost::RunAgain(messages) | Lost::ReadAgain(messages) => {
@@ -57,7 +58,8 @@ impl Relay {
             .on_over(self.session.flow().status(), self.hub.now_s());
     }
 
-    /// Close it, and forget what was under way there.  Whether the client has half a message.
+    /// Closes the server, and forgets what was in flight there. Returns whether the client has a
+    /// partial message, or `None` if it had no server.
     pub fn forget_server(&mut self, found: bool) -> Option<bool> {
         let held = self.phase.take_held()?;
         let (is_unused, in_message) = (held.is_settling(), held.has_part());

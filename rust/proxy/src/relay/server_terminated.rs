@@ -1,12 +1,12 @@
-//! A server ends the session of a client that has something under way.
+//! Finds out why a server has ended a session that had work in progress.
 //!
-//! Intuition: `pg_terminate_backend` and a server that is stopped say the same words (57P01).  What the
-//! client is to hear differs: that somebody has ended its statement, once and as Postgres says it; or
-//! what `hold` says of a lost server.  So the server is asked whether it lets others in: one that is
-//! being stopped does not, from before it ends its sessions (`postmaster.c`).
+//! `pg_terminate_backend` and a shutdown send the same error (57P01), but the client needs
+//! different answers. After the first it gets Postgres' own error, and nothing is rerun. After a
+//! shutdown, the table in `hold` applies. So the proxy tests whether the server still accepts
+//! logins: in a shutdown, it refuses them before it ends its sessions (`postmaster.c`).
 //!
-//! Rule: a failover is what the cluster says, and a stopped server what that server says; never what
-//! the end of one session looks like.
+//! Rule: never infer a failover or shutdown from the end of one session. Only the cluster reports a
+//! failover, and only the server itself a shutdown.
 
 use std::rc::Rc;
 
@@ -19,9 +19,9 @@ use super::{Phase, Relay};
 use crate::client_event::Event;
 use crate::server::lets_in;
 
-/// A session that was ended, until it is known why.
+/// A session that the server has ended, while the reason is unknown.
 pub struct Ended {
-    /// What the server said.
+    /// The server's FATAL error.
     farewell: Vec<u8>,
     node: NodeId,
     term: u64,
@@ -30,17 +30,17 @@ pub struct Ended {
     was_idle: bool,
 }
 
-/// Nobody can have ended a statement for what it does that came so shortly before.
+/// A statement this recent can't be the reason why somebody ended the session.
 const MOMENT_S: f64 = 0.02;
 
-/// Who has wanted the end of a session.
+/// Why a session was ended, according to its error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    /// A limit of time.
+    /// One of the session's own timeouts.
     Own,
-    /// The server, or somebody who wanted the end of this session.
+    /// A shutdown, or `pg_terminate_backend`.
     Unclear,
-    /// The server.
+    /// A failure of the server.
     Server,
 }
 
@@ -55,7 +55,7 @@ fn cause(report: &Report) -> Cause {
 }
 
 impl Relay {
-    /// The server says farewell.
+    /// Handles a FATAL error from the server.
     pub(super) fn on_farewell(&mut self, report: &Report) {
         let cause = cause(report);
         let is_calm = self.phase.is_settling() || self.session.flow().is_free();
@@ -98,7 +98,7 @@ impl Relay {
         });
     }
 
-    /// Whether the server goes on that has ended the session.
+    /// Continues once it is known whether the server is still running (`goes_on`).
     pub(super) fn on_judged(&mut self, goes_on: bool) {
         if !matches!(self.phase, Phase::Judging(_)) {
             return;
@@ -109,7 +109,8 @@ impl Relay {
         let meaning = if !(goes_on && self.is_still_there(&ended)) {
             Session::on_server_lost
         } else if ended.was_idle {
-            // Its connection stays: an error that answers nothing would end some drivers.
+            // Keep the client's connection. Some drivers can't handle an error that answers no
+            // request.
             Session::on_ended_idle
         } else {
             return self.is_ended_too(&ended);
@@ -117,7 +118,7 @@ impl Relay {
         self.on_lost(ended.in_message, ended.only_reads, meaning);
     }
 
-    /// As without a proxy: the client hears it, and its connection ends.
+    /// Forwards the FATAL error and disconnects the client, as without a proxy.
     fn is_ended_too(&mut self, ended: &Ended) {
         let mut ledger = self.hub.ledger.borrow_mut();
         let _ = self.session.on_server_lost(&mut ledger);
@@ -128,7 +129,7 @@ impl Relay {
         self.end();
     }
 
-    /// Whether the cluster has the node where it was.
+    /// Whether the node still serves in the same term, according to the topology.
     fn is_still_there(&self, ended: &Ended) -> bool {
         let topology = self.hub.topology.borrow();
         let serves = topology.serving() == Some(ended.node) || topology.is_standby(ended.node);

@@ -1,4 +1,4 @@
-//! How a client begins: from its login to the first thing it may say.
+//! Sets up an authenticated client, and sends the messages that finish its login.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ use crate::inbox;
 use crate::login::Guest;
 use crate::prepared::Statements;
 
-/// It is counted already.  `known_by`: its number and the secret of its cancel key.
+/// Creates the relay of a client that is already counted, with its id and its cancel key's secret.
 pub fn relay_of(
     guest: Guest,
     hub: &Rc<Hub>,
@@ -111,7 +111,7 @@ fn on_gap(settings: &[(Vec<u8>, Vec<u8>)]) -> OnGap {
     }
 }
 
-/// Where a client wants its statements to run: settings of ours among those of its start-up.
+/// Separates the routing options (`flightmode.*`) from the other startup settings.
 fn wish_of(settings: Vec<(Vec<u8>, Vec<u8>)>) -> (Wish, Values) {
     let mut wish = Wish {
         target: Target::Primary,
@@ -138,8 +138,8 @@ fn wish_of(settings: Vec<(Vec<u8>, Vec<u8>)>) -> (Wish, Values) {
 }
 
 impl Relay {
-    /// The end of the login.  What a server says of itself is told as our own; if none has
-    /// spoken yet, one has to.  Raises when none does in time.
+    /// Finishes the login, with the parameters of the pool's servers. If no server has reported any
+    /// yet, it waits for one. Fails with an SQLSTATE and message if it gets none.
     pub async fn begin(&mut self) -> Result<(), (String, String)> {
         let is_refused = self.pool.machine.borrow().is_unwelcome();
         let may_ask = self.hub.topology.borrow().serving().is_some();
@@ -155,7 +155,7 @@ impl Relay {
         let told = match self.as_routed(own) {
             Some(routed) => self.pool.variants.shared(&Rc::new(routed)),
             None if std::ptr::eq(own, Rc::as_ptr(&reported)) => Rc::clone(&reported),
-            // Most clients of a pool come with the same.
+            // Most clients of a pool have the same parameters, and share them.
             None => self.pool.variants.shared(&Rc::new(own.clone())),
         };
         for (name, value) in self.session.on_login(&reported, &told) {
@@ -176,8 +176,9 @@ impl Relay {
         Ok(())
     }
 
-    /// The same as the node says it that will serve the client: whoever wants a primary leaves a
-    /// standby (`target_session_attrs`), and the other way round.  `None`: no different.
+    /// Sets `in_hot_standby` to match the node that will serve the client. With
+    /// `target_session_attrs`, a driver disconnects from the wrong kind of node. `None` if nothing
+    /// changes.
     fn as_routed(&self, reported: &Values) -> Option<Values> {
         const STANDBY: &[u8] = b"in_hot_standby";
         let reads_elsewhere = self.wish.target != Target::Primary;
@@ -201,7 +202,7 @@ impl Relay {
             match self.events.recv().await {
                 Some(Event::Granted(Granted { id, mut server, .. })) => {
                     self.phase = Phase::Idle;
-                    // The login has waited; its first statement has not.
+                    // The login's wait does not count against the first statement's budget.
                     self.held_since_s = None;
                     self.at.pace.on_over(TxStatus::Idle, self.hub.now_s());
                     self.pool.note_reported(&mut server);

@@ -1,15 +1,15 @@
-//! Clients go to the process that takes this one's place: an upgrade drops none of them.
+//! Moves clients to a new proxy process, so that an upgrade disconnects none of them.
 //!
-//! Intuition: between two transactions a client is a socket and what is known of it.  Both go to
-//! the other process as a `Parcel`; whoever is in the middle of something follows when it is done.
+//! Between two transactions, a client consists of a socket and its session state. Both go to the
+//! new process (the *heir*) as a `Parcel`. A busy client follows when its transaction ends.
 //!
 //! Rules
-//! - a client is served by one process at a time: from its parcel on, nothing of it is read or
-//!   written here, unless the parcel comes back;
-//! - TLS can't change its process: such a client's bytes go through this one (`shovel`), which
-//!   lives until it leaves;
-//! - who has something at its server (a pin, session pooling, replication) stays until it leaves,
-//!   and so does who listens: what comes before the heir listens for it would be lost.
+//! - One process serves a client at a time. Once the parcel is sent, this process does not touch
+//!   the client, unless the parcel comes back.
+//! - A TLS session can't move. This process relays such a client's bytes to the heir (`shovel`),
+//!   and lives until the client leaves.
+//! - A client with state on its server (a pin, session pooling, replication) stays until it leaves.
+//!   So does a client that listens, because notifications would be lost until the heir listens.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -40,12 +40,13 @@ use crate::net::stream::Stream;
 use crate::prepared::Statements;
 use crate::takeover::Parcel;
 
-/// What a process of another version must know how to read; additions have defaults.
+/// The version of the serialized state. Other releases must be able to read it, so new fields need
+/// defaults.
 const VERSION: u32 = 1;
-/// More than this is not carried: the client stays.
+/// A client with a larger state stays in this process.
 const MOST_BYTES: usize = 8 << 20;
 
-/// While it lives, the process is needed.
+/// Keeps the process alive until it is dropped.
 pub struct Bound(Rc<Hub>);
 
 impl Bound {
@@ -64,7 +65,7 @@ impl Drop for Bound {
     }
 }
 
-/// While it lives, somebody logs in: the process is needed until that has an end.
+/// Keeps the process alive during a client's login.
 pub struct Entering(Rc<Hub>);
 
 impl Entering {
@@ -94,7 +95,7 @@ struct Named {
     name: Vec<u8>,
     sql: Vec<u8>,
     types: Vec<u8>,
-    /// See `prepared::Under`; none: unknown.
+    /// See `prepared::Under`. `None` if the settings are unknown.
     #[serde(default)]
     under: Option<Vec<u8>>,
 }
@@ -109,7 +110,7 @@ struct State {
     database: String,
     proof: Option<Proof>,
     settings: Vec<(Vec<u8>, Vec<u8>)>,
-    /// None of a process that did not know of it.
+    /// The startup settings. Empty if the sending release did not record them.
     start: Vec<(Vec<u8>, Vec<u8>)>,
     told: Vec<(Vec<u8>, Vec<u8>)>,
     reported: Vec<(Vec<u8>, Vec<u8>)>,
@@ -130,7 +131,8 @@ struct State {
 }
 
 impl Relay {
-    /// Whether the client is on its way to the heir: it is no longer ours then.
+    /// Hands the client to the heir, if a takeover is in progress and the client is idle. Returns
+    /// whether it has left.
     pub fn moves(&mut self) -> bool {
         let Some(heir) = self.hub.moving.heir.borrow().clone() else {
             return false;
@@ -156,7 +158,7 @@ impl Relay {
         true
     }
 
-    /// What the client has proved itself with, if its servers are logged in with that.
+    /// The pool's credential, unless the database has a fixed user.
     fn proof(&self) -> Option<Credential> {
         let config = self.hub.config();
         let database = config.database(&self.pool.key.database);
@@ -215,7 +217,8 @@ fn named_of((name, content): (Vec<u8>, Content)) -> Named {
     }
 }
 
-/// The client's socket, or one that leads to it.
+/// Takes the client's socket. For TLS, returns a Unix socket that this process relays to the
+/// client.
 fn take_socket(stream: &mut Stream, hub: &Rc<Hub>) -> io::Result<OwnedFd> {
     match std::mem::replace(stream, Stream::Gone) {
         Stream::Tcp(plain) => Ok(plain.into_std()?.into()),
@@ -229,7 +232,7 @@ fn take_socket(stream: &mut Stream, hub: &Rc<Hub>) -> io::Result<OwnedFd> {
     }
 }
 
-/// Until one of both ends.
+/// Relays between a TLS client and the heir, until one of them closes.
 async fn shovel(mut client: Stream, mut heir: UnixStream, _bound: Bound) {
     let relayed = async {
         client.flush().await?;
@@ -240,15 +243,15 @@ async fn shovel(mut client: Stream, mut heir: UnixStream, _bound: Bound) {
     }
 }
 
-/// A parcel that was read, before any shard has it.
+/// A parsed parcel, on its way to a shard.
 pub struct Unpacked {
     socket: OwnedFd,
     state: State,
-    /// It has come back: it is not handed over again.
+    /// The heir has refused this client, so it is not handed over again.
     stays: bool,
 }
 
-/// Whether this is a client that can be served here.  Raises what is wrong with it.
+/// Checks that this process can read a client's state. The error says why not.
 pub fn check(state: &[u8]) -> Result<(), String> {
     read(state).map(drop)
 }
@@ -268,7 +271,7 @@ fn read(state: &[u8]) -> Result<State, String> {
     Ok(state)
 }
 
-/// Read a parcel.  Raises what is wrong with it; then whoever sent it still has the client.
+/// Parses a parcel. If that fails, the sender still has the client.
 pub fn unpack(parcel: Parcel, stays: bool) -> Result<Unpacked, String> {
     let state = read(&parcel.state)?;
     let socket = parcel.socket;
@@ -296,7 +299,7 @@ impl Unpacked {
         })
     }
 
-    /// Serve the client, as if it had come in here.
+    /// Starts to serve the client on this shard.
     pub fn welcome(mut self, hub: &Rc<Hub>) {
         let (address, stream) = (self.address(), self.stream());
         let stream = match stream {
@@ -406,7 +409,7 @@ fn text_of(parse: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 }
 
 impl Hub {
-    /// Nobody comes in here any more, and each client goes to `heir` when it can.
+    /// Stops accepting clients, and sends each client to `heir` as soon as possible.
     pub fn give_away(self: &Rc<Self>, heir: Sender<Parcel>) {
         self.close_port();
         for listener in self.moving.admin_listeners.take() {
@@ -418,8 +421,8 @@ impl Hub {
         }
     }
 
-    /// Whether nobody needs this shard any more.  What clients of TLS still have to do with us
-    /// needs no server: those are closed with the last client.
+    /// Whether this shard is no longer needed. Closes the servers after the last client has moved,
+    /// because relaying for TLS clients needs none.
     pub fn is_given_away(self: &Rc<Self>) -> bool {
         if !self.clients.borrow().is_empty() || self.moving.has_entering() {
             return false;
@@ -434,7 +437,7 @@ impl Hub {
         self.moving.bound.get() == 0
     }
 
-    /// Servers may be opened again.
+    /// Resumes the pools that `is_given_away` has paused.
     fn reopen(self: &Rc<Self>) {
         for pool in self.all_pools() {
             if !self.is_paused(&pool.key.database) {
@@ -444,7 +447,7 @@ impl Hub {
         }
     }
 
-    /// The heir is gone: whoever is here stays.
+    /// Aborts the takeover. The remaining clients stay.
     pub fn keep(self: &Rc<Self>) {
         self.moving.heir.borrow_mut().take();
         self.reopen();
@@ -460,7 +463,7 @@ mod tests {
     use crate::hub::testing::{key, logs_in_with, password, shard};
     use crate::loaded_config::Fresh;
 
-    /// A client comes with what it has proved itself with at another process.
+    /// Hands over a client that has logged in to another process with this password.
     fn hand_over(hub: &Rc<Hub>, word: &str) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("its address");

@@ -1,4 +1,4 @@
-//! Chance that is the same on every machine, and what it does to bytes.
+//! A seeded random generator, the same on every machine, and functions that corrupt bytes with it.
 
 /// xorshift64*.
 pub struct Dice(u64);

@@ -1,4 +1,5 @@
-//! A client waits for a primary, and leaves before there is one: it may say the same again elsewhere.
+//! Tests that a statement never runs if its client has left while it was held. The client may have
+//! sent it again elsewhere.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,7 +10,7 @@ use flightmode_wire::client::FromClient;
 
 use crate::{opening, Bench, PATIENCE};
 
-/// Whether the proxy gets there.
+/// Waits until `holds` is true, or fails the test.
 fn until(what: &str, holds: impl Fn() -> bool) {
     let late = Instant::now() + PATIENCE;
     while !holds() {
@@ -29,7 +30,7 @@ fn say(client: &mut TcpStream, sql: &str) {
     client.write_all(&said).expect("it is read");
 }
 
-/// And read all of the answer: what is closed with something unread is reset.
+/// Sends a query, and reads the whole answer. Closing a socket with unread data would reset it.
 fn ask(client: &mut TcpStream, sql: &str) {
     say(client, sql);
     let (mut told, mut space) = (Vec::new(), [0; 4096]);

@@ -1,9 +1,9 @@
-//! Whole sessions through the proxy, spoiled on either side.
+//! Fuzzes whole sessions through the proxy, with corrupt messages from either side.
 //!
-//! Three things hold whatever anybody says: nothing panics, whoever talks sense is answered in
-//! time and with its own rows, and servers hear nothing but the protocol.
+//! Three things must always hold: nothing panics, a valid client gets its own rows in time, and
+//! servers receive only valid messages.
 //!
-//! `FLIGHTMODE_FUZZ_SECONDS` makes it run longer; it says its seed when it fails.
+//! `FLIGHTMODE_FUZZ_SECONDS` makes it run longer. A failure prints its seed.
 
 mod dice;
 mod given_up;
@@ -34,7 +34,7 @@ fn free_port() -> u16 {
     probe.local_addr().expect("its own port").port()
 }
 
-/// How long each of the tests goes on.
+/// How long each test runs.
 fn seconds() -> f64 {
     std::env::var("FLIGHTMODE_FUZZ_SECONDS").map_or(4.0, |text| {
         text.parse()
@@ -80,7 +80,7 @@ impl Bench {
         stage
     }
 
-    /// The other node is the primary.
+    /// Makes the other node the primary.
     fn elect(&mut self) {
         self.term += 1;
         let (primary, other) = if self.term % 2 == 1 {
@@ -128,7 +128,7 @@ fn opening_with(settings: &[(&'static [u8], &'static [u8])]) -> Vec<u8> {
     out
 }
 
-/// Something that a client may say, which names itself in every text.
+/// A random request, with `token` in each of its statements.
 fn talk(dice: &mut Dice, token: &str) -> Vec<u8> {
     let mut out = Vec::new();
     let text = format!("select '{token}'");
@@ -194,7 +194,7 @@ fn group(dice: &mut Dice, text: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// A client that says something, spoiled or not, listens for a moment and goes.
+/// A client that sends a request, possibly corrupt, reads for a moment, and leaves.
 fn visit(stage: &Bench, dice: &mut Dice, token: &str) {
     let mut stream = stage.connect();
     let mut said = opening();
@@ -210,7 +210,7 @@ fn visit(stage: &Bench, dice: &mut Dice, token: &str) {
         words = spoil(&words, dice);
     }
     said.extend(words);
-    // Whoever is turned away is closed before it has said everything.
+    // A refused client may be closed before it has sent everything.
     if stream.write_all(&said).is_err() {
         return;
     }
@@ -223,7 +223,7 @@ fn visit(stage: &Bench, dice: &mut Dice, token: &str) {
     while matches!(stream.read(&mut space), Ok(1..)) {}
 }
 
-/// The rows of a client that talks sense; an error of its servers' ends the asking.
+/// Returns the rows that a valid client gets, or the first error.
 fn ask(stage: &Bench, token: &str) -> Result<Vec<Vec<u8>>, String> {
     let mut stream = stage.connect();
     let mut said = opening();
@@ -277,7 +277,7 @@ fn ask(stage: &Bench, token: &str) -> Result<Vec<Vec<u8>>, String> {
     Ok(rows)
 }
 
-/// Once its servers behave, a client that talks sense gets its own rows, and soon.
+/// Checks that a valid client soon gets its own rows, once the servers behave again.
 fn is_well(stage: &Bench, seed: u64) {
     stage.hostile(None);
     let until = Instant::now() + PATIENCE;
@@ -285,7 +285,7 @@ fn is_well(stage: &Bench, seed: u64) {
     let expected = format!("select '{token}'").into_bytes();
     loop {
         match ask(stage, &token) {
-            // A server that was spoiled before may give one last answer of its own.
+            // A server that was hostile before may send one more corrupt answer.
             Ok(rows) if rows == [expected.clone(), expected.clone()] => return,
             other => assert!(Instant::now() < until, "seed {seed}: {other:?}"),
         }
@@ -314,7 +314,8 @@ fn pitfall_38_spoiled_sessions_never_panic_hang_or_reach_a_server() {
         .map_or(1, |text| text.parse().expect("FLIGHTMODE_FUZZ_SEED"));
     let mut seed = first;
     while began.elapsed().as_secs_f64() < seconds {
-        // Of three rounds one spoils what clients say alone: then servers must hear sense.
+        // In one round of three, only clients are corrupt. Then servers must receive valid
+        // messages.
         stage.hostile((seed % 3 != 0).then_some(seed));
         std::thread::scope(|scope| {
             for visitor in 0..VISITORS {

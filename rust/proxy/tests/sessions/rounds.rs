@@ -1,5 +1,6 @@
-//! A round (see `wire::round`) is taken in one piece; the same words behind a `Sync` are no round and
-//! are taken message by message.  Whatever is said before and after it, both are answered alike.
+//! Tests that the fast path answers like the slow path (see `wire::round`).
+//!
+//! A request takes the fast path when it is sent alone, and the slow path when it follows a `Sync`.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -13,7 +14,7 @@ use flightmode_wire::{Rules, Stage, Talker};
 use crate::dice::Dice;
 use crate::{opening_with, seconds, Bench};
 
-/// What a client says at once, and how often it is told `ReadyForQuery` for it.
+/// One request, and how many `ReadyForQuery` it gets.
 struct Step {
     said: Vec<u8>,
     ready: usize,
@@ -25,7 +26,7 @@ fn query(sql: &str) -> Step {
     Step { said, ready: 1 }
 }
 
-/// With or without its `Parse`: then it is of the statement that the client had before.
+/// Runs a statement. Without `sql`, it sends no `Parse`, and uses the client's earlier statement.
 fn prepared(sql: Option<&str>, statement: &[u8], described: bool) -> Step {
     let mut said = Vec::new();
     if let Some(sql) = sql {
@@ -55,7 +56,7 @@ fn prepared(sql: Option<&str>, statement: &[u8], described: bool) -> Step {
     Step { said, ready: 1 }
 }
 
-/// `blocks`: with transaction blocks, which statement pooling does not have.
+/// A random request. `blocks` allows transaction blocks, which statement pooling forbids.
 fn step(dice: &mut Dice, number: usize, blocks: bool) -> Step {
     let sql = format!("select {number}");
     let unnamed = |sql| prepared(Some(sql), b"", true);
@@ -79,7 +80,7 @@ fn step(dice: &mut Dice, number: usize, blocks: bool) -> Step {
     }
 }
 
-/// Up to and with so many `ReadyForQuery`.
+/// Reads up to and including the `ready`th `ReadyForQuery`.
 fn hear(stream: &mut TcpStream, ready: usize, stage: Stage) -> Vec<u8> {
     let rules = Rules::new(Talker::Server, stage);
     let (mut heard, mut at, mut seen) = (Vec::new(), 0, 0);
@@ -110,7 +111,7 @@ fn enter(bench: &Bench, settings: &[(&'static [u8], &'static [u8])]) -> TcpStrea
     stream
 }
 
-/// What a client is answered, step by step.
+/// Sends the steps, and returns the answer to each.
 fn play(bench: &Bench, steps: &[Step], in_one_piece: bool) -> Vec<Vec<u8>> {
     let mut stream = enter(bench, &[]);
     let mut sync = Vec::new();
@@ -124,7 +125,7 @@ fn play(bench: &Bench, steps: &[Step], in_one_piece: bool) -> Vec<Vec<u8>> {
             .write_all(&[&sync[..], &step.said].concat())
             .expect("it is there");
         let mut heard = hear(&mut stream, step.ready + 1, Stage::Session);
-        // That of the first Sync.
+        // Drop the `ReadyForQuery` of the leading Sync.
         let own = heard.iter().position(|byte| *byte == b'Z').expect("one");
         assert_eq!(own, 0);
         heard.drain(..6);
@@ -186,12 +187,12 @@ fn a_client_that_is_sent_away_leaves_its_unused_server_to_the_next() {
         let words = String::from_utf8_lossy(&heard);
         assert!(words.contains("0A000"), "{words:?}");
     }
-    // One or two may be opened ahead.
+    // The pool may open one or two servers in advance.
     let more = opened() - before;
     assert!(more < 5, "{more} servers were opened for 10 clients");
 }
 
-/// A client whose first text would be harmless if a backslash were no more than that.
+/// The client's first query would be harmless if a backslash were no escape.
 #[test]
 fn a_text_is_read_as_the_server_reads_it_that_gets_it() {
     let bench = Bench::new();
@@ -213,7 +214,8 @@ fn a_text_is_read_as_the_server_reads_it_that_gets_it() {
     assert!(texts[set].0 != texts[third].0 || is_undone, "{texts:?}");
 }
 
-/// What was said to nobody is in no doubt: not even if the proxy hears both at once.
+/// A COMMIT that reached no server has a known outcome, even if it arrives together with the
+/// server's error.
 #[test]
 fn a_commit_behind_its_servers_farewell_was_surely_rolled_back() {
     let bench = Bench::new();

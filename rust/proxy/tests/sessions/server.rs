@@ -1,7 +1,7 @@
-//! A small server: it logs anybody in, and says every text that it runs back as a row.
+//! A fake server. It accepts every login, and answers each statement with its SQL as a row.
 //!
-//! When it is told to, it spoils what it answers.  What the proxy sends it must always be whole
-//! messages of the protocol; anything else is a fault that it counts.
+//! On request it corrupts its answers. It counts a fault if the proxy sends anything but valid
+//! messages.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -18,22 +18,22 @@ use flightmode_wire::{Rules, Stage, Talker};
 
 use crate::dice::{spoil, Dice};
 
-/// How a server behaves, and what it has met.
+/// A fake server's behaviour and its records.
 #[derive(Default)]
 pub struct Sham {
     pub hostile: AtomicBool,
     pub seed: AtomicU64,
-    /// Bytes of the proxy that are no message.
+    /// How often the proxy has sent invalid bytes.
     pub faults: AtomicUsize,
     pub sessions: AtomicUsize,
-    /// Each text, and the number of the session that it came to.
+    /// Each statement, with the number of its session.
     pub texts: Mutex<Vec<(u64, String)>>,
-    /// Of each session, by its number.
+    /// Each session's socket, by its number.
     pub streams: Mutex<HashMap<u64, Weak<TcpStream>>>,
 }
 
 impl Sham {
-    /// Serve on a port of its own, for as long as the process lives.
+    /// Serves on a free port until the process exits.
     pub fn start() -> (Arc<Self>, u16) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("its own port").port();
@@ -43,7 +43,7 @@ impl Sham {
             for stream in listener.incoming().flatten() {
                 let sham = Arc::clone(&served);
                 std::thread::spawn(move || {
-                    // A connection that breaks has ended; that is all that there is to it.
+                    // A broken connection just ends.
                     let _ = sham.serve(stream);
                 });
             }
@@ -75,7 +75,7 @@ impl Sham {
         let mut session = Session::default();
         let mut sends = true;
         loop {
-            // As a real one it keeps what it says until it is asked to send it.
+            // Like a real server, it buffers its output until a message asks for it.
             if sends && !out.is_empty() {
                 let spoils = self.hostile.load(Ordering::Relaxed) && dice.roll(8) == 0;
                 if spoils {
@@ -83,7 +83,7 @@ impl Sham {
                 }
                 (&*stream).write_all(&out)?;
                 out.clear();
-                // Some stop in the middle.
+                // Sometimes close in the middle of an answer.
                 if spoils && dice.roll(3) == 0 {
                     return Ok(());
                 }
@@ -165,7 +165,7 @@ fn greeting(number: u64) -> Vec<u8> {
     out
 }
 
-/// As much of a server's state as its answers need.
+/// The part of a session's state that the answers need.
 struct Session {
     status: TxStatus,
     skipping: bool,

@@ -1,4 +1,4 @@
-//! We log in to a server.
+//! The client side of SCRAM: the proxy logs in to a server.
 
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -6,12 +6,12 @@ use subtle::ConstantTimeEq;
 use super::keys::{decode, encode, iterations_of, mac, xor, KEY};
 use super::{attribute, is_nonce, utf8, Binding, KeyPair, ScramError, PLAIN, PLUS};
 
-/// What we log in with.
+/// The secret for a login.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credential {
-    /// A password; keys are made of it when the salt is known.
+    /// A password. The keys are derived when the salt is known.
     Password(zeroize::Zeroizing<Vec<u8>>),
-    /// Keys that were made with the server's own salt and count.
+    /// Keys that were derived with the server's salt and iteration count.
     Keys(KeyPair),
 }
 
@@ -34,8 +34,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// The best of what a server offers: PLUS where the channel can be bound.  `None` if the
-    /// server offers neither.
+    /// Chooses PLUS if the channel can be bound, and otherwise plain SCRAM. `None` if the server
+    /// offers no usable mechanism.
     pub fn choose(offer: &[&[u8]], binding: &Binding) -> Option<&'static str> {
         let has = |name: &str| offer.contains(&name.as_bytes());
         match binding {
@@ -45,8 +45,8 @@ impl Client {
         }
     }
 
-    /// An exchange with `mechanism`, of [`Client::choose`]; `nonce` must be fresh, printable and
-    /// without a comma.
+    /// Begins an exchange with a `mechanism` from [`Client::choose`]. `nonce` must be fresh,
+    /// printable and without a comma.
     pub fn new(
         mechanism: &str,
         credential: Credential,
@@ -57,8 +57,8 @@ impl Client {
             return Err(ScramError::Nonce);
         }
         let binding = match (mechanism, binding) {
-            // We could bind and the offer says that the server can't: say so, for the server
-            // knows whether that is true.
+            // This side could bind, but the offer lacks PLUS. Say so, so that the server can detect
+            // a downgrade.
             (PLAIN, Binding::EndPoint(_)) => Binding::Unused,
             (PLUS, binding @ Binding::EndPoint(_)) | (PLAIN, binding) => binding,
             _ => return Err(ScramError::Mechanism),
@@ -79,7 +79,7 @@ impl Client {
         format!("{}{}", self.binding.header(), self.bare)
     }
 
-    /// The server's challenge came: the final message, with the proof.
+    /// Answers the server's challenge with the final message, which has the proof.
     pub fn answer(&mut self, challenge: &[u8]) -> Result<String, ScramError> {
         if !matches!(self.state, State::First) {
             return Err(ScramError::Malformed);
@@ -108,7 +108,7 @@ impl Client {
         Ok(format!("{without_proof},p={}", encode(&proof)))
     }
 
-    /// The server's last word came: it must prove that it knows the secret too.
+    /// Checks the server's final message, which must prove that it knows the secret too.
     pub fn finish(&mut self, last: &[u8]) -> Result<(), ScramError> {
         let State::Proven {
             server,

@@ -1,4 +1,4 @@
-//! What is kept instead of a password.
+//! The SCRAM keys and verifiers that are stored instead of a password.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,12 +12,12 @@ use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 use super::ScramError;
 
 pub(super) const KEY: usize = 32;
-/// Postgres itself sets no limit; a hostile server could make us count for minutes.
-/// As Postgres derives them.
+/// Postgres' default iteration count. The maximum below is the proxy's own: Postgres has none, and
+/// a hostile server could make it hash for minutes.
 const ITERATIONS: u32 = 4096;
 pub(super) const MOST_ITERATIONS: u32 = 1_000_000;
 
-/// What proves a user and what proves a server.  Enough to log in as this user.
+/// The client key and the server key. Together they are enough to log in as the user.
 #[derive(Clone, PartialEq, Eq, Zeroize, ZeroizeOnDrop)]
 pub struct KeyPair {
     pub(super) client: [u8; KEY],
@@ -31,12 +31,12 @@ impl fmt::Debug for KeyPair {
 }
 
 impl KeyPair {
-    /// For the process that takes this one's place, and nobody else.
+    /// Serializes the keys. Use it only for a takeover.
     pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
         Zeroizing::new([self.client, self.server].concat())
     }
 
-    /// What `to_bytes` gave; `None` for anything else.
+    /// Reads the result of `to_bytes`. `None` for any other length.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (client, server) = bytes.split_at_checked(KEY)?;
         Some(Self {
@@ -45,7 +45,7 @@ impl KeyPair {
         })
     }
 
-    /// From a password.  Takes milliseconds by design: `iterations` hashes.
+    /// Derives the keys from a password. By design, its `iterations` hashes take milliseconds.
     pub fn from_password(password: &[u8], salt: &[u8], iterations: u32) -> Self {
         let mut prepared = prepare(password);
         let mut salted = [0; KEY];
@@ -60,14 +60,14 @@ impl KeyPair {
     }
 }
 
-/// A line of `pg_authid.rolpassword`: enough to check a user, not enough to be one.
+/// A verifier, as in `pg_authid.rolpassword`. It can check a login, but can't log in.
 #[derive(Clone, PartialEq, Eq, Zeroize, ZeroizeOnDrop)]
 pub struct Secret {
     pub(super) iterations: u32,
     pub(super) salt: Vec<u8>,
     pub(super) stored: [u8; KEY],
     pub(super) server: [u8; KEY],
-    /// Of a user that does not exist: no proof fits.
+    /// This stands for a user that does not exist, so no proof matches.
     #[zeroize(skip)]
     pub(super) is_mock: bool,
 }
@@ -91,14 +91,14 @@ impl Secret {
         }
     }
 
-    /// What a user whose password is known in clear is asked.  Its salt is made as a `mock`'s: the
-    /// same for the same name, so that nobody learns by asking twice who is known.
+    /// The verifier for a user with a plain password. Its salt derives from the name, like a
+    /// `mock`'s, so that two attempts do not reveal which users exist.
     pub fn of_user(user: &[u8], password: &[u8], process_key: &[u8]) -> Self {
         Self::from_password(password, &salt_of(user, process_key), ITERATIONS)
     }
 
-    /// What a user that does not exist is asked, so that nobody learns who does: the same salt
-    /// for the same name as long as `process_key` lives, and no proof fits.
+    /// A verifier for a user that does not exist, which hides that fact. A name always gets the
+    /// same salt under the same `process_key`, and no proof matches.
     pub fn mock(user: &[u8], process_key: &[u8]) -> Self {
         let salt = salt_of(user, process_key);
         Self {
@@ -110,8 +110,8 @@ impl Secret {
         }
     }
 
-    /// The line as `pg_authid` has it.  Who has it can check passwords against it offline: for
-    /// files of mode 0600, never for logs.
+    /// Formats the verifier as `pg_authid` stores it. It allows offline guessing of the password,
+    /// so write it only to files of mode 0600, and never log it.
     pub fn to_line(&self) -> String {
         format!(
             "SCRAM-SHA-256${}:{}${}:{}",
@@ -122,7 +122,7 @@ impl Secret {
         )
     }
 
-    /// Whether keys belong to this secret.  When they no longer do, the password was changed.
+    /// Whether the keys match this verifier. If they no longer do, the password has changed.
     pub fn fits(&self, keys: &KeyPair) -> bool {
         let stored: [u8; KEY] = Sha256::digest(keys.client).into();
         bool::from(stored.ct_eq(&self.stored) & keys.server.ct_eq(&self.server)) && !self.is_mock
@@ -177,7 +177,7 @@ fn salt_of(user: &[u8], process_key: &[u8]) -> Vec<u8> {
 }
 
 pub(super) fn mac(key: &[u8], message: &[u8]) -> [u8; KEY] {
-    // HMAC takes keys of any length, so there is no error to hand on.
+    // HMAC accepts keys of any length, so this can't fail.
     Hmac::<Sha256>::new_from_slice(key)
         .map(|mac| mac.chain_update(message).finalize().into_bytes().into())
         .unwrap_or_default()
@@ -190,7 +190,7 @@ pub(super) fn xor(mut left: [u8; KEY], right: &[u8; KEY]) -> [u8; KEY] {
     left
 }
 
-/// `SASLprep`, or the bytes as they are where it does not apply, as Postgres does.
+/// Applies `SASLprep`. Like Postgres, it keeps the bytes unchanged if that fails.
 fn prepare(password: &[u8]) -> Vec<u8> {
     std::str::from_utf8(password)
         .ok()

@@ -1,10 +1,10 @@
 //! Both sides of SCRAM-SHA-256 and SCRAM-SHA-256-PLUS.
 //!
-//! Why not a ready-made client: it starts from a password.  A proxy that keeps no passwords
-//! starts from keys: what `pg_authid` holds lets us check a client, and the key that the client's
-//! own proof reveals lets us log in to the server as that client (key passthrough).
+//! Existing libraries log in only with a password, and this proxy need not store any. The verifier
+//! from `pg_authid` checks a client. The client's proof reveals the key with which the proxy then
+//! logs in to the server as that client (key passthrough).
 //!
-//! Nonces come in as arguments; secrets are wiped when dropped and never shown.
+//! Nonces are arguments. Secrets are wiped when dropped, and never printed.
 //!
 //! Source: RFC 5802, 7677, 5929; Postgres manual, "SASL Authentication".
 
@@ -18,31 +18,31 @@ pub use server::{Proven, Server};
 
 /// Without channel binding.
 pub const PLAIN: &str = "SCRAM-SHA-256";
-/// With the server's certificate bound in.
+/// With channel binding to the server's certificate.
 pub const PLUS: &str = "SCRAM-SHA-256-PLUS";
 
 /// Why an exchange failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
-    /// Not what the RFC says.
+    /// The message violates the RFC.
     #[error("malformed SCRAM message")]
     Malformed,
-    /// Neither of the two, or one that was not offered.
+    /// The mechanism is unknown, or was not offered.
     #[error("client selected an invalid SASL authentication mechanism")]
     Mechanism,
-    /// Somebody between us took PLUS out of the offer.
+    /// A man in the middle has removed PLUS from the offer.
     #[error("the client saw no offer of channel binding: the offer was changed in transit")]
     Downgrade,
     /// The two ends see different certificates.
     #[error("SCRAM channel binding check failed")]
     Binding,
-    /// The other side answers to another exchange.
+    /// The nonce is invalid, or belongs to another exchange.
     #[error("SCRAM nonce does not match")]
     Nonce,
-    /// More rounds than anybody configures: a way to keep us busy.
+    /// The iteration count is zero, or so high that it could be an attack.
     #[error("SCRAM iteration count is out of range")]
     Iterations,
-    /// The password is wrong, or nobody has this name.
+    /// The password is wrong, or the user does not exist.
     #[error("SCRAM proof does not match")]
     Proof,
     /// The server refuses, or can't prove that it knows the secret.
@@ -50,7 +50,7 @@ pub enum ScramError {
     ServerSignature,
 }
 
-/// What the channel offers to bind to.
+/// The channel binding that this side can use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Binding {
     /// No TLS, or this side does not bind.
@@ -70,7 +70,7 @@ impl Binding {
         }
     }
 
-    /// What `c=` must hold.
+    /// The required content of the attribute `c=`.
     fn input(&self) -> Vec<u8> {
         let mut input = self.header().as_bytes().to_vec();
         if let Self::EndPoint(hash) = self {
@@ -80,12 +80,12 @@ impl Binding {
     }
 }
 
-/// The hash that a certificate is bound by, after the hash of its signature (RFC 5929, 4.1).
+/// The hash for channel binding, which follows from the certificate's signature (RFC 5929, 4.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EndPointHash {
     /// SHA-224.
     Sha224,
-    /// Also where the signature uses MD5 or SHA-1.
+    /// SHA-256. It also replaces MD5 and SHA-1.
     Sha256,
     /// SHA-384.
     Sha384,
@@ -106,7 +106,7 @@ impl EndPointHash {
     }
 }
 
-/// A nonce's text must be printable and free of commas.
+/// Whether this is a valid nonce: printable, and without commas.
 fn is_nonce(nonce: &str) -> bool {
     !nonce.is_empty()
         && nonce
@@ -114,7 +114,7 @@ fn is_nonce(nonce: &str) -> bool {
             .all(|byte| (0x21..=0x7e).contains(&byte) && byte != b',')
 }
 
-/// `name=value`, cut at the next comma: the value and what follows the comma.
+/// Reads `name=value` up to the next comma. Returns the value and the rest.
 fn attribute<'a>(text: &'a str, name: &str) -> Result<(&'a str, &'a str), ScramError> {
     let value = text.strip_prefix(name).ok_or(ScramError::Malformed)?;
     Ok(value.split_once(',').unwrap_or((value, "")))

@@ -1,4 +1,4 @@
-//! A client logs in to us.
+//! The server side of SCRAM: a client logs in to the proxy.
 
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -16,12 +16,12 @@ enum State {
     Done,
 }
 
-/// What a client has shown.
+/// The result of a successful exchange.
 #[derive(Debug)]
 pub struct Proven {
-    /// Our last message: proof that we know the secret too.
+    /// The final message to the client, which proves that this side knows the secret too.
     pub last: String,
-    /// The client's keys: what we log in to the server with, as this client.
+    /// The client's keys, with which the proxy can log in to a server as this client.
     pub keys: KeyPair,
 }
 
@@ -34,7 +34,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// What to offer on this channel: PLUS first, and only where there is something to bind to.
+    /// The mechanisms to offer. PLUS comes first, and only if the channel can be bound.
     pub fn offer(binding: &Binding) -> &'static [&'static str] {
         match binding {
             Binding::EndPoint(_) => &[PLUS, PLAIN],
@@ -42,7 +42,7 @@ impl Server {
         }
     }
 
-    /// An exchange; `nonce` is our half: fresh, printable and without a comma.
+    /// Begins an exchange. `nonce` is this side's half: fresh, printable and without a comma.
     pub fn new(secret: Secret, binding: Binding, nonce: &str) -> Result<Self, ScramError> {
         if !is_nonce(nonce) {
             return Err(ScramError::Nonce);
@@ -55,7 +55,7 @@ impl Server {
         })
     }
 
-    /// The client's first message came: our challenge.
+    /// Answers the client's first message with a challenge.
     pub fn challenge(&mut self, mechanism: &[u8], first: &[u8]) -> Result<String, ScramError> {
         if !matches!(self.state, State::First) {
             return Err(ScramError::Malformed);
@@ -85,7 +85,7 @@ impl Server {
         Ok(challenge)
     }
 
-    /// The client's final message came: our last word and the client's keys.
+    /// Checks the client's proof. Returns the final message and the client's keys.
     pub fn check(&mut self, last: &[u8]) -> Result<Proven, ScramError> {
         let State::Challenged {
             input,
@@ -112,7 +112,7 @@ impl Server {
             &mac(&self.secret.stored, auth_message.as_bytes()),
         );
         let stored: [u8; KEY] = Sha256::digest(client).into();
-        // A user that does not exist fails here and takes as long as one who does.
+        // A user that does not exist fails here, after as much time as a real one.
         if !bool::from(stored.ct_eq(&self.secret.stored)) || self.secret.is_mock {
             return Err(ScramError::Proof);
         }

@@ -1,13 +1,13 @@
-//! A round (see `wire::round`) goes to the server, and its answer to the client, in one piece.
+//! The fast path: forwards a whole request, and its whole answer, without handling each message
+//! (see `wire::round`).
 //!
-//! Intuition: what a client says is noted message by message, for the moment in which something
-//! goes wrong: its server is lost, a statement fails, more is sent ahead.  Mostly nothing does, and
-//! the session is what it was before, or one statement further in its transaction.  So a round is
-//! noted only when something else happens than its answer.
+//! The session records single messages only for the cases in which something goes wrong: the server
+//! is lost, a statement fails, or the client pipelines more. Usually none of that happens, and the
+//! session stays as it was, or advances by one statement. So a round's messages are recorded only
+//! if something other than its answer arrives.
 //!
-//! Rule: WHATEVER ELSE HAPPENS, `catch_up` comes first.  From there on everything is as if the round
-//! had been taken message by message, when it came.  So nothing is decided here that is decided
-//! elsewhere: neither what a loss means nor what an error drops.
+//! Rule: on ANY other event, call `catch_up` first. After it, the state is as if the round had been
+//! handled message by message. So this module never decides what a lost server or an error means.
 
 use std::io::ErrorKind;
 
@@ -23,16 +23,17 @@ use crate::net::buffers::{lend, release};
 use crate::net::stream::{hear, read_now, write_now};
 use crate::relay::{Held, Phase, Relay, Right, Woken, Work};
 
-/// One that its server has, or is about to get, and of which the session has not heard.
+/// A request that was sent to the server, or is about to be, and that the session has not recorded.
 pub struct Round {
-    /// All of it.
+    /// The request's bytes.
     said: BytesMut,
     way: Way,
     plain: Plain,
 }
 
 impl Relay {
-    /// What a client is woken by mostly, if that is it: the answer to its round, or the next one.
+    /// Tries the most likely cause of a wake-up first: the answer to the round, or the next
+    /// request.
     pub(in crate::relay) fn hears_round(&mut self) -> Option<Woken> {
         let is_calm = self.to_client.is_empty()
             && self.source.is_empty()
@@ -47,8 +48,8 @@ impl Relay {
             _ => return self.hears_client(),
         };
         match held.work {
-            // It has answered, and waits for more.  A COMMIT that goes to one that has ended meanwhile
-            // would be in doubt, and is not: so that one is heard first.
+            // Read the server first. If it has closed meanwhile, a COMMIT sent to it would get an
+            // unknown outcome needlessly.
             Work::Open if held.is_quiet() && self.session.flow().is_at_rest() => {
                 let server = &mut *held.server;
                 match read_now(&mut server.stream, &mut server.unread) {
@@ -78,7 +79,7 @@ impl Relay {
         }
     }
 
-    /// If what the client has sent is a round, and its answer tells all that it changes, it is on its way.
+    /// Sends the client's input on the fast path, if it qualifies. Returns whether it did.
     pub(super) fn begin_round(&mut self) -> bool {
         let is_at_rest = self.takes_round()
             && self.has_room(self.limit())
@@ -123,7 +124,7 @@ impl Relay {
         }
     }
 
-    /// What it asks for, if the session need not hear of it yet.
+    /// Classifies the request. `None` if the session must see its messages.
     fn plain(&self, asked: &Asked) -> Option<Plain> {
         let words = self.source.unread.get(asked.words.clone())?;
         let plain = match asked.way {
@@ -131,13 +132,13 @@ impl Relay {
             Way::Unnamed(_) => self.session.plain(words, false),
             Way::Named => self.session.plain_prepared(words),
         };
-        // With statement pooling there are no transactions, and whoever begins one hears of that.
+        // With statement pooling, BEGIN must take the slow path, which refuses it.
         plain.filter(|plain| {
             plain.after == TxStatus::Idle || self.pool.mode.get() != PoolMode::Statement
         })
     }
 
-    /// What the client has said is its server's, if there is one that knows its statement.
+    /// Sends the request. Returns false if there is no server, or it lacks the prepared statement.
     fn send_round(&mut self, asked: &Asked) -> bool {
         let Some(held) = self.phase.held_mut() else {
             return false;
@@ -165,8 +166,8 @@ impl Relay {
         true
     }
 
-    /// Whether what the server has sent was the whole answer, and is the client's now.  If not, it is
-    /// to be looked at message by message.
+    /// Forwards the server's output if it is the complete, expected answer. Otherwise returns
+    /// false, and the messages must be handled one by one.
     pub(super) fn end_round(&mut self) -> bool {
         let Some(held) = self.phase.held_mut() else {
             return false;
@@ -223,7 +224,7 @@ impl Relay {
         self.on_client_ready(round.plain.after);
     }
 
-    /// Something else happens than the answer: from here on the session knows of the round.
+    /// Leaves the fast path: records the round's messages in the session.
     pub fn catch_up(&mut self) {
         let Some(Round { mut said, .. }) = self.phase.take_round() else {
             return;
@@ -232,13 +233,13 @@ impl Relay {
         let left = self.phase.held().map_or(0, unsent);
         let rules = Rules::new(Talker::Client, Stage::Session);
         while let Ok(Some(frame)) = rules.peek(&said) {
-            // What has gone to the server is not refused any more (statement pooling).
+            // Skip the check of statement pooling, because the server already has these messages.
             if let Ok(message) = FromClient::read(frame.tag, &said[HEADER..frame.len]) {
                 self.on_accepted(message, &said[..frame.len]);
             }
             said.advance(frame.len);
         }
-        // It was sent, or is about to be, once.
+        // Recording has queued the messages again. Drop those copies.
         if let Some(held) = self.phase.held_mut() {
             held.server.unsent.truncate(left);
         }

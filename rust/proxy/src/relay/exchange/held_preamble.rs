@@ -1,12 +1,13 @@
-//! What a server says before it has answered anything, kept until something comes behind it.
+//! Holds the start of an answer back until a row or result follows it.
 //!
-//! Intuition: a server describes the rows of a statement before it makes the first of them, and
-//! keeps that in its buffer.  One that is stopped sends it out with its farewell.  A client that
-//! had seen it could not be given the same read from another server; so it sees it together with
-//! what comes next, and not at all if that is the end of the server.
+//! A server buffers `RowDescription` and similar messages before it produces the first row. If it
+//! is stopped, it flushes them with its FATAL error. Once a client has seen them, its read can't be
+//! rerun on another server. So the client gets them together with what follows, and not at all if
+//! that is the FATAL error.
 //!
-//! Rule: only what is behind a message that ends its group or is a query is kept.  Who has asked
-//! by a Flush waits for just this.  Nor is much kept: a server could go on opening for ever.
+//! They are held only while a `ReadyForQuery` is outstanding: a client that has sent a Flush waits
+//! for exactly these messages. Their size is limited too, because a server could send them without
+//! end.
 
 use flightmode_wire::frame::{Frame, Rules, HEADER};
 use flightmode_wire::server::FromServer;
@@ -14,24 +15,25 @@ use flightmode_wire::server::FromServer;
 use super::WHOLE;
 use crate::relay::Relay;
 
-/// What becomes of the opening of an answer.
+/// What to do with the start of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Opening {
-    /// It is followed by something, so many bytes after its beginning.
+    /// Forward it. The rest of the answer begins at this offset.
     GoesOn(usize),
-    /// Nothing that tells has come behind it.
+    /// Hold it, because nothing decisive has followed yet.
     Waits,
-    /// The server says farewell behind it, so many bytes after its beginning.
+    /// Drop it. A FATAL error follows at this offset.
     Void(usize),
 }
 
-/// `ParseComplete`, `BindComplete`, `ParameterDescription`, `RowDescription` and `NoData`.
+/// Whether this message starts an answer: `ParseComplete`, `BindComplete`, `ParameterDescription`,
+/// `RowDescription` or `NoData`.
 pub(super) fn opens(tag: u8) -> bool {
     matches!(tag, b'1' | b'2' | b't' | b'T' | b'n')
 }
 
 impl Relay {
-    /// What becomes of the opening that begins `bytes`.
+    /// Decides about the messages at the start of `bytes`.
     pub(super) fn opening(&self, rules: Rules, bytes: &[u8], first: Frame) -> Opening {
         let found = opening(rules, bytes, first);
         if matches!(found, Opening::GoesOn(_)) || self.session.flow().ready_owed() > 0 {
@@ -42,7 +44,7 @@ impl Relay {
     }
 }
 
-/// `bytes` begin with `first`, which opens an answer and is here as a whole.
+/// Looks at what follows `first`, a complete message that starts an answer.
 pub(super) fn opening(rules: Rules, bytes: &[u8], first: Frame) -> Opening {
     let mut at = first.len;
     if bytes.len() > WHOLE {
@@ -59,7 +61,7 @@ pub(super) fn opening(rules: Rules, bytes: &[u8], first: Frame) -> Opening {
         match rules.peek(rest) {
             Ok(Some(frame)) if frame.len <= rest.len() => at += frame.len,
             Ok(_) => return Opening::Waits,
-            // Whoever reads it will say what is wrong with it.
+            // The caller reports the error when it reaches that message.
             Err(_) => return Opening::GoesOn(at),
         }
     }
@@ -73,7 +75,7 @@ fn at_report(rules: Rules, rest: &[u8], at: usize) -> Opening {
     };
     match FromServer::read(frame.tag, &rest[HEADER..frame.len]) {
         Ok(FromServer::Error(report)) if report.is_fatal() => Opening::Void(at),
-        // A server that is stopped at once says so by a warning, and ends.
+        // In an immediate shutdown, the server sends this warning and exits.
         Ok(FromServer::Notice(report))
             if matches!(report.sqlstate(), Some("57P01" | "57P02")) && rest.len() == frame.len =>
         {
@@ -150,7 +152,7 @@ mod tests {
         assert_eq!(after(&[ROWS, notice("57P01")], 0), Opening::Waits);
         assert_eq!(after(&[ROWS, notice("57P02")], 0), Opening::Waits);
         assert_eq!(after(&[ROWS, notice("01000")], 0), Opening::GoesOn(7));
-        // Somebody else's words, then: the server goes on.
+        // A row follows, so a function has raised this notice, and the server is alive.
         let row = FromServer::DataRow(&[0, 0]);
         let raised = [ROWS, notice("57P01"), row];
         assert_eq!(after(&raised, 0), Opening::GoesOn(7));

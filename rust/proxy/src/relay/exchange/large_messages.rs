@@ -1,4 +1,5 @@
-//! What is too long to be kept as a whole goes on in parts: rows, of a COPY or of an answer.
+//! Forwards long messages in parts instead of buffering them, such as the rows of a COPY or a
+//! result.
 
 use flightmode_pooler::pending_replies::Whose;
 use flightmode_wire::client::FromClient;
@@ -21,7 +22,7 @@ impl Relay {
         true
     }
 
-    /// More of a long row; whether there was any.
+    /// Forwards more of a long `CopyData`. Returns whether any bytes were available.
     pub(super) fn take_part(&mut self) -> bool {
         let Some((bytes, wanted)) = self.source.take_part() else {
             return false;
@@ -43,7 +44,8 @@ impl Relay {
     }
 }
 
-/// What goes on in parts if it is long: nothing has to be read in it, and no step ends with it.
+/// An empty stand-in for a server's message that may be forwarded in parts. Such a message
+/// completes no step, and the session can do without its content.
 pub(super) fn long(tag: u8) -> Option<FromServer<'static>> {
     Some(match tag {
         b'D' => FromServer::DataRow(&[]),

@@ -1,4 +1,5 @@
-//! What a client says that no server hears: behind an error of ours, or in what a failover has ended.
+//! Answers messages that reach no server: after an error of the proxy, or in a transaction that a
+//! failover has aborted.
 
 use flightmode_pooler::pending_replies::Whose;
 use flightmode_wire::client::FromClient;
@@ -8,8 +9,8 @@ use flightmode_wire::server::{FromServer, TxStatus};
 use crate::relay::{Phase, Relay};
 
 impl Relay {
-    /// Whether the client leaves what a failover has ended by a text that does more: a server is
-    /// to read it, which takes the ROLLBACK for an idle word.
+    /// Whether the next query is a ROLLBACK followed by more statements. It ends the aborted
+    /// transaction and goes to a server, where the ROLLBACK does nothing.
     pub(super) fn goes_on(&mut self, tag: u8) -> bool {
         let first = self.source.messages().next();
         let message = first.filter(|_| tag == b'Q');

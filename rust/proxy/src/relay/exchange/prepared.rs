@@ -1,4 +1,4 @@
-//! A client's messages about prepared statements: they get the names that its server knows.
+//! Translates a client's Parse, Bind, Describe and Close to the statement names of its server.
 
 use std::rc::Rc;
 
@@ -11,19 +11,19 @@ use flightmode_wire::server::TxStatus;
 use crate::prepared::content;
 use crate::relay::Relay;
 
-/// How the names begin that servers know (`Prepared`).
+/// The prefix of statement names on servers (see `Prepared`).
 const OURS: &[u8] = b"fm_";
-/// Above the cap of memory, a client may prepare more up to so many bytes of texts.
+/// Above the memory cap, a client may prepare statements up to this many bytes in total.
 const MOST_TEXTS: usize = 8 << 20;
 
 impl Relay {
-    /// Whether a message is kept until what was sent before its group is answered; behind a
-    /// DEALLOCATE also what was sent in the same one.
+    /// Whether a message must wait for the replies to earlier groups, or to a DEALLOCATE in its own
+    /// group.
     ///
-    /// Where a name leads, and what a server has to be given back, is decided when a message is sent.
-    /// An answer that is under way may change both: a Parse fails, a `DISCARD ALL` takes everything.
+    /// The proxy resolves names and restores settings when it sends a message. An outstanding reply
+    /// may change both: a Parse may fail, or a `DISCARD ALL` may remove everything.
     pub(super) fn comes_too_early(&self, tag: u8) -> bool {
-        // Rows are part of what goes on, and who leaves waits for nothing.
+        // COPY data belong to the running statement, and Terminate waits for nothing.
         if matches!(tag, b'd' | b'c' | b'f' | b'X') {
             return false;
         }
@@ -34,7 +34,7 @@ impl Relay {
         (is_about_names && self.statements.has_pending()) || self.session.takes_back()
     }
 
-    /// Whether the server may have another client's statement without a name.
+    /// Whether the server's unnamed statement may be another client's.
     fn is_first_unnamed_here(&self) -> bool {
         self.phase.held().is_some_and(|held| !held.has_unnamed)
     }
@@ -71,7 +71,7 @@ impl Relay {
             return;
         }
         if self.hub.is_short_of_memory() && self.statements.bytes_of_texts(&self.hub) > MOST_TEXTS {
-            // It goes on and on, and closes none.
+            // The client keeps preparing statements without closing any.
             let words = "this client's prepared statements use up the remaining memory (memory_mb)";
             return self.end_with("53200", words);
         }
@@ -88,14 +88,15 @@ impl Relay {
         let under = self.hub.catalog.borrow_mut().under(meaning);
         let found = content(parse, under, self.pool.stale_plans.get());
         let id = match taken.flatten() {
-            // The server says that this is an error, for it has one of that name.
+            // The name exists. Send the Parse under the existing statement's name, so that the
+            // server reports the error.
             Some(id) => id,
             None => self.hub.catalog.borrow_mut().keep(found),
         };
         self.pool.counts.on_client_parse();
         let is_taken = taken.is_some();
         if !is_taken && self.session.may_have_failed() {
-            // Then nothing is parsed, and the server is to say so.
+            // In a failed transaction the Parse must fail, so the server has to see it.
             self.forget_here(id);
         }
         let Some((name, known)) = self.prepare(id, is_taken) else {
@@ -119,7 +120,8 @@ impl Relay {
         }
     }
 
-    /// A statement that has a name is closed here; what else there is, at the server, if there is one.
+    /// Handles Close. The proxy answers it for a named statement, or if there is no server.
+    /// Otherwise it is forwarded.
     pub(super) fn on_close(&mut self, object: Object, message: &FromClient, raw: &[u8]) {
         let has_name = matches!(object, Object::Statement(name) if !name.is_empty());
         if self.session.flow().is_skipping() {
@@ -135,7 +137,7 @@ impl Relay {
         }
     }
 
-    /// A Parse or Close that was answered in an aftermath: the next server is given what it says.
+    /// Records a Parse or Close that was answered in an aborted transaction, for the next server.
     pub(super) fn on_prepared_without_server(&mut self, message: &FromClient, raw: &[u8]) {
         match *message {
             FromClient::Parse(parse) if parse.name.is_empty() => {
@@ -155,7 +157,7 @@ impl Relay {
         }
     }
 
-    /// Make the server parse it the next time.
+    /// Closes the statement on this server, so that its next use parses it again.
     fn forget_here(&mut self, id: StatementId) {
         let held = self.phase.held_mut();
         let known = held.and_then(|held| held.server.prepared.forget(id));
@@ -164,8 +166,8 @@ impl Relay {
         }
     }
 
-    /// The name of a statement at the server that we have, and whether it is there.  With
-    /// `inject`, and for every use but its Parse, it is made so.
+    /// Returns the statement's name on the current server, and whether the server has it. With
+    /// `inject`, sends a Parse if it is missing.
     fn prepare(&mut self, id: StatementId, inject: bool) -> Option<(Rc<str>, bool)> {
         let prepared = self.phase.held_mut()?.server.prepared.prepare(id);
         if let Some(old) = &prepared.close {
@@ -177,7 +179,7 @@ impl Relay {
         if prepared.parse && inject {
             let found = self.hub.catalog.borrow().content(id).cloned();
             let Some(found) = found else {
-                // Nobody has a name for it any more.
+                // No client refers to the statement any more.
                 return Some((prepared.name, false));
             };
             self.statements.on_injected(Some(id));
@@ -239,7 +241,8 @@ impl Relay {
         }
     }
 
-    /// The statement of the protocol that a DEALLOCATE names: some drivers have no other way.
+    /// The protocol-level statement that this DEALLOCATE names. Some drivers close statements only
+    /// in this way.
     pub(super) fn deallocated_by(&self, sql: &[u8]) -> Option<StatementId> {
         let front = sql.trim_ascii_start();
         if !front
@@ -263,7 +266,8 @@ impl Relay {
         };
         let flow = self.session.flow();
         if !known && (flow.status() != TxStatus::Failed || flow.is_running()) {
-            // By its own text it might fail, and then nothing would answer the client.
+            // Prepare a dummy for the DEALLOCATE. The real SQL might fail, and the client would get
+            // no answer.
             let sql = format!("PREPARE {name} AS SELECT");
             self.send_ours(&FromClient::Query(sql.as_bytes()));
         }
@@ -275,19 +279,21 @@ impl Relay {
         }
     }
 
-    /// A DEALLOCATE is done that named one statement, as the client said it.
+    /// Handles a completed DEALLOCATE that was forwarded with the client's own name.
     pub(super) fn on_deallocated(&mut self, name: &[u8]) {
         let is_ours = name.starts_with(OURS) && self.statements.find(name).is_none();
         if let (true, Some(held)) = (is_ours, self.phase.held_mut()) {
-            // Read in `pg_prepared_statements`: others go by that name, here.
+            // The client found a shared name in `pg_prepared_statements`. Other clients rely on it,
+            // so retire this server.
             held.server.prepared.clear();
             self.pool.machine.borrow_mut().close_after(held.id);
         }
         self.statements.close(name, &self.hub);
     }
 
-    /// The statement that a name leads to at this server.  One that has to be parsed here first
-    /// will mean what the settings of this moment make of it, and is shared with nobody else.
+    /// The statement that a name refers to on this server. If it must be parsed here first, the
+    /// current settings apply. If they differ from the original ones, it becomes a separate
+    /// statement.
     fn as_parsed_here(&mut self, name: &[u8], id: StatementId) -> StatementId {
         if self
             .phase
@@ -314,7 +320,8 @@ impl Relay {
         again
     }
 
-    /// What the server calls a client's statement, which it has after this.
+    /// Makes sure that the server has the client's statement. Returns its name there, or `None` to
+    /// keep the client's name.
     fn name_at_server(&mut self, name: &[u8]) -> Option<Rc<str>> {
         if !name.is_empty() {
             return match self.statements.find(name) {
@@ -322,7 +329,8 @@ impl Relay {
                     let id = self.as_parsed_here(name, id);
                     self.prepare(id, true).map(|(name, _)| name)
                 }
-                // It has none, and our own names are not for it to guess.
+                // The client has no such statement, and must not reach a shared one by guessing its
+                // name.
                 None => name
                     .starts_with(OURS)
                     .then(|| format!("no_{}", String::from_utf8_lossy(name)).into()),
@@ -341,7 +349,8 @@ impl Relay {
                     held.has_unnamed = true;
                 }
             }
-            // What the server has is another client's, and stays if an error skips this.
+            // Close the other client's unnamed statement. If an error skips this Close, that
+            // statement stays.
             None => self.send_ours(&FromClient::Close(Object::Statement(b""))),
         }
         None

@@ -1,15 +1,15 @@
-//! A plan of a prepared statement that has gone stale.
+//! Reruns a prepared statement whose cached plan has gone stale.
 
 use flightmode_wire::report::Report;
 
 use crate::relay::Relay;
 
-/// As many servers may have a stale plan of one statement before its client hears of it.
+/// How many servers are tried before the client gets the error.
 const MOST_STALE_PLANS: u32 = 20;
 
 impl Relay {
-    /// A table is not what it was when somebody prepared a statement that the client shares.
-    /// Whether what it sent goes to another server; else it hears the error.
+    /// Handles a shared statement that was prepared before a table changed. Returns whether the
+    /// request is rerun on another server. If not, the client gets the error.
     pub(super) fn on_stale_plan(&mut self) -> bool {
         self.pool.forget_prepared();
         let Some(held) = self.phase.held_mut() else {
@@ -32,7 +32,7 @@ impl Relay {
     }
 }
 
-/// "cached plan must not change result type", in whatever language.
+/// Whether this is "cached plan must not change result type", in any language.
 pub(super) fn is_stale_plan(report: &Report) -> bool {
     report.sqlstate() == Some("0A000") && report.field(b'R') == Some(b"RevalidateCachedQuery")
 }
