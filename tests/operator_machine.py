@@ -24,7 +24,7 @@ for module, names in (
 def refuse_linux(event, arguments):
     if event not in ("open", "os.listdir", "os.scandir", "subprocess.Popen"):
         return
-    frame, name = sys._getframe(1), str(arguments[0])
+    frame, name = sys._getframe().f_back, str(arguments[0])
     # Libraries have their own code for a Mac.  The standard library acts for its caller.
     while frame and frame.f_globals.get("__name__", "").split(".")[0] in sys.stdlib_module_names:
         frame = frame.f_back
