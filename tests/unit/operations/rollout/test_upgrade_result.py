@@ -1,0 +1,103 @@
+"""`flightmode upgrade` succeeds only if it saw every process run the new release."""
+
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import pytest
+
+from flightmode.errors import StepFailed
+from flightmode.operations.checks import releases
+from flightmode.operations.local.cluster_dir import ClusterDir, place
+from flightmode.operations.local.progress import ignore
+from flightmode.operations.rollout import upgrade
+from flightmode.operations.rollout.rolling import Rolling
+from flightmode.pki import applications
+from flightmode.provision.desired import Wanted
+from flightmode.provision.plan import Plan, proxy_takeover
+from flightmode.provision.release.wheels import NOTHING_NEW
+from flightmode.remote.port import Ran
+
+NODE = ("agent", "API", "steward")
+PROCESSES = {"ams": (*NODE, "fence"), "fra": (*NODE, "fence"), "wit": NODE, "web": ("proxy",)}
+
+
+@dataclass
+class Host:
+    """A host that lists its processes, and whose proxy can be replaced."""
+
+    runs: dict[str, str]
+    """The release of each process."""
+    installed: str = "new"
+
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> Ran:
+        if command == proxy_takeover().command:
+            self.runs["proxy"] = self.installed
+            return Ran(0, "", "")
+        lines = [f"installed /opt/flightmode/{self.installed}"]
+        for name, release in self.runs.items():
+            unit, words = ("agent", "-m flightmode.daemon.api") if name == "API" else (name, "")
+            argv = f"/opt/flightmode/{release}/bin/python3 {words}"
+            lines.append(f"process flightmode-{unit}.service 1 {argv}")
+        return Ran(0, "\n".join([*lines, "end"]), "")
+
+
+@dataclass
+class Cluster:
+    """Hosts on which the rolling part of an upgrade succeeds, and changes nothing."""
+
+    here: ClusterDir
+    hosts: dict[str, Host]
+    proxy_when_rolling: list[str] = field(default_factory=list)
+
+    @asynccontextmanager
+    async def remotes(
+        self, here: ClusterDir, hosts: Sequence[Wanted]
+    ) -> AsyncIterator[Mapping[str, Host]]:
+        yield {each.name: self.hosts[each.name] for each in hosts}
+
+    async def nobody_has_moved(self, here: ClusterDir) -> None:
+        """Each node still has its address."""
+
+    async def roll(self, *, primary_last: bool) -> int:
+        self.proxy_when_rolling.append(self.hosts["web"].runs["proxy"])
+        return 0
+
+    async def upgrade(self) -> int:
+        async def no_plans(*_: object) -> list[Plan]:
+            return []
+
+        rolling = Rolling(self.here, no_plans, NOTHING_NEW, wait_s=1, report=ignore)
+        return await upgrade.carry_out_upgrade(self.here, rolling, "new", wait_s=1, report=ignore)
+
+
+@pytest.fixture
+def cluster(toml: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    toml.write_text(f'{toml.read_text()}\n[provision.apps.web]\nhost = "127.0.0.9"\n')
+    applications.issue_app(toml.parent, "web")
+    hosts = {name: Host(dict.fromkeys(names, "new")) for name, names in PROCESSES.items()}
+    made = Cluster(place(toml), hosts)
+    monkeypatch.setattr(upgrade, "remotes_of", made.remotes)
+    monkeypatch.setattr(releases, "remotes_of", made.remotes)
+    monkeypatch.setattr(upgrade, "nobody_has_moved", made.nobody_has_moved)
+    monkeypatch.setattr(Rolling, "all", made.roll)
+    return made
+
+
+@pytest.mark.parametrize("name", PROCESSES)
+async def test_it_fails_and_names_each_process_of_a_host_that_stayed_behind(
+    cluster: Cluster, name: str
+) -> None:
+    cluster.hosts[name] = Host(dict.fromkeys(PROCESSES[name], "old"), installed="old")
+    with pytest.raises(StepFailed, match="not every process was seen to run new") as failed:
+        await cluster.upgrade()
+    assert [line.strip() for line in failed.value.message.splitlines()[1:]] == [
+        f"{name}: its {process} runs old, not new" for process in PROCESSES[name]
+    ]
+
+
+async def test_it_replaces_a_stranded_proxy_before_the_nodes_and_succeeds(cluster: Cluster) -> None:
+    cluster.hosts["web"].runs["proxy"] = "old"
+    assert await cluster.upgrade() == 1
+    assert cluster.proxy_when_rolling == ["new"]
