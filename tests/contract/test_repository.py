@@ -234,6 +234,27 @@ async def test_a_backup_is_restored_into_an_empty_directory(scene: Scene) -> Non
 
 
 @pytest.mark.parametrize("scene", ["directory"], indirect=True)
+async def test_a_damaged_backup_is_flagged_and_expire_keeps_its_count(scene: Scene) -> None:
+    await scene.archive.prepare()
+    await scene.primary.sql("CREATE TABLE orders (id int) WITH (autovacuum_enabled = off)")
+    await scene.primary.sql("INSERT INTO orders VALUES (1)")
+    ((table,),) = await scene.primary.sql("SELECT pg_relation_filepath('orders')")
+    await scene.archive.back_up(BackupKind.FULL)
+    # The backup's checkpoint has written the page, so PostgreSQL does not write it again.
+    path = scene.primary.config.data_dir / table
+    page = bytearray(path.read_bytes())
+    page[-8] ^= 1
+    path.write_bytes(page)
+    await scene.archive.back_up(BackupKind.FULL)
+    await scene.archive.expire(2)
+    contents = await scene.archive.contents()
+    good, damaged = contents.complete
+    assert (good.damaged, damaged.damaged, contents.backups) == (False, True, (good,))
+    await scene.archive.expire(1)
+    assert (await scene.archive.contents()).complete == (damaged,)
+
+
+@pytest.mark.parametrize("scene", ["directory"], indirect=True)
 async def test_a_backup_waits_for_a_spread_checkpoint_until_it_is_hurried(scene: Scene) -> None:
     """This holds even under a user's statement timeout.
 
