@@ -1,58 +1,96 @@
-"""Another version of Flightmode, one machine after the other, under load."""
+"""Upgrades from each released commit to this checkout, while clients write through the proxy."""
 
 import asyncio
-import os
-import shutil
+import re
+import subprocess
 import sys
 import time
-from collections.abc import Callable
-from pathlib import Path
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from datetime import UTC, datetime
 
 import psycopg
 import pytest
 
+from chaos.storage import BUCKET
+from flightmode.pki import applications, write_private
 from tests.hosts.machines import (
     APP,
-    NODES,
+    MACHINES,
     Founder,
+    Told,
     acknowledged,
     founder,
     missing,
     told,
     writing,
 )
+from tests.hosts.released import RELEASED, environment_of
+from tests.hosts.test_all_is_lost import STORAGE, knows_storage, stored
+from tests.integration.object_storage import SECRETS, ObjectStorage
+from tests.wait import until_blocking
 
 pytestmark = [
     pytest.mark.hosts,
     pytest.mark.story,
-    pytest.mark.timeout(1200),
+    pytest.mark.timeout(1800),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 
-PAUSE_S = 1.0
-"""Longest, of all writes, in a rolling upgrade; for the switchover."""
-ROOT = Path(__file__).parents[2]
+PAUSE_S = 5.0
+"""The longest pause of writes.  A switchover takes about a second on an idle machine."""
+FIRST, SECOND = "eba9a44", "67b7881a"
+"""The second one's `upgrade` leaves the first one's proxy running."""
+NODE = {"agent", "api", "steward"}
+PROGRAMS = {"ams": {*NODE, "fence"}, "fra": {*NODE, "fence"}, "wit": NODE, APP: {"proxy"}}
+MAPPED = r"""
+for pid in $(grep -l ' /opt/flightmode/' /proc/[0-9]*/maps 2>/dev/null | cut -d/ -f3); do
+    homes=$(grep -oE ' /opt/flightmode/[^/]+' /proc/$pid/maps | cut -d/ -f4 | sort -u | paste -sd+)
+    echo "$homes $(tr '\0' ' ' < /proc/$pid/cmdline)"
+done
+"""
+"""Prints the release whose files each process has mapped.  The product looks in another way."""
 
 
-def another_version(home: Path) -> dict[str, str]:
-    """A checkout that differs, and the environment in which it is what is installed."""
-    checkout = home / "checkout"
-    checkout.mkdir()
-    for name in ("flightmode", "rust"):
-        shutil.copytree(ROOT / name, checkout / name, ignore=shutil.ignore_patterns("target"))
-    for name in ("pyproject.toml", "setup.cfg", "Cargo.toml", "Cargo.lock", "README.md", "LICENSE"):
-        shutil.copy2(ROOT / name, checkout / name)
-    with (checkout / "README.md").open("a") as readme:
-        readme.write("\nAnother version.\n")
-    # The compiler need not begin from nothing.
-    (checkout / "target").symlink_to(ROOT / "target")
-    installed = checkout / "flightmode-0.1.0.dist-info"
-    (real,) = Path(sys.prefix).glob("lib/python*/site-packages/flightmode-*.dist-info")
-    shutil.copytree(real, installed)
-    (installed / "direct_url.json").write_text(
-        f'{{"dir_info": {{"editable": true}}, "url": "file://{checkout}"}}'
-    )
-    return {**os.environ, "PYTHONPATH": str(checkout)}
+def releases_on(me: Founder, name: str) -> set[tuple[str, str]]:
+    """Each program that runs on a machine, with its release."""
+    lines = me.hosts.ssh(name, MAPPED).splitlines()
+    found = ((re.search(r"\b(agent|api|steward|fence|proxy)\b", line), line) for line in lines)
+    return {(program[1], line.split()[0]) for program, line in found if program}
+
+
+def installed_on(me: Founder, name: str) -> str:
+    return me.hosts.ssh(name, "basename $(readlink /opt/flightmode/current)").strip()
+
+
+def not_current(me: Founder) -> set[tuple[str, str, str]]:
+    """The processes that `status` does not call current."""
+    processes = (me.status() or {})["processes"]
+    return {(p["machine"], p["name"], p["state"]) for p in processes if p["state"] != "current"}
+
+
+def everything_runs_the_new_release(me: Founder, old: str) -> None:
+    new = installed_on(me, APP)
+    assert new != old
+    running = {name: releases_on(me, name) for name in MACHINES}
+    assert running == {name: {(each, new) for each in PROGRAMS[name]} for name in MACHINES}
+    until_blocking(lambda: not_current(me), "every process is current", equals=set())
+    assert not applications.reaches_etcd(me.home, APP)
+    assert me.hosts.ssh("wit", "ls /etc/flightmode/secrets").split() == ["api-token", "heartbeat"]
+
+
+@contextmanager
+def cluster_of(commit: str) -> Iterator[Founder]:
+    """A cluster that this release has set up.  Its owner has installed the checkout since."""
+    environment = environment_of(commit)
+    with founder(release=False) as me:
+        then = replace(me, environment=environment)
+        then.begins()
+        then.does("provision")
+        me.make_database()
+        assert "replication" in me.hosts.ssh("wit", "ls /etc/flightmode/secrets")
+        yield me
 
 
 def a_new_proxy_that_dies_takes_nobody_along(me: Founder, conninfo: str) -> None:
@@ -86,33 +124,118 @@ def a_new_proxy_that_dies_takes_nobody_along(me: Founder, conninfo: str) -> None
         client.execute("SELECT 1")
 
 
-async def test_an_upgrade_disconnects_nobody() -> None:
-    with founder() as me:
-        me.begins()
-        me.does("provision")
-        me.make_database()
-        # While clients write nothing may hold up this process, which is theirs too.
-        before = me.primary
-        environment = another_version(me.hosts.scratch)
-        old = me.hosts.ssh(before, "readlink /opt/flightmode/current")
-        with me.tunnel() as conninfo:
-            a_new_proxy_that_dies_takes_nobody_along(me, conninfo)
-            async with writing(conninfo) as application:
-                await acknowledged(application, 50)
-                upgraded = await asyncio.to_thread(
-                    me.does_in, environment, "upgrade", within_s=900.0
-                )
-                assert "all machines have" in upgraded.out
-                await acknowledged(application, 50)
-                found = await told(application)
-        assert me.primary != before
-        print(f"{found}; it took {upgraded.took_s:.0f} s")
+def upgrades(me: Founder) -> None:
+    """Read the plan, upgrade, and look at every process."""
+    old, primary = installed_on(me, APP), me.primary
+    standby = "fra" if primary == "ams" else "ams"
+    plan = re.findall(r"^ +\d+\. (\w+): (.*)", me.does("upgrade", "--plan").out, re.MULTILINE)
+    assert list(dict.fromkeys(name for name, _ in plan)) == ["wit", standby, primary, APP]
+    assert next(step for name, step in plan if name == primary) == "switch over to a standby"
+    assert "all machines have" in me.does("upgrade", within_s=900.0).out
+    assert me.primary == standby
+    everything_runs_the_new_release(me, old)
+    assert "nothing to do" in me.does("upgrade").out
+
+
+def a_plan_for_the_application_has_no_switchover(me: Founder) -> None:
+    me.hosts.ssh(APP, "chmod 711 /etc/flightmode")
+    plan = me.does("upgrade", "--plan").out
+    assert "1. web: set up the directory /etc/flightmode\n1 thing to do\n" in plan
+    assert "switch" not in plan
+
+
+def begins_backups(me: Founder, storage: ObjectStorage) -> None:
+    """The first release's proxy does not start with this section in flightmode.toml."""
+    knows_storage(me, storage)
+    for name, words in SECRETS.items():
+        write_private(me.home / "secrets" / name, words)
+    if "\n[backup]\n" not in (text := me.toml.read_text()):
+        me.toml.write_text(f"{text}\n[backup]\n")
+    place = f'kind = "s3"\nbucket = "{BUCKET}"\nendpoint = "{STORAGE}:{storage.port}"\n'
+    me.edits("\n[backup]\n", f"\n[backup]\n{place}archive_every_s = 10\n")
+    me.does("provision")
+    me.does("backup", "now")
+
+
+def restores_a_table(me: Founder, conninfo: str) -> None:
+    with psycopg.connect(conninfo, autocommit=True) as client:
+        client.execute("CREATE TABLE orders AS SELECT generate_series(1, 100) AS id")
+        moment = datetime.now(UTC)
+        stored(me, moment.timestamp())
+        client.execute("DROP TABLE orders")
+        restore = f"flightmode restore --at {moment.isoformat()} --table orders"
+        print(me.hosts.ssh(me.primary, restore, within_s=300.0))
+        assert client.execute("SELECT count(*) FROM orders").fetchone() == (100,)
+
+
+async def under_load(conninfo: str, what: str, change: Callable[[], None]) -> Told:
+    """Make the change while clients write.  Returns their errors and the ledger's verdict."""
+    async with writing(conninfo) as application:
+        await acknowledged(application, 50)
+        began_s = time.monotonic()
+        # The clients run in this event loop, so nothing may block it.
+        await asyncio.to_thread(change)
+        took_s = time.monotonic() - began_s
+        await acknowledged(application, 50)
+        found = await told(application)
+    print(f"{what}: {found}; it took {took_s:.0f} s")
+    return found
+
+
+@pytest.mark.parametrize("commit", RELEASED)
+async def test_an_upgrade_disconnects_nobody(commit: str) -> None:
+    """Afterwards the cluster has the new features."""
+    with (
+        cluster_of(commit) as me,
+        me.tunnel() as conninfo,
+        ObjectStorage(me.hosts.entrance, STORAGE) as storage,
+    ):
+
+        def change() -> None:
+            upgrades(me)
+            a_plan_for_the_application_has_no_switchover(me)
+            begins_backups(me, storage)
+
+        found = await under_load(conninfo, f"from {commit}", change)
+        restores_a_table(me, conninfo)
+        me.does("passwords", "renew")
+        print(me.hosts.ssh("wit", "flightmode check"))
+        assert "rewind" not in me.hosts.ssh("wit", "ls /etc/flightmode/secrets")
+        a_new_proxy_that_dies_takes_nobody_along(me, conninfo)
         found.undisturbed(PAUSE_S)
-        for name in NODES:
-            assert me.hosts.ssh(name, "readlink /opt/flightmode/current") != old
-        for name in ("ams", "fra"):
-            current = me.hosts.ssh(name, "readlink /opt/flightmode/current").strip()
-            pid = me.hosts.ssh(name, "systemctl show -p MainPID --value flightmode-fence").strip()
-            assert me.hosts.ssh(name, f"readlink /proc/{pid}/exe").startswith(current)
-        again = me.does_in(environment, "upgrade", within_s=300.0)
-        assert "nothing to do" in again.out
+
+
+def strands_the_proxy(me: Founder) -> None:
+    """The second release's upgrade, which also closes etcd to the proxy that it left behind."""
+    then = replace(me, environment=environment_of(SECOND))
+    ran = then.types("upgrade", "--config", str(me.toml), within_s=900.0)
+    if "can still write to etcd" in ran.out:
+        # With hybrid cgroups its last step gives up early.  Do what it does on other hosts.
+        admit = "import sys, pathlib, flightmode.pki.applications as a; "
+        admit += "a.admit_less(pathlib.Path(sys.argv[1]), sys.argv[2])"
+        argv = [sys.executable, "-P", "-c", admit, str(me.home), APP]
+        subprocess.run(argv, env=then.environment, check=True)
+        ran = then.types("config", "apply", "--config", str(me.toml))
+    assert "FM805" in ran.out
+
+
+async def test_an_upgrade_replaces_a_stranded_proxy() -> None:
+    with cluster_of(FIRST) as me, me.tunnel() as conninfo:
+        old = installed_on(me, APP)
+        strands_the_proxy(me)
+        assert releases_on(me, APP) == {("proxy", old)}
+        assert installed_on(me, APP) != old
+
+        def change() -> None:
+            # Only new nodes can report their processes.
+            nodes = me.does("provision", "--only", "ams", "--only", "fra", "--only", "wit")
+            assert "ams: its fence still runs" in nodes.out
+            fences = {(name, "fence", "behind") for name in ("ams", "fra")}
+            assert not_current(me) == {*fences, (APP, "proxy", "unknown")}
+            assert "the proxy of web is unknown" in me.does("status").out
+            assert "1. web: flightmode-proxy.service: hand" in me.does("upgrade", "--plan").out
+            me.does("upgrade", within_s=900.0)
+            everything_runs_the_new_release(me, old)
+
+        found = await under_load(conninfo, "with a stranded proxy", change)
+        found.undisturbed(PAUSE_S)

@@ -1,0 +1,66 @@
+"""Builds of the released commits, for stories that upgrade from them.
+
+`python -m tests.hosts.released` builds them ahead of time.  They are cached beside the hosts'
+image, so all checkouts of a machine share them.
+"""
+
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from hosts.commands import HostsFailed
+from hosts.image import CACHE, made_once
+
+ROOT = Path(__file__).parents[2]
+RELEASED = sorted(path.stem for path in (ROOT / "tests" / "house" / "released").glob("*.txt"))
+"""The released commits."""
+
+
+def environment_of(commit: str) -> dict[str, str]:
+    """The environment in which `python -m flightmode.cli.main` runs that release.
+
+    The release gets the versions of its dependencies that it was tested with.
+    """
+    built = made_once(CACHE, f"release-{commit}", lambda draft: _build(commit, draft))
+    (wheel,) = built.glob("flightmode-*.whl")
+    pins = ("--constraint", str(built / "constraints.txt"))
+    site = made_once(
+        CACHE,
+        f"release-{commit}-{sys.implementation.cache_tag}",
+        lambda draft: _pip("install", "--target", str(draft), *pins, str(wheel)),
+    )
+    return {**os.environ, "PYTHONPATH": str(site)}
+
+
+def _build(commit: str, into: Path) -> None:
+    """Build the commit's wheel with Cargo's dev profile, which compiles fastest."""
+    with tempfile.TemporaryDirectory(prefix="flightmode-release-") as directory:
+        source = Path(directory)
+        archive = source / "source.tar"
+        _run("git", "-C", str(ROOT), "archive", "--output", str(archive), commit)
+        # With the commit's file times, Cargo would take another commit's objects for fresh.
+        _run("tar", "--extract", "--touch", "--file", str(archive), "--directory", directory)
+        _pip(
+            *("wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", str(into), directory),
+            SETUPTOOLS_RUST_CARGO_PROFILE="dev",
+            CARGO_TARGET_DIR=str(CACHE / "release-target"),
+        )
+        (into / "constraints.txt").write_text((source / "requirements/constraints.txt").read_text())
+
+
+def _pip(*words: str, **environment: str) -> None:
+    quietly = ("--quiet", "--disable-pip-version-check")
+    _run(sys.executable, "-m", "pip", *words, *quietly, **environment)
+
+
+def _run(*argv: str, **environment: str) -> None:
+    done = subprocess.run(argv, capture_output=True, text=True, env={**os.environ, **environment})
+    if done.returncode != 0:
+        raise HostsFailed(f"{' '.join(argv)}: {done.stderr[-3000:]}")
+
+
+if __name__ == "__main__":
+    for each in sys.argv[1:] or RELEASED:
+        print(each, environment_of(each)["PYTHONPATH"], flush=True)
