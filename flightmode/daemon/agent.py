@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import gc
 import signal
 import uuid
 from collections.abc import AsyncIterator, Callable, Coroutine
@@ -61,6 +62,8 @@ def run_agent(config: Config, node: str, read: Read, *, stands_in: bool = False)
     """
     with contextlib.suppress(asyncio.CancelledError):
         asyncio.run(_run_until_told(config, node, read, stands_in=stands_in))
+    # Skip Python's last garbage collection: the next agent starts only when this one has exited.
+    gc.freeze()
 
 
 async def _run_until_told(config: Config, node: str, read: Read, *, stands_in: bool) -> None:
@@ -78,8 +81,6 @@ async def serve(
 
     Raises CancelledError once `ends` is set.
     """
-    own = asyncio.current_task()
-    assert own is not None
     places, policy = locations_of(config, node), policy_of(config)
     me = next(each for each in policy.nodes if each.name == node)
     clock = SystemClock()
@@ -107,8 +108,12 @@ async def serve(
                 async with asyncio.TaskGroup() as tasks:
                     tasks.create_task(_run(agent, turn, hands.postgres), name="agent")
                     api = answering.serve(listening, telling, after=agent.looked)
-                    tasks.create_task(api, name="api")
-                    tasks.create_task(_end(agent, ends, own.cancel), name="end")
+                    serving = tasks.create_task(api, name="api")
+                    await ends.wait()
+                    if not stands_in and not turn.has_stand_in():
+                        await _stop_api_first(serving)
+                    await _renew_once_more(agent)
+                    raise asyncio.CancelledError
             finally:
                 journal.close()
 
@@ -138,12 +143,20 @@ async def _run(agent: Agent, turn: Turn, postgres: Postgres | None) -> None:
         turn.end()
 
 
-async def _end(agent: Agent, ends: asyncio.Event, cancel: Callable[[], object]) -> None:
-    await ends.wait()
+async def _stop_api_first(serving: asyncio.Task[None]) -> None:
+    """Stop the API while the agent still renews.
+
+    Without a stand-in, this process must exit and the next one must load before the primary's
+    permission ends.  The API may need 1.5 s to stop, which is a third of that time.
+    """
+    serving.cancel()
+    await asyncio.wait({serving})
+
+
+async def _renew_once_more(agent: Agent) -> None:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(_LAST_LOOKS_WITHIN_S):
             await agent.end()
-    cancel()
 
 
 @contextlib.asynccontextmanager

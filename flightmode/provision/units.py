@@ -184,7 +184,8 @@ WantedBy=multi-user.target
 def agent_unit(config: Config, node: str, user: str, *, fenced: bool) -> str:
     """Render the agent's unit.
 
-    It may restart at any time, while PostgreSQL runs under its fence.
+    It may restart at any time, while PostgreSQL runs under its fence.  After a crash, the pause
+    before the restart comes out of the primary's permission, so it is short.
     """
     after = "flightmode-firewall.service flightmode-etcd.service"
     after += " flightmode-fence.service" if fenced else ""
@@ -199,7 +200,7 @@ User={literal(user)}
 {_BEHIND_FIREWALL}ExecStart={PROGRAM} agent --node {quoted(node)}
 ExecStop=-+/bin/sh -c "{_STANDS_IN}"
 Restart=always
-RestartSec=0.5
+RestartSec=0.1
 {_agents_means(config, node)}
 [Install]
 WantedBy=multi-user.target

@@ -14,6 +14,7 @@ import pytest
 import pytest_asyncio
 
 from flightmode.agent.clock import SystemClock
+from flightmode.config.derive import locations_of
 from flightmode.demo.cluster.api_client import until_well
 from flightmode.demo.cluster.names import DATABASES
 from flightmode.demo.failures import (
@@ -29,6 +30,8 @@ from flightmode.demo.failures import (
 from flightmode.demo.lab.kill import alive
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.demo.lab.namespaces import NamespaceLab
+from flightmode.fence.client import FenceClient
+from tests.integration.fence_process import boottime_s
 from tests.integration.live_cluster import (
     Live,
     Shared,
@@ -138,6 +141,23 @@ async def test_no_client_notices_that_an_agent_died(
         assert await backends_of(here, before.state.leader) == backends, "nobody reconnected"
     assert after.state.term == before.state.term
     assert {name: here.cluster.postmaster(name) for name in DATABASES} == servers
+
+
+async def test_an_agent_that_is_slow_to_exit_leaves_the_next_one_its_time(here: Live) -> None:
+    """A hung API delays the exit by 1.5 s. That must not come out of the primary's permission."""
+    node, policy = (await here.whole()).state.leader, here.cluster.policy
+    await until_well(here.cluster, node)
+    old = here.cluster.process(node, "agent")
+    (api,) = psutil.Process(old.pid).children()
+    api.suspend()
+    old.terminate()
+    assert await old.wait() == 0
+    fence = await FenceClient(locations_of(here.cluster.config, node).fence_socket).status()
+    exited_s = boottime_s()
+    await here.cluster.start_agent(node)
+    await until_well(here.cluster, node)
+    assert fence.deadline_s is not None
+    assert fence.deadline_s - exited_s > policy.ttl_s * (1 - policy.margin) - 0.75
 
 
 async def test_a_new_agent_is_waited_for_while_its_api_loads(
