@@ -41,6 +41,7 @@ pub struct Settings {
     bytes: usize,
 }
 
+pub const ENCODING: &[u8] = b"client_encoding";
 const AUTHORIZATION: &[u8] = b"session_authorization";
 const ROLE: &[u8] = b"role";
 const NO_ROLE: &[u8] = b"none";
@@ -205,7 +206,14 @@ impl Settings {
         self.has_unseen
     }
 
-    /// Whether the end of the transaction may change what holds now.
+    /// Whether a value that holds, or that a ROLLBACK or RESET can bring back, is not ASCII.
+    pub fn depends_on_encoding(&self) -> bool {
+        let undone = self.undo.iter().filter_map(|(_, value)| value.as_ref());
+        let mut all = self.now.values().chain(self.start.values()).chain(undone);
+        all.any(|value| !value.is_ascii())
+    }
+
+    /// Whether the end of the transaction may change the values in effect.
     pub fn is_touched(&self) -> bool {
         !self.undo.is_empty() || !self.local.is_empty() || self.has_unseen
     }
@@ -304,8 +312,10 @@ impl Settings {
         }
         let gone = server.keys().filter(|name| !self.now.contains_key(*name));
         let mut changes: Vec<Change> = gone.map(|name| (name.clone(), None)).collect();
+        // The same bytes are another text in another encoding, unless they are ASCII.
+        let is_recoded = server.get(ENCODING) != self.now.get(ENCODING);
         for (name, value) in &*self.now {
-            if server.get(name) != Some(value) {
+            if server.get(name) != Some(value) || (is_recoded && !value.is_ascii()) {
                 changes.push((name.clone(), Some(value.clone())));
             }
         }

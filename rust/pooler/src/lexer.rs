@@ -15,7 +15,7 @@ pub enum Token<'a> {
     Quoted(Vec<u8>),
     /// The value of a string constant.
     Text(Vec<u8>),
-    /// A text constant with escapes whose value is not worked out here.
+    /// A string constant whose value only the server knows, for example because of its escapes.
     Escaped,
     /// A number, as it was written; always without a sign.
     Number(&'a [u8]),
@@ -243,10 +243,11 @@ impl<'a> Lexer<'a> {
                     (*self, text) = (ahead, Token::Escaped);
                 }
             }
-            // Bits and national texts: the value matters to nobody here.
+            // Bit strings and `N''`: the server converts them, so their text is not their value.
             (b'b' | b'B' | b'x' | b'X' | b'n' | b'N', b'\'') => {
                 self.take(1);
-                self.text(first.eq_ignore_ascii_case(&b'n') && !self.standard_strings)
+                self.text(first.eq_ignore_ascii_case(&b'n') && !self.standard_strings)?;
+                Ok(Token::Escaped)
             }
             (b'u' | b'U', b'&') if matches!(self.rest.get(2), Some(b'\'' | b'"')) => {
                 Err(Unreadable)

@@ -36,7 +36,7 @@ use flightmode_wire::client::{FromClient, Object};
 use flightmode_wire::server::{FromServer, TxStatus};
 
 use crate::aborted_transaction::{says_more, Aftermath};
-use crate::guc::{Reported, Settings, Values};
+use crate::guc::{Reported, Settings, Values, ENCODING};
 use crate::invalidation::{Touch, Touched};
 use crate::listen_client::Listening;
 use crate::notices::{is_deaf, with_warnings};
@@ -102,6 +102,8 @@ struct Running {
     done: usize,
     /// The pins that this message has added.
     pins: Pins,
+    /// The server's row, if the current statement is a `set_config`.
+    row: Option<Box<[u8]>>,
 }
 
 impl Running {
@@ -130,6 +132,7 @@ enum Naming {
 
 /// The state of one client.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Session {
     mode: Mode,
     flow: Flow,
@@ -138,6 +141,8 @@ pub struct Session {
     /// How to read the client's SQL. Derived from `reported`.
     reading: Reading,
     told: Reported,
+    /// Whether the client has changed its encoding since its login.
+    has_changed_encoding: bool,
     pins: Pins,
     /// The pins that end when the transaction commits.
     unpinned: Pins,
@@ -180,6 +185,7 @@ impl Session {
             reported: Rc::default(),
             reading: Reading::default(),
             told: Reported::default(),
+            has_changed_encoding: false,
             pins: Pins::default(),
             unpinned: Pins::default(),
             doubted: Pins::default(),
@@ -243,7 +249,7 @@ impl Session {
             Said::Set { .. }
             | Said::SetLocal { .. }
             | Said::Sets(_)
-            | Said::SetBound(_)
+            | Said::SetConfig(_)
             | Said::SetLocalUnseen
             | Said::ResetAll
             | Said::DiscardAll => true,
@@ -361,6 +367,9 @@ impl Session {
     /// Handles a server's message that is only forwarded or dropped, and returns whether to forward
     /// it. `None`: nothing has changed, call `on_reply`.
     pub fn on_passing(&mut self, tag: u8) -> Option<bool> {
+        if tag == b'D' && self.awaits_row() {
+            return None;
+        }
         let forward = self.flow.on_passing(tag)?;
         if forward {
             self.unit.on_seen();
@@ -383,10 +392,14 @@ impl Session {
         }
         match message {
             FromServer::ParameterStatus { name, value } => {
+                if *name == ENCODING {
+                    self.on_encoding(value);
+                }
                 Rc::make_mut(&mut self.reported).insert(name.to_vec(), value.to_vec());
                 self.reading = Reading::of(&self.reported);
                 self.told.on_status(name, value);
             }
+            FromServer::DataRow(row) if reply.forward => self.on_row(row),
             FromServer::CommandComplete(tag) if reply.forward => deallocated = self.on_tag(tag),
             FromServer::CommandComplete(tag) if self.is_asking() => self.on_told_what_is_left(tag),
             FromServer::ReadyForQuery(_) => self.on_answer_over(),
@@ -493,7 +506,7 @@ impl Session {
         }
         match *message {
             FromClient::Parse(parse) if is_accepted => {
-                let text = self.read_prepared(parse.sql);
+                let text = self.read_prepared(parse.sql, parse.types);
                 self.statements.insert(parse.name, text);
             }
             FromClient::Close(Object::Statement(name)) if is_accepted => {

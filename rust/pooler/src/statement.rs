@@ -16,7 +16,7 @@ use crate::listen_client::{given_up, named, Channel};
 use crate::transaction::Effect;
 use read_only::{effect, effect_of_setting};
 use set::{reset, set, sets_until_the_end};
-use set_config::{set_by_calls, Call};
+use set_config::Calls;
 use transaction_modes::modes;
 
 /// Why a client keeps its server after its transaction.
@@ -66,9 +66,9 @@ pub enum Said {
     },
     /// One statement that changes several settings.
     Sets(Vec<Said>),
-    /// The same with what is known when it is bound.
-    SetBound(Vec<Call>),
-    /// Settings until the transaction ends, by `set_config`, of what is not in the text.
+    /// `SELECT set_config(…)`. The server's row has the values.
+    SetConfig(Calls),
+    /// `set_config(…, true)` with a name or value that the proxy does not read.
     SetLocalUnseen,
     /// Changes a mode of the current transaction only.
     SetTransaction,
@@ -158,12 +158,8 @@ fn read_one(words: &[Token]) -> Statement {
         | Said::Touches(_)
         | Said::Commit
         | Said::PrepareTransaction => Effect::MayWrite,
-        Said::Set { .. } | Said::SetLocal { .. } | Said::Sets(_) | Said::SetBound(_)
-            if words[0].is("select") =>
-        {
-            effect_of_setting(words)
-        }
-        // If it fails, what was sent behind it is on its own.
+        Said::SetConfig(_) => effect_of_setting(words),
+        // If the BEGIN fails, pipelined statements after it run outside a transaction.
         Said::Begin if !begins_for_sure(words) => Effect::MayWrite,
         _ => Effect::ReadOnly,
     };
@@ -253,11 +249,10 @@ fn selects(columns: &[Token]) -> Option<Said> {
     if !sets {
         return None;
     }
-    match set_by_calls(columns) {
-        // Who sets a tenant for each transaction is not to pay for what nobody asks.
-        Some(Said::SetBound(_)) if sets_until_the_end(columns) => None,
-        said => said,
-    }
+    let calls = Calls::read(columns)?;
+    // Many applications set a tenant in each transaction. Reading those values would only cost time.
+    let is_unseen = calls.has_parameters() && sets_until_the_end(columns);
+    (!is_unseen).then(|| calls.into_said())
 }
 
 fn rollback(rest: &[Token]) -> Said {
@@ -281,7 +276,11 @@ fn set_to(name: Vec<u8>, value: Option<Vec<u8>>) -> Said {
         }
         // The seed can be neither read nor reset.
         b"seed" => Said::Pins(Pin::Setting),
-        // Every table that is created from then on is a temporary one, and nothing there says so yet.
+        // The next client's RESET would miss it: the server truncates or converts such a name.
+        _ if !name.is_ascii() || name.split(|byte| *byte == b'.').any(may_be_truncated) => {
+            Said::Pins(Pin::Setting)
+        }
+        // Every later CREATE TABLE makes a temporary table, without saying TEMP.
         b"search_path" if value.as_deref().is_some_and(begins_with_temporary) => {
             Said::Pins(Pin::Setting)
         }
@@ -296,7 +295,14 @@ fn set_to(name: Vec<u8>, value: Option<Vec<u8>>) -> Said {
     }
 }
 
-/// Whether the first schema of a search path is that of temporary things.
+/// Whether the server may cut this identifier at its limit of 63 bytes. A byte that is not ASCII
+/// may become three in the server's encoding.
+fn may_be_truncated(name: &[u8]) -> bool {
+    let size = |byte: &u8| if byte.is_ascii() { 1 } else { 3 };
+    name.iter().map(size).sum::<usize>() > 63
+}
+
+/// Whether a search path begins with `pg_temp`.
 fn begins_with_temporary(path: &[u8]) -> bool {
     let name = path.trim_ascii_start();
     let name = name.strip_prefix(b"\"").unwrap_or(name);

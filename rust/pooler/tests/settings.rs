@@ -17,6 +17,14 @@ fn said(sql: &str) -> Said {
     only(sql).said
 }
 
+/// What a single `set_config` has set, if the server answers with `value`.
+fn answered(sql: &str, value: &str) -> Said {
+    let Said::SetConfig(calls) = said(sql) else {
+        panic!("{sql} is not followed");
+    };
+    calls.settings(&[Some(value.as_bytes())]).unwrap().remove(0)
+}
+
 fn set_to(name: &str, value: Option<&str>) -> Said {
     Said::Set {
         name: name.as_bytes().to_vec(),
@@ -88,16 +96,12 @@ fn pitfall_03_what_ends_with_the_transaction_is_not_kept() {
         "SET transaction_read_only TO on",
         "SET LOCAL transaction_deferrable TO on",
         "RESET transaction_isolation",
-        "SELECT set_config('transaction_read_only', 'on', false)",
     ] {
         assert_eq!(said(sql), Said::SetTransaction, "{sql}");
     }
-    for sql in [
-        "SET LOCAL work_mem = 64",
-        "SELECT set_config('work_mem', '64', true)",
-    ] {
-        assert_eq!(said(sql), local("work_mem", "64"), "{sql}");
-    }
+    let by_call = "SELECT set_config('transaction_read_only', 'on', false)";
+    assert_eq!(answered(by_call, "on"), Said::SetTransaction);
+    assert_eq!(said("SET LOCAL work_mem = 64"), local("work_mem", "64"));
     assert_eq!(said("SET LOCAL TIME ZONE 'UTC'"), local("timezone", "UTC"));
 }
 
@@ -183,13 +187,11 @@ fn pitfall_02_a_setting_by_a_call_is_a_setting() {
         "SELECT set_config('TimeZone', 'UTC', false)",
         "select pg_catalog.set_config('timezone', 'UTC', FALSE);",
     ] {
-        let setting = Said::Set {
-            name: b"timezone".to_vec(),
-            value: Some(b"UTC".to_vec()),
-        };
-        assert_eq!(said(sql), setting, "{sql}");
+        let setting = set_to("timezone", Some("UTC"));
+        assert_eq!(answered(sql, "UTC"), setting, "{sql}");
     }
-    assert_eq!(said("SELECT set_config('x', 'y', true)"), local("x", "y"));
+    let until_commit = "SELECT set_config('work_mem', '64', true)";
+    assert_eq!(answered(until_commit, "64kB"), local("work_mem", "64kB"));
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! Classifies a client's messages: which statements are in flight, and what they can do.
 
-use super::bound_set_config::with_values;
+use super::bound_set_config::{with_types, with_values};
 use super::{
     commits, prepared, queried, Effect, FromClient, Listening, Naming, Object, Pin, Rc, Running,
     Said, Session, Statement, Step, Text, Touch, Values,
 };
+use crate::statement::set_config::Argument;
 
 /// The server's parameters that decide how SQL is split into tokens. Cached, because they are
 /// needed for each statement and rarely change.
@@ -46,6 +47,11 @@ impl Reading {
             Said::Set { name, value } | Said::SetLocal { name, value } => {
                 self.changes_with(name, value.as_deref())
             }
+            Said::SetConfig(calls) => calls.arguments().any(|(name, value)| match value {
+                Argument::Text(value) => self.changes_with(name, Some(value)),
+                Argument::Null => self.changes_with(name, None),
+                _ => matches!(name, b"standard_conforming_strings" | b"client_encoding"),
+            }),
             _ => false,
         }
     }
@@ -101,7 +107,7 @@ impl Session {
                 self.on_running(Step::Query, text)
             }
             FromClient::Parse(parse) => {
-                let text = self.read_prepared(parse.sql);
+                let text = self.read_prepared(parse.sql, parse.types);
                 self.naming
                     .push_back(Naming::Parse(parse.name.into(), text));
                 Effect::ReadOnly
@@ -112,7 +118,7 @@ impl Session {
                 Effect::ReadOnly
             }
             FromClient::Execute { portal, .. } => {
-                let text = self.portals.get(portal).map(Rc::clone);
+                let text = self.execute_portal(portal);
                 self.on_running(Step::Execute, text.unwrap_or_else(|| alone(Said::Other)))
             }
             FromClient::Close(object) => {
@@ -164,9 +170,9 @@ impl Session {
         }
     }
 
-    pub(super) fn read_prepared(&self, sql: &[u8]) -> Rc<Text> {
+    pub(super) fn read_prepared(&self, sql: &[u8], types: &[u8]) -> Rc<Text> {
         match prepared(sql, self.reading.standard_strings) {
-            Ok(text) if self.reading.reads(sql) => text,
+            Ok(text) if self.reading.reads(sql) => with_types(text, types),
             _ => unreadable(),
         }
     }
@@ -214,6 +220,7 @@ impl Session {
             text,
             done: 0,
             pins: self.pins.without(before),
+            row: None,
         });
         effect
     }

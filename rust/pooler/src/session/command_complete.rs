@@ -2,10 +2,10 @@
 
 use flightmode_wire::server::TxStatus;
 
-use super::{Deallocated, Pins, Session, Step};
+use super::{Deallocated, Pins, Session, Step, ENCODING};
 use crate::invalidation::Touch;
 use crate::listen_client::Listening;
-use crate::startup_parameters::{in_words_of_server, DATE_STYLE};
+use crate::startup_parameters::{in_words_of_server, is_as, DATE_STYLE};
 use crate::statement::{Pin, Said, Statement};
 
 impl Session {
@@ -59,6 +59,7 @@ impl Session {
                 self.on_listening(|listening| listening.release(&name));
             }
             said @ (Said::Set { .. } | Said::SetLocal { .. }) => self.on_set(said),
+            Said::SetConfig(calls) => self.on_set_config(&calls),
             Said::SetLocalUnseen => self.settings.set_local_unseen(),
             Said::Sets(all) => {
                 for said in all {
@@ -110,7 +111,6 @@ impl Session {
             }
             Said::Begin => self.opened = Some(true),
             Said::SetTransaction
-            | Said::SetBound(_)
             | Said::Touches(Touch::Database(_))
             | Said::Notify
             | Said::Other => (),
@@ -118,17 +118,49 @@ impl Session {
         None
     }
 
-    fn on_set(&mut self, said: Said) {
-        match said {
-            Said::Set { name, value } => {
-                let value = value.map(|value| self.in_full(&name, value));
-                self.settings.set(&name, value.as_deref());
+    /// Records a setting that the server has changed, or pins the client if no other server could
+    /// be given the same value.
+    pub(super) fn on_set(&mut self, said: Said) {
+        let (name, value, is_local) = match said {
+            Said::Set { name, value } => (name, value, false),
+            Said::SetLocal { name, value } => (name, value, true),
+            Said::Pins(_) => return self.pin_for_setting(),
+            _ => return,
+        };
+        let value = value.map(|value| self.in_full(&name, value));
+        if let (ENCODING, Some(encoding)) = (name.as_slice(), &value) {
+            self.on_encoding(encoding);
+        }
+        if is_local {
+            return self.settings.set_local(&name, value.as_deref());
+        }
+        // The proxy repeats a value as a quoted literal, in the client's encoding of that moment.
+        let knows_encoding =
+            self.reading.is_possible && !self.has_changed_encoding && !self.settings.has_unseen();
+        if !knows_encoding && value.as_ref().is_some_and(|value| !value.is_ascii()) {
+            self.pin_for_setting();
+        }
+        self.settings.set(&name, value.as_deref());
+    }
+
+    /// Notes the client's encoding. If it changes, the recorded bytes of a value that is not ASCII
+    /// would be another text on the next server, so the client is pinned.
+    pub(super) fn on_encoding(&mut self, encoding: &[u8]) {
+        if !is_as(&self.reported, ENCODING, encoding) {
+            self.has_changed_encoding = true;
+            if self.settings.depends_on_encoding() {
+                self.pin_for_setting();
             }
-            Said::SetLocal { name, value } => {
-                let value = value.map(|value| self.in_full(&name, value));
-                self.settings.set_local(&name, value.as_deref());
-            }
-            _ => (),
+        }
+    }
+
+    /// Pins the client because of a statement that has already run.
+    fn pin_for_setting(&mut self) {
+        self.pins.insert(Pin::Setting);
+        // Neither an earlier DISCARD ALL nor a later statement that is skipped may remove this pin.
+        self.unpinned.remove(Pin::Setting);
+        for running in &mut self.running {
+            running.pins.remove(Pin::Setting);
         }
     }
 

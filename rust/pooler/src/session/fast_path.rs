@@ -48,7 +48,8 @@ impl Session {
         let text = if is_query {
             self.read(sql)
         } else {
-            self.read_prepared(sql)
+            // A `set_config` never takes the fast path, so the types do not matter.
+            self.read_prepared(sql, &[])
         };
         let after = after(&text, self.flow.status())?;
         Some(Plain { text, after })

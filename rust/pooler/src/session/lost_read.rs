@@ -25,6 +25,9 @@ fn gives_right(said: &Said) -> bool {
         Said::Set { name, .. } | Said::SetLocal { name, .. } => {
             name == b"default_transaction_read_only"
         }
+        Said::SetConfig(calls) => calls.arguments().any(|(name, _)| {
+            name == b"default_transaction_read_only" || name.starts_with(b"transaction_")
+        }),
         _ => false,
     }
 }
@@ -61,7 +64,10 @@ impl Session {
                 }
                 Said::Rollback => is_open = false,
                 Said::ResetAll | Said::DiscardAll | Said::SetTransaction => needs_right = true,
-                said @ (Said::Set { .. } | Said::SetLocal { .. } | Said::Sets(_)) => {
+                said @ (Said::Set { .. }
+                | Said::SetLocal { .. }
+                | Said::Sets(_)
+                | Said::SetConfig(_)) => {
                     needs_right |= said.parts().iter().any(gives_right);
                 }
                 // This is SHOW.

@@ -3,6 +3,7 @@
 use super::Session;
 use crate::guc::Change;
 use crate::startup_parameters::is_as;
+use crate::statement::set_config::Argument;
 use crate::statement::{Said, Statement};
 
 impl Session {
@@ -25,6 +26,9 @@ impl Session {
         let takes = |said: &Said| match said {
             Said::ResetAll => !start.is_empty(),
             Said::Set { name, value: None } => start.contains_key(name),
+            Said::SetConfig(calls) => calls
+                .arguments()
+                .any(|(name, value)| *value == Argument::Null && start.contains_key(name)),
             _ => false,
         };
         let takes_settings = |statement: &Statement| statement.said.parts().iter().any(takes);

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use flightmode_wire::client::Parse;
 use flightmode_wire::server::TxStatus;
 
 use super::client_messages::Reading;
@@ -41,20 +42,20 @@ impl Session {
         })
     }
 
-    /// The same session in another process.  `statements`: the client's names and their texts.
-    pub fn of_carried(
+    /// Restores a session in the new process, with the client's prepared `statements`.
+    pub fn of_carried<'a>(
         mode: Mode,
         carried: Carried,
-        statements: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
+        statements: impl IntoIterator<Item = Parse<'a>>,
     ) -> Self {
         let mut session = Self::new(mode, Values::new());
         session.settings = Settings::carried(carried.start, carried.settings);
         session.told = Reported::new(carried.told);
         session.reported = Rc::new(carried.reported);
         session.reading = Reading::of(&session.reported);
-        for (name, sql) in statements {
-            let text = session.read_prepared(&sql);
-            session.statements.insert(&name, text);
+        for parse in statements {
+            let text = session.read_prepared(parse.sql, parse.types);
+            session.statements.insert(parse.name, text);
         }
         session
     }

@@ -26,8 +26,8 @@ impl Session {
     pub fn on_unserved(&mut self, message: &FromClient) {
         let text = match *message {
             FromClient::Query(sql) => self.read(sql),
-            FromClient::Parse(parse) => self.read_prepared(parse.sql),
-            // One without a name was parsed just before.
+            FromClient::Parse(parse) => self.read_prepared(parse.sql, parse.types),
+            // The unnamed statement was handled at its Parse.
             FromClient::Bind(bind) if !bind.statement.is_empty() => {
                 match self.statements.get(bind.statement) {
                     Some(text) => text.clone(),

@@ -1,7 +1,7 @@
 //! Reads the name and value from every form of SET and RESET.
 
 use super::transaction_modes::characteristics;
-use super::{set_to, until_the_end, Pin, Said};
+use super::{may_be_truncated, set_to, until_the_end, Pin, Said};
 use crate::lexer::Token;
 
 pub(super) fn set(rest: &[Token]) -> Said {
@@ -122,24 +122,34 @@ fn flatten(name: &[u8], value: &[Token]) -> Option<Vec<u8>> {
     let elements = value.split(|token| *token == Token::Sign(b','));
     let texts: Option<Vec<Vec<u8>>> = elements
         .map(|element| match element {
-            [Token::Sign(b'-'), Token::Number(digits)] => {
-                Some([b"-", &number(digits)[..]].concat())
-            }
+            [Token::Sign(b'-'), Token::Number(digits)] => match number(digits) {
+                zero if zero == b"0" => Some(zero),
+                digits => Some([b"-", &digits[..]].concat()),
+            },
             [Token::Number(digits)] | [Token::Sign(b'+'), Token::Number(digits)] => {
                 Some(number(digits))
             }
             [Token::Text(text)] if is_quoted => Some(quote_name(text)),
             [Token::Text(text)] => Some(text.clone()),
-            [word] if is_quoted => word.name().map(|name| quote_name(&name)),
-            [word] => word.name(),
+            [word] if is_quoted => identifier(word).map(|name| quote_name(&name)),
+            [word] => identifier(word),
             _ => None,
         })
         .collect();
     texts.map(|texts| texts.join(&b", "[..]))
 }
 
-/// A whole number as the server hands it on: `60_000` and `010` are 60000 and 10 to it, and would be
-/// something else as the text of a value.  What is none, or too long for one, stays as it is written.
+/// The text of an identifier. `None`: the server may truncate it, or fold a capital letter that is
+/// not ASCII, which depends on its encoding and locale.
+fn identifier(token: &Token) -> Option<Vec<u8>> {
+    let name = token.name()?;
+    let is_folded = std::str::from_utf8(&name).is_ok_and(|text| text.to_lowercase() == text);
+    let is_exact = is_folded || matches!(token, Token::Quoted(_));
+    (is_exact && !may_be_truncated(&name)).then_some(name)
+}
+
+/// Normalises an integer as the server does: `60_000` is 60000, and `010` is 10. As the text of a
+/// value, they would mean something else. A fraction, or a number beyond 32 bits, stays as written.
 fn number(written: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(written)
         .replace('_', "")

@@ -1,29 +1,60 @@
-//! `SELECT set_config(…)`: how drivers and libraries say SET, with values that are written or bound.
+//! Recognises `SELECT set_config(…)`, which drivers and libraries send instead of SET.
 //!
-//! Rule: what is followed is a SELECT of one row whose columns are such calls and others that change
-//! nothing of the session.  With a FROM, a WHERE or the like nobody here knows whether it has that row.
+//! Rules
+//! - The value comes from the row that the server answers with, because `set_config` returns the new
+//!   value. The client's bytes do not tell it: types, formats and casts change them. The integer
+//!   12594 in binary is the two bytes of the text `12`.
+//! - The row has neither the name nor `is_local`. These two are read only where the server converts
+//!   nothing: from a literal, or from a parameter of the argument's own type.
+//! - The other columns must not change the session, and there must be no FROM, WHERE or similar
+//!   clause, which could skip or repeat the call.
+//!
+//! Every other use of `set_config` pins the client, unless it ends with the transaction.
 
 use super::{set_to, until_the_end, Pin, Said};
 use crate::lexer::Token;
+use crate::notices::told;
 
-/// One of its three arguments.
+/// An argument of `set_config`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Given {
+pub enum Argument {
+    /// A text that the function receives unchanged.
     Text(Vec<u8>),
     Null,
-    /// The parameter of that number.
-    Bound(u16),
+    /// The parameter with this number, before it is bound.
+    Parameter(u16),
+    /// Not NULL, and only the server knows its text.
+    Unknown,
 }
 
-/// A call whose arguments are not all in the text.
+/// A parameter's value in a Bind message.
+#[derive(Clone, Copy, Debug)]
+pub struct Parameter<'a> {
+    /// `None`: NULL.
+    pub bytes: Option<&'a [u8]>,
+    pub is_binary: bool,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Call {
-    name: Given,
-    value: Given,
-    is_local: Given,
+struct Call {
+    /// The column of the answer that has the new value.
+    column: usize,
+    name: Argument,
+    value: Argument,
+    is_local: Argument,
 }
 
-/// What ends the list of columns.
+/// The `set_config` calls of one SELECT.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Calls {
+    list: Vec<Call>,
+    /// The number of columns of the SELECT.
+    columns: usize,
+    /// The portal was executed before. If it has no row now, the calls have not run again.
+    pub is_resumed: bool,
+}
+
+/// The key words that end the list of columns.
 const CLAUSES: [&str; 14] = [
     "from",
     "where",
@@ -41,80 +72,158 @@ const CLAUSES: [&str; 14] = [
     "into",
 ];
 
-/// What the columns behind SELECT set; `None`: it can't be followed.
-pub(super) fn set_by_calls(columns: &[Token]) -> Option<Said> {
-    let mut calls = Vec::new();
-    for column in apart(columns) {
-        match call(column) {
-            Some(call) => calls.push(call),
-            None if is_calm(column) => (),
-            None => return None,
-        }
-    }
-    if calls.is_empty() {
-        return None;
-    }
-    Some(settled(&calls, &|_| None).unwrap_or(Said::SetBound(calls)))
-}
+/// The OIDs of "unspecified", `text`, `unknown` and `varchar` (`pg_type.dat`).
+const TEXT_TYPES: [u32; 4] = [0, 25, 705, 1043];
+const BOOL_TYPE: u32 = 16;
 
-/// What the calls set, with the value of each parameter; `None`: one is not known.
-pub fn settled(calls: &[Call], value_of: &dyn Fn(u16) -> Option<Given>) -> Option<Said> {
-    let given = |given: &Given| match given {
-        Given::Bound(number) => value_of(*number),
-        given => Some(given.clone()),
-    };
-    let mut all = Vec::new();
-    for call in calls {
-        let (name, value) = (given(&call.name)?, given(&call.value)?);
-        all.push(match (name, is_true(&given(&call.is_local)?)) {
-            (Given::Text(name), Some(is_local)) => {
-                let value = match value {
-                    Given::Text(value) => Some(value),
-                    Given::Null | Given::Bound(_) => None,
-                };
-                let said = set_to(name.to_ascii_lowercase(), value);
-                if is_local {
-                    until_the_end(said)
-                } else {
-                    said
-                }
+impl Calls {
+    /// Reads the tokens after SELECT. `None`: the proxy can't follow this statement.
+    pub(super) fn read(tokens: &[Token]) -> Option<Self> {
+        let mut calls = Vec::new();
+        for (at, column) in split_at_commas(tokens).enumerate() {
+            match call(at, column) {
+                Some(call) => calls.push(call),
+                None if leaves_session_alone(column) => (),
+                None => return None,
             }
-            // The server refuses it.
-            _ => Said::Pins(Pin::Setting),
+        }
+        // Another use of a parameter could make the server infer another type for it.
+        let is_reused = |argument: &Argument| {
+            let &Argument::Parameter(number) = argument else {
+                return false;
+            };
+            let uses = tokens
+                .iter()
+                .filter(|one| **one == Token::Parameter(number));
+            uses.count() > 1
+        };
+        let is_unsure = |call: &Call| is_reused(&call.name) || is_reused(&call.is_local);
+        let columns = split_at_commas(tokens).count();
+        (!calls.is_empty() && !calls.iter().any(is_unsure)).then_some(Self {
+            list: calls,
+            columns,
+            is_resumed: false,
+        })
+    }
+
+    /// Classifies the statement. A call that must pin does so before it runs, because an error
+    /// later in the statement does not undo every setting (`seed`).
+    pub(super) fn into_said(self) -> Said {
+        let pins = |call: &Call| match &call.name {
+            Argument::Text(name) => matches!(set_to(name.clone(), None), Said::Pins(_)),
+            name => !matches!(name, Argument::Parameter(_)),
+        };
+        if self.list.iter().any(pins) {
+            return Said::Pins(Pin::Setting);
+        }
+        Said::SetConfig(self)
+    }
+
+    pub(super) fn has_parameters(&self) -> bool {
+        let calls = self.list.iter();
+        let mut all = calls.flat_map(|call| [&call.name, &call.value, &call.is_local]);
+        all.any(|argument| matches!(argument, Argument::Parameter(_)))
+    }
+
+    /// The name and value argument of each call whose name is known.
+    pub fn arguments(&self) -> impl Iterator<Item = (&[u8], &Argument)> {
+        self.list.iter().filter_map(|call| match &call.name {
+            Argument::Text(name) => Some((name.as_slice(), &call.value)),
+            _ => None,
+        })
+    }
+
+    /// Whether every name and `is_local` can be read from parameters of these types. `types` are
+    /// those of the Parse message, four bytes each.
+    pub fn accepts(&self, types: &[u8]) -> bool {
+        let type_of = |argument: &Argument| {
+            let &Argument::Parameter(number) = argument else {
+                return 0;
+            };
+            let declared = types
+                .chunks_exact(4)
+                .nth(usize::from(number).wrapping_sub(1));
+            declared.map_or(0, |oid| {
+                u32::from_be_bytes([oid[0], oid[1], oid[2], oid[3]])
+            })
+        };
+        self.list.iter().all(|call| {
+            let flag = type_of(&call.is_local);
+            TEXT_TYPES.contains(&type_of(&call.name))
+                && (flag == BOOL_TYPE || TEXT_TYPES.contains(&flag))
+        })
+    }
+
+    /// Classifies the statement with these parameters, whose types it [`accepts`](Self::accepts).
+    /// Of a value, it only reads whether it is NULL.
+    pub fn bind(&self, parameters: &[Parameter]) -> Said {
+        let bound = |argument: &Argument, read: fn(&[u8], bool) -> Argument| {
+            let &Argument::Parameter(number) = argument else {
+                return argument.clone();
+            };
+            let Some(found) = parameters.get(usize::from(number).wrapping_sub(1)) else {
+                return Argument::Unknown;
+            };
+            let read = |bytes| read(bytes, found.is_binary);
+            found.bytes.map_or(Argument::Null, read)
+        };
+        let calls = self.list.iter().map(|call| Call {
+            column: call.column,
+            // A text has the same bytes in both formats.
+            name: bound(&call.name, |name, _| {
+                Argument::Text(name.to_ascii_lowercase())
+            }),
+            value: bound(&call.value, |_, _| Argument::Unknown),
+            is_local: bound(&call.is_local, |flag, is_binary| match (flag, is_binary) {
+                (word, false) => Argument::Text(word.to_vec()),
+                ([0], true) => Argument::Text(b"false".to_vec()),
+                ([1], true) => Argument::Text(b"true".to_vec()),
+                (_, true) => Argument::Unknown,
+            }),
         });
+        let list = calls.collect();
+        Self { list, ..*self }.into_said()
     }
-    Some(together(all))
+
+    /// What the calls have set, given the server's row. `None`: the proxy can't tell.
+    ///
+    /// The format of the row does not matter: the function returns `text`.
+    pub fn settings(&self, row: &[Option<&[u8]>]) -> Option<Vec<Said>> {
+        if row.len() != self.columns {
+            return None;
+        }
+        let setting = |call: &Call| {
+            let Argument::Text(name) = &call.name else {
+                return None;
+            };
+            let value = match &call.value {
+                // This is a RESET. The row has the server's default, not the client's startup value.
+                Argument::Null => None,
+                // The proxy has sent the server another value (see `notices`).
+                Argument::Text(wanted) if told(name, wanted) != wanted => Some(wanted.clone()),
+                _ => Some(row[call.column]?.to_vec()),
+            };
+            let said = set_to(name.clone(), value);
+            let is_local = as_bool(&call.is_local)?;
+            Some(if is_local { until_the_end(said) } else { said })
+        };
+        self.list.iter().map(setting).collect()
+    }
 }
 
-/// Several settings as one thing that is said.
-pub(super) fn together(mut all: Vec<Said>) -> Said {
-    let is_followed = |said: &Said| {
-        matches!(
-            said,
-            Said::Set { .. } | Said::SetLocal { .. } | Said::SetTransaction
-        )
-    };
-    if all.len() == 1 {
-        return all.remove(0);
-    }
-    let odd = all.iter().position(|said| !is_followed(said));
-    odd.map(|at| all.remove(at)).unwrap_or(Said::Sets(all))
-}
-
-/// A bool as it is written, or bound in text or in binary.
-fn is_true(given: &Given) -> Option<bool> {
-    let Given::Text(text) = given else {
+fn as_bool(argument: &Argument) -> Option<bool> {
+    let Argument::Text(text) = argument else {
         return None;
     };
     match text.to_ascii_lowercase().as_slice() {
-        [1] | b"t" | b"true" | b"on" | b"yes" | b"y" | b"1" => Some(true),
-        [0] | b"f" | b"false" | b"off" | b"no" | b"n" | b"0" => Some(false),
+        b"t" | b"true" | b"on" | b"yes" | b"y" | b"1" => Some(true),
+        b"f" | b"false" | b"off" | b"no" | b"n" | b"0" => Some(false),
         _ => None,
     }
 }
 
-/// The parts between commas that no parenthesis holds.
-fn apart<'a, 'b>(tokens: &'a [Token<'b>]) -> impl Iterator<Item = &'a [Token<'b>]> {
+/// Splits at the commas outside of parentheses and brackets.
+fn split_at_commas<'a, 'b>(tokens: &'a [Token<'b>]) -> impl Iterator<Item = &'a [Token<'b>]> {
     let mut depth = 0_usize;
     tokens.split(move |token| {
         match token {
@@ -126,8 +235,8 @@ fn apart<'a, 'b>(tokens: &'a [Token<'b>]) -> impl Iterator<Item = &'a [Token<'b>
     })
 }
 
-/// `set_config(…)`, or with `pg_catalog.` before it and an `AS name` behind.
-fn call(column: &[Token]) -> Option<Call> {
+/// Reads the column `[pg_catalog.]set_config(…) [AS name]`.
+fn call(at: usize, column: &[Token]) -> Option<Call> {
     let column = match column {
         [column @ .., named, _] if named.is("as") => column,
         column => column,
@@ -139,36 +248,41 @@ fn call(column: &[Token]) -> Option<Call> {
     let [function, Token::Sign(b'('), arguments @ .., Token::Sign(b')')] = column else {
         return None;
     };
-    let mut arguments = apart(arguments).map(argument);
+    let mut arguments = split_at_commas(arguments).map(argument);
     let call = Call {
-        name: arguments.next()??,
+        column: at,
+        name: match arguments.next()?? {
+            Argument::Text(name) => Argument::Text(name.to_ascii_lowercase()),
+            name => name,
+        },
         value: arguments.next()??,
         is_local: arguments.next()??,
     };
     (function.is_name("set_config") && arguments.next().is_none()).then_some(call)
 }
 
-fn argument(tokens: &[Token]) -> Option<Given> {
-    const COLONS: Token = Token::Sign(b':');
+/// Reads a literal or parameter, with at most one cast to the argument's own type. Any other
+/// expression could be NULL without the proxy knowing it, or change a name.
+fn argument(tokens: &[Token]) -> Option<Argument> {
+    const COLON: Token = Token::Sign(b':');
     let value = match tokens {
-        // Any other type would write it in a way of its own.
-        [value, COLONS, COLONS, kind] if kind.is_any(&["text", "varchar", "bool", "boolean"]) => {
+        [value, COLON, COLON, kind] if kind.is_any(&["text", "varchar", "bool", "boolean"]) => {
             value
         }
         [value] => value,
         _ => return None,
     };
     match value {
-        Token::Text(text) => Some(Given::Text(text.clone())),
-        Token::Parameter(number) => Some(Given::Bound(*number)),
-        word if word.is("null") => Some(Given::Null),
-        Token::Word(word) if value.is_any(&["true", "false"]) => Some(Given::Text(word.to_vec())),
+        Token::Text(text) => Some(Argument::Text(text.clone())),
+        Token::Parameter(number) => Some(Argument::Parameter(*number)),
+        word if word.is("null") => Some(Argument::Null),
+        word if word.is_any(&["true", "false"]) => word.name().map(Argument::Text),
         _ => None,
     }
 }
 
-/// Whether a column leaves nothing in the session and the list of columns goes on behind it.
-fn is_calm(column: &[Token]) -> bool {
+/// Whether a column leaves no state in the session, and does not end the list of columns.
+fn leaves_session_alone(column: &[Token]) -> bool {
     let mut depth = 0_usize;
     column.iter().all(|token| {
         match token {
@@ -189,35 +303,57 @@ mod tests {
         read(sql.as_bytes(), true).unwrap().remove(0).said
     }
 
+    fn calls(said: Said) -> Calls {
+        match said {
+            Said::SetConfig(calls) => calls,
+            other => panic!("{other:?} is not followed"),
+        }
+    }
+
     fn set(name: &str, value: Option<&str>) -> Said {
         set_to(name.into(), value.map(Into::into))
     }
 
-    #[test]
-    fn a_call_among_other_columns_is_a_setting() {
-        let jit = "SELECT current_setting('jit') AS cur, set_config('jit', 'off', false) AS new";
-        assert_eq!(said(jit), set("jit", Some("off")));
-        let both = "SELECT set_config('a', 'b', false), set_config('C', NULL, true)";
-        let local = until_the_end(set("c", None));
-        assert_eq!(said(both), Said::Sets(vec![set("a", Some("b")), local]));
+    fn binary(bytes: &[u8]) -> Parameter<'_> {
+        Parameter {
+            bytes: Some(bytes),
+            is_binary: true,
+        }
     }
 
     #[test]
-    fn a_value_that_is_bound_is_known_when_it_is_bound() {
-        let Said::SetBound(calls) = said("SELECT set_config($2, $1::text, false)") else {
-            panic!("it is bound");
-        };
-        let bound = |number| match number {
-            1 => Some(Given::Text(b"UTC".to_vec())),
-            2 => Some(Given::Text(b"TimeZone".to_vec())),
-            _ => None,
-        };
-        assert_eq!(settled(&calls, &bound), Some(set("timezone", Some("UTC"))));
-        assert_eq!(settled(&calls, &|_| None), None);
+    fn each_call_takes_its_value_from_its_own_column() {
+        let sql = "SELECT 1, set_config('A', 'b', false) AS new, set_config('c', NULL, true)";
+        let calls = calls(said(sql));
+        let row = [Some(&b"1"[..]), Some(b"shown"), Some(b"default")];
+        let expected = vec![set("a", Some("shown")), until_the_end(set("c", None))];
+        assert_eq!(calls.settings(&row), Some(expected));
+        assert_eq!(calls.settings(&row[1..]), None);
     }
 
     #[test]
-    fn what_may_have_no_row_or_more_than_settings_is_not_followed() {
+    fn a_bound_value_comes_from_the_answer_and_not_from_its_bytes() {
+        let prepared = calls(said("SELECT set_config($2, $1::text, $3)"));
+        let bound = calls(prepared.bind(&[binary(b"12"), binary(b"App.Tenant"), binary(&[0])]));
+        let expected = vec![set("app.tenant", Some("12594"))];
+        assert_eq!(bound.settings(&[Some(b"12594")]), Some(expected));
+        assert_eq!(prepared.bind(&[]), Said::Pins(Pin::Setting));
+    }
+
+    #[test]
+    fn a_name_or_flag_is_read_only_where_the_server_converts_nothing() {
+        let prepared = calls(said("SELECT set_config($1::text, 'x', $2::bool)"));
+        let types = |oids: [u32; 2]| oids.map(u32::to_be_bytes).concat();
+        assert!(prepared.accepts(&[]) && prepared.accepts(&types([1043, 16])));
+        assert!(!prepared.accepts(&types([1042, 16])) && !prepared.accepts(&types([25, 23])));
+        // In binary, the letter `f` is a byte other than zero, and so it is true.
+        let bound = calls(prepared.bind(&[binary(b"a.b"), binary(b"f")]));
+        assert_eq!(bound.settings(&[Some(b"x")]), None);
+    }
+
+    #[test]
+    fn a_statement_that_can_not_be_followed_pins() {
+        let long_name = format!("SELECT set_config('a.{}', 'y', false)", "b".repeat(64));
         for sql in [
             "SELECT set_config('x', 'y', false) WHERE false",
             "SELECT set_config('x', 'y', false) LIMIT 0",
@@ -226,6 +362,9 @@ mod tests {
             "SELECT (SELECT set_config('x', 'y', false))",
             "SELECT DISTINCT set_config('x', 'y', false)",
             "SELECT set_config('seed', '0.5', false), set_config('x', 'y', false)",
+            "SELECT $1::char(9), set_config($1, 'y', false)",
+            "SELECT set_config(N'x ', 'y', false)",
+            &long_name,
         ] {
             assert_eq!(said(sql), Said::Pins(Pin::Setting), "{sql}");
         }

@@ -1,6 +1,5 @@
 //! Reads the transaction modes of BEGIN and SET SESSION CHARACTERISTICS (manual, "BEGIN").
 
-use super::set_config::together;
 use super::{Pin, Said};
 use crate::lexer::Token;
 
@@ -69,8 +68,9 @@ pub(super) fn characteristics(rest: &[Token]) -> Said {
         name: name.into(),
         value: Some(value.into()),
     };
-    match modes {
-        Some(modes) if !modes.is_empty() => together(modes.into_iter().map(set).collect()),
+    match modes.as_deref() {
+        Some([mode]) => set(*mode),
+        Some(modes @ [_, ..]) => Said::Sets(modes.iter().copied().map(set).collect()),
         _ => Said::Pins(Pin::Setting),
     }
 }

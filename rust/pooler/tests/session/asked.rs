@@ -84,8 +84,23 @@ fn a_setting_with_a_bound_value_is_followed() {
     client.says(&FromClient::Sync);
     client.hears(&FromServer::ParseComplete);
     client.hears(&FromServer::BindComplete);
+    client.hears(&FromServer::DataRow(b"\0\x01\0\0\0\x04shop"));
     client.done("SELECT 1");
     client.ready(TxStatus::Idle);
     assert_eq!(client.setting("search_path"), Some(&b"shop"[..]));
     assert!(client.session.may_release());
+}
+
+#[test]
+fn a_set_config_without_a_row_pins_even_if_a_later_pin_is_dropped() {
+    let mut client = Client::new();
+    client.asks("select set_config('a.b', 'c', false)");
+    client.runs("select 1");
+    client.runs("set seed = 0.5");
+    client.says(&FromClient::Sync);
+    client.done("SELECT 0");
+    client.ready(TxStatus::Idle);
+    client.fails();
+    client.ready(TxStatus::Idle);
+    assert_eq!(client.session.pins().collect::<Vec<_>>(), [Pin::Setting]);
 }

@@ -290,6 +290,7 @@ fn pitfall_02_a_setting_by_a_call_counts_though_its_portal_is_not_at_its_end() {
     client.says(&FromClient::Sync);
     client.hears(&FromServer::ParseComplete);
     client.hears(&FromServer::BindComplete);
+    client.hears(&FromServer::DataRow(b"\0\x01\0\0\0\x01b"));
     client.hears(&FromServer::PortalSuspended);
     client.ready(TxStatus::Idle);
     assert_eq!(client.setting("a"), Some(&b"b"[..]));

@@ -361,19 +361,19 @@ impl Unpacked {
             entry.about.since_s = relay.hub.now_s() - state.age_s;
         }
         let unnamed = state.unnamed.unwrap_or_default();
-        let texts = state
-            .named
-            .iter()
-            .map(|named| (named.name.clone(), named.sql.clone()));
-        let of_unnamed = text_of(&unnamed);
-        let texts: Vec<_> = texts.chain(of_unnamed).collect();
+        let named = state.named.iter().map(|named| Parse {
+            name: &named.name,
+            sql: &named.sql,
+            types: &named.types,
+        });
+        let statements = named.chain(read_unnamed(&unnamed));
         let carried = Carried {
             settings: state.settings.into_iter().collect(),
             start: state.start.into_iter().collect(),
             told: state.told.into_iter().collect(),
             reported: state.reported.into_iter().collect(),
         };
-        relay.session = Session::of_carried(mode_of(&relay.pool), carried, texts);
+        relay.session = Session::of_carried(mode_of(&relay.pool), carried, statements);
         let hub = Rc::clone(&relay.hub);
         let named = state.named.into_iter().map(|named| {
             let content = Content {
@@ -399,11 +399,11 @@ impl Unpacked {
     }
 }
 
-/// The text of a whole Parse message, under the empty name.
-fn text_of(parse: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+/// Reads a whole Parse message as the unnamed statement.
+fn read_unnamed(parse: &[u8]) -> Option<Parse<'_>> {
     let body = parse.get(5..)?;
     match FromClient::read(b'P', body).ok()? {
-        FromClient::Parse(Parse { sql, .. }) => Some((Vec::new(), sql.to_vec())),
+        FromClient::Parse(parse) => Some(Parse { name: b"", ..parse }),
         _ => None,
     }
 }
