@@ -46,7 +46,7 @@ use crate::prepared::Statements;
 use crate::server;
 use exchange::Round;
 pub use notifications::{Hearing, Listens, OnGap};
-pub use phase::{Held, Nap, Phase, Right, Unconfirmed, Waiting, Work};
+pub use phase::{Held, Phase, Right, Timer, Unconfirmed, Waiting, Work};
 pub use server_terminated::Ended;
 pub use startup::{about, relay_of};
 pub use takeover::{check, unpack, Entering};
@@ -138,14 +138,14 @@ impl Relay {
         }
         self.give_back();
         if self.hearing.is_some() {
-            self.hear();
+            self.send_notifications();
         }
         self.on_worked();
-        !((self.phase.is_ending() && self.has_told()) || self.moves())
+        !((self.phase.is_ending() && self.is_flushed()) || self.moves_to_new_process())
     }
 
     /// Whether all output for the client has been written to its socket.
-    fn has_told(&self) -> bool {
+    fn is_flushed(&self) -> bool {
         self.to_client.is_empty() && !self.stream.is_sending()
     }
 
@@ -186,7 +186,7 @@ impl Relay {
         if let Poll::Ready(Some(event)) = self.events.poll_recv(cx) {
             return Poll::Ready(Woken::Event(event));
         }
-        if let Some(woken) = self.poll_naps(cx) {
+        if let Some(woken) = self.poll_timers(cx) {
             return Poll::Ready(woken);
         }
         let (limit, stalled) = (self.limit(), self.is_stalled());
@@ -218,25 +218,25 @@ impl Relay {
     }
 
     /// Polls the timer of the current phase, if it has one.
-    fn poll_naps(&mut self, cx: &mut Context) -> Option<Woken> {
-        let (nap, woken) = match &mut self.phase {
+    fn poll_timers(&mut self, cx: &mut Context) -> Option<Woken> {
+        let (timer, woken) = match &mut self.phase {
             Phase::Ending(patience) => {
-                let patience = patience.get_or_insert_with(|| nap(FAREWELL));
+                let patience = patience.get_or_insert_with(|| timer(FAREWELL));
                 (patience, Woken::OutOfPatience)
             }
             Phase::Serving(Held {
-                work: Work::Settling(nap),
+                work: Work::Settling(timer),
                 ..
-            }) => (nap, Woken::Rested),
+            }) => (timer, Woken::Rested),
             _ => return None,
         };
-        nap.as_mut().poll(cx).is_ready().then_some(woken)
+        timer.as_mut().poll(cx).is_ready().then_some(woken)
     }
 
     fn poll_writes(&mut self, cx: &mut Context) -> Poll<Woken> {
         let has_unsent = |held: &Held| !held.server.has_sent();
         let is_ending = self.phase.is_ending();
-        if self.has_told() && !is_ending && !self.phase.held().is_some_and(has_unsent) {
+        if self.is_flushed() && !is_ending && !self.phase.held().is_some_and(has_unsent) {
             return Poll::Pending;
         }
         let (length, limit) = (self.to_client.len(), self.limit());
@@ -245,7 +245,7 @@ impl Relay {
             return Poll::Ready(Woken::ClientGone);
         }
         self.pool.counts.on_sent(length - self.to_client.len());
-        let mut wrote = is_ending && self.has_told();
+        let mut wrote = is_ending && self.is_flushed();
         wrote |= was_full && self.to_client.len() < limit;
         let is_corked = self.hearing.as_ref().is_some_and(|one| one.is_corked());
         if let Some(held) = self.phase.held_mut().filter(|_| !is_corked) {
@@ -496,7 +496,7 @@ impl Drop for Appended<'_> {
     }
 }
 
-fn nap(how_long: Duration) -> Nap {
+fn timer(how_long: Duration) -> Timer {
     Box::pin(tokio::time::sleep(how_long))
 }
 

@@ -12,7 +12,7 @@ use flightmode_wire::client::FromClient;
 use flightmode_wire::report::Report;
 use flightmode_wire::server::FromServer;
 
-use super::{nap, Held, Phase, Relay, Work};
+use super::{timer, Held, Phase, Relay, Work};
 use crate::prepared::set_all;
 
 /// The least time that a server gets to answer, even if the client's budget is nearly spent.
@@ -89,7 +89,7 @@ impl Relay {
         let now_s = self.hub.now_s();
         let left_s = self.held_since_s.unwrap_or(now_s) + self.budget_s() - now_s;
         let left = Duration::try_from_secs_f64(left_s).unwrap_or_default();
-        self.work_on(Work::Settling(nap(left.max(SETTLES_WITHIN))));
+        self.work_on(Work::Settling(timer(left.max(SETTLES_WITHIN))));
     }
 
     fn work_on(&mut self, work: Work) {
@@ -135,7 +135,7 @@ impl Relay {
     pub fn on_settled(&mut self) {
         if self.is_in_recovery() {
             // It is still being promoted, and a read now could miss committed data.
-            self.work_on(Work::Settling(nap(RECOVERY_PAUSE)));
+            self.work_on(Work::Settling(timer(RECOVERY_PAUSE)));
             let node = self
                 .phase
                 .held()

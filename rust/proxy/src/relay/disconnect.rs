@@ -69,7 +69,7 @@ impl Relay {
             Phase::Waiting(_) => self.phase = Phase::Idle,
             Phase::Idle | Phase::Skipping => (),
             // The event concerns a wait that has already ended.
-            Phase::Serving(_) | Phase::Judging(_) | Phase::Ending(_) => return,
+            Phase::Serving(_) | Phase::ServerEnded(_) | Phase::Ending(_) => return,
         }
         self.held_since_s = None;
         self.on_told();

@@ -197,12 +197,12 @@ impl Relay {
 
     /// Sends the queued notifications and any report of a gap, if the client is between
     /// transactions.
-    pub(super) fn hear(&mut self) {
+    pub(super) fn send_notifications(&mut self) {
         self.drop_early();
         let hears = match &self.phase {
             Phase::Idle | Phase::Waiting(_) => true,
             Phase::Serving(held) => held.passing.is_none(),
-            Phase::Skipping | Phase::Judging(_) | Phase::Ending(_) => false,
+            Phase::Skipping | Phase::ServerEnded(_) | Phase::Ending(_) => false,
         };
         if hears && self.session.flow().is_free() && !self.session.is_in_aftermath() {
             self.give_up_channels();

@@ -5,7 +5,7 @@
 //!   Idle ------------------> Waiting --------> Serving ------------------------> Idle
 //!    ^                          |                 |
 //!    |  Sync           an error |                 | the server ends its session
-//!    +------- Skipping <--------+                 +--> Judging --> Idle or Ending
+//!    +------- Skipping <--------+                 +--> ServerEnded --> Idle or Ending
 //!
 //!   any phase --> Ending: the client is being disconnected or has quit, and has no server
 //! ```
@@ -19,7 +19,7 @@ use super::{Ended, Listens, Round};
 use crate::server::Server;
 use crate::session_baseline::Ground;
 
-pub type Nap = Pin<Box<Sleep>>;
+pub type Timer = Pin<Box<Sleep>>;
 
 /// The client's current phase. See the diagram in the module documentation.
 pub enum Phase {
@@ -32,10 +32,10 @@ pub enum Phase {
     /// The client has a server.
     Serving(Held),
     /// The server has ended the session. Nothing is relayed until the reason is known.
-    Judging(Box<Ended>),
+    ServerEnded(Box<Ended>),
     /// The client gets its last output. If it does not read, the proxy disconnects it when this
     /// timer fires. The timer starts when output is first left unsent.
-    Ending(Option<Nap>),
+    Ending(Option<Timer>),
 }
 
 /// A client that waits for a server.
@@ -73,7 +73,7 @@ pub enum Work {
     /// The proxy is applying the client's settings, or does not know yet that the server accepts
     /// writes. No client message goes to the server. When the timer fires, the proxy asks the
     /// server again, or drops it if it has not answered.
-    Settling(Nap),
+    Settling(Timer),
     /// The server gets the client's messages one by one.
     Open,
     /// The server is answering a round that the session has not recorded.
@@ -180,7 +180,7 @@ impl Phase {
         match self {
             Self::Idle | Self::Waiting(_) | Self::Skipping => true,
             Self::Serving(held) => !held.is_settling(),
-            Self::Judging(_) | Self::Ending(_) => false,
+            Self::ServerEnded(_) | Self::Ending(_) => false,
         }
     }
 
@@ -189,7 +189,7 @@ impl Phase {
     pub fn is_in_message(&self) -> bool {
         match self {
             Self::Serving(held) => held.has_part(),
-            Self::Judging(ended) => ended.in_message,
+            Self::ServerEnded(ended) => ended.in_message,
             _ => false,
         }
     }

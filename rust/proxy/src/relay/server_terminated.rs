@@ -75,7 +75,7 @@ impl Relay {
         let Some(in_message) = self.forget_server(true) else {
             return;
         };
-        self.phase = Phase::Judging(Box::new(Ended {
+        self.phase = Phase::ServerEnded(Box::new(Ended {
             farewell,
             node,
             term: self.hub.topology.borrow().term,
@@ -100,10 +100,10 @@ impl Relay {
 
     /// Continues once it is known whether the server is still running (`goes_on`).
     pub(super) fn on_judged(&mut self, goes_on: bool) {
-        if !matches!(self.phase, Phase::Judging(_)) {
+        if !matches!(self.phase, Phase::ServerEnded(_)) {
             return;
         }
-        let Phase::Judging(ended) = std::mem::replace(&mut self.phase, Phase::Idle) else {
+        let Phase::ServerEnded(ended) = std::mem::replace(&mut self.phase, Phase::Idle) else {
             return;
         };
         let meaning = if !(goes_on && self.is_still_there(&ended)) {

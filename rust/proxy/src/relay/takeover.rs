@@ -133,7 +133,7 @@ struct State {
 impl Relay {
     /// Hands the client to the heir, if a takeover is in progress and the client is idle. Returns
     /// whether it has left.
-    pub fn moves(&mut self) -> bool {
+    pub fn moves_to_new_process(&mut self) -> bool {
         let Some(heir) = self.hub.moving.heir.borrow().clone() else {
             return false;
         };
