@@ -192,6 +192,11 @@ def test_docstrings_and_comments_of_python_are_plain() -> None:
     assert not riddles, "\n".join(riddles)
 
 
+def test_comments_of_rust_are_plain() -> None:
+    riddles = riddles_in_files(comments.of_rust, "*.rs")
+    assert not riddles, "\n".join(riddles)
+
+
 def test_the_readme_is_plain() -> None:
     assert found_in(README.read_text()) == []
 
