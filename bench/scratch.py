@@ -11,7 +11,12 @@ _MEMORY = Path("/dev/shm")
 _NEEDED_BYTES = 2 * 2**30
 
 
+def in_memory() -> Path | None:
+    """Return the directory whose files are in memory, or None if it has too little room."""
+    has_room = _MEMORY.is_dir() and shutil.disk_usage(_MEMORY).free >= _NEEDED_BYTES
+    return _MEMORY if has_room else None
+
+
 def scratch_dir(prefix: str) -> Path:
     """Return a new directory with a short path, so that Unix sockets fit into it."""
-    has_room = _MEMORY.is_dir() and shutil.disk_usage(_MEMORY).free >= _NEEDED_BYTES
-    return Path(tempfile.mkdtemp(prefix=prefix, dir=_MEMORY if has_room else "/tmp"))
+    return Path(tempfile.mkdtemp(prefix=prefix, dir=in_memory() or "/tmp"))

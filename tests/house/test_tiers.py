@@ -73,6 +73,15 @@ def test_a_change_of_the_code_selects_its_tests() -> None:
     assert rotation.choose(0, changed, {**SECONDS, restore: 100}).for_changes == (restore,)
 
 
+def test_the_stories_of_a_file_are_timed_and_chosen_one_by_one() -> None:
+    file = "tests/hosts/test_upgrade.py"
+    ran = [durations.Outcome(file, f"test_it[{old}]", STORY, 200, "passed") for old in "abc"]
+    seconds = durations.updated({}, ran, ROOT)[STORY]
+    assert seconds == {f"{file}::test_it[{old}]": 200 for old in "abc"}
+    chosen = rotation.choose(0, [file], seconds)
+    assert (*chosen.rotation, *chosen.for_changes, *chosen.left_out) == tuple(seconds)
+
+
 def test_the_table_of_changes_names_only_what_exists() -> None:
     named = [path for paths, tests in rotation.TESTS_FOR.items() for path in (*paths, *tests)]
     assert [path for path in named if not (ROOT / path).exists()] == []

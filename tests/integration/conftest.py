@@ -4,8 +4,10 @@ from collections.abc import AsyncIterator, Generator, Iterator
 
 import pytest
 import pytest_asyncio
+from scratch import in_memory
 
 from chaos.no_apt import none_to_look_for
+from flightmode.demo.lab.run_record import PARENT
 from tests.integration.live_cluster import FAILED, Live, Shared
 from tests.integration.postgres_server import FLAVOURS, Machine, forget_what_was_made, need
 
@@ -36,6 +38,19 @@ async def machine(request: pytest.FixtureRequest) -> AsyncIterator[Machine]:
     need(request.param)
     async with Machine(request.param) as made:
         yield made
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _clusters_are_in_memory(request: pytest.FixtureRequest) -> Iterator[None]:
+    """On the machine's disk, other programs would delay etcd, and nodes would warn of low space.
+
+    Chaos and the demo keep the disk, because they run as their users run them.
+    """
+    with pytest.MonkeyPatch.context() as patch:
+        memory = in_memory()
+        if memory is not None and request.path.name not in ("test_chaos.py", "test_demo.py"):
+            patch.setenv(PARENT, str(memory))
+        yield
 
 
 @pytest.fixture(scope="session", autouse=True)

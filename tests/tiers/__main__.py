@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.tiers import durations, rotation
-from tests.tiers.marks import EXTENDED, STORY
+from tests.tiers.marks import EXTENDED, STORY, unit_of
 
 ROOT = Path(__file__).parents[2]
 REPORTS = ROOT / ".flightmode" / "tests"
@@ -66,7 +66,7 @@ def slice_of(commit: str) -> tuple[Part, ...]:
     changed = _git("log", f"-{_RECENT_COMMITS}", "--name-only", "--format=", full)
     known, number = durations.recorded(), int(full[:8], 16)
     known_s = {**known[EXTENDED], **known[STORY]}
-    seconds = {file: known_s.get(file, rotation.UNMEASURED_S) for file in _files_beyond_core()}
+    seconds = {unit: known_s.get(unit, rotation.UNMEASURED_S) for unit in _units_beyond_core()}
     seeds = "tests/simulation/test_seeds.py"
     del seconds[seeds]
     chosen = rotation.choose(number, changed, seconds)
@@ -82,12 +82,12 @@ def slice_of(commit: str) -> tuple[Part, ...]:
     return (Part("slice", ("-m", "not core and not long", *files)),)
 
 
-def _files_beyond_core() -> set[str]:
+def _units_beyond_core() -> set[str]:
     argv = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-m", "not core and not long"]
     listed = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False)
     if listed.returncode != 0:
         sys.exit(f"pytest can't collect the tests:\n{listed.stdout[-3000:]}{listed.stderr}")
-    return {line.partition("::")[0] for line in listed.stdout.splitlines() if "::" in line}
+    return {unit_of(line) for line in listed.stdout.splitlines() if "::" in line}
 
 
 def _git(*words: str) -> list[str]:

@@ -7,10 +7,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
+from tests.tiers.marks import unit_of
+
 FILE = Path(__file__).with_name("durations.json")
 
 Seconds = Mapping[str, Mapping[str, int]]
-"""By tier, then by the file's path from the root of the checkout."""
+"""By tier, then by file or story: see `marks.unit_of`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,11 +56,15 @@ def updated(old: Seconds, outcomes: Iterable[Outcome], root: Path) -> Seconds:
     """Return `old` with the seconds of the files that ran, and without files that are gone."""
     measured: dict[str, dict[str, float]] = defaultdict(lambda: defaultdict(float))
     for each in outcomes:
-        measured[each.tier][each.file] += each.seconds
+        measured[each.tier][unit_of(f"{each.file}::{each.name}")] += each.seconds
     merged = {tier: {**old.get(tier, {}), **measured[tier]} for tier in {*old, *measured}}
     return {
-        tier: {file: round(took) for file, took in files.items() if (root / file).is_file()}
-        for tier, files in merged.items()
+        tier: {
+            unit: round(took)
+            for unit, took in units.items()
+            if (root / unit.partition("::")[0]).is_file()
+        }
+        for tier, units in merged.items()
     }
 
 

@@ -27,6 +27,15 @@ def tier_of(file: str, marks: Set[str]) -> str:
     return EXTENDED if marks & {"slow", "long", "timing", "hosts"} else CORE
 
 
+def unit_of(test_id: str) -> str:
+    """Return what is timed and scheduled as one: a single story, or else the test's whole file.
+
+    The tests of a file may share a cluster. Stories share nothing, and each takes minutes.
+    """
+    file = test_id.partition("::")[0]
+    return test_id if tier_of(file, set()) == STORY else file
+
+
 def core_lacks(program: str) -> bool:
     """Whether a fresh machine lacks this program during `./dev test`."""
     return Path(program).name in _NOT_IN_CORE or Path(program).is_relative_to(CONDA_PROGRAMS)

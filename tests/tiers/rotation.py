@@ -51,7 +51,7 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """The test files of one run."""
+    """The test files and single stories of one run."""
 
     rotation: tuple[str, ...]
     for_changes: tuple[str, ...]
@@ -60,12 +60,17 @@ class Slice:
 
 
 def choose(number: int, changed: Iterable[str], seconds: Mapping[str, int]) -> Slice:
-    """Choose among the files of `seconds`. `number` says where the rotation begins."""
+    """Choose among the files and stories of `seconds`. `number` says where the rotation begins."""
     files = sorted(seconds)
     start = number % len(files)
     first, *following = files[start:] + files[:start]
     left_s = BUDGET_S - seconds[first]
-    wanted = [file for file in _tests_for(changed) if file in seconds and file != first]
+    wanted = [
+        unit
+        for file in _tests_for(changed)
+        for unit in following
+        if unit.partition("::")[0] == file
+    ]
     for_changes = _fit(wanted, seconds, min(left_s, CHANGED_BUDGET_S))
     left_s -= sum(seconds[file] for file in for_changes)
     rotation = _fit([file for file in following if file not in for_changes], seconds, left_s)

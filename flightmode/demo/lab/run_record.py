@@ -17,6 +17,10 @@ from flightmode.errors import RehearsalFailed
 
 RUNS = 512
 """How many runs may live at once: each has a subnet of its own."""
+PARENT = "FLIGHTMODE_LAB_DIR"
+"""The environment variable that names another parent for the directories of new runs."""
+_ON_DISK = "/var/tmp"
+"""The default is a real disk, so that fsync has its real cost."""
 
 
 def records_dir() -> Path:
@@ -35,6 +39,7 @@ class Record:
     owner: tuple[int, int]
     kept: bool = False
     hosts: tuple[str, ...] = ()
+    parent: str = _ON_DISK
 
     @property
     def run_id(self) -> str:
@@ -48,8 +53,8 @@ class Record:
 
     @property
     def scratch(self) -> Path:
-        """The run's directory.  It is on a real disk, so that fsync has its real cost."""
-        return Path("/var/tmp") / f"flightmode-{self.run_id}-{os.geteuid()}"
+        """The run's directory."""
+        return Path(self.parent) / f"flightmode-{self.run_id}-{os.geteuid()}"
 
     @property
     def dead(self) -> bool:
@@ -61,9 +66,9 @@ class Record:
     def claim(cls, kind: str) -> Self:
         """Take a free number.  O_EXCL: two runs that start together get different ones."""
         records_dir().mkdir(mode=0o700, parents=True, exist_ok=True)
-        me = os.getpid()
+        me, parent = os.getpid(), os.environ.get(PARENT, _ON_DISK)
         for step in range(RUNS):
-            record = cls((me + step) % RUNS, kind, (me, started_ticks(me) or 0))
+            record = cls((me + step) % RUNS, kind, (me, started_ticks(me) or 0), parent=parent)
             try:
                 os.close(os.open(record.path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
             except FileExistsError:
@@ -81,6 +86,7 @@ class Record:
             "owner": list(self.owner),
             "kept": self.kept,
             "hosts": list(self.hosts),
+            "parent": self.parent,
         }
         draft = self.path.with_suffix(".new")
         draft.write_text(json.dumps(whole))
@@ -106,6 +112,7 @@ def load(path: Path) -> Record | None:
         owner=(pid, ticks),
         kept=whole["kept"],
         hosts=tuple(whole["hosts"]),
+        parent=whole.get("parent", _ON_DISK),
     )
 
 
