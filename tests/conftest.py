@@ -9,7 +9,7 @@ import pytest
 from hypothesis import settings
 
 from tests.tiers import durations
-from tests.tiers.marks import CORE, only_core_programs, tier_of
+from tests.tiers.marks import CORE, file_of, only_core_programs, tier_of
 
 pytest_plugins = ["tests.failure_logs"]
 
@@ -30,17 +30,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     Workers take the longest files first, so that none of them is left alone with one at the end.
     """
     for item in items:
-        file = _file_of(item)
+        file = file_of(item.nodeid)
         tier = tier_of(file, {mark.name for mark in item.iter_markers()})
         item.add_marker(tier)
         item.user_properties += [("file", file), ("tier", tier)]
     if hasattr(config, "workerinput"):
         seconds = durations.recorded()[CORE]
-        items.sort(key=lambda item: (-seconds.get(_file_of(item), 10), _file_of(item)))
-
-
-def _file_of(item: pytest.Item) -> str:
-    return item.nodeid.partition("::")[0]
+        items.sort(key=lambda item: (-seconds.get(file_of(item.nodeid), 10), file_of(item.nodeid)))
 
 
 @pytest.hookimpl(wrapper=True)

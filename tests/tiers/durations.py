@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
-from tests.tiers.marks import unit_of
+from tests.tiers.marks import file_of, unit_of
 
 FILE = Path(__file__).with_name("durations.json")
 
@@ -60,9 +60,7 @@ def updated(old: Seconds, outcomes: Iterable[Outcome], root: Path) -> Seconds:
     merged = {tier: {**old.get(tier, {}), **measured[tier]} for tier in {*old, *measured}}
     return {
         tier: {
-            unit: round(took)
-            for unit, took in units.items()
-            if (root / unit.partition("::")[0]).is_file()
+            unit: round(took) for unit, took in units.items() if (root / file_of(unit)).is_file()
         }
         for tier, units in merged.items()
     }

@@ -27,12 +27,17 @@ def tier_of(file: str, marks: Set[str]) -> str:
     return EXTENDED if marks & {"slow", "long", "timing", "hosts"} else CORE
 
 
+def file_of(test_id: str) -> str:
+    """Return the file of one of pytest's test IDs."""
+    return test_id.partition("::")[0]
+
+
 def unit_of(test_id: str) -> str:
     """Return what is timed and scheduled as one: a single story, or else the test's whole file.
 
     The tests of a file may share a cluster. Stories share nothing, and each takes minutes.
     """
-    file = test_id.partition("::")[0]
+    file = file_of(test_id)
     return test_id if tier_of(file, set()) == STORY else file
 
 

@@ -7,6 +7,8 @@ import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
+from tests.tiers.marks import file_of
+
 BUDGET_S = 480
 """For the whole slice. The first file of the rotation runs even if it takes longer."""
 CHANGED_BUDGET_S = 240
@@ -65,12 +67,7 @@ def choose(number: int, changed: Iterable[str], seconds: Mapping[str, int]) -> S
     start = number % len(files)
     first, *following = files[start:] + files[:start]
     left_s = BUDGET_S - seconds[first]
-    wanted = [
-        unit
-        for file in _tests_for(changed)
-        for unit in following
-        if unit.partition("::")[0] == file
-    ]
+    wanted = [unit for file in _tests_for(changed) for unit in following if file_of(unit) == file]
     for_changes = _fit(wanted, seconds, min(left_s, CHANGED_BUDGET_S))
     left_s -= sum(seconds[file] for file in for_changes)
     rotation = _fit([file for file in following if file not in for_changes], seconds, left_s)
