@@ -193,6 +193,7 @@ async def test_nothing_is_written_by_way_of_a_node_s_api(place: Place, path: str
 
 
 @pytest.mark.asyncio(loop_scope="module")
+@pytest.mark.slow
 async def test_a_proxy_reads_who_leads_and_hears_of_a_change_by_way_of_a_node(
     place: Place,
 ) -> None:

@@ -26,6 +26,8 @@ from tests.wait import NEVER_S, WAIT_S, also_timed
 LOOK_S = 1.0
 Test = Callable[..., Awaitable[None]]
 
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
+
 
 @also_timed(LOOK_S)
 async def test_a_stopped_postmaster_does_not_hold_up_a_look(

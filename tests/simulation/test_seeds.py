@@ -27,6 +27,7 @@ def test_no_promise_is_broken(seed: int) -> None:
 
 
 @pytest.mark.parametrize("path", regression_plans.kept(), ids=lambda path: path.stem)
+@pytest.mark.slow
 def test_what_has_failed_once_does_not_fail_again(path: Path) -> None:
     result = run(regression_plans.load(path))
     assert result.violations == [], f"python -m simulator --plan {path} --trace"

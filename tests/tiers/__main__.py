@@ -15,7 +15,7 @@ from tests.tiers.marks import EXTENDED, STORY, unit_of
 
 ROOT = Path(__file__).parents[2]
 REPORTS = ROOT / ".flightmode" / "tests"
-_WORKERS = 3
+_WORKERS = 4
 """For two cores: much of the time, a test waits for a server."""
 _RECENT_COMMITS = 10
 _INTERRUPTED = 2
