@@ -245,13 +245,17 @@ async def test_a_proxy_asks_etcd_where_no_node_tells(place: Place) -> None:
     tls = server_context(place.tls / "ams", client_required=False)
     serving = asyncio.create_task(ApiServer(older, listening, tls).run())
     proxy = place.store("operator", url, place.client_url)
+    own, member = place.store("ams"), keys.member("main", "wit")
     try:
+        written = await own.commit((), (Put(member, b"wit speaks"),))
         found = await proxy.read(keys.prefix("main"))
-        changes = proxy.watch(keys.prefix("main"), 1)
-        assert found.revision > 0
-        assert await asyncio.wait_for(anext(changes), WAIT_S)
+        assert found.entries[member].value == b"wit speaks"
+        changes = proxy.watch(keys.prefix("main"), written.revision)
+        (change,) = await asyncio.wait_for(anext(changes), WAIT_S)
+        assert (change.key, change.value) == (member, b"wit speaks")
         await changes.aclose()  # type: ignore[attr-defined]
     finally:
+        await own.close()
         await proxy.close()
         serving.cancel()
         await asyncio.gather(serving, return_exceptions=True)
