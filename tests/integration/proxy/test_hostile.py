@@ -231,15 +231,23 @@ def test_pitfall_40_both_sides_full_is_no_deadlock(real: Flightmode):
 def test_a_thousand_half_open_clients_are_gone_after_their_deadline(real: Flightmode):
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(4096, hard), hard))
+
+    def crowd(stack: ExitStack) -> Iterator[Wire]:
+        for _ in range(1000):
+            wire = raw(real, startup()[:9])
+            stack.enter_context(wire.socket)
+            yield wire
+
     try:
         before_kb = resident_kb(real)
-        with reloaded(real, limits={"preauth_s": 3}):
-            crowd = [raw(real, startup()[:9]) for _ in range(1000)]
-        assert is_well(real), "they keep nobody out"
-        assert resident_kb(real) - before_kb < 30_000
-        for wire in crowd:
-            assert wire.is_closed()
-            wire.socket.close()
+        with ExitStack() as stack:
+            list(crowd(stack))
+            assert is_well(real), "they keep nobody out"
+            assert resident_kb(real) - before_kb < 30_000
+        # A client gets its deadline when the proxy accepts it, which may be long after it connects.
+        with reloaded(real, limits={"preauth_s": 1}), ExitStack() as stack:
+            for wire in list(crowd(stack)):
+                assert wire.is_closed()
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
