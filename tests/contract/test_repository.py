@@ -145,15 +145,19 @@ async def test_the_storage_is_tried_out_and_nothing_is_left_there(scene: Scene) 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("scene", ["s3"], indirect=True)
-async def test_whether_a_bucket_keeps_versions_is_asked(
-    scene: Scene, storage: ObjectStorage
-) -> None:
-    assert (await scene.archive.try_out()).keeps_versions is False
-    storage.keep_versions(True)
-    try:
-        assert (await scene.archive.try_out()).keeps_versions is True
-    finally:
-        storage.keep_versions(False)
+async def test_whether_a_bucket_keeps_versions_is_asked(scene: Scene) -> None:
+    """It has a storage of its own, because versioning can't be undone.
+
+    Once a bucket has had versions, SeaweedFS 4.18 leaves folders out of its listings.
+    """
+    with ObjectStorage() as storage:
+        archive = PgBackRest(replace(scene.config, place=storage.section()))
+        assert (await archive.try_out()).keeps_versions is False
+        storage.keep_versions(True)
+        try:
+            assert (await archive.try_out()).keeps_versions is True
+        finally:
+            storage.keep_versions(False)
 
 
 async def test_a_segment_that_was_pushed_is_listed(scene: Scene) -> None:
