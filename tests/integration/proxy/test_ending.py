@@ -24,9 +24,13 @@ ASLEEP = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 
 
 def is_shut(here: Hall) -> bool:
+    """Whether the port refuses connections."""
     try:
         with closing(socket.create_connection((HOST, here.port), WAIT_S)):
             return False
+    except ConnectionResetError:
+        # Linux resets the connections that wait in the queue of a socket while it is closed.
+        return False
     except ConnectionRefusedError:
         return True
 
