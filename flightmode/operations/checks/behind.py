@@ -31,11 +31,15 @@ def compared(answers: Sequence[Answer], nodes: Sequence[Mapping[str, Any]]) -> d
     """The keys `release` and `processes` of the status; none if no node has a release.
 
     The cluster's release is the one that was installed last, so that going back is a change too.
+    It is None if no node could be asked.
     """
     good = [each.body for each in answers if each.status == HTTPStatus.OK]
     installed = [each for each in good if each["installed"] is not None]
     if not installed:
-        return {}
+        # A node that answers without a release runs from a checkout, and so do the others.
+        failed = () if good else (each for each in answers if each.status != HTTPStatus.NOT_FOUND)
+        unknown = [(each.node, AGENT, None, UNKNOWN) for each in failed]
+        return _as_status(None, unknown) if unknown else {}
     release = max(installed, key=lambda each: each["installed_wall_s"])["installed"]
     witnesses = {node["name"] for node in nodes if node["kind"] == "witness"}
     rows = [
@@ -44,11 +48,15 @@ def compared(answers: Sequence[Answer], nodes: Sequence[Mapping[str, Any]]) -> d
         for row in _of_node(each, release, database=each.node not in witnesses)
     ]
     rows += _of_proxies(good, release, all_answered=len(good) == len(nodes))
-    keys = ("machine", "name", "release", "state")
-    return {"release": release, "processes": [dict(zip(keys, row, strict=True)) for row in rows]}
+    return _as_status(release, rows)
 
 
 Row = tuple[str, str, str | None, str]
+
+
+def _as_status(release: str | None, rows: Sequence[Row]) -> dict[str, Any]:
+    keys = ("machine", "name", "release", "state")
+    return {"release": release, "processes": [dict(zip(keys, row, strict=True)) for row in rows]}
 
 
 def _of_node(answer: Answer, release: str, *, database: bool) -> Iterator[Row]:
@@ -91,6 +99,9 @@ def not_current(status: Mapping[str, Any]) -> list[tuple[str, str, str]]:
         elif state == UNKNOWN and each["name"] == PROXY:
             why = "it asks no node for the primary, so it is stopped, cut off, or too old"
             found.append((state, f"the release of {who} is unknown: {why}", _UPGRADE))
+        elif state == UNKNOWN and each["name"] == AGENT:
+            text = f"the release of {who} is unknown: the node did not report it"
+            found.append((state, text, f"{_UPGRADE} --plan"))
         elif state == UNKNOWN:
             text = f"the release of {who} is unknown: the process was not seen"
             found.append((state, text, "flightmode provision"))

@@ -108,5 +108,16 @@ async def test_nodes_that_provision_did_not_install_add_nothing() -> None:
     assert await status(Node("ams", None), Answer("fra", 404, None)) == STATUS
 
 
+async def test_nodes_of_a_release_without_the_route_add_nothing() -> None:
+    assert await status(Answer("ams", 404, None), Answer("fra", 404, None)) == STATUS
+
+
+async def test_the_releases_are_unknown_when_no_node_could_be_asked() -> None:
+    seen = await status(Answer("ams", 503, None), Answer("fra", 404, None))
+    assert seen["release"] is None
+    assert said(seen) == ["the release of the agent of ams is unknown: the node did not report it"]
+    assert set(said(seen)) <= set(concerns(seen))
+
+
 async def test_releases_are_not_for_strangers() -> None:
     assert (await call(Node("ams").app, "GET", "/processes")).status == 403
