@@ -9,7 +9,15 @@ import pytest
 from hypothesis import settings
 
 from tests.tiers import durations
-from tests.tiers.marks import CORE, file_of, only_core_programs, tier_of
+from tests.tiers.marks import (
+    CORE,
+    EXTENDED,
+    PARALLEL,
+    file_of,
+    is_parallel,
+    only_core_programs,
+    tier_of,
+)
 
 pytest_plugins = ["tests.failure_logs"]
 
@@ -31,11 +39,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """
     for item in items:
         file = file_of(item.nodeid)
-        tier = tier_of(file, {mark.name for mark in item.iter_markers()})
+        marks = {mark.name for mark in item.iter_markers()}
+        tier = tier_of(file, marks)
         item.add_marker(tier)
+        if tier == EXTENDED and is_parallel(file, marks, set(getattr(item, "fixturenames", ()))):
+            item.add_marker(PARALLEL)
         item.user_properties += [("file", file), ("tier", tier)]
     if hasattr(config, "workerinput"):
-        seconds = durations.recorded()[CORE]
+        seconds = durations.recorded()[EXTENDED if PARALLEL in config.option.markexpr else CORE]
         items.sort(key=lambda item: (-seconds.get(file_of(item.nodeid), 10), file_of(item.nodeid)))
 
 

@@ -8,7 +8,7 @@ import pytest
 from chaos.programs import bin_dir
 from tests.tiers import __main__ as runner
 from tests.tiers import durations, rotation
-from tests.tiers.marks import CORE, EXTENDED, STORY, TIERS, tier_of
+from tests.tiers.marks import CORE, EXTENDED, STORY, TIERS, is_parallel, tier_of
 
 ROOT = Path(__file__).parents[2]
 SECONDS = {f"tests/integration/test_{letter}.py": 150 for letter in "abcdefgh"}
@@ -28,6 +28,21 @@ SECONDS = {f"tests/integration/test_{letter}.py": 150 for letter in "abcdefgh"}
 )
 def test_folder_and_marks_decide_the_tier(file: str, marks: set[str], tier: str) -> None:
     assert tier_of(file, marks) == tier
+
+
+@pytest.mark.parametrize(
+    ("file", "marks", "fixtures", "parallel"),
+    [
+        ("tests/simulation/test_seeds.py", {"long"}, set(), True),
+        ("tests/integration/test_postgres_server.py", {"slow"}, {"machine"}, True),
+        ("tests/integration/test_postgres_server.py", {"timing"}, {"machine"}, False),
+        ("tests/integration/test_restore.py", {"slow"}, {"here"}, False),
+    ],
+)
+def test_clusters_and_limits_of_time_never_run_beside_other_tests(
+    file: str, marks: set[str], fixtures: set[str], parallel: bool
+) -> None:
+    assert is_parallel(file, marks, fixtures) == parallel
 
 
 def test_each_collected_test_is_in_exactly_one_tier(request: pytest.FixtureRequest) -> None:

@@ -183,7 +183,6 @@ async def test_a_rewind_that_is_refused_a_connection_touches_nothing(machine: Ma
     await ams.start(Role.STANDBY, fra)
 
 
-@pytest.mark.slow
 async def test_a_client_that_reads_slowly_is_left_alone(machine: Machine) -> None:
     """A pg_dump to a busy disk, say: after five seconds without room the kernel ended it."""
     ams = await machine.primary()
@@ -265,7 +264,6 @@ async def test_event_triggers_keep_no_primary_from_being_prepared(machine: Machi
     assert (await ams.observe()).prepared
 
 
-@pytest.mark.slow
 async def test_roles_that_somebody_has_locked_are_opened_again(machine: Machine) -> None:
     """Guides for secure servers say so: an end for each password, and no login for postgres."""
     ams = await machine.primary()

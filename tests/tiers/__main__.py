@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.tiers import durations, rotation
-from tests.tiers.marks import EXTENDED, STORY, unit_of
+from tests.tiers.marks import EXTENDED, PARALLEL, STORY, unit_of
 
 ROOT = Path(__file__).parents[2]
 REPORTS = ROOT / ".flightmode" / "tests"
@@ -36,7 +36,10 @@ CORE_PARTS = (
     Part("core", ("-m", "core and not alone", *_SIDE_BY_SIDE)),
     Part("cluster", ("-m", "core and alone", "tests/integration/test_end_to_end.py")),
 )
-EXTENDED_PARTS = (Part("extended", ("-m", EXTENDED)),)
+EXTENDED_PARTS = (
+    Part("extended-parallel", ("-m", f"{EXTENDED} and {PARALLEL}", *_SIDE_BY_SIDE)),
+    Part("extended", ("-m", f"{EXTENDED} and not {PARALLEL}")),
+)
 STORY_PARTS = (Part("stories", ("-m", STORY, "tests/hosts"), needs_every_file=True),)
 
 
@@ -63,7 +66,9 @@ def main(argv: Sequence[str]) -> int:
 def slice_of(commit: str) -> tuple[Part, ...]:
     """Print what the slice of this commit holds, and return it."""
     full = _git("rev-parse", "--verify", f"{commit}^{{commit}}")[0]
-    changed = _git("log", f"-{_RECENT_COMMITS}", "--name-only", "--format=", full)
+    # The oldest commit of a shallow clone would seem to add every file.
+    recent = ("-c", "log.showRoot=false", "log", f"-{_RECENT_COMMITS}")
+    changed = _git(*recent, "--name-only", "--format=", full)
     known, number = durations.recorded(), int(full[:8], 16)
     known_s = {**known[EXTENDED], **known[STORY]}
     seconds = {unit: known_s.get(unit, rotation.UNMEASURED_S) for unit in _units_beyond_core()}

@@ -12,6 +12,7 @@ import pytest
 from chaos.programs import ROOT as CONDA_PROGRAMS
 
 CORE, EXTENDED, STORY = TIERS = ("core", "extended", "story")
+PARALLEL = "parallel"
 
 _NOT_IN_CORE = frozenset(
     {"chromium", "debootstrap", "go", "haproxy", "java", "node", "pgbouncer", "php", "ruby"}
@@ -25,6 +26,12 @@ def tier_of(file: str, marks: Set[str]) -> str:
     if file.startswith("tests/hosts/"):
         return STORY
     return EXTENDED if marks & {"slow", "long", "timing", "hosts"} else CORE
+
+
+def is_parallel(file: str, marks: Set[str], fixtures: Set[str]) -> bool:
+    """Whether an extended test may run beside others: it only computes, or uses single servers."""
+    is_small = file.startswith(("tests/simulation/", "tests/unit/")) or "machine" in fixtures
+    return is_small and not marks & {"timing", "hosts"}
 
 
 def file_of(test_id: str) -> str:
