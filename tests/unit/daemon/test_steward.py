@@ -5,6 +5,7 @@ import pickle
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,15 +13,19 @@ from flightmode.config import Config, etcd_endpoints, locations_of, parse
 from flightmode.config.derive import api_url, hba_of, parameters_of
 from flightmode.config.plain import plain
 from flightmode.config.storage import Kind
+from flightmode.daemon.steward import duties_of
 from flightmode.notify.addresses import people_secret
 from flightmode.pki import Authority, write_private
 from flightmode.repository import settings as of_archive
 from flightmode.repository.settings import ArchiveConfig
+from flightmode.steward.backups import base_backup
+from simulator.memory.store import MemoryCluster, MemoryStore
 
 MOST_MB = 60
 TEXT = """
 [cluster]
 name = "shop"
+postgres_major = 15
 [nodes.ams]
 host = "10.0.0.1"
 [nodes.fra]
@@ -42,6 +47,7 @@ state_dir = "{node}/state"
 kind = "s3"
 bucket = "shop"
 endpoint = "s3.example.com"
+keep_full = 9
 [people.ada]
 [dependencies.payments]
 url = "https://payments.example.com"
@@ -82,6 +88,18 @@ def test_it_begins_with_all_duties_and_little_memory(config: Config) -> None:
     heavy = {"apprise", "cryptography", "pydantic", "rich", "typer"}
     assert heavy & set(found["modules"]) == set(), "which nobody needs for months"
     assert found["mb"] < MOST_MB
+
+
+def test_keep_full_reaches_the_plan_of_the_backups(
+    config: Config, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in of_archive.needed_secrets(Kind.S3):
+        write_private(tmp_path / "secrets" / name, "x\n")
+    back_up = Mock()
+    monkeypatch.setattr(base_backup, "BackUp", back_up)
+    duties_of(plain(config), "ams", MemoryStore(MemoryCluster()))
+    _, _, plan = back_up.call_args.args
+    assert plan.keep_full == 9
 
 
 def test_what_is_made_of_plain_settings_is_the_same(config: Config) -> None:
