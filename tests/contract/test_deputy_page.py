@@ -36,7 +36,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
 @dataclass
 class Desk:
-    """The node, what it has written down, and the file that a deputy was given."""
+    """The node's URL, its store, and the deputy's certificate."""
 
     url: str
     store: MemoryStore
@@ -54,7 +54,7 @@ class Desk:
         return None if entry is None else codec.load(Acknowledgement, entry.value)
 
     def as_anna(self) -> AbstractAsyncContextManager[Page]:
-        """A browser with her file."""
+        """Open a browser that has the deputy's certificate."""
         return browser(self.url, self.file, self.given.password)
 
 

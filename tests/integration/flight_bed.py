@@ -1,4 +1,4 @@
-"""A cluster that has run for two days, as its records have it: with people, backups, a website."""
+"""A cluster with people, backups and a website, whose records say that it is two days old."""
 
 import asyncio
 import json
@@ -44,14 +44,14 @@ RELOAD = "SELECT pg_reload_conf()"
 
 @dataclass
 class Website:
-    """The owner's own: its answer and its certificate change as a test wants."""
+    """The owner's website.  A test can change its HTTP status and its certificate."""
 
     authority: trustme.CA = field(default_factory=trustme.CA)
     status: int = 200
     tls: ssl.SSLContext = field(default_factory=lambda: ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
 
     def certify(self, days: float) -> None:
-        """New connections get that certificate."""
+        """Give new connections a certificate that expires in `days`."""
         ends = datetime.now(UTC) + timedelta(days=days)
         self.authority.issue_cert("127.0.0.1", not_after=ends).configure_cert(self.tls)
 
@@ -73,7 +73,7 @@ class Website:
 
 @dataclass
 class Bed:
-    """What the tests of a flight use."""
+    """The cluster, and the imitated phones, website and apt around it."""
 
     live: Live
     phones: NtfyServer
@@ -81,10 +81,10 @@ class Bed:
     apt: Apt
     store: Store
     phones_at: str
-    """As an address of a person begins."""
+    """The prefix of each person's address: the URL of the test's ntfy server."""
 
     async def preflight(self, until_: str = "1 day") -> tuple[Ran, float]:
-        """What a person sees, and how long they wait for it."""
+        """Run `flightmode preflight --json`.  Return its result, and how many seconds it took."""
         began_s = time.monotonic()
         ran = await self.live.types("preflight", "--until", until_, "--json")
         assert ran.out, ran.err
@@ -118,7 +118,7 @@ class Bed:
             await steward.wait()
 
     async def remember(self, name: str, *, full_in_h: float | None = None) -> None:
-        """What that node's steward has measured for two days; it has to be stopped meanwhile."""
+        """Store two days of readings for that node.  Its steward must be stopped."""
         usage, now_s = shutil.disk_usage(self.live.cluster.directory), time.time()
         grows = 0.0 if full_in_h is None else usage.free / full_in_h
         hours = tuple(
@@ -130,7 +130,7 @@ class Bed:
         await self.store.commit((), (Put(keys.reading("demo", name), codec.dump(found)),))
 
     async def grow_old(self) -> None:
-        """It was made two days ago: what people were told while it began is forgotten."""
+        """Make the cluster look two days old, and delete the alerts from its start."""
         for name in NODES:
             await self.stop_steward(name)
             copy = self.live.cluster.directory / name / "state" / "steward" / COPY
@@ -141,7 +141,7 @@ class Bed:
             await self.live.cluster.start_steward(name)
 
     async def press_all(self) -> None:
-        """Everybody presses the button of each alarm that comes, until cancelled."""
+        """Acknowledge every alarm on every phone, until cancelled."""
         done = 0
         while True:
             for each in self.phones.messages[done:]:
@@ -153,7 +153,7 @@ class Bed:
 
 @asynccontextmanager
 async def flight_bed(room: Path) -> AsyncIterator[Bed]:
-    """Everything that it reaches is on loopback, also the list of domain registries."""
+    """Start the cluster.  It contacts only loopback, also for the list of domain registries."""
     phones, site = NtfyServer(), Website()
     authorities = room / "authorities.pem"
     site.authority.cert_pem.write_to_path(str(authorities))

@@ -1,4 +1,4 @@
-"""What becomes of backups and of the cluster when the storage, a disk or a person does badly."""
+"""Backups and failovers while the storage is full or hangs, or a node returns with old data."""
 
 import asyncio
 import os
@@ -32,13 +32,12 @@ pytestmark = [
 ]
 
 HANGS_S = 50.0
-"""Less than the deadline of a command that asks the storage: a failover that waited would last
-longer."""
+"""Shorter than the timeout of a request to the storage, so a failover that waits for one fails."""
 
 
 @asynccontextmanager
 async def with_small_disks(size_mb: int, *names: str) -> AsyncIterator[tuple[Live, disks.Disks]]:
-    """A cluster with backups, and disks for some of its directories; nothing runs at the end."""
+    """Start a cluster with backups.  Each named directory gets a small disk of its own."""
     async with unborn(LoopbackLab, backups=True, timing=SLOW_DETECTION) as here:
         made = disks.Disks(here.lab.scratch, names, size_mb)
         try:
@@ -114,7 +113,7 @@ async def fails_over_while_it_hangs(here: Live, storage: ObjectStorage) -> None:
 
 
 async def writes(here: Live, node: str) -> bool:
-    """And it has all that was there before."""
+    """Whether the node accepts a write, and still has all earlier rows."""
     try:
         await here.sql(node, "INSERT INTO orders VALUES (1001)")
     except psycopg.Error:
@@ -151,11 +150,10 @@ async def off_with_an_older_copy(here: Live) -> tuple[str, str]:
     await asyncio.to_thread(copied, data, older)
     await here.cluster.until(lambda p: p.state.leader != old, "the other node to lead")
     await here.cluster.power_on(old)
-    await here.whole()
     new = (await here.whole()).state.leader
     await here.sql(new, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
     await here.lab.power_loss(old)
-    # Else the cluster would look whole before this node is back.
+    # Otherwise the cluster would look whole before this node is back.
     await here.cluster.until(lambda p: not p.whole, "the loss to be seen")
     shutil.rmtree(data)
     older.rename(data)
@@ -163,7 +161,7 @@ async def off_with_an_older_copy(here: Live) -> tuple[str, str]:
 
 
 def copied(what: Path, into: Path) -> None:
-    """With its owners, as a snapshot of the disk has them."""
+    """Copy a directory and keep its owner, as a snapshot of the disk would."""
     shutil.copytree(what, into, symlinks=True)
     owner = what.stat()
     for path in (into, *into.rglob("*")):

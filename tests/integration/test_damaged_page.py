@@ -27,9 +27,9 @@ from flightmode.steward.backups.retain_wal import HoldWal
 from flightmode.steward.duty import Duty, Where
 from flightmode.steward.loop import Clocks, Steward
 from simulator.memory.store import MemoryStore
-from tests.integration.live_cluster import until
 from tests.integration.postgres_server import Machine, Node, need
 from tests.unit.steward.test_duties import DAY, World
+from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -1,4 +1,4 @@
-"""GO on a healthy cluster, NO-GO with each of ten defects; the commands of the manual's page."""
+"""`preflight`, `fly` and `land` on a running cluster: ten defects, the manual, and a failover."""
 
 import asyncio
 import os
@@ -18,6 +18,7 @@ from flightmode.pki.files import write_private
 from tests.browser import browser
 from tests.integration.flight_bed import RELOAD, Bed, flight_bed
 from tests.integration.live_cluster import needs_servers, owner
+from tests.integration.test_backups import backed_up
 from tests.wait import until
 
 pytestmark = [
@@ -31,7 +32,7 @@ pytestmark = [
 ROOT = Path(__file__).parents[2]
 Act = Callable[[Bed], Awaitable[Any]]
 _SEEN_S = 90.0
-"""Some things are looked at twice a minute, and this machine may be busy."""
+"""The wait for a NO-GO.  Some checks run only twice a minute, and this machine may be busy."""
 _ANSWER_S = 30.0
 
 
@@ -59,7 +60,7 @@ async def _kill(bed: Bed, what: str) -> None:
 
 
 async def _nothing(_: Bed) -> None:
-    """It is so from the beginning."""
+    """Plant nothing: a new cluster already has this defect."""
 
 
 async def _everybody_answers(bed: Bed) -> None:
@@ -72,7 +73,7 @@ async def _everybody_answers(bed: Bed) -> None:
 
 
 async def _rehearsed(bed: Bed) -> None:
-    """A person restores a backup to see that it can be done."""
+    """Rehearse a restore, as the owner would."""
     ran = await bed.live.types("backup", "rehearse", within_s=240)
     assert ran.status == 0, ran.err
 
@@ -183,18 +184,21 @@ async def test_each_of_ten_defects_is_a_no_go_for_its_reason_and_mended_it_is_go
     for defect in DEFECTS:
         began_s = asyncio.get_running_loop().time()
         await defect.plant(bed)
-        line, took_s = await _told(bed, defect)
-        after_s = asyncio.get_running_loop().time() - began_s
+        try:
+            line, took_s = await _told(bed, defect)
+            after_s = asyncio.get_running_loop().time() - began_s
+        finally:
+            # The other tests use the same cluster.
+            await defect.mend(bed)
         print(f"| {defect.what} | {after_s:.0f} s | {took_s:.1f} s | {line} |", flush=True)
         assert took_s < _ANSWER_S
-        await defect.mend(bed)
         if defect is not DEFECTS[0]:
-            # The first two are there from the beginning.
+            # After the first repair, the second defect still exists.
             await bed.goes()
 
 
 async def _told(bed: Bed, defect: Defect) -> tuple[str, float]:
-    """The line that tells it, with its remedy, and how long the command took."""
+    """Wait for the defect's NO-GO.  Return its line and remedy, and how long the command took."""
     what = f"{defect.line}: {defect.says}"
 
     def about_it(checks: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -213,7 +217,7 @@ async def _told(bed: Bed, defect: Defect) -> tuple[str, float]:
 
 
 async def _brought(bed: Bed) -> None:
-    """What `flightmode provision` does with people: their tables and addresses, on every node."""
+    """Copy the people and their addresses to every node, as `flightmode provision` would."""
     cluster = bed.live.cluster
     text = bed.live.toml.read_text().replace('"operator"', '"{node}/tls"')
     text = text.replace('"operator/secrets"', '"{node}/secrets"')
@@ -227,15 +231,17 @@ async def _brought(bed: Bed) -> None:
 
 
 async def test_the_commands_of_the_manual_s_page_do_what_it_says(bed: Bed) -> None:
-    """Typed one after the other; only `provision` needs machines with ssh."""
+    """Run the page's commands in order.  `provision` needs ssh, so the test imitates it."""
     text = (ROOT / "docs" / "how-to" / "board-a-plane.md").read_text()
     lines = [line for line in text.splitlines() if line.startswith("flightmode ")]
     verbs = [line.split()[1] for line in lines]
     assert verbs == ["people", "people", "provision", "people", "preflight", "fly", "land"]
+    # Without a backup, preflight has no line about the rehearsal.
+    await backed_up(bed.live)
     if any(each["name"] == "rehearsal" for each in await bed.against()):
         await _rehearsed(bed)
     for line in lines:
-        # Addresses of the page would be on a public server.
+        # The page's addresses point to a public server, so use the test's own.
         words = shlex.split(line.replace("ntfy://", f"{bed.phones_at}/"))[1:]
         assert all(bed.phones_at in word for word in words if "://" in word)
         if words[0] == "provision":
@@ -261,7 +267,7 @@ async def test_the_commands_of_the_manual_s_page_do_what_it_says(bed: Bed) -> No
 async def test_the_landing_report_tells_of_a_failover_and_of_what_the_deputy_did(
     bed: Bed, tmp_path: Path
 ) -> None:
-    """A host loses its power; later the deputy, in her browser, has it lead again."""
+    """The primary's host loses power.  Later the deputy switches back to it in her browser."""
     live, cluster = bed.live, bed.live.cluster
     await live.done("fly", "--until", "1 day", "--anyway")
     first = (await live.whole()).state.leader

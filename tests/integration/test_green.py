@@ -1,4 +1,4 @@
-"""Green means that the next single failure costs nothing: seen on a cluster that runs."""
+"""A running cluster is green only while the next single failure would cost nothing."""
 
 from collections.abc import AsyncIterator
 from typing import Any
@@ -26,7 +26,7 @@ async def shared() -> AsyncIterator[Shared]:
 
 
 async def _tells(here: Live, *codes: str) -> Any:
-    """Until the status lacks just these; returns it."""
+    """Wait until the status has exactly these findings, and return it."""
     return await here.shows(
         lambda status: {each["code"] for each in status["findings"]} == set(codes),
         f"status tells {codes or 'nothing'}",

@@ -1,4 +1,4 @@
-"""A primary that is being stopped, and the one connection that the next one needs."""
+"""A stopping primary sends its last WAL to its successor.  A crashed one syncs quickly."""
 
 import asyncio
 import os
@@ -38,8 +38,15 @@ async def test_the_connection_of_who_takes_over_lasts(machine: Machine) -> None:
     await fra.until("it has the last record", lambda seen: seen.position > stopped.position)
 
 
+@pytest.fixture
+def _on_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the test's servers on the disk.  In memory, PostgreSQL would never get `syncfs`."""
+    monkeypatch.setattr("scratch.in_memory", lambda: None)
+
+
+@pytest.mark.usefixtures("_on_disk")
 async def test_before_a_recovery_the_kernel_syncs_all_at_once(machine: Machine) -> None:
-    """/tmp of these machines is on a usual file system, or PostgreSQL syncs each file."""
+    """On a file system other than ext4, xfs or btrfs, PostgreSQL syncs each file instead."""
     ams = await machine.primary()
     ((method,),) = await ams.sql("SHOW recovery_init_sync_method")
     kinds = {"ext2/ext3": "syncfs", "xfs": "syncfs", "btrfs": "syncfs"}

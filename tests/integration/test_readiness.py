@@ -1,4 +1,4 @@
-"""What a real server finds out about itself for the day that it leads."""
+"""A real server checks whether it has the libraries, settings and connections to be primary."""
 
 import shutil
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""A standby that lacks nothing but WAL, with a real PostgreSQL and a real repository."""
+"""A standby fetches its missing WAL from the backups, with real PostgreSQL and pgBackRest."""
 
 import asyncio
 import shutil
@@ -30,7 +30,7 @@ WEIGHT = "SELECT i, repeat(md5(i::text), 60) FROM generate_series(1, 15000) AS i
 
 
 def archive_of(machine: Machine, node: Node) -> PgBackRest:
-    """The repository of all nodes, a directory, as that node reaches it."""
+    """Return this node's client of the repository, a directory that all nodes share."""
     room, config = machine.base / "repository", node.config
     room.mkdir(exist_ok=True)
     machine._own(room)
@@ -51,7 +51,7 @@ def archive_of(machine: Machine, node: Node) -> PgBackRest:
 
 
 async def left_behind(machine: Machine) -> tuple[Node, Node]:
-    """ams and fra.  fra is down, and the WAL that it needs is stored, but no longer at ams."""
+    """Return ams and fra.  fra is down, and only the repository has the WAL that it needs."""
     ams = await machine.primary(parameters=FORGETS)
     archive = archive_of(machine, ams)
     await archive.prepare()
@@ -63,7 +63,7 @@ async def left_behind(machine: Machine) -> tuple[Node, Node]:
     for number in range(3):
         await ams.sql("INSERT INTO rows VALUES (%s)", number)
         await ams.sql("SELECT pg_switch_wal()")
-    # At the very begin of a segment, PostgreSQL names the one before.
+    # At the very start of a segment, pg_walfile_name returns the previous one.
     await ams.sql("CREATE TABLE later ()")
     ((now,),) = await ams.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
     for path in sorted((ams.config.data_dir / "pg_wal").glob("0*")):
@@ -98,7 +98,7 @@ async def test_it_goes_on_with_its_own_data(fifteen: Machine) -> None:
     await FromBackups(fra.config, lambda: archive_of(fifteen, fra)).refill("ams")
     modes = {path.stat().st_mode & 0o777 for path in (fra.config.data_dir / "pg_wal").glob("0*")}
     assert modes == {0o600}
-    # An agent that died in the middle of such a try has left it.
+    # An agent that dies while it fetches WAL leaves this directory behind.
     left = rewind_wal.aside(fra.config.data_dir)
     left.mkdir()
     await fra.start(Role.STANDBY, ams)
@@ -111,7 +111,7 @@ async def test_it_goes_on_with_its_own_data(fifteen: Machine) -> None:
 
 
 async def test_the_leader_may_make_the_slot_in_the_same_moment(fifteen: Machine) -> None:
-    """Its agent makes each slot that it misses.  Neither of the two may fail for the other."""
+    """The leader's agent also creates missing slots.  Neither node may make the other fail."""
     ams = await fifteen.primary()
     fra = await fifteen.standby("fra", ams)
     await fra.stop()
@@ -146,7 +146,7 @@ async def test_without_the_storage_it_says_so_and_can_be_copied(fifteen: Machine
 
 @pytest.mark.slow
 async def test_without_a_leader_it_ends_at_once(fifteen: Machine) -> None:
-    """A person may want these data to lead."""
+    """The operator may want to promote this standby, so it must not keep waiting."""
     ams, fra = await left_behind(fifteen)
     await ams.stop()
     with pytest.raises(PostgresError):

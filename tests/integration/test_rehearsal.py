@@ -1,4 +1,4 @@
-"""PostgreSQL starts once with the settings of an adopted server, before that one is stopped."""
+"""The trial start with an adopted server's settings, which runs before that server is stopped."""
 
 from dataclasses import replace
 
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.integration
 
 
 async def test_what_only_a_start_can_tell_is_told_and_nothing_is_left(machine: Machine) -> None:
-    """Beside a server that has the port, the sockets, and maybe all of the huge pages."""
+    """The running server holds the port, the sockets, and maybe all huge pages."""
     ams = await machine.primary("ams")
     held = (("huge_pages", "on"), ("shared_buffers", "64MB"), ("work_mem", "7MB"))
     good = replace(ams.config, parameters=held)

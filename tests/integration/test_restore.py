@@ -1,4 +1,4 @@
-"""An earlier moment beside a server that goes on, and the tables that come back from there."""
+"""Restores an earlier moment beside a running server, and copies tables back from it."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(300
 
 @dataclass
 class Scene:
-    """A primary with a backup, and somebody who stores its WAL."""
+    """A primary with a backup, and a task that archives its WAL."""
 
     primary: Node
     restoring: Restoring
@@ -47,7 +47,7 @@ class Scene:
 
 
 async def stores(archive: PgBackRest, server: Archiving, *but: str) -> None:
-    """As the steward does, all the while.  `but`: segments that do not arrive."""
+    """Archive WAL until cancelled, as the steward does.  `but`: segments to leave out."""
     stored = set(but)
     while True:
         written = await server.written()
@@ -132,7 +132,7 @@ CREATE USER MAPPING FOR "zz\udce9" SERVER far; CREATE USER MAPPING FOR PUBLIC SE
 
 
 async def test_a_copy_is_looked_through_and_staged_whatever_its_names_are(scene: Scene) -> None:
-    """What a rehearsal and `staging up` do with it.  A role and a database are named in LATIN1."""
+    """Run the steps of a rehearsal and of `staging up` on a role and a database in LATIN1."""
     config = scene.primary.config
     psql, odd = (str(config.bin_dir / "psql"), "-XAt"), "zz\udce9"
     latin = "l='1"
@@ -215,7 +215,7 @@ async def test_a_table_that_fits_no_more_is_refused_with_the_way_to_its_rows(sce
 
 
 async def test_a_storage_that_takes_nothing_more_still_gives_back_what_it_has(scene: Scene) -> None:
-    """As one that is full.  And what can't be reached leaves nothing on the primary's disk."""
+    """A full storage behaves like this.  A failed restore leaves nothing on the primary's disk."""
     await scene.primary.sql("CREATE TABLE orders AS SELECT generate_series(1, 10) AS id")
     moment_s = await scene.now_s()
     last = await scene.restoring.server.finish_segment()
@@ -237,7 +237,7 @@ async def test_a_storage_that_takes_nothing_more_still_gives_back_what_it_has(sc
 async def test_the_newest_moment_waits_for_a_segment_that_a_later_one_has_overtaken(
     scene: Scene,
 ) -> None:
-    """Recovery would end before it, and the restore would look complete."""
+    """Otherwise recovery would stop at the missing segment, and the restore look complete."""
     restoring = scene.restoring
     scene.steward.cancel()
     await scene.primary.sql("CREATE TABLE orders AS SELECT 1 AS id")
@@ -256,7 +256,7 @@ async def test_the_newest_moment_waits_for_a_segment_that_a_later_one_has_overta
 async def test_a_quiet_moment_is_reached_once_the_primary_has_stored_a_commit_and_not_before(
     scene: Scene,
 ) -> None:
-    """On a node that is not the primary.  At first no steward answers."""
+    """The restore runs on a node that is not the primary.  At first no steward answers."""
     server, config = scene.restoring.server, scene.primary.config
 
     async def marks(_: float) -> None:
@@ -284,7 +284,7 @@ async def test_a_quiet_moment_is_reached_once_the_primary_has_stored_a_commit_an
 
 
 async def test_a_server_that_needs_huge_pages_is_restored_beside_itself(scene: Scene) -> None:
-    """It holds all that the machine has; this one has none."""
+    """The running server may hold all huge pages.  A test machine has none, which is the same."""
     await scene.primary.sql("ALTER SYSTEM SET huge_pages = 'on'")
     await scene.restoring.archive.back_up(BackupKind.FULL)
     await scene.restoring.bring_back(Wanted(None))

@@ -1,4 +1,4 @@
-"""A whole cluster that goes back to an earlier moment, and what is left when that is cut off."""
+"""`restore --in-place` on a running cluster, also when the command is killed halfway."""
 
 import asyncio
 import sys
@@ -33,7 +33,7 @@ async def shared() -> AsyncIterator[Shared]:
 
 
 async def written(here: Live) -> tuple[Picture, str]:
-    """A table with 1000 rows, the moment at which it had them, and 500 more since."""
+    """Write 1000 rows, and then 500 more.  Return the cluster's state and the moment between."""
     await backed_up(here)
     before = await here.whole()
     leader = before.state.leader
@@ -79,6 +79,7 @@ async def test_the_whole_cluster_goes_back_and_goes_on_from_there(here: Live) ->
         ran = await here.types("backup", what, "--json", within_s=200)
         assert ran.status == 0, ran.err
 
+    await here.whole()
     await here.lab.power_loss(leader)
     await here.cluster.until(lambda p: p.state.leader == standby, "the standby to take over")
     await until(lambda: accepts(here, standby), "it to serve")
@@ -103,14 +104,15 @@ async def test_what_is_cut_off_in_the_middle_leaves_one_history(here: Live, at: 
         stderr=asyncio.subprocess.DEVNULL,
     )
 
-    async def there() -> bool:
+    def there(now: Picture) -> bool:
         assert process.returncode is None, "it ended before"
         if at == "PostgreSQL has stopped":
             return here.cluster.postmaster_or_none(leader) is None
-        return (await here.picture()).state.term > before.state.term
+        return now.state.term > before.state.term
 
     try:
-        await until(there, at, within_s=120)
+        # This moment can pass between two looks of `until`, which slows down as it waits.
+        await here.cluster.until(there, at, within_s=120)
     finally:
         if process.returncode is None:
             process.kill()

@@ -1,4 +1,4 @@
-"""A copy of production for trying things out, on a cluster with backups that goes on."""
+"""`flightmode staging` on a running cluster with backups."""
 
 import json
 import time
@@ -14,6 +14,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from flightmode.config import locations_of
 from flightmode.demo.lab.loopback import LoopbackLab
 from tests.integration.live_cluster import SLOW_DETECTION, Live, Shared, needs_servers
+from tests.integration.test_backups import backed_up, listed
 from tests.wait import WAIT_S, until
 
 pytestmark = [
@@ -29,10 +30,10 @@ KNOWS_OTHERS = (
     "CREATE EXTENSION postgres_fdw",
     "CREATE SERVER elsewhere FOREIGN DATA WRAPPER postgres_fdw",
     "CREATE USER MAPPING FOR app SERVER elsewhere OPTIONS (user 'app', password 'theirs')",
-    # Without `connect` nobody is asked.
+    # With `connect = false`, PostgreSQL does not contact the publisher.
     "CREATE SUBSCRIPTION news CONNECTION 'dbname=none' PUBLICATION news WITH (connect = false)",
 )
-"""What a database can have that reaches other servers."""
+"""Creates the objects through which a database can reach other servers."""
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -43,20 +44,21 @@ async def shared() -> AsyncIterator[Shared]:
 
 
 async def customers(live: Live) -> str:
-    """A table with people in it, stored in the backups; the standby's name."""
+    """Create a table of customers, and wait until it is backed up.  Return the standby's name."""
     whole = await live.whole()
     leader = whole.state.leader
-    await live.sql(leader, "DROP TABLE IF EXISTS customers")
     rows = "SELECT i AS id, 'anna' || i || '@example.com' AS email FROM generate_series(1, 500) i"
     await live.sql(leader, f"CREATE TABLE customers AS {rows}")
     written_s = time.time()
-
-    async def stored() -> bool:
-        ran = await live.types("backup", "list", "--json")
-        return bool(ran.out) and (ran.json["newest_wall_s"] or 0) > written_s
-
-    await until(stored, "the table to be stored", 120)
+    what = "the table to be stored"
+    await listed(live, lambda found: (found["newest_wall_s"] or 0) > written_s, what, 120)
     return whole.standby
+
+
+async def standby_with_a_backup(live: Live) -> str:
+    """Wait until a backup can be restored, and return the standby's name."""
+    await backed_up(live)
+    return (await live.whole()).standby
 
 
 async def asked(url: str, query: str) -> list[tuple[Any, ...]]:
@@ -65,7 +67,7 @@ async def asked(url: str, query: str) -> list[tuple[Any, ...]]:
 
 
 def left_of(live: Live, node: str) -> list[str]:
-    """What there is of a copy, but for its lock."""
+    """Return the names of a copy's files and directories, except its lock."""
     room = locations_of(live.cluster.config, node).staging_dir
     return [each.name for each in room.parent.glob(f"{room.name}*") if each.suffix != ".lock"]
 
@@ -106,13 +108,9 @@ async def test_a_copy_is_scrubbed_is_nobody_elses_and_goes_when_its_time_is_over
         await asked(url.replace("sslmode=require", "sslmode=disable"), who)
     assert (await here.types("staging", "up", *words)).status == 64
 
-    async def counts() -> bool:
-        told = (await here.types("backup", "list", "--json")).json
-        return (told["rehearsed_wall_s"] or 0) > began_s
-
-    await until(counts, "it to count as a rehearsal")
-    listed = (await here.done("staging", "list", "--json")).json
-    assert list(listed["copies"]) == [node]
+    what = "it to count as a rehearsal"
+    await listed(here, lambda found: (found["rehearsed_wall_s"] or 0) > began_s, what)
+    assert list((await here.done("staging", "list", "--json")).json["copies"]) == [node]
 
     await here.lab.power_loss(node)
     await here.cluster.power_on(node)
@@ -128,19 +126,22 @@ async def test_a_copy_is_scrubbed_is_nobody_elses_and_goes_when_its_time_is_over
     over(here, node)
     await here.cluster.power_on(node)
     await until(lambda: left_of(here, node) == [], "the copy to be deleted", 60)
+    # With slow detection, etcd may still show the standby as it was before the power loss.
+    await until(lambda: here.sql(node, "SELECT 1"), "the standby answers", not_yet=psycopg.Error)
     await here.whole()
 
 
 def over(live: Live, node: str) -> None:
-    """Its time has passed while the machine was off."""
+    """Let the copy expire while its machine is off."""
     room = locations_of(live.cluster.config, node).staging_dir
     path = room.with_name(f"{room.name}.json")
     path.write_text(json.dumps({**json.loads(path.read_text()), "until_wall_s": time.time()}))
 
 
 async def test_scrubbing_that_fails_leaves_no_copy(here: Live, tmp_path: Path) -> None:
-    node = await customers(here)
-    (tmp_path / "scrub.sql").write_text(SCRUB + "\nUPDATE custommers SET email = '';\n")
+    node = await standby_with_a_backup(here)
+    scrub = "CREATE TABLE scrubbed ();\n\nUPDATE custommers SET email = '';\n"
+    (tmp_path / "scrub.sql").write_text(scrub)
     words = ("--on", node, "--scrub", tmp_path / "scrub.sql")
     ran = await here.types("staging", "up", *words, within_s=200)
     assert ran.status == 64
@@ -157,7 +158,7 @@ async def test_a_copy_that_was_given_up_half_made_is_deleted(here: Live) -> None
 
     The steward notices, and can delete it as its own user.
     """
-    node = await customers(here)
+    node = await standby_with_a_backup(here)
     room = locations_of(here.cluster.config, node).staging_dir
     await here.done("staging", "up", "--on", node, "--json")
     path = room.with_name(f"{room.name}.json")

@@ -1,4 +1,4 @@
-"""A user's own archive_command, whose storage was away: the next primary stores all of it."""
+"""After a failover, the new primary archives the WAL that a user's archive_command had missed."""
 
 import os
 from pathlib import Path
@@ -24,7 +24,7 @@ async def test_the_new_primary_stores_what_the_old_one_had_not(machine: Machine)
     store, away = machine.base / "archive", machine.base / "archive.away"
     store.mkdir(mode=0o777)
     store.chmod(0o777)
-    # The manual's own example (26.3.1): it refuses what is there already.
+    # As in PostgreSQL's manual (26.3.1), the command refuses a file that is already archived.
     command = f"test ! -f {away} && test ! -f {store}/%f && cp %p {store}/%f"
     settings = (*SMALL, ("archive_mode", "on"), ("archive_command", command))
     ams = await machine.primary(parameters=settings)
@@ -61,7 +61,7 @@ async def there(store: Path, name: str) -> bool:
 
 
 async def whole(store: Path, node: Node) -> bool:
-    """No number is missing between the first segment and the one before the newest."""
+    """Whether the archive has every segment from its first one up to the last finished one."""
     ((size,),) = await node.sql("SELECT pg_size_bytes(current_setting('wal_segment_size'))::int")
     each = (1 << 32) // size
     names = [name for name in os.listdir(store) if len(name) == 24]
