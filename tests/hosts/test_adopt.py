@@ -1,4 +1,4 @@
-"""A single server with somebody's rows becomes node one of a cluster, with one restart.
+"""An existing server with data becomes the first node of a cluster, with one restart.
 
 The commands are those of docs/how-to/adopt.md.
 """
@@ -26,17 +26,23 @@ DATA = "/var/lib/postgresql/15/main"
 PASSWORD = "of the shop"
 LOOK_S = 0.1
 DEBIAN_S_SERVER = """set -e
+export LC_ALL=C.UTF-8
 if command -v pg_createcluster; then
-    pg_createcluster 15 main && systemctl daemon-reload && systemctl enable --now postgresql
+    pg_createcluster 15 main
+    systemctl daemon-reload
+    systemctl enable --now postgresql
 else
     apt-get update -q && apt-get install -q -y --no-install-recommends postgresql
 fi
 """
-"""Starts Debian's default cluster, on a host of either image."""
+"""Starts Debian's default cluster, on a host of either image.
+
+It sets the locale because ssh passes on the tester's, which the host may not have.
+"""
 
 
 def a_server_as_people_have_it(me: Founder) -> None:
-    """Debian's own, with a role, rows, a rule of access and a setting."""
+    """Set up Debian's PostgreSQL on ams, with a role, a table, an access rule and a setting."""
     me.hosts.ssh("ams", DEBIAN_S_SERVER, within_s=300)
     home = "/etc/postgresql/15/main"
     rule = "host shop shop 198.18.0.0/15 scram-sha-256"
@@ -72,7 +78,7 @@ Entrance = Callable[[], psycopg.Connection[tuple[object, ...]]]
 
 @dataclass
 class Customer:
-    """Buys one thing after the other, at the first server, and keeps the receipts."""
+    """A client that inserts one order after another, and remembers the acknowledged ones."""
 
     enters: Entrance
     bought: list[int] = field(default_factory=list)
@@ -96,7 +102,7 @@ class Customer:
             time.sleep(LOOK_S)
 
     async def sells_again(self, within_s: float = 60.0) -> float:
-        """How long the next five orders took."""
+        """Wait for five more orders, and return how long that took."""
         began_s, before = time.monotonic(), len(self.bought)
         await until(lambda: len(self.bought) >= before + 5, "five more orders", within_s)
         return time.monotonic() - began_s

@@ -1,4 +1,4 @@
-"""A server is taken over, and that ends in the middle: the old one is back, and nobody types."""
+"""An adoption is interrupted during the cutover, and the old server comes back by itself."""
 
 import asyncio
 import signal
@@ -20,25 +20,26 @@ pytestmark = [
 ]
 
 OURS_CAN_T_START = "install -d /run/flightmode && touch /run/flightmode/postgres"
-"""Its socket is to be in a directory of that name."""
+"""Puts a file where Flightmode's PostgreSQL needs the directory for its socket."""
 CHANGES_OVER = "[ -e /run/flightmode-trial ] && ! systemctl is-active postgresql@15-main"
 OLD_IS_BACK = """
 [ ! -e /run/flightmode-trial ] && systemctl is-active postgresql@15-main &&
-! systemctl is-active flightmode-fence && ! systemctl is-active flightmode-agent
+! systemctl is-active flightmode-fence && ! systemctl is-active flightmode-agent &&
+! systemctl is-active flightmode-adoption | grep activating
 """
+"""The rollback has ended.  Its unit is `deactivating` until it has written its report."""
 ASK = 'cd /tmp && runuser -u postgres -- psql -XqAtc "SELECT count(*) FROM pg_replication_slots"'
 
 
-def typed(me: Founder, then: Callable[[subprocess.Popen[str]], object]) -> None:
-    """`provision` until the old server is down; `then` something happens, and that run is over."""
-    process = begun(me, "building the Flightmode packages")
+def cut_off(me: Founder, interrupt: Callable[[subprocess.Popen[str]], object]) -> None:
+    """Run `provision` until the old server is down, then call `interrupt`.  The run must fail."""
+    process = begun(me, "take over from postgresql@15-main")
     try:
-        me.hosts.until_true("ams", CHANGES_OVER, within_s=400)
-        then(process)
+        me.hosts.until_true("ams", CHANGES_OVER, within_s=60)
+        interrupt(process)
     finally:
-        if process.poll() is None and process.stdout is not None:
-            said, _ = process.communicate(timeout=200)
-            print(said)
+        said, _ = process.communicate(timeout=200)
+        print(said)
     assert process.returncode != 0
 
 
@@ -52,15 +53,15 @@ async def test_the_old_server_comes_back_by_itself_until_the_new_one_serves() ->
         shopping = asyncio.create_task(asyncio.to_thread(customer.shops))
         try:
             me.hosts.ssh("ams", OURS_CAN_T_START)
-            await asyncio.to_thread(typed, me, lambda process: process.send_signal(signal.SIGINT))
-            me.hosts.until_true("ams", OLD_IS_BACK, within_s=100)
+            await asyncio.to_thread(cut_off, me, lambda run: run.send_signal(signal.SIGINT))
+            me.hosts.until_true("ams", OLD_IS_BACK, within_s=150)
             steps = [f"after Ctrl-C and a minute: {await customer.sells_again():.1f} s"]
             said = me.hosts.ssh("ams", "cat /run/flightmode-adoption/said")
             assert "Flightmode did not serve within 60 s" in said
             assert "postgresql@15-main.service serves again" in said
             assert me.hosts.ssh("ams", ASK).strip() == "0"
 
-            await asyncio.to_thread(typed, me, lambda _: me.hosts.machines["ams"].kill())
+            await asyncio.to_thread(cut_off, me, lambda _: me.hosts.machines["ams"].kill())
             await asyncio.to_thread(me.hosts.boot, "ams")
             steps.append(f"after a loss of power: {await customer.sells_again():.1f} s")
             me.hosts.until_true("ams", OLD_IS_BACK, within_s=60)
@@ -73,6 +74,6 @@ async def test_the_old_server_comes_back_by_itself_until_the_new_one_serves() ->
             await shopping
         print("; ".join(steps))
         assert me.primary == "ams"
-        # One more may be there, whose receipt was lost with the power.
+        # There may be one more order, whose acknowledgement was lost with the power.
         assert orders(me, "ams") >= {*range(1, 1001), *customer.bought}
         assert "nothing to do" in me.does("provision").out

@@ -1,7 +1,7 @@
-"""A server with a past becomes node one, and everybody who found it finds it again.
+"""A server with an unusual setup is adopted, and all its clients and jobs keep working.
 
-Its data are in somebody's home, its settings in several files; it has a certificate authority, a
-variable that its archiving needs, an extension's setting, and another port than usual.
+Its data directory is below /home, and its settings are in several files.  It has a CA for clients,
+an environment variable for its archiving, an extension's setting, and the port 5433.
 """
 
 import asyncio
@@ -78,7 +78,7 @@ def a_server_with_a_past(me: Founder) -> None:
 
 
 def shop(me: Founder) -> psycopg.Connection[tuple[object, ...]]:
-    """With its certificate, its password, and the port of old."""
+    """Connect as the application does: with its certificate and password, on the old port."""
     own = me.hosts.scratch / "shop"
     return psycopg.connect(
         host=me.hosts.machines["ams"].address,
@@ -95,7 +95,7 @@ def shop(me: Founder) -> psycopg.Connection[tuple[object, ...]]:
 
 
 def find_it(me: Founder) -> None:
-    """Everybody who did before: the application, the nightly dump, the archive."""
+    """Check that the application, a local pg_dump and the WAL archiving work."""
     with shop(me) as link:
         for name, value in (("work_mem", "7MB"), ("shop.flag", "raised")):
             assert link.execute(f"SHOW {name}".encode()).fetchone() == (value,)
@@ -108,7 +108,7 @@ def find_it(me: Founder) -> None:
 
 
 async def test_everybody_finds_a_server_with_a_past_again_whatever_happens() -> None:
-    """Somebody buys all the while.  At first ours can't serve, and the old one comes back."""
+    """A client writes throughout.  The first cutover fails, and the old server comes back."""
     with founder() as me:
         a_server_with_a_past(me)
         find_it(me)
@@ -129,7 +129,7 @@ async def test_everybody_finds_a_server_with_a_past_again_whatever_happens() -> 
             back_s = await customer.sells_again()
             await asyncio.to_thread(find_it, me)
 
-            # Made by root: the agent could not add to it.
+            # Remove the directory too: root owns it, so the agent could not write there.
             me.hosts.ssh("ams", "rm -r /run/flightmode")
             made = await asyncio.to_thread(me.does, "provision")
             assert "the cluster is healthy" in made.out

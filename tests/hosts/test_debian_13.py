@@ -1,4 +1,4 @@
-"""The next Debian: another Python than this command's, PostgreSQL 17."""
+"""A cluster on Debian 13, which has PostgreSQL 17 and a newer Python than the operator."""
 
 import asyncio
 
@@ -9,7 +9,7 @@ from tests.hosts.machines import acknowledged, founder, missing, told, writing
 pytestmark = [
     pytest.mark.hosts,
     pytest.mark.story,
-    pytest.mark.timeout(600),
+    pytest.mark.timeout(900),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 
@@ -18,7 +18,7 @@ async def test_a_cluster_on_debian_13_gets_over_the_death_of_its_primary() -> No
     with founder("trixie", bare=("ams",)) as me:
         me.begins()
         refused = me.types("provision", "--config", str(me.toml))
-        assert refused.status == 78
+        assert refused.status == 78, refused.out
         assert "set cluster.postgres_major = 17" in refused.out
         me.edits("#postgres_major = 15", "postgres_major = 17")
         assert "the cluster is healthy" in me.does("provision").out

@@ -1,6 +1,7 @@
-"""How systemd and Debian's tools change servers over: the real units and script on one host.
+"""Runs the real drop-ins and script of an adoption's cutover on one host, with systemd.
 
-In the place of the fence is a PostgreSQL that starts by itself, where ours would; or does not.
+Two shell scripts replace the fence and the agent.  One starts PostgreSQL, and the other creates a
+replication slot.  While /root/broken exists, that PostgreSQL does not count as serving.
 """
 
 import shlex
@@ -48,7 +49,7 @@ exec sleep infinity
 """
 PROGRAMS = {FENCE: OURS, AGENT: SLOT}
 MINIMAL = "wal_level = minimal\nmax_wal_senders = 0\n"
-"""With these the old server does not start while one of our slots is there."""
+"""With these settings, the old server can't start while one of our slots exists."""
 PSQL = "cd /tmp && runuser -u postgres -- psql -XqAtc"
 WRITES = f"{PSQL} 'CREATE TABLE IF NOT EXISTS t ()'"
 THEIRS, BOTH_OURS = ["active", "inactive", "inactive"], ["inactive", "active", "active"]
@@ -59,7 +60,7 @@ class Machine(Protocol):
 
 
 def steps() -> list[Step]:
-    """Those for which no release of Flightmode has to be there."""
+    """Return the guard and the cutover, the two steps that need no installed Flightmode."""
     host = want(HOST, ADOPTING)
     return [guarding(host, DEBIAN_S), changing_over(ADOPTING, host, DEBIAN_S)[-1]]
 
@@ -70,7 +71,7 @@ def does(hosts: Machine, step: Step) -> None:
 
 
 def prepare(hosts: Machine) -> None:
-    """Debian's server runs, and units like ours are enabled behind their guard."""
+    """Restart Debian's server, and enable the two fake units with their guard."""
     hosts.ssh(HOST, f"printf %s {shlex.quote(MINIMAL)} > {ETC}/conf.d/minimal.conf")
     hosts.ssh(HOST, "systemctl restart postgresql@15-main")
     for name, program in PROGRAMS.items():
@@ -88,7 +89,7 @@ def states(hosts: Machine) -> list[str]:
 
 
 def falls_back(hosts: Machine) -> None:
-    """What ought to serve does not: a minute later the old one does."""
+    """Run a cutover in which the new server never serves.  The old one returns after a minute."""
     hosts.ssh(HOST, "touch /root/broken")
     with pytest.raises(HostsFailed, match=r"did not serve within 60 s[^$]*serves again"):
         does(hosts, steps()[1])
@@ -120,7 +121,7 @@ def reboots(hosts: Hosts) -> None:
 def test_one_of_the_two_servers_serves_whatever_happens(hosts: Hosts) -> None:
     prepare(hosts)
     reboots(hosts)
-    assert states(hosts) == THEIRS, "until then Debian's starts"
+    assert states(hosts) == THEIRS, "before the cutover, only Debian's server starts"
     began_s = time.monotonic()
     falls_back(hosts)
     print(f"the old one was back after {time.monotonic() - began_s:.0f} s")
@@ -132,12 +133,12 @@ def test_one_of_the_two_servers_serves_whatever_happens(hosts: Hosts) -> None:
 
     changes_over(hosts)
     reboots(hosts)
-    assert states(hosts) == BOTH_OURS, "and ours from then on"
+    assert states(hosts) == BOTH_OURS, "after the cutover, only ours starts"
     hosts.ssh(HOST, f"! ls {UNITS}/*/adoption.conf")
 
 
 def test_ours_starts_after_a_loss_of_power_once_a_standby_may_lead(hosts: Hosts) -> None:
-    """The old server would write beside the new primary."""
+    """Otherwise the old server could accept writes while another node is the primary."""
     left = f"{DATA}/{HBA} {DATA}/pg_replslot/flightmode_fra"
     back = f"systemctl stop {AGENT} {FENCE}; echo auto > {ETC}/start.conf; rm -rf {left}"
     hosts.ssh(HOST, f"{back}; systemctl unmask postgresql; systemctl start postgresql@15-main")

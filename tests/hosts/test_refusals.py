@@ -1,6 +1,7 @@
-"""Hosts that do not fit: each is told why, with its code, and nothing is changed on any."""
+"""`provision` refuses an unsuitable host with the reason, and changes nothing on any host."""
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 
 import pytest
@@ -26,12 +27,12 @@ systemctl list-unit-files --no-legend --no-pager
 systemctl list-units --no-legend --no-pager --plain --type=service --state=active |
     grep -v '^user' | awk '{ print $1 }'
 """
-"""Everything that a provision could change."""
+"""Lists everything that `provision` could change: files, packages and units."""
 
 
 @contextmanager
 def unsupported(me: Founder) -> Iterator[None]:
-    """Debian 11."""
+    """Make fra claim that it runs Debian 11."""
     sed = 'sed -i \'s/VERSION_ID="{}"/VERSION_ID="{}"/\' /usr/lib/os-release'
     me.hosts.ssh("fra", sed.format(12, 11))
     yield
@@ -40,7 +41,7 @@ def unsupported(me: Founder) -> Iterator[None]:
 
 @contextmanager
 def port_in_use(me: Founder) -> Iterator[None]:
-    """Somebody else listens where PostgreSQL should."""
+    """Let another program listen on PostgreSQL's port on ams."""
     me.hosts.ssh("ams", "systemd-run --quiet --unit=somebody /usr/sbin/sshd -D -p 5432")
     me.hosts.until_true("ams", "ss -Hltn 'sport = :5432' | grep -q .", within_s=20)
     yield
@@ -49,7 +50,7 @@ def port_in_use(me: Founder) -> Iterator[None]:
 
 @contextmanager
 def no_space(me: Founder) -> Iterator[None]:
-    """A small disk at /var/lib."""
+    """Mount a small file system at /var/lib on ams."""
     me.hosts.ssh("ams", "mount -t tmpfs -o size=64m tmpfs /var/lib")
     yield
     me.hosts.ssh("ams", "umount /var/lib")
@@ -57,7 +58,7 @@ def no_space(me: Founder) -> Iterator[None]:
 
 @contextmanager
 def slow_disk(me: Founder) -> Iterator[None]:
-    """A limit that no disk of a test's keeps."""
+    """Set a limit for fsync that no host's disk can meet."""
     me.edits("#fsync_max_ms = 25.0", "fsync_max_ms = 0.1")
     yield
     me.edits("fsync_max_ms = 0.1", "#fsync_max_ms = 25.0")
@@ -73,11 +74,16 @@ REFUSALS: tuple[tuple[Refusal, str], ...] = (
 
 
 def prints(me: Founder) -> dict[str, list[str]]:
-    return {name: me.hosts.ssh(name, PRINT).splitlines() for name in HOSTS}
+    with ThreadPoolExecutor() as threads:
+        listed = threads.map(lambda name: me.hosts.ssh(name, PRINT).splitlines(), HOSTS)
+        return dict(zip(HOSTS, listed, strict=True))
 
 
 def test_a_host_that_does_not_fit_is_refused_and_nothing_is_changed_on_any() -> None:
     with bare_founder() as me:
+        for name in HOSTS:
+            # At midnight, this timer would write to /var/backups.
+            me.hosts.ssh(name, "systemctl stop dpkg-db-backup.timer")
         me.begins()
         for refusal, words in REFUSALS:
             with refusal(me):

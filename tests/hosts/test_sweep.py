@@ -1,4 +1,4 @@
-"""A run of hosts that was killed: the next one removes what it left."""
+"""Test hosts leave nothing behind, even if the process that made them is killed."""
 
 import os
 import signal
@@ -54,7 +54,7 @@ def cgroups_of(run_id: str) -> list[Path]:
 
 
 def test_each_host_has_its_cgroups_for_itself_and_they_go_with_it() -> None:
-    """In shared ones systemd keeps a unit that it has forgotten, for another host's processes."""
+    """In a shared cgroup, systemd would take another host's processes for those of its units."""
     with Hosts(["ams", "fra"]) as hosts:
         hosts.boot()
         run_id = hosts.scratch.name.split("-")[1]

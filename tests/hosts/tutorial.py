@@ -1,8 +1,8 @@
-"""docs/tutorial/three-servers.md as somebody follows it: its commands, as they stand on the page.
+"""Reads the commands of docs/tutorial/three-servers.md, and runs them on test hosts.
 
-The story in test_three_servers.py names each line of the page and types it here; the examples of
-the page give way to what the test has.  tests/house/test_tutorial.py holds that no command of the
-page is left out, without a host.
+test_three_servers.py names each command exactly as the page has it.  This module replaces the
+page's example values with the test's.  tests/house/test_tutorial.py checks, without hosts, that the
+story leaves out no command.
 """
 
 import re
@@ -21,9 +21,9 @@ ELSEWHERE = {
     "python3 -m venv ~/flightmode": "whoever runs the test has Flightmode already",
     "export FLIGHTMODE_CONFIG=$PWD/cluster/flightmode.toml": "the commands here name the file",
 }
-"""Commands that are named in a sentence, or begin a block, and are not typed: why."""
+"""The commands, and the first lines of blocks, that the story does not run, with the reason."""
 SHOWN = ("ams is primary",)
-"""How a block begins that is neither a command nor a part of flightmode.toml: what is printed."""
+"""The first words of the blocks that show a command's output."""
 
 _BLOCK = re.compile(r"^```\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _NAMED = re.compile(r"`((?:flightmode|runuser|\./dev) [^`]+)`")
@@ -34,14 +34,14 @@ def blocks(text: str) -> list[str]:
 
 
 def settings(text: str) -> list[str]:
-    """The parts of flightmode.toml on the page."""
+    """Return the blocks that are parts of flightmode.toml."""
     return [block for block in blocks(text) if block.startswith("[")]
 
 
 def commands(text: str) -> list[str]:
-    """Each command of the page once, in its order.
+    """Return each command of the page once, in the page's order.
 
-    Raises ValueError: a block is of no known kind.
+    Raises ValueError if a block is of no known kind.
     """
     found: list[tuple[int, str]] = []
     for match in _BLOCK.finditer(text):
@@ -60,12 +60,12 @@ def commands(text: str) -> list[str]:
 
 
 class Page:
-    """The page in the hands of a founder."""
+    """Runs the page's commands for a founder, and tracks which ones are left."""
 
     def __init__(self, me: Founder) -> None:
         self._me, self._text = me, PAGE.read_text()
         self.left = commands(self._text)
-        """What was not typed yet."""
+        """The commands that have not run yet."""
         address = {name: machine.address for name, machine in me.hosts.machines.items()}
         self._examples = {
             "cluster/flightmode.toml": str(me.toml),
@@ -79,11 +79,11 @@ class Page:
         }
 
     def types(self, line: str, examples: Mapping[str, str] | None = None) -> Ran:
-        """On the founder's own machine; it went well."""
+        """Run a `flightmode` command on the founder's own machine, and assert that it succeeded."""
         program, *words = shlex.split(self._ours(line, examples))
         assert program == "flightmode"
         if words[0] == "config":
-            # In a sentence it is named without saying which file.
+            # The page names this command in a sentence, without --config.
             words += ["--config", str(self._me.toml)]
         ran = self._me.types(*words)
         assert ran.status == 0, ran.out
@@ -106,7 +106,7 @@ class Page:
         return Ran(done.returncode, done.stdout, 0.0)
 
     def on_primary(self, line: str) -> str:
-        """As root there."""
+        """Run it as root on the primary's machine."""
         return self._me.hosts.ssh(self._me.primary, self._ours(line, None))
 
     def on_app(self, line: str) -> str:
