@@ -106,7 +106,8 @@ def plan(config: Config, wanted: Wanted, age: Age) -> Plan:
         steps = [Step(title, locked_apt(_UPGRADE))]
     elif age.reboot and wanted.role is not Role.APP:
         # Reboot after the command has answered, so that the connection closes cleanly.
-        later = "systemd-run --quiet --on-active=1 systemctl reboot"
+        # By default, systemd may delay a timer by up to a minute.
+        later = "systemd-run --quiet --on-active=1 --timer-property=AccuracySec=1s systemctl reboot"
         steps = [Step("reboot", later, reboots=True)]
     else:
         steps = [_restart(config, wanted, name) for name in wanted.units if name in age.stale]
