@@ -1,4 +1,4 @@
-"""All machines are destroyed: the cluster comes back from the storage of its backups alone."""
+"""All machines are destroyed, and `provision --from-backup` restores the cluster on new ones."""
 
 import time
 
@@ -24,7 +24,7 @@ _STORED_S = 180.0
 
 
 def knows_storage(me: Founder, storage: ObjectStorage) -> None:
-    """What a name server and a known authority do for a real provider."""
+    """Make every host resolve the storage's name, and trust its CA."""
     authority = (storage.home / "ca.crt").read_text()
     for name in (*NODES, APP):
         entry = f"echo {me.hosts.entrance} {STORAGE} >> /etc/hosts"
@@ -33,17 +33,18 @@ def knows_storage(me: Founder, storage: ObjectStorage) -> None:
 
 
 def backs_up(me: Founder, storage: ObjectStorage) -> None:
-    """What the page about backups says: two secrets, and a section."""
+    """Configure backups to the storage: write its key, and fill in `[backup]`."""
     for name, words in SECRETS.items():
         path = me.home / "secrets" / name
         path.write_text(words)
         path.chmod(0o600)
     place = f'kind = "s3"\nbucket = "{BUCKET}"\nendpoint = "{STORAGE}:{storage.port}"\n'
-    me.edits("\n[backup]\n", f"\n[backup]\n{place}")
+    # With the default interval, `stored` would wait for up to a minute.
+    me.edits("\n[backup]\n", f"\n[backup]\n{place}archive_every_s = 10\n")
 
 
 def stored(me: Founder, since_s: float) -> None:
-    """Wait until a restore brings back all that was written up to then."""
+    """Wait until the backups hold everything that was written before `since_s`, in Unix time."""
     until_blocking(
         lambda: (me.status() or {}).get("backups", {}),
         "the newest restorable point is late enough",

@@ -1,4 +1,4 @@
-"""WAL that is given up because nobody takes it, and a place that is another cluster's."""
+"""Backups when the storage refuses WAL for a long time, or belongs to another cluster."""
 
 import time
 
@@ -27,11 +27,11 @@ MUCH = """
 SELECT count(pg_logical_emit_message(false, 'test', repeat('x', 1000000)))
 FROM generate_series(1, 100)
 """
-"""100 MB of WAL."""
+"""Writes 100 MB of WAL."""
 
 
 async def test_a_storage_that_stays_away_fills_no_disk_and_the_gap_is_closed() -> None:
-    """Both nodes give WAL up rather than end; a full backup begins the next span of time."""
+    """Both nodes discard WAL before their disks fill. A full backup then starts a new span."""
     async with with_small_disks(1200, *DATABASES) as (here, _):
         leader = (await here.whole()).state.leader
         served_s = time.time()
@@ -46,7 +46,7 @@ async def test_a_storage_that_stays_away_fills_no_disk_and_the_gap_is_closed() -
             if not any(each.exists() for each in wal):
                 break
         else:
-            raise AssertionError("nothing was given up")
+            raise AssertionError("no WAL was discarded")
         assert (await here.types("status")).status == 0, "writes go on"
         set_writable(here, True)
         found = await listed(
@@ -91,7 +91,7 @@ async def test_the_old_leader_stores_what_a_fresh_copy_lacks_when_it_leads() -> 
         await here.cluster.power_on(old)
         await here.whole()
         assert await here.sql(old, "SELECT count(*) FROM orders") == [(4000,)]
-        # A fresh copy lacks the WAL from before it: the other node has that, and stores it.
+        # The cloned node lacks the WAL from before the clone, so the other node must archive it.
         assert (await here.types("switchover")).status == 0
         set_writable(here, True)
         switched_s = time.time()

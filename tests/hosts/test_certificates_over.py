@@ -1,4 +1,4 @@
-"""All certificates end while their owner is away: one command, typed again, brings new ones."""
+"""All certificates expire. `certs renew` replaces them, even if its first run is interrupted."""
 
 import time
 from dataclasses import replace
@@ -24,7 +24,7 @@ LIVE_S = 120.0
 
 
 def short_lived(me: Founder) -> float:
-    """Certificates as `init` makes them, but for their end: when that is, unix time."""
+    """Replace the certificates with ones that last `LIVE_S`. Return their end, in Unix time."""
     home, days = me.home, LIVE_S / 86400
     cluster, apps = Authority.load(home / "ca"), applications.authority_of_apps(home)
     for name in NODES:
@@ -44,7 +44,7 @@ def test_certificates_that_are_over_are_renewed_by_typing_one_command_until_it_i
         ends_wall_s = short_lived(me)
         me.does("provision")
         me.make_database()
-        assert time.time() < ends_wall_s, "the cluster was to be there before"
+        assert time.time() < ends_wall_s, "the certificates expired during provision"
         until_blocking(lambda: time.time() > ends_wall_s, "the certificates expire", LIVE_S)
         until_blocking(
             lambda: me.types("status", "--config", str(me.toml)).out,
@@ -52,7 +52,7 @@ def test_certificates_that_are_over_are_renewed_by_typing_one_command_until_it_i
             holds=lambda said: "expired on" in said,
         )
 
-        # The laptop is closed once the first files are there.
+        # The command is killed after the first node has its new certificate.
         process = begun(me, "reload PostgreSQL's certificates", verb=("certs", "renew"))
         process.kill()
         process.communicate(timeout=20)

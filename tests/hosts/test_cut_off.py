@@ -1,4 +1,4 @@
-"""A run of `provision` that ends in the middle, whatever the reason: the next one goes on."""
+"""`provision` continues after a kill, a lost connection and Ctrl-C."""
 
 import signal
 import subprocess
@@ -19,7 +19,7 @@ pytestmark = [
 def begun(
     me: Founder, sign: str, verb: tuple[str, ...] = ("provision",), within_s: float = 240.0
 ) -> subprocess.Popen[str]:
-    """`flightmode VERB`, until it has said so."""
+    """Start `flightmode VERB`, and return the running process once it has printed `sign`."""
     process = subprocess.Popen(
         [*FLIGHTMODE, *verb, "--config", str(me.toml)],
         stdin=subprocess.DEVNULL,
@@ -42,13 +42,13 @@ def test_a_run_that_is_cut_off_is_taken_up_by_the_next_one() -> None:
     with founder(bare=("ams",)) as me:
         me.begins()
 
-        # Packages are being unpacked on a database node when the command is killed.
+        # The first run is killed while a database node installs packages.
         process = begun(me, "skip Debian's default cluster")
         me.hosts.until_true("ams", "pgrep -x dpkg", within_s=120)
         process.kill()
         process.communicate(timeout=20)
 
-        # The next one loses its link to a node.
+        # The second run loses its connection to that node.
         process = begun(me, "write /etc/flightmode/firewall.nft")
         me.hosts.cut("ams")
         try:
@@ -60,7 +60,7 @@ def test_a_run_that_is_cut_off_is_taken_up_by_the_next_one() -> None:
         assert process.returncode == 69, rest
         assert "ams: lost the SSH connection during" in rest
 
-        # And Ctrl-C ends one.
+        # Ctrl-C ends the third run.
         process = begun(me, "building the Flightmode packages")
         process.send_signal(signal.SIGINT)
         process.communicate(timeout=120)

@@ -1,4 +1,4 @@
-"""A cluster grows by a node, and moves onto other machines, under load."""
+"""A cluster under load gets a third database node, and then moves to other machines."""
 
 import asyncio
 import signal
@@ -24,6 +24,7 @@ _LEFT = (
     "systemctl list-units --no-legend --state=active,activating,failed 'flightmode*.service'; "
     "ls -d /etc/flightmode /opt/flightmode 2>/dev/null || true"
 )
+"""Lists Flightmode's units and directories on a host."""
 
 
 def nodes(me: Founder) -> dict[str, dict[str, object]]:
@@ -33,7 +34,7 @@ def nodes(me: Founder) -> dict[str, dict[str, object]]:
 
 
 async def a_third_copy(me: Founder, application: Application) -> None:
-    """Where the witness was."""
+    """A third database node replaces the witness."""
     address = me.hosts.machines["ber"].address
     added = await asyncio.to_thread(me.does, "node", "add", f"ber={address}")
     assert "the cluster is healthy" in added.out
@@ -48,7 +49,7 @@ async def a_third_copy(me: Founder, application: Application) -> None:
 
 
 def elsewhere(me: Founder) -> str:
-    """The same file with the nodes as they shall be."""
+    """Return the text of flightmode.toml with the nodes that the cluster moves to."""
     text = me.toml.read_text()
     for out, name, kind in (
         ("ams", "osl", NodeKind.DATABASE),
@@ -60,7 +61,7 @@ def elsewhere(me: Founder) -> str:
 
 
 async def cut_off_in_the_middle(me: Founder, application: Application, to: str) -> None:
-    """Ctrl-C once the first exchange has begun; nothing else begins before it is finished."""
+    """Ctrl-C interrupts the first replacement, and `provision` then refuses to run."""
     argv = [*FLIGHTMODE, "move", "--to", to, "--config", str(me.toml)]
     process = await asyncio.create_subprocess_exec(*argv, env=me.environment, cwd="/")
     await until(
@@ -77,8 +78,8 @@ async def cut_off_in_the_middle(me: Founder, application: Application, to: str) 
     await acknowledged(application, 20)
 
 
-async def who_comes_burns_down(me: Founder, application: Application) -> None:
-    """Before it was there: another one comes in its place."""
+async def the_incoming_node_is_lost(me: Founder, application: Application) -> None:
+    """The new machine dies before it has joined, and another one replaces it."""
     await asyncio.to_thread(me.hosts.machines["osl"].kill)
     stuck = await asyncio.to_thread(me.types, "node", "finish", "--config", str(me.toml))
     assert stuck.status == 69, stuck.out
@@ -102,7 +103,7 @@ async def test_a_cluster_moves_while_its_clients_stay() -> None:
                 to = me.home / "elsewhere.toml"
                 to.write_text(elsewhere(me))
                 await cut_off_in_the_middle(me, application, str(to))
-                await who_comes_burns_down(me, application)
+                await the_incoming_node_is_lost(me, application)
                 rom = NodeSettings(host=me.hosts.machines["rom"].address)
                 to.write_text(with_node_exchanged(to.read_text(), "osl", "rom", rom))
                 moved = await asyncio.to_thread(me.does, "move", "--to", str(to), within_s=900.0)

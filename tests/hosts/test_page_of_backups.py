@@ -1,4 +1,4 @@
-"""docs/how-to/back-up-and-restore.md as somebody follows it: its commands, on a real cluster."""
+"""Runs the commands of docs/how-to/back-up-and-restore.md on a real cluster."""
 
 import re
 import shlex
@@ -24,17 +24,17 @@ pytestmark = [
 PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "back-up-and-restore.md"
 ELSEWHERE = {
     "flightmode provision --config cluster/flightmode.toml": "test_all_is_lost.py",
-    "flightmode provision --from-backup --config cluster/flightmode.toml": "the same",
+    "flightmode provision --from-backup --config cluster/flightmode.toml": "test_all_is_lost.py",
     "flightmode resume": "tests/integration/test_restore_in_place.py",
 }
-"""Commands that need bare machines, or a mishap: which test types them."""
+"""Commands that need bare machines or an interruption, each with the test that runs it."""
 
 
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
 def commands() -> list[str]:
-    """Each command of the page once, in its order; those in sentences come last."""
+    """List each command of the page once: first those in code blocks, then those in sentences."""
     text = PAGE.read_text()
     lines = [line for kind, block in _BLOCK.findall(text) if not kind for line in block.split("\n")]
     named = re.findall(r"`(flightmode [^`]+)`", _BLOCK.sub("", text))
@@ -42,7 +42,7 @@ def commands() -> list[str]:
 
 
 async def types(here: Live, line: str, moment: str) -> None:
-    """With this cluster's moment, and on its primary."""
+    """Run a command with `moment` in place of the page's time. A restore runs on the primary."""
     words = [moment if re.search(r"\d\d:\d\d|ago", each) else each for each in shlex.split(line)]
     verb, *options = words[1:]
     if verb == "restore":
@@ -55,6 +55,8 @@ async def types(here: Live, line: str, moment: str) -> None:
 async def test_each_command_of_the_page_does_what_it_says() -> None:
     typed = [line for line in commands() if line not in ELSEWHERE]
     assert len(typed) >= 8, typed
+    # The rollback comes last. It also stops the server that a plain `restore` leaves running.
+    typed.sort(key=lambda line: "--in-place" in line)
     async with live(LoopbackLab, backups=True) as here:
         await backed_up(here)
         leader = (await here.whole()).state.leader

@@ -1,4 +1,4 @@
-"""docs/runbook/etcd-lost-two-members.md as somebody follows it: its commands, on real machines."""
+"""Runs the commands of docs/runbook/etcd-lost-two-members.md on hosts."""
 
 import asyncio
 from pathlib import Path
@@ -20,7 +20,7 @@ PAGE = Path(__file__).parents[2] / "docs" / "runbook" / "etcd-lost-two-members.m
 
 
 def typed() -> tuple[str, str]:
-    """What the page has for the machine that is left, and for each that is lost."""
+    """Return the page's commands for the remaining machine, and its command for each lost one."""
     on_the_last, for_each = blocks(PAGE.read_text())
     assert "systemctl" in on_the_last
     assert for_each.startswith("flightmode ")
@@ -28,14 +28,14 @@ def typed() -> tuple[str, str]:
 
 
 def types(me: Founder, line: str, name: str) -> str:
-    """`line`: as it is on the page."""
+    """Run the page's command for the node `name`, and return its output as one line."""
     words = [name if word == "NAME" else word for word in line.split()[1:]]
     assert name in words
     return " ".join(me.does(*words).out.split())
 
 
 async def two_are_lost(me: Founder, lost: str, application: Application) -> str:
-    """That database node and the witness, for good; bare machines come in their places."""
+    """Destroy the database node `lost` and the witness, and replace both as the page says."""
     on_the_last, for_each = typed()
     (left,) = (name for name in NODES if name not in (lost, "wit"))
     for name in (lost, "wit"):
@@ -56,7 +56,7 @@ async def two_are_lost(me: Founder, lost: str, application: Application) -> str:
 
 
 async def test_two_machines_are_replaced_after_etcd_has_gone_on_without_them() -> None:
-    """Once the primary is one of them, and once the standby.  Writes wait only while etcd does."""
+    """The witness is lost first with the primary, then with the standby. No commit is lost."""
     with founder() as me:
         me.begins()
         me.does("provision")
