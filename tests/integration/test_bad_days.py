@@ -1,6 +1,6 @@
-"""Bad days: each a clear error with its code, or a documented behaviour, and nothing lost.
+"""Faults on a real cluster.  Each gives a clear error or a documented behaviour, and loses nothing.
 
-docs/bad-days.md tells the same to a person; each of its rows names the test that makes it happen.
+Each row of docs/bad-days.md names the test that causes its fault.
 """
 
 import asyncio
@@ -110,17 +110,17 @@ async def test_an_agent_does_not_start_with_another_version_of_postgres(here: Li
     wrong = here.cluster.directory / "other-version.toml"
     text = (here.cluster.directory / "flightmode.toml").read_text()
     wrong.write_text(text.replace(f'"{BIN}"', f'"{other}"'))
-    for verb in ("agent", "check"):
+    for verb in ("check", "agent"):
         ran = await command(verb, "--config", str(wrong), "--node", "fra")
         assert ran.status == 78
         assert f"expected PostgreSQL 15, but {other} has 'postgres (PostgreSQL) 18" in (
             ran.out + ran.err
         )
-    assert "FM402" in (await command("agent", "--config", str(wrong), "--node", "fra")).err
+    assert "FM402" in ran.err, "the agent's error"
 
 
 async def test_an_agent_whose_certificate_is_of_the_future_asks_for_the_clock(here: Live) -> None:
-    """As on a machine whose clock is behind.  Nothing else of the cluster is touched."""
+    """A machine whose clock is behind sees such a certificate."""
     begins = certificate_of_tomorrow(here.cluster.directory / "tomorrow", "wit")
     wrong = here.cluster.directory / "tomorrow.toml"
     text = here.toml.read_text()
@@ -134,7 +134,7 @@ async def test_an_agent_whose_certificate_is_of_the_future_asks_for_the_clock(he
 
 
 def certificate_of_tomorrow(directory: Path, node: str) -> datetime.datetime:
-    """What a node needs for TLS, valid from tomorrow on; returns when."""
+    """Write a node's TLS files, valid from tomorrow on.  Return when they become valid."""
     authority = Authority.create("demo")
     today = authority.issue_node(node, ["127.0.0.1"])
     like = x509.load_pem_x509_certificate(today.certificate)
@@ -161,7 +161,7 @@ def certificate_of_tomorrow(directory: Path, node: str) -> datetime.datetime:
 
 @dataclass(frozen=True)
 class Spoiling:
-    """What happened to a data directory, and what undoes it."""
+    """A way to damage a data directory, its error code, and its repair."""
 
     code: str
     spoil: Callable[[Path], None]
@@ -224,7 +224,7 @@ async def test_a_standby_does_not_touch_data_that_are(here: Live, spoiling: Spoi
 
 
 def prints(data: Path) -> dict[str, tuple[int, int]]:
-    """Every file with its size and time of change."""
+    """Return the size and the modification time of each file."""
     files = (path for path in data.rglob("*") if path.is_file())
     stats = {str(path): path.stat() for path in files}
     return {path: (each.st_size, each.st_mtime_ns) for path, each in stats.items()}
@@ -256,7 +256,7 @@ NO_DISKS = "needs root" if os.geteuid() != 0 else disks.missing()
 @pytest.mark.timeout(240)
 @pytest.mark.skipif(NO_DISKS is not None, reason=str(NO_DISKS))
 async def test_a_full_disk_of_the_standby_stops_no_client_and_is_told() -> None:
-    """A cluster of its own: the standby's home is a file system that can fill."""
+    """This test has its own cluster, with the standby on a file system that can fill up."""
     async with unborn(LoopbackLab) as here, on_a_disk(here, "fra") as disk:
         await here.cluster.start()
         await here.cluster.make_database()
@@ -264,7 +264,7 @@ async def test_a_full_disk_of_the_standby_stops_no_client_and_is_told() -> None:
             before, began = await here.whole(), len(workload.history)
             assert before.standby == "fra"
             disk.fill("fra")
-            # How much that the standby needs new files for its WAL.
+            # Write enough that the standby needs new WAL files.
             more = "CREATE TABLE big AS SELECT repeat('x', 500) FROM generate_series(1, 120000)"
             writing = asyncio.create_task(here.sql("ams", more))
             solo = await here.cluster.until(lambda p: p.state.mode is Mode.SOLO, "ams alone")
@@ -282,7 +282,7 @@ async def test_a_full_disk_of_the_standby_stops_no_client_and_is_told() -> None:
 
 @asynccontextmanager
 async def on_a_disk(here: Live, node: str) -> AsyncIterator[disks.Disks]:
-    """The node's home, but for its etcd and what journald would hold: those have their own."""
+    """Put the node's directory on its own disk.  etcd's data and the logs stay outside."""
     scratch, home = here.lab.scratch, here.home(node)
     disk = disks.Disks(scratch, [node])
     disk.put_under(node, home)
@@ -306,7 +306,7 @@ async def on_a_disk(here: Live, node: str) -> AsyncIterator[disks.Disks]:
 
 @pytest.mark.parametrize("away_s", [2.0, 9.0], ids=["shortly", "for longer than the ttl"])
 async def test_nobody_notices_that_etcd_is_away(here: Live, away_s: float) -> None:
-    """Shorter than what is left of a permission; and longer, by the standby's promise (S6)."""
+    """The permission covers a short outage.  The standby's promise covers a long one (S6)."""
     async with here.clients() as workload:
         before, began = await here.whole(), len(workload.history)
         members = [here.pid(name, "etcd") for name in NODES]
@@ -326,20 +326,27 @@ async def test_nobody_notices_that_etcd_is_away(here: Live, away_s: float) -> No
 
 
 async def test_nobody_notices_that_etcd_refuses_writes(here: Live) -> None:
-    """As when a member is over its quota: reads are answered all the time.
+    """etcd answers reads but refuses writes, as when a member is over its quota.
 
-    There is room here, so the primary's agent clears the alarm.
-    Until then the test keeps raising it.
+    etcd is not really full, so the primary's agent clears the alarm at its next check.  That may
+    happen before `status` shows the alarm, and the test then raises it again.
     """
+    words = "etcd answers but accepts no writes"
+
+    async def is_shown_or_cleared() -> bool:
+        await acknowledged(workload)
+        return words in await here.printed() or not await here.cluster.etcd.alarmed()
 
     async def told() -> bool:
         await raise_alarm(here.cluster)
-        await acknowledged(workload)
-        words = "etcd answers but accepts no writes"
-        if words not in await here.printed():
-            return False
-        await raise_alarm(here.cluster)
-        return words in " ".join((await here.types("status")).out.split())
+        await until(is_shown_or_cleared, "status shows the alarm, or the agent clears it")
+        if words in " ".join((await here.types("status")).out.split()):
+            return True
+        # The agent checks every second until it finds no alarm, and then every ten seconds.
+        # An alarm raised before that would never last the two seconds that `status` needs.
+        renewal = (await here.picture()).state.renewal
+        await here.cluster.until(lambda p: p.state.renewal >= renewal + 3, "three more renewals")
+        return False
 
     async def taken_back() -> bool:
         await acknowledged(workload)
@@ -347,8 +354,8 @@ async def test_nobody_notices_that_etcd_refuses_writes(here: Live) -> None:
 
     async with here.clients() as workload:
         before, began = await here.whole(), len(workload.history)
-        await until(told, "the status to tell of it")
-        await until(taken_back, "the primary's agent to open it again")
+        await until(told, "status shows the alarm")
+        await until(taken_back, "the primary's agent clears the alarm")
         after = await here.whole()
         assert errors_since(workload, began) == []
     assert after.state.term == before.state.term
@@ -454,7 +461,7 @@ async def test_names_that_somebody_else_sets_are_a_degrade_and_are_told(here: Li
 
 
 async def test_a_standby_that_somebody_has_set_otherwise_still_takes_over(here: Live) -> None:
-    """It could neither be detached nor be promoted."""
+    """These two settings would block the standby's detach and its promotion."""
     async with here.clients():
         before = await here.whole()
         wrong = "ALTER SYSTEM SET primary_conninfo = 'host=192.0.2.1'"
@@ -463,7 +470,7 @@ async def test_a_standby_that_somebody_has_set_otherwise_still_takes_over(here: 
         await here.whole()
         wrong = "ALTER SYSTEM SET synchronous_standby_names = '*'"
         await as_superuser(here, before.standby, wrong)
-        # Not a crash: after several of these a primary is restarted in place.
+        # Use a power loss: after the earlier tests' crashes, PostgreSQL would restart in place.
         await here.lab.power_loss(before.state.leader)
         after = await here.cluster.until(lambda p: p.state.term > before.state.term, "a new term")
         assert after.state.leader == before.standby
@@ -475,7 +482,7 @@ async def test_a_standby_that_somebody_has_set_otherwise_still_takes_over(here: 
 
 
 async def as_superuser(here: Live, node: str, query: str) -> None:
-    """As a person does on the node itself; and a reload."""
+    """Run the statement with psql on the node's socket, and reload the settings."""
     port = here.cluster.config.nodes[node].postgres_port
     where = locations_of(here.cluster.config, node).socket_dir
     psql = [str(BIN / "psql"), f"--host={where}", f"--port={port}", "--no-psqlrc"]
@@ -496,7 +503,7 @@ async def end_agent(here: Live, node: str) -> None:
 
 
 async def end_postgres(here: Live, node: str) -> None:
-    """Its children outlive it for a moment, and the WAL receiver still writes meanwhile."""
+    """Kill the postmaster, and wait for its children: the WAL receiver may still be writing."""
     pid = here.cluster.postmaster(node)
     os.kill(pid, signal.SIGSTOP)
     pids = [pid, *(child.pid for child in psutil.Process(pid).children())]
@@ -510,6 +517,6 @@ async def until_well(here: Live, node: str) -> None:
 
 @contextmanager
 def taken(host: str, port: int) -> Iterator[None]:
-    """Another program listens there."""
+    """Occupy the port, as another program would."""
     with until_blocking(lambda: socket.create_server((host, port)), "it is free", not_yet=OSError):
         yield

@@ -1,4 +1,4 @@
-"""A person's commands on a real cluster: etcd, PostgreSQL, fences and agents on loopback."""
+"""The operator's commands on a real cluster: etcd, PostgreSQL, fences and agents on loopback."""
 
 import json
 import os
@@ -32,6 +32,8 @@ pytestmark = [
     ),
 ]
 
+PATIENT = {**SLOW_DETECTION, "standby_silent_s": 4.0}
+"""`reinit` copies only after the leader has dropped the standby, which takes `standby_silent_s`."""
 
 detects_failures = pytest.mark.parametrize(
     "unborn", [TIMING], indirect=True, ids=["fast detection"]
@@ -39,9 +41,10 @@ detects_failures = pytest.mark.parametrize(
 
 
 async def misses(person: Live, leader: str, words: str) -> None:
-    """Until each of the other nodes says so: whichever is asked next knows it then.
+    """Wait until each other node reports the leader as silent, since a command may ask any.
 
-    Its last word may be read only when etcd has its quorum again, and by one of them only.
+    A node may read the leader's last record only once etcd has a quorum again.
+    The leader then looks alive to that node for a moment.
     """
     for node in sorted({*NODES} - {leader}):
         await person.tells(f"the primary {leader}{words}", node=node, exits=1)
@@ -50,7 +53,7 @@ async def misses(person: Live, leader: str, words: str) -> None:
 @pytest_asyncio.fixture
 async def unborn(request: pytest.FixtureRequest) -> AsyncIterator[Live]:
     """Three nodes with their files, and nothing started."""
-    timing = getattr(request, "param", SLOW_DETECTION)
+    timing = getattr(request, "param", PATIENT)
     async with live_cluster.unborn(LoopbackLab, timing=timing) as made:
         yield made
 
@@ -110,7 +113,7 @@ async def test_a_person_may_accept_a_loss_that_the_machine_must_not(person: Live
     await person.lab.power_loss("ams")
     await person.cluster.power_on("fra")
 
-    # As long as it may be alive, this is refused, rightly.
+    # A failover is refused while the leader may be alive.
     await misses(person, "ams", ", which ran alone, is silent")
     refused = await person.types("failover")
     assert (refused.status, "--accept-data-loss" in refused.err) == (64, True)
@@ -123,7 +126,7 @@ async def test_a_person_may_accept_a_loss_that_the_machine_must_not(person: Live
 
 @detects_failures
 async def test_in_a_pause_a_person_can_replace_a_primary_whose_host_is_gone(person: Live) -> None:
-    """Only that host could end the pause early; the other one lacks nothing."""
+    """Only the leader can end a pause early.  The standby has every commit."""
     await person.done("pause", "--for", "2h")
     await person.lab.power_loss("ams")
     await misses(person, "ams", " is silent")
@@ -164,7 +167,7 @@ async def test_a_database_that_others_made_is_taken_over_with_its_rows(unborn: L
 
 
 class Door(asyncssh.SSHServer):
-    """An sshd that lets everybody in, and on to wherever they want to be led."""
+    """An SSH server that needs no login, and forwards every connection."""
 
     def begin_auth(self, username: str) -> bool:
         return False
@@ -198,5 +201,5 @@ async def test_a_node_whose_address_was_edited_is_refused_before_anything_is_cha
             assert "node replace fra --by NEW=HOST" in refused.err
             assert person.toml.read_text() == moved
         person.toml.write_text(right)
-        # It goes on to what this test has none of: files for the hosts.
+        # With the right address, it fails later: this test has no files for the hosts.
         assert "but flightmode.toml" not in (await person.types("provision")).err

@@ -1,4 +1,4 @@
-"""The store's promises while etcd's members are killed, frozen, wiped, moved, and cut off."""
+"""The store's guarantees while etcd's members are killed, frozen, wiped and cut off."""
 
 import asyncio
 import base64
@@ -58,13 +58,13 @@ async def etcd(three: EtcdCluster) -> AsyncIterator[EtcdCluster]:
 async def new_store(etcd: EtcdCluster) -> AsyncIterator[NewStore]:
     stores: list[EtcdStore] = []
 
-    def new(*endpoints: str, silence_s: float = SILENCE_S) -> EtcdStore:
+    def new(*endpoints: str) -> EtcdStore:
         store = EtcdStore(
             endpoints or etcd.endpoints(),
             etcd.client_tls(),
             clock=time.monotonic,
             deadline_s=DEADLINE_S,
-            silence_s=silence_s,
+            silence_s=SILENCE_S,
         )
         stores.append(store)
         return store
@@ -89,12 +89,12 @@ async def value_of(store: Store, key: str) -> bytes | None:
 
 
 async def soon(what: str, ask: Callable[[], Awaitable[object]]) -> object:
-    """Ask until the answer is true, taking "unknown" for "not yet"."""
+    """Repeat the call until its result is true.  StoreUnknown counts as false."""
     return await until(ask, what, not_yet=StoreUnknown)
 
 
 async def seconds(call: Awaitable[object]) -> tuple[float, BaseException | None]:
-    """How long the call took, and the StoreUnknown that it ended in."""
+    """Return how long the call took, and its StoreUnknown if it raised one."""
     began_s = time.monotonic()
     try:
         await call
@@ -105,7 +105,7 @@ async def seconds(call: Awaitable[object]) -> tuple[float, BaseException | None]
 
 @dataclass
 class Watched:
-    """What a watch in the background has told so far."""
+    """The events that a background watch has delivered so far."""
 
     changes: list[Change] = field(default_factory=list)
     told_to_read_again: int = 0
@@ -201,11 +201,11 @@ async def test_a_write_to_a_frozen_member_is_unknown_sent_once_and_may_happen_mu
     ending = asyncio.create_task(seconds(swap))
 
     async def sent() -> bool:
-        """All of it: most of the request is its value."""
+        """Whether the request has passed the link.  Most of its bytes are the value."""
         return link.requested_bytes > before + len(base64.b64encode(late))
 
     await until(sent, "the request is on its way")
-    # From now on as on a dead network: the member will not hear that we hung up.
+    # Hold back both directions, so that the member doesn't see the client hang up.
     link.requests.clear()
     link.answers.clear()
     took_s, unknown = await ending
@@ -238,7 +238,7 @@ async def test_after_an_unknown_write_the_next_one_goes_to_another_member(
 async def test_a_write_whose_connection_is_never_made_is_done_elsewhere_and_once(
     etcd: EtcdCluster, new_store: NewStore, prefix: str
 ) -> None:
-    etcd.stop(0)  # The kernel accepts the connection, but there is no TLS without the member.
+    etcd.stop(0)  # The kernel accepts the connection, but the TLS handshake hangs.
     store = new_store()
     took_s, unknown = await seconds(put(store, prefix + "k", b"1"))
     assert unknown is None
@@ -269,13 +269,12 @@ async def test_a_quiet_watch_stays_where_it_is(
     etcd: EtcdCluster, new_store: NewStore, prefix: str
 ) -> None:
     link = await etcd.link(0)
-    # As long as in production: a busy machine delays a sign of life by a second.
-    store = new_store(link.url, silence_s=3.0)
+    store = new_store(link.url)
     revision = await put(store, prefix + "k", b"0")
     async with watching(store, prefix, revision) as watched:
         await watched.until(revision)
         await link.refuse()  # Every reconnect fails from now on.
-        await asyncio.sleep(2.5 * 3.0)
+        await asyncio.sleep(2.5 * SILENCE_S)
         later = await put(new_store(etcd.endpoint(1)), prefix + "k", b"1")
         await watched.until(later)
 
@@ -317,7 +316,7 @@ async def test_the_preferred_member_is_used_again_when_it_has_proved_itself(
         await store.close()
 
 
-# ----------------------------------------------------------- the network's lies
+# ----------------------------------------------------------------- network faults
 
 
 async def test_a_write_whose_answer_got_lost_is_unknown_though_done(
@@ -533,7 +532,7 @@ class Tally:
     longest_s: float = 0.0
 
     async def increment(self, store: Store, key: str) -> None:
-        """Add one to the counter by compare-and-swap, and note how it ended."""
+        """Add one to the counter by compare-and-swap, and count the outcome."""
         began_s, writing = time.monotonic(), False
         try:
             entry = (await store.read(key)).entries.get(key)
@@ -552,7 +551,7 @@ class Tally:
 
 
 async def torment(etcd: EtcdCluster, chance: random.Random, for_s: float) -> None:
-    """One fault after another; mostly one member at a time, sometimes two."""
+    """Kill or freeze one member, sometimes two, and repair them.  Repeat for `for_s`."""
     ends_s = time.monotonic() + for_s
     while time.monotonic() < ends_s:
         victims = chance.sample(range(3), chance.choice((1, 1, 1, 2)))

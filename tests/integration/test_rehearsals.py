@@ -1,6 +1,6 @@
-"""Every rehearsal of the demo on a real cluster, and what must not be noticed at all.
+"""The demo's failures on a real cluster, and restarts of agents that clients must not notice.
 
-Clients write all the while, and at the end of each test their ledger must be sound.
+Most tests run writing clients, and check their ledger at the end.
 """
 
 import asyncio
@@ -87,7 +87,7 @@ async def test_another_node_takes_over_and_the_old_primary_comes_back(
 
 @pytest.mark.parametrize("major", ["18"])
 async def test_a_killed_postmaster_of_another_version_without_tls_is_replaced(major: str) -> None:
-    """PostgreSQL without TLS keeps all else as it is: etcd, the API and the heartbeats have it."""
+    """Only PostgreSQL runs without TLS here.  etcd and the API still use it."""
     need(major)
     async with live(LoopbackLab, FLAVOURS[major]) as here:
         assert await here.sql("ams", "SHOW ssl") == [("off",)]
@@ -117,7 +117,7 @@ async def takes_over(here: Live, rehearsal: Rehearsal) -> None:
         assert result.note == "fenced itself"
 
 
-# ------------------------------------------------------------------ what nobody may notice
+# ------------------------------------------------------------------ clients notice nothing
 
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGTERM], ids=["kill -9", "SIGTERM"])
@@ -148,8 +148,7 @@ async def test_an_agent_that_is_slow_to_exit_leaves_the_next_one_its_time(here: 
     node, policy = (await here.whole()).state.leader, here.cluster.policy
     await until_well(here.cluster, node)
     old = here.cluster.process(node, "agent")
-    (api,) = psutil.Process(old.pid).children()
-    api.suspend()
+    api_of(here, node).suspend()
     old.terminate()
     assert await old.wait() == 0
     fence = await FenceClient(locations_of(here.cluster.config, node).fence_socket).status()
@@ -163,15 +162,15 @@ async def test_an_agent_that_is_slow_to_exit_leaves_the_next_one_its_time(here: 
 async def test_a_new_agent_is_waited_for_while_its_api_loads(
     here: Live, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its port is open before that, so a question gets neither an answer nor a refusal."""
+    """The port is open while the API loads, so a request is neither answered nor refused."""
     monkeypatch.setattr(
         "flightmode.demo.cluster.api_client._DEADLINE", aiohttp.ClientTimeout(total=0.5)
     )
-    (api,) = psutil.Process(here.cluster.process("wit", "agent").pid).children()
+    api = api_of(here, "wit")
     api.suspend()
     waiting = asyncio.create_task(until_well(here.cluster, "wit"))
     await asyncio.wait({waiting}, timeout=1.0)
-    if api.is_running():  # Else the agent has replaced it.
+    if api.is_running():  # The agent may have replaced it.
         api.resume()
     await waiting
 
@@ -190,13 +189,19 @@ async def test_a_primary_whose_agent_stays_away_is_fenced_and_replaced(here: Liv
     assert (after.state.leader, after.state.sync) == (before.standby, (node,))
 
 
+def api_of(here: Live, node: str) -> psutil.Process:
+    """Return the node's API process.  It is the agent's oldest child: others live only briefly."""
+    children = psutil.Process(here.pid(node, "agent")).children()
+    return min(children, key=psutil.Process.create_time)
+
+
 async def backends_of(here: Live, node: str) -> set[tuple[Any, ...]]:
-    """The clients' backends, each by its pid and the time of its start."""
+    """Return the pid and the start time of each client's backend."""
     mine = "SELECT pid, backend_start FROM pg_stat_activity WHERE application_name = '{}'"
     return set(await here.sql(node, mine.format("flightmode-ledger")))
 
 
-# ------------------------------------------------------------------ the judge
+# ------------------------------------------------------------------ the ledger's check
 
 
 async def test_the_ledger_finds_an_acknowledged_row_that_somebody_deleted(here: Live) -> None:

@@ -1,7 +1,8 @@
-"""flightmode.toml is edited on the nodes of a cluster that serves, well and badly."""
+"""Good and bad edits of flightmode.toml on a running cluster."""
 
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
+from typing import Any
 
 import pytest
 import pytest_asyncio
@@ -27,7 +28,7 @@ async def shared() -> AsyncIterator[Shared]:
 
 @contextmanager
 def edited(here: Live, old: str, new: str) -> Iterator[None]:
-    """The file that every node of the demo reads."""
+    """Change the flightmode.toml that all nodes read, and restore it afterwards."""
     path = here.cluster.directory / "flightmode.toml"
     before = path.read_text()
     assert old in before
@@ -57,13 +58,18 @@ async def test_a_reload_reads_what_was_edited(here: Live) -> None:
 async def test_a_word_that_would_keep_everybody_out_is_refused(here: Live) -> None:
     leader = (await here.whole()).state.leader
     bad = 'max_connections = 60, session_preload_libraries = "auto_explian"'
+
+    def warns(status: Any) -> bool:
+        (node,) = [each for each in status["nodes"] if each["name"] == leader]
+        return any("auto_explian" in each for each in node["warnings"])
+
     with edited(here, "max_connections = 60", bad):
         ran = await here.types("reload", leader)
         assert ran.status != 0
         assert 'session_preload_libraries: could not access file "auto_explian"' in ran.err
         assert await here.sql(leader, "SELECT 1") == [(1,)], "new sessions are let in"
-        warnings = (await here.node(leader))["warnings"]
-        assert any("auto_explian" in each for each in warnings), warnings
+        # A node publishes its warnings only once a second.
+        await here.shows(warns, "the leader warns of the setting")
     await here.done("reload", leader)
     await here.whole()
 
