@@ -143,7 +143,7 @@ def _tell(console: Console, directory: Path, history: History, violations: list[
 
 
 class Torture:
-    """One run from an empty machine to an empty machine."""
+    """One run: it builds a cluster, causes the faults, and removes the cluster."""
 
     def __init__(
         self,
@@ -164,7 +164,7 @@ class Torture:
         self._began_s = self._clock.now_s()
 
     def say(self, text: str) -> None:
-        """A line for people, with the seconds since the beginning."""
+        """Print a line, with the seconds since the run began."""
         elapsed_s = self._clock.now_s() - self._began_s
         self._console.print(f"{elapsed_s:7.1f}  {text}", highlight=False, markup=False)
 

@@ -41,7 +41,7 @@ from flightmode.errors import RehearsalFailed
 _CONNECT_S = 1.0
 _STATEMENT_S = 5.0
 _PROXIED_S = 45.0
-"""Longer than the proxy holds anybody."""
+"""This exceeds the time for which the proxy holds a client."""
 _PAUSE_S = 0.1
 _RETRY_S = 0.1
 _STALL_S = 0.3
@@ -50,11 +50,11 @@ _STAYS = (*ROLLED_BACK, STANDBY)
 """After these errors a connection is as good as before."""
 
 Kind = Callable[[random.Random, int, int], Attempt]
-"""Makes the next transaction of a client: from its dice, its number, and how many it made."""
+"""Builds a client's next transaction from its random numbers, its ID and its count so far."""
 
 
 class Clients:
-    """All of them.  `answered_s` has, by way, when the newest acknowledged COMMIT had left."""
+    """All clients.  `answered_s` has, for each way, when its last acknowledged COMMIT was sent."""
 
     def __init__(self, cluster: DemoCluster, recorder: Recorder, clock: Clock, seed: int) -> None:
         self._cluster, self._recorder, self._clock = cluster, recorder, clock
@@ -96,7 +96,7 @@ class Clients:
             await dropped(link)
 
     def start(self) -> None:
-        """Let all begin."""
+        """Start all clients."""
         rows, lists, transfers, looks = self._row, self._append, self._transfer, self._look
         for kind in (rows, rows, rows, lists, lists, lists, transfers, transfers, looks):
             self._begin(self._direct, kind)
@@ -117,7 +117,7 @@ class Clients:
                 raise failure
 
     async def final(self, within_s: float) -> Final:
-        """All that the database has.  Raises RehearsalFailed, psycopg.Error."""
+        """Read the final content of the database.  Raises RehearsalFailed, psycopg.Error."""
         link = await self._primary(within_s)
         try:
             return await content(link, within_s)
@@ -185,7 +185,7 @@ class Clients:
         await dropped(self._links.pop(client, None))
 
     async def _local(self, node: str, client: int, kind: Kind) -> None:
-        """Writes while its Postgres takes writes; else it reads there what a standby has."""
+        """Write while the host's PostgreSQL is the primary, and read while it is a standby."""
         dice, conninfo, standby = self._dice(client), self._cluster.local(node), False
         link: Link | None = None
         for made in self._turns():
@@ -241,7 +241,7 @@ class Clients:
         raise RehearsalFailed(f"no node took writes within {within_s:g} s")
 
     async def _unless_over(self, connecting: Coroutine[None, None, Link | None]) -> Link | None:
-        """Its result, or None when the clients are to stop before there is one."""
+        """Return the awaited result, or None if the clients are stopped first."""
         task = asyncio.create_task(connecting)
         stopping = asyncio.create_task(self._stopping.wait())
         await asyncio.wait((task, stopping), return_when=asyncio.FIRST_COMPLETED)
@@ -260,7 +260,7 @@ class Clients:
             await asyncio.sleep(_RETRY_S)
 
     def _abandon_others(self, node: str) -> None:
-        """A primary was found: a direct client that waits for another node waits in vain."""
+        """Abort the direct clients' connections to nodes other than the new primary."""
         for link in self._links.values():
             if link.node in self._nodes and link.node != node:
                 link.abort()

@@ -38,10 +38,10 @@ class Clocks:
         return cls(library, pages)
 
     def environment(self, host: str) -> dict[str, str]:
-        """What a program of the host is started with."""
+        """Return the environment that gives a program the host's clock."""
         return {"LD_PRELOAD": str(self._library), "CHAOS_CLOCK": str(self._pages[host])}
 
     def set_ahead(self, host: str, by_s: float) -> None:
-        """From now on the host's wall clock is ahead of this machine's by so much."""
+        """Set how far the host's wall clock is ahead of this machine's."""
         with self._pages[host].open("r+b") as page:
             page.write(struct.pack("q", int(by_s * _NANOSECONDS)))

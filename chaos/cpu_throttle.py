@@ -22,7 +22,7 @@ _USUAL_SHARES: Final = 1024
 
 
 def _controller() -> Path | None:
-    """Where groups with a share of the processor can be made; None: nowhere."""
+    """Return the mount point of the cgroup CPU controller, or None if there is none."""
     for line in Path("/proc/mounts").read_text().splitlines():
         _, where, kind, options, *_ = line.split()
         home, words = Path(where), options.split(",")
@@ -35,13 +35,13 @@ def _controller() -> Path | None:
 
 
 class Slow:
-    """Made by `begin` or `with`; its end gives its processes their time back."""
+    """A cgroup with a CPU limit.  `begin` or `with` creates it, and `end` lifts the limit."""
 
     def __init__(self, name: str, cores: float, weight: int = _MOST_WEIGHT) -> None:
-        """`name`: of the group, on this machine.  `cores`: for all of them together.
+        """`name` is the cgroup's name.  `cores` is the limit for all its processes together.
 
-        `weight`: their share while others want the processors too, as systemd's `CPUWeight=`.
-        By default they come first: a slow machine has its `cores` whatever its neighbours do.
+        `weight` is their share of a busy CPU, like systemd's `CPUWeight=`.  The default is the
+        highest, so that other load doesn't take their `cores` away.
         """
         home = _controller()
         assert home is not None, "this machine shares out no processor time"
@@ -50,14 +50,14 @@ class Slow:
 
     @staticmethod
     def missing() -> str | None:
-        """Why this can't be had here; None: it can."""
+        """Return why this machine can't limit CPU time, or None if it can."""
         home = _controller()
         if home is None:
             return "no control group shares out processor time"
         return None if os.access(home, os.W_OK) else "control groups need root"
 
     def begin(self) -> None:
-        """Make the group; nobody is in it yet."""
+        """Create the empty cgroup."""
         self._group.mkdir()
         quota_us = int(self._cores * _PERIOD_US)
         if (self._group / "cpu.max").exists():
@@ -70,7 +70,7 @@ class Slow:
             (self._group / "cpu.shares").write_text(str(shares))
 
     def end(self) -> None:
-        """Undo it all; may be repeated, also by somebody else who knows the name."""
+        """Move the processes out and remove the cgroup.  May be repeated, by any process."""
         if not self._group.exists():
             return
         until_s = time.monotonic() + 5.0
@@ -92,7 +92,7 @@ class Slow:
         self.end()
 
     def hold(self, pid: int) -> None:
-        """This process and all below it, and whatever they start."""
+        """Move the process and its descendants into the cgroup.  New children inherit it."""
         try:
             process = psutil.Process(pid)
             pids = [pid, *(child.pid for child in process.children(recursive=True))]
@@ -108,6 +108,6 @@ def _move(pids: Iterable[int | str], group: Path) -> None:
         except ProcessLookupError:
             continue
         except OSError as wrong:
-            # The fence runs in real time, which such a group does not share out.
+            # The fence has real-time priority, and such a cgroup rejects those processes.
             if wrong.errno != errno.EINVAL:
                 raise

@@ -18,7 +18,7 @@ from pathlib import Path
 from flightmode.demo.lab.commands import run
 from flightmode.errors import RehearsalFailed
 
-# Room for the copies that a node keeps; a file takes no more than is written to it.
+# Large enough for the data directories that a node keeps.  The image is a sparse file.
 SIZE_MB = 8192
 FILLER = "filler"
 # _IOR('X', 125, __u32) of include/uapi/linux/fs.h, and its flag for "leave the journal as it is".
@@ -28,7 +28,7 @@ _UNMOUNT_S = 10.0
 
 
 class Disks:
-    """The disks of one run.  Those of nodes that have none are left out of every verb."""
+    """The disks of one run.  Only `nodes` get one."""
 
     def __init__(self, scratch: Path, nodes: Sequence[str], size_mb: int = SIZE_MB) -> None:
         self._size_mb = size_mb
@@ -43,7 +43,7 @@ class Disks:
             return
         with image.open("wb") as file:
             file.truncate(self._size_mb << 20)
-        # No blocks kept for root: full is full.  Made at once, so with few inodes.
+        # Reserve no blocks for root.  Few inodes keep the immediate initialization short.
         few = ["-i", str(256 << 10), "-E", "lazy_itable_init=0"]
         run(["mkfs.ext4", "-q", "-F", "-m", "0", *few, str(image)])
         owner = home.stat()
@@ -56,27 +56,27 @@ class Disks:
         os.chown(home, owner.st_uid, owner.st_gid)
         home.chmod(owner.st_mode & 0o777)
         shutil.rmtree(seed)
-        # What was installed before the cluster was first started has long been on the disk.
+        # Sync the copy: a power loss must not take files from before the cluster's start.
         run(["sync", "--file-system", str(home)])
 
     def mount(self, node: str) -> None:
-        """Mount it, if it is not; the kernel repairs what a power loss left (its journal).
+        """Mount the disk unless it is mounted.
 
-        By a loop device of its own each time: a mount namespace that somebody made meanwhile still
-        holds the last one, and with it the file system that is dead.
+        Each mount uses a new loop device.  Another mount namespace may still hold the previous one,
+        with its dead file system.
         """
         home = self._where.get(node)
         if home is not None and not home.is_mount():
             device = run(["losetup", "--find", "--show", str(self._images[node])]).strip()
             try:
-                # After a loss of power the kernel first brings the file system's journal in.
+                # After a power loss, the kernel first replays the file system's journal.
                 run(["mount", "-o", "noatime", device, str(home)], within_s=120.0)
             finally:
-                # It goes with its last user.
+                # The kernel detaches the device when its last user is gone.
                 run(["losetup", "--detach", device])
 
     def lose_power(self, node: str) -> None:
-        """All that was not synced is gone.  Its processes must be gone already."""
+        """Drop all unsynced data, and unmount.  The node's processes must be gone already."""
         home = self._where.get(node)
         if home is None or not home.is_mount():
             return
@@ -85,7 +85,7 @@ class Disks:
         _unmount(home)
 
     def die(self, node: str) -> None:
-        """From now on whatever is read or written there is an error, up to the next mount."""
+        """Make every read and write fail until the next mount."""
         directory = os.open(self._mounted(node), os.O_RDONLY)
         try:
             fcntl.ioctl(directory, _SHUTDOWN, struct.pack("I", _NO_LOG_FLUSH))
@@ -93,7 +93,7 @@ class Disks:
             os.close(directory)
 
     def fill(self, node: str) -> None:
-        """Leave no byte."""
+        """Fill the disk."""
         home = self._mounted(node)
         free = shutil.disk_usage(home).free
         filler = home / FILLER
@@ -124,7 +124,7 @@ class Disks:
             run(["fsfreeze", "--unfreeze", str(self._where[node])])
 
     def _mounted(self, node: str) -> Path:
-        """Where the disk is.  Not mounted, it would be this machine's own disk that is harmed."""
+        """Return the mount point.  Raises if unmounted, or a fault would hit the real disk."""
         home = self._where[node]
         if not home.is_mount():
             raise RehearsalFailed(f"the disk of {node} is not mounted")
@@ -132,14 +132,14 @@ class Disks:
 
 
 def thaw_all(scratch: Path) -> None:
-    """End every stall of a run's disks; those that are not stalled say so, and stay as they are."""
+    """Unfreeze all disks of a run.  The error for a disk that is not frozen is ignored."""
     for home in _mounted_below(scratch):
         argv = ["fsfreeze", "--unfreeze", str(home)]
         subprocess.run(argv, capture_output=True, check=False)
 
 
 def unmount_all(scratch: Path) -> None:
-    """Take all disks of a run away; their files go with its directory.  May be repeated."""
+    """Unmount all disks of a run.  May be repeated."""
     for home in _mounted_below(scratch):
         _unmount(home)
 

@@ -12,7 +12,7 @@ _ASK_S = 15.0
 
 
 async def keep_journals(cluster: DemoCluster, directory: Path) -> None:
-    """Copy what each node saw, decided and did: a checker may find later what nobody saw."""
+    """Copy each node's journal and state, because a checker may find a violation later."""
     await asyncio.to_thread(directory.mkdir, parents=True, exist_ok=True)
     for name in NODES:
         state = cluster.directory / name / "state"
@@ -21,7 +21,7 @@ async def keep_journals(cluster: DemoCluster, directory: Path) -> None:
 
 
 async def ask(cluster: DemoCluster, directory: Path) -> None:
-    """What a person would ask a cluster that is stuck: `flightmode status`, `why`, and `ps`."""
+    """Save the output of `flightmode status`, `why` and `ps` for a cluster that is stuck."""
     await asyncio.to_thread(directory.mkdir, parents=True, exist_ok=True)
     toml = str(cluster.operator_toml())
     asked = [("status",), *(("why", "--node", name, "--count", "60") for name in NODES)]

@@ -55,12 +55,12 @@ class Txn:
     """When COMMIT left; None when it never did."""
     ended_s: float
     node: str = ""
-    """The server that said it is the one; empty when nothing was heard of it."""
+    """The name that the server reported.  Empty if it never answered."""
     timeline: int = 0
-    """The timeline that it writes; 0 of a standby."""
+    """The server's timeline.  0 on a standby."""
     error: str = ""
     sequence: int | None = None
-    """With `client` the name of the row."""
+    """Identifies the row, together with `client`."""
     key: int | None = None
     """The list that `value` was appended to."""
     value: int | None = None
@@ -78,7 +78,7 @@ class Txn:
         return self.what in (What.ROW, What.TRANSFER) or self.value is not None
 
     def told(self) -> str:
-        """For people."""
+        """Describe the transaction in a line."""
         what = f"row {self.client}/{self.sequence}" if self.what is What.ROW else str(self.what)
         where = f"{self.node or '?'} on timeline {self.timeline}"
         return f"{what} of {self.way} client {self.client}, {where}, ended at {self.ended_s:.3f}"
@@ -136,7 +136,7 @@ class Round:
     bound_s: float
     """How soon after the healing it had to be healthy."""
     failure: str = ""
-    """What was wrong with its life (I9); empty: nothing."""
+    """Why the cluster did not keep serving or did not recover (I9).  Empty if it did."""
 
     @property
     def heal_time_s(self) -> float:
@@ -164,7 +164,7 @@ class Restored:
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """One run, as its directory tells it."""
+    """The recorded history of one run."""
 
     txns: tuple[Txn, ...]
     states: tuple[StateSeen, ...] = ()

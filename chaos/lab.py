@@ -43,7 +43,7 @@ _FROZEN_S = 5.0
 
 
 class ChaosLab(NamespaceLab):
-    """As the lab of the demo, and more that can go wrong.  Logs go to `logs`, not to the disks."""
+    """The demo's lab with more faults.  Logs go to `logs`, not to the nodes' disks."""
 
     kind = KIND
 
@@ -65,7 +65,7 @@ class ChaosLab(NamespaceLab):
         self._slow: set[str] = set()
         self._throttled: dict[str, Slow] = {}
         self.environment: dict[str, dict[str, str]] = {name: {} for name in self._names}
-        """What the programs of a host are started with, from now on."""
+        """The environment for each host's new processes."""
         self._logs.mkdir(parents=True, exist_ok=True)
         return self
 
@@ -82,7 +82,7 @@ class ChaosLab(NamespaceLab):
         return await super().spawn(host, argv, log=where, env=whole)
 
     async def power_loss(self, host: str) -> None:
-        """Nothing is left of its processes, nor of what they had written and not synced."""
+        """Kill the host's processes, and drop what they wrote but did not sync."""
         await self.cut(host)
         self._cgroups.kill(host)
         # A process that waits for a stalled disk cannot die before it goes on.
@@ -128,7 +128,7 @@ class ChaosLab(NamespaceLab):
         return [*enter, "nft", f"{verb} element bridge chaos {element}"]
 
     async def slow(self, host: str, kbit: int) -> None:
-        """Let so many kilobits a second through, each way, with a queue of half a second."""
+        """Limit the host's bandwidth in both directions, with a queue of half a second."""
         for argv in self._queues("add", host):
             await run_beside(
                 [*argv, "tbf", "rate", f"{kbit}kbit", "burst", "8kb", "latency", "500ms"]
@@ -180,7 +180,7 @@ class ChaosLab(NamespaceLab):
         return Slow.missing() is None
 
     def throttle(self, host: str, pid: int, cores: float) -> None:
-        """Let that process of the host, and all below it, share so much of one core."""
+        """Limit the process and its descendants to a fraction of one core."""
         self._throttled[host] = slow = Slow(_throttle_of(self._record, host), cores)
         slow.begin()
         slow.hold(pid)

@@ -27,7 +27,7 @@ _POLL_S = 1.0
 
 
 async def restored(cluster: DemoCluster, storage: Storage) -> Restored:
-    """Make one on the leader, restore it beside the cluster, and read all of it."""
+    """Take a backup on the leader, restore it beside the cluster, and read all of it."""
     try:
         await storage.until_serving()
         await _stored(cluster, time.time())

@@ -9,10 +9,10 @@ from pathlib import Path
 
 @contextmanager
 def none_to_look_for() -> Iterator[None]:
-    """Processes that begin meanwhile see an apt without lists of packages.
+    """Give processes that start in this block an apt without package lists.
 
-    Each steward asks apt when it begins, which takes seconds of a processor.  On machines of their
-    own nobody notices that.  Here three of them begin at once, again after each power loss.
+    Each steward asks apt when it starts, which takes seconds of CPU time.
+    Here several stewards share one machine, and start again after each power loss.
     """
     if "APT_CONFIG" in os.environ:
         yield

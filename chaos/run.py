@@ -26,7 +26,7 @@ from flightmode.pki import client_context
 from flightmode.provision.rollout.etcd_members import get_votes
 
 TIMING = MappingProxyType({"stable_after_flap_s": 1.0})
-"""The defaults, but a standby that comes back is trusted again sooner: it always comes back."""
+"""The default timing, except that a standby that comes back is trusted sooner."""
 WHOLE_S = 90.0
 """How long the cluster may need to be healthy after a healing:
 I9's 30 s, plus a clone if needed."""
@@ -39,12 +39,12 @@ _ASK = aiohttp.ClientTimeout(total=3.0)
 
 
 class Stuck(Exception):
-    """The cluster does not get on its feet; says what was waited for."""
+    """The cluster did not recover.  The message says what the run waited for."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """What rounds are played on."""
+    """The cluster, the clients and the tools that a round uses."""
 
     cluster: DemoCluster
     lab: ChaosLab
@@ -63,7 +63,7 @@ class _Struck(NamedTuple):
 
 
 class Run:
-    """Plays rounds; keeps what the store says all the while."""
+    """Runs the rounds, and records each change of the cluster's state."""
 
     def __init__(self, stage: Stage) -> None:
         self._stage = stage
@@ -77,13 +77,13 @@ class Run:
         await self._whole_again(self._stage.clock.now_s())
 
     async def stop(self) -> None:
-        """Watch no more."""
+        """Stop watching the store."""
         if self._watching is not None:
             self._watching.cancel()
             await asyncio.gather(self._watching, return_exceptions=True)
 
     async def play(self, plan: Plan) -> Round:
-        """One round.  A cluster that gets stuck is told in its `failure`, not raised."""
+        """Run one round.  A stuck cluster is reported in the result's `failure`, not raised."""
         stage, clock = self._stage, self._stage.clock
         assert self._picture is not None
         primary, standby = self._picture.state.leader, self._picture.standby
@@ -125,13 +125,13 @@ class Run:
             scene = Scene(stage.cluster, stage.lab, *who, strike.dice, stage.storage)
             nemesis = strike.nemesis
             stage.say(f"round {plan.number}: {nemesis.name} of the {strike.role}, {scene.node}")
-            # Before it is done: what is half done must be undone too.
+            # Record the fault first, so that a half-done one is healed too.
             struck.append(_Struck(strike, scene, Done(nemesis.name, strike.role, scene.node)))
             note = await nemesis.begin(scene)
             struck[-1] = struck[-1]._replace(done=Done(nemesis.name, strike.role, scene.node, note))
 
     async def _commits_go_on(self, plan: Plan, struck: list[_Struck]) -> None:
-        """With two of three hosts healthy, somebody is told "committed" before the fault ends."""
+        """Wait for a commit during the fault, if two of the three hosts are healthy."""
         if not commits_go_on([each.strike for each in struck]):
             return
         await self._restart_fences(struck)
@@ -143,7 +143,7 @@ class Run:
         )
 
     async def _restart_fences(self, struck: list[_Struck]) -> None:
-        """As systemd does at once: without one nobody can end a PostgreSQL that was stopped."""
+        """Restart killed fences, as systemd would.  Only a fence can kill a frozen PostgreSQL."""
         gone = {each.scene.node for each in struck if takes_hosts(each.strike.nemesis)}
         killed = {each.scene.node for each in struck if each.strike.nemesis.name == "kill-fence"}
         for name in killed - gone:
@@ -176,7 +176,7 @@ class Run:
             await storage.start()
 
     async def _whole_again(self, since_s: float) -> None:
-        """Whole as the store says, as each node says of itself, and as clients find."""
+        """Wait until etcd, each node and the clients all show a healthy cluster."""
         until_s, supervising = since_s + WHOLE_S, asyncio.create_task(self._supervise())
         try:
             await self._whole_until(since_s, until_s)
@@ -185,7 +185,7 @@ class Run:
             await asyncio.gather(supervising, return_exceptions=True)
 
     async def _supervise(self) -> None:
-        """As systemd: what ends is started again after a second, as often as it ends."""
+        """Restart dead processes once a second, as systemd would."""
         while True:
             await asyncio.sleep(_RESTART_S)
             await self._start_what_died()
@@ -215,7 +215,7 @@ class Run:
         return self._picture is not None and self._picture.whole
 
     async def _ill(self) -> str:
-        """The nodes whose agents do not call themselves well, empty when all do."""
+        """Return the names of the nodes whose /health fails.  Empty if there are none."""
         operator = self._stage.cluster.directory / "operator"
         tls = client_context(operator, "client")
         connector = aiohttp.TCPConnector(ssl=tls)
@@ -236,7 +236,7 @@ class Run:
         until_s = time.monotonic() + within_s
         while not holds():
             if self._watching is not None and self._watching.done():
-                # Only by a mistake of ours; its exception says which.
+                # The watcher ends only through a bug.  Raise its exception.
                 self._watching.result()
             if time.monotonic() > until_s:
                 raise Stuck(f"waited {within_s:.0f} s in vain for {what}; {self.told()}")
@@ -258,7 +258,7 @@ class Run:
             await asyncio.sleep(_LOOK_S)
 
     def told(self) -> str:
-        """What the store said last, for people."""
+        """Describe the last known state of the cluster."""
         if self._picture is None:
             return "the store has not told anything yet"
         state = self._picture.state

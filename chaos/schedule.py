@@ -24,7 +24,7 @@ PEOPLE = "switchover"
 
 @dataclass(frozen=True, slots=True)
 class Strike:
-    """One fault to come."""
+    """One planned fault."""
 
     nemesis: Nemesis
     role: str
@@ -33,7 +33,7 @@ class Strike:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One round to come."""
+    """One planned round."""
 
     number: int
     strikes: tuple[Strike, ...]
@@ -42,7 +42,7 @@ class Plan:
 
 
 def rounds(seed: int, nemeses: Mapping[str, Nemesis]) -> Iterator[Plan]:
-    """Rounds without an end."""
+    """Yield an endless sequence of rounds."""
     dice = random.Random(seed)
     bag: list[Nemesis] = []
     for number in count(1):
@@ -99,10 +99,10 @@ _NEVER_TOGETHER = (
 
 
 def commits_go_on(strikes: Sequence[Strike]) -> bool:
-    """Whether somebody has to be told "committed" while these last (I9).
+    """Whether commits must be acknowledged during these faults (I9).
 
-    A primary that was first cut off from its standby records that it is alone.  If its host is gone
-    after that, nobody else holds what it acknowledged, and nobody may serve.
+    A primary that is cut off from its standby switches to mode solo.  If its host then fails,
+    no other node has all its commits, and none may serve.
     """
     if not all(each.role in each.nemesis.live for each in strikes):
         return False

@@ -49,10 +49,10 @@ def section(lab: ChaosLab) -> str:
 
 
 class Storage:
-    """The program on its host."""
+    """The S3 server's process."""
 
     def __init__(self, cluster: DemoCluster, lab: ChaosLab) -> None:
-        """Makes its files beside those of the nodes."""
+        """Create the server's files beside those of the nodes."""
         self._lab, self._home = lab, cluster.directory / HOST
         self._address = lab.hosts[HOST].address
         # pgBackRest compares an address with the names in a certificate, not with its addresses.
@@ -80,7 +80,7 @@ class Storage:
         self._process = await self._lab.spawn(HOST, argv, log=self._home / "s3.log")
 
     async def until_serving(self) -> None:
-        """Wait for it.  Raises RehearsalFailed."""
+        """Wait until the server answers.  Raises RehearsalFailed."""
         until_s = time.monotonic() + _SERVES_S
         while not await asyncio.to_thread(serves, self._address, _FILER, _S3):
             if time.monotonic() > until_s:

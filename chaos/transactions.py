@@ -64,7 +64,7 @@ class Attempt:
 async def make(
     attempt: Attempt, link: Link, client: int, way: Way, clock: Clock, *, deadline_s: float
 ) -> Txn:
-    """One transaction from BEGIN to its end, told truthfully."""
+    """Run one transaction, and classify its outcome."""
     began_s = clock.now_s()
     outcome, error = await _transact(attempt, link, clock, deadline_s)
     return Txn(
@@ -130,7 +130,7 @@ async def _roll_back(link: Link, deadline_s: float) -> None:
     try:
         await link.execute("ROLLBACK", deadline_s=deadline_s)
     except psycopg.Error:
-        # Whatever it is: the connection is not used again.
+        # After any other error, the connection is not used again.
         link.abort()
 
 
@@ -144,7 +144,7 @@ def row(client: int, sequence: int) -> Attempt:
 
 
 def transfer(dice: random.Random) -> Attempt:
-    """Money from one account to another; the lower number first, so that none waits in a circle."""
+    """Move money between two accounts.  The lower number goes first, to avoid deadlocks."""
     one, other = sorted(dice.sample(range(1, ACCOUNTS + 1), 2))
     amount = dice.choice((-1, 1)) * dice.randint(1, 50)
     query = "BEGIN;" + "UPDATE bank SET balance = balance + %s WHERE number = %s;" * 2

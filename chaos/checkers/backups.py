@@ -9,7 +9,7 @@ from chaos.history import History
 
 
 def check(history: History) -> Iterator[Violation]:
-    """What is promised of the database at the end holds for the restored one too."""
+    """The restored database must pass the same checks as the live one."""
     if history.restored is None:
         return
     if history.restored.content is None:

@@ -7,7 +7,7 @@ from chaos.history import History
 
 
 def check(history: History) -> Iterator[Violation]:
-    """Every sum that was read, on whatever node, and the last one, are the first one."""
+    """Every sum that a client read, and the final sum, must equal the initial sum."""
     if history.final is None:
         return
     want = history.final.money_at_first

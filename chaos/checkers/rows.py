@@ -9,7 +9,7 @@ from flightmode.demo.load.ledger import check as hold_against
 
 
 def check(history: History) -> Iterator[Violation]:
-    """Nothing is lost, nothing is there twice, or was rejected, or came from nowhere."""
+    """Find rows that are lost or duplicated, and rows that were rejected or never written."""
     if history.final is None:
         return
     by_row = {_row(txn): txn for txn in history.txns if txn.what is What.ROW}

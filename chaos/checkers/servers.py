@@ -13,7 +13,7 @@ from chaos.history import History, Txn
 
 
 def one_node_a_timeline(history: History) -> Iterator[Violation]:
-    """Two nodes that acknowledge on one timeline have each begun it: a fork."""
+    """Find forks: two nodes that acknowledged commits on the same timeline."""
     first: dict[int, dict[str, Txn]] = defaultdict(dict)
     for txn in _commits(history):
         first[txn.timeline].setdefault(txn.node, txn)
@@ -24,11 +24,10 @@ def one_node_a_timeline(history: History) -> Iterator[Violation]:
 
 
 def no_dual_acknowledgement(history: History) -> Iterator[Violation]:
-    """Once a timeline has acknowledged, an older one acknowledges nothing more.
+    """Once a timeline has acknowledged a commit, an older one must acknowledge no more.
 
-    When a COMMIT leaves after another client has its answer from a later timeline, and is
-    acknowledged all the same, then the older primary did so after it was replaced.  Exact: an
-    answer that was merely late on its way had its COMMIT sent before.
+    A COMMIT counts only if it was sent after the newer timeline's answer arrived.
+    So an answer that was merely delayed is never reported.
     """
     heirs = _first_answers(history)
     for txn in _commits(history):

@@ -8,7 +8,7 @@ from chaos.schedule import PEOPLE
 
 
 def check(history: History) -> Iterator[Violation]:
-    """A refusal is a right answer only beside another fault."""
+    """A switchover may be refused only during another fault."""
     for round_ in history.rounds:
         if round_.failure or [fault.nemesis for fault in round_.faults] != [PEOPLE]:
             continue

@@ -31,7 +31,7 @@ async def _die(scene: Scene) -> str:
 
 
 async def _repair(scene: Scene) -> None:
-    """As a provider does it: off, and on again with the disk as of its last sync."""
+    """Power-cycle the host, as a provider would.  The disk keeps only synced data."""
     await scene.lab.power_loss(scene.node)
     await scene.lab.power_on(scene.node)
 

@@ -62,7 +62,7 @@ def _stop(what: str, roles: tuple[str, ...], live: tuple[str, ...]) -> Nemesis:
         return "" if pids else "there was none"
 
     async def heal(scene: Scene) -> None:
-        # A pid that is somebody else's by now stays alone.
+        # Skip a pid that another process has reused.
         for pid, ticks in scene.memory.pop("stopped", {}).items():
             if ticks is not None and started_ticks(pid) == ticks:
                 send(pid, signal.SIGCONT)
@@ -71,7 +71,7 @@ def _stop(what: str, roles: tuple[str, ...], live: tuple[str, ...]) -> Nemesis:
 
 
 async def _throttle_agent(scene: Scene) -> str:
-    """A machine that others use up: all that the agent does comes late, and it does come."""
+    """Throttle the agent, as on an overloaded machine: it acts late, but it does act."""
     pids = _pids(scene, "agent")
     cores = scene.dice.choice(_THROTTLED_CORES)
     for pid in pids:
@@ -84,7 +84,7 @@ async def _free_agent(scene: Scene) -> None:
 
 
 async def _terminate_agent(scene: Scene) -> str:
-    """As an upgrade does: told to end, and started again at once."""
+    """Stop the agent and start it again at once, as an upgrade does."""
     process = scene.cluster.process(scene.node, "agent")
     if process.returncode is None:
         os.kill(process.pid, signal.SIGTERM)
@@ -92,7 +92,7 @@ async def _terminate_agent(scene: Scene) -> str:
             async with asyncio.timeout(_ENDS_S):
                 await process.wait()
         except TimeoutError:
-            # One that was stopped hears nothing.
+            # A stopped process handles no signal.
             send(process.pid, signal.SIGKILL)
             await process.wait()
         await scene.cluster.start_agent(scene.node)

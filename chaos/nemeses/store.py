@@ -31,7 +31,7 @@ async def _lose_data(scene: Scene) -> str:
 
 
 async def _rejoin(scene: Scene) -> None:
-    """As `flightmode node replace` does: struck off, announced again, started empty."""
+    """Remove the member from etcd and add it again, empty, as `flightmode node replace` does."""
     if not scene.memory.pop("lost", False):
         return
     scene.cluster.make_room(scene.node, "etcd")
@@ -57,7 +57,7 @@ async def _kill_all(scene: Scene) -> str:
 
 
 async def raise_alarm(cluster: DemoCluster) -> None:
-    """As a member does that is at its quota: all of etcd answers reads and refuses writes."""
+    """Raise the quota alarm of a full member.  etcd then answers reads and refuses writes."""
     tls = client_context(cluster.directory / "operator", "client")
     url = f"{etcd_endpoints(cluster.config)[0]}/v3/maintenance"
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls)) as session:
@@ -78,7 +78,7 @@ async def _fill(scene: Scene) -> str:
 
 
 async def _reopen(scene: Scene) -> None:
-    """The primary's agent does it too, by and by."""
+    """Clear the alarm.  The primary's agent would also do that at its next check."""
     with suppress(StoreError):
         for member in await scene.cluster.etcd.alarmed():
             await scene.cluster.etcd.disarm(member)

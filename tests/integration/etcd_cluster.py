@@ -1,12 +1,12 @@
-"""Real etcd members on loopback with mTLS, to be killed, frozen, wiped, and lied to.
+"""Real etcd members on loopback with mTLS, which tests can kill, freeze and wipe.
 
     async with EtcdCluster(3) as etcd:
         store = EtcdStore(etcd.endpoints(), etcd.client_tls(), clock=time.monotonic)
         etcd.kill(0)
 
-Signals (`kill`, `stop`, `cont`) act at once; what takes time is awaited and ends when
-etcd says it is so.  `link(i)` is a forwarder in front of a member that can lose requests
-or answers.  Whatever happens, leaving the block ends every process by its own pid.
+`kill`, `stop` and `cont` act at once.  The async methods return when etcd confirms the change.
+`link(i)` puts a forwarder in front of a member, which can hold back requests or answers.
+Leaving the block kills every member by its pid.
 """
 
 import asyncio
@@ -75,7 +75,10 @@ class EtcdCluster:
     def tls_of(
         self, issuer: trustme.CA | None, *, trust: trustme.CA | None = None
     ) -> ssl.SSLContext:
-        """Trusts `trust` (the cluster's CA), and shows a certificate of `issuer` (None: none)."""
+        """Build a context that trusts `trust`, by default the cluster's CA.
+
+        It presents a certificate from `issuer`, or none if that is None.
+        """
         context = ssl.create_default_context()
         (trust or self.ca).configure_trust(context)
         if issuer is not None:
@@ -83,7 +86,7 @@ class EtcdCluster:
         return context
 
     def client_files(self) -> tuple[Path, Path, Path]:
-        """CA, certificate and key (0600) of a client, for those who read files."""
+        """Return the paths of the CA, a client certificate and its key."""
         return self._home / "ca.pem", self._home / "cert.pem", self._home / "key.pem"
 
     def _write_certificates(self) -> None:
@@ -126,7 +129,7 @@ class EtcdCluster:
         await self.wait_healthy(i)
 
     def join(self, i: int, others: list[int]) -> None:
-        """Start member `i`, which these have been told of.  Waits for nothing."""
+        """Start member `i`, which `others` already know.  Does not wait for it."""
         self._spawn(i, "existing", [*others, i])
 
     def _spawn(self, i: int, state: str, members: range | list[int]) -> None:
@@ -142,7 +145,7 @@ class EtcdCluster:
             *("--initial-advertise-peer-urls", self.peer_url(i)),
             *("--initial-cluster", peers, "--initial-cluster-state", state),
             *("--pre-vote", "--heartbeat-interval", "100", "--election-timeout", "1000"),
-            # No member loses its power here, and a busy disk takes longer than a call may.
+            # Skip fsync: no test cuts the power, and a busy disk would exceed the calls' deadlines.
             *("--unsafe-no-fsync", "--logger", "zap", *self._args),
         ]
         if self.tls:
@@ -158,7 +161,7 @@ class EtcdCluster:
                 cwd=self._home,
                 start_new_session=True,
             )
-        # As the members of the clusters that other tests run beside this one.
+        # Give it the CPU priority that etcd has in other test clusters.
         prefer(self._processes[i].pid)
 
     def data_dir(self, i: int) -> Path:
@@ -169,7 +172,7 @@ class EtcdCluster:
         return (self._home / f"m{i}.log").read_text(errors="replace")
 
     async def close(self) -> None:
-        """End everything.  May be repeated."""
+        """Kill all members and remove their files.  May be repeated."""
         await self.close_links()
         for i in list(self._processes):
             self.kill(i)
@@ -222,7 +225,7 @@ class EtcdCluster:
         await self.wait_healthy(i)
 
     async def _until_done(self, i: int, path: str, body: dict[str, Any]) -> None:
-        """A change of membership is refused while etcd does not feel healthy enough."""
+        """Repeat the call until it succeeds: etcd refuses membership changes while unhealthy."""
 
         async def done() -> bool:
             return await self.call(i, path, body) is not None
@@ -236,7 +239,7 @@ class EtcdCluster:
         return await link.start()
 
     async def close_links(self) -> None:
-        """A link lives in the event loop that it was started in, so it is closed there."""
+        """Close all links.  Call it in the event loop that started them."""
         for link in self._links:
             await link.close()
         self._links.clear()
@@ -257,7 +260,7 @@ class EtcdCluster:
     async def call(
         self, i: int, path: str, body: dict[str, Any], timeout_s: float = 2.0
     ) -> dict[str, Any] | None:
-        """An RPC of member `i` by the fixture's own means; None if it fails in any way."""
+        """Call member `i` without the product's client.  Return None on any failure."""
         url, timeout = f"{self.endpoint(i)}/v3/{path}", aiohttp.ClientTimeout(total=timeout_s)
         try:
             async with (
@@ -270,7 +273,7 @@ class EtcdCluster:
             return None
 
     async def wait_healthy(self, i: int) -> None:
-        """Until member `i` answers a linearizable read."""
+        """Wait until member `i` answers a linearizable read."""
 
         async def answers() -> bool:
             process = self._processes[i]
@@ -289,7 +292,7 @@ class EtcdCluster:
         raise AssertionError("no member answers")
 
     async def leader(self) -> int:
-        """The member that most recently was known to lead."""
+        """Return the leader of the highest Raft term that any member reports."""
 
         async def known() -> tuple[int] | None:
             ids = await self.member_ids()
@@ -316,17 +319,17 @@ class EtcdCluster:
         await until(moved, f"member {i} leads")
 
     async def compact(self, revision: int) -> None:
-        """Forget what was before `revision`."""
+        """Discard the history before `revision`."""
         i = next(iter(self._processes))
         body = {"revision": str(revision), "physical": True}
         assert await self.call(i, "kv/compaction", body) is not None
 
 
 class Link:
-    """A TCP forwarder in front of one port, which can hold either direction for ever.
+    """A TCP forwarder in front of one port, which can hold back either direction.
 
-    While `requests` or `answers` is cleared, bytes of that direction wait here, and so does
-    the news that a side has closed: to each end the other one looks merely silent.
+    While `requests` or `answers` is cleared, that direction's bytes wait here.  A close waits too,
+    so to each end the other only looks silent.
     """
 
     def __init__(self, upstream_port: int, scheme: str) -> None:
@@ -381,7 +384,7 @@ class Link:
         self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, open_: asyncio.Event
     ) -> None:
         try:
-            with suppress(OSError):  # That a side is gone is news too, and has to wait as well.
+            with suppress(OSError):  # A broken connection is held back like data.
                 while data := await source.read(65536):
                     await open_.wait()
                     self.requested_bytes += len(data) if open_ is self.requests else 0

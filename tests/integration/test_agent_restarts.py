@@ -1,4 +1,4 @@
-"""An agent restarts on a slow machine, and its primary serves all the while."""
+"""An agent restarts on a slow machine, and its primary keeps serving."""
 
 import asyncio
 import os
@@ -18,11 +18,11 @@ from flightmode.fence.client import FenceClient
 from tests.integration.live_cluster import Live, Shared, needs_servers
 
 CORES = 0.35
-"""For everything on the primary's machine: half a slow core, as part of a usual one."""
+"""The CPU limit for all of the primary's processes.  It equals half of a slow core."""
 USUAL_S = 0.15
 """The processor time that a usual core needs for the sum in `cores_here`."""
 RESTARTS = 6
-"""At most.  Whatever else this machine does can only make one longer, so the quickest counts."""
+"""The most restarts to measure.  The fastest counts, because other load can only slow one down."""
 
 pytestmark = [
     pytest.mark.timing,
@@ -43,7 +43,7 @@ async def shared() -> AsyncIterator[Shared]:
 
 
 def cores_here() -> float:
-    """The same speed on every machine: of a core that is slow itself, it takes a larger part."""
+    """Return the CPU limit that gives the same speed on every machine: more on a slower core."""
     began_s, total = time.thread_time(), 0
     for number in range(3_000_000):
         total += number
@@ -52,7 +52,7 @@ def cores_here() -> float:
 
 @dataclass
 class Permission:
-    """What was left of it at each look at the fence."""
+    """Samples how much of the primary's permission is left."""
 
     left_s: list[float] = field(default_factory=list)
 
@@ -70,7 +70,7 @@ class Permission:
         while True:
             with suppress(FenceError):
                 seen = await fence.status()
-                # While it leads alone its permission has no end.
+                # In mode solo the permission has no deadline.
                 if seen.deadline_s is not None:
                     now_s = time.clock_gettime(time.CLOCK_BOOTTIME)
                     self.left_s.append(seen.deadline_s - now_s)

@@ -1,4 +1,4 @@
-"""A bounded slice of `./dev chaos`: real faults on a real cluster, and its disks by themselves."""
+"""A short run of `./dev chaos` on a real cluster, and tests of its faulty disks."""
 
 import os
 import signal

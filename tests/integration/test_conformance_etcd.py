@@ -1,4 +1,4 @@
-"""The simulated etcd does what the real one does: the same scripts on both, the same trace."""
+"""Runs the same scripts on the simulated etcd and on a real one.  The results must be equal."""
 
 import asyncio
 import itertools
@@ -29,7 +29,7 @@ Trace = list[str]
 Script = Callable[["Members"], Awaitable[Trace]]
 _WITHIN_S = 15.0
 _DEADLINE_S = 3.0
-"""For each call: a busy disk may take more than a second to sync."""
+"""The deadline of each call.  A busy disk may take more than a second to sync."""
 _prefixes = itertools.count()
 
 
@@ -48,7 +48,7 @@ class Members(Protocol):
 
 
 class RealMembers:
-    """etcd; a stopped member is one that got SIGSTOP."""
+    """Real etcd members.  `stop` sends SIGSTOP."""
 
     def __init__(self, etcd: EtcdCluster) -> None:
         self.prefix = f"/t{next(_prefixes)}/"
@@ -78,7 +78,7 @@ class RealMembers:
 
 
 class SimMembers:
-    """The simulator's."""
+    """The simulator's etcd members."""
 
     def __init__(self, seed: int) -> None:
         self.prefix = "/t/"
@@ -174,7 +174,7 @@ async def one_member_less_is_nothing(members: Members) -> Trace:
 
 
 async def without_a_majority_nothing_is_known(members: Members) -> Trace:
-    """No answer says that a swap was lost; it may be carried out when the others are back."""
+    """The swap's outcome is unknown, not lost: it may still happen when the majority is back."""
     client, key = members.client(0), f"{members.prefix}k"
     txn = await client.commit((), (Put(key, b"before"),))
     for number in (1, 2):
@@ -198,7 +198,7 @@ async def _known(work: Awaitable[object]) -> str:
 
 
 async def _settled(members: Members, number: int, value: bytes) -> str:
-    """Put it until that is confirmed: a leader that is gone is replaced in a while."""
+    """Repeat the put until it is confirmed, since etcd may first have to elect a new leader."""
     async with asyncio.timeout(_WITHIN_S):
         while True:
             try:

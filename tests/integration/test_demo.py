@@ -1,4 +1,4 @@
-"""`./dev demo` as a person sees it who loses patience."""
+"""What `flightmode demo` prints and leaves behind when it is interrupted or times out."""
 
 import asyncio
 import re
@@ -27,13 +27,13 @@ pytestmark = [
 
 @dataclass
 class Demo:
-    """The program, and what it has said so far."""
+    """A running demo, and its output so far."""
 
     process: asyncio.subprocess.Process
     said: list[str] = field(default_factory=list)
 
     async def says(self, words: str, within_s: float = 120.0) -> str:
-        """The next line with these words."""
+        """Read the output up to the next line with these words, and return that line."""
         assert self.process.stdout is not None
         async with asyncio.timeout(within_s):
             while line := (await self.process.stdout.readline()).decode():
@@ -43,7 +43,7 @@ class Demo:
         raise AssertionError(f"it ended without {words!r}: {''.join(self.said)}")
 
     async def ends(self, within_s: float = 60.0) -> int:
-        """Its exit status, and all it said."""
+        """Read the rest of the output, and return the exit status."""
         assert self.process.stdout is not None
         async with asyncio.timeout(within_s):
             self.said.append((await self.process.stdout.read()).decode())
@@ -55,7 +55,7 @@ class Demo:
         return next((each for each in records() if each.owner[0] == self.process.pid), None)
 
     async def recorded(self) -> Record:
-        """It is written before anything is made."""
+        """Wait for the run record, which the demo writes before it creates anything else."""
 
         async def written() -> Record | None:
             return self.record
@@ -67,7 +67,7 @@ class Demo:
 
 @asynccontextmanager
 async def demo(*words: str) -> AsyncIterator[Demo]:
-    """Whatever happens in the test, nothing of the run is left."""
+    """Start the demo.  Remove all that it leaves behind, even if the test fails."""
     options = ["--no-namespaces", "--clients=4", *words]
     argv = [sys.executable, "-m", "flightmode.cli.main", "demo", *options]
     process = await asyncio.create_subprocess_exec(
@@ -106,7 +106,7 @@ async def test_a_demo_that_is_interrupted_leaves_nothing() -> None:
 
 async def test_a_demo_that_takes_too_long_fails_and_leaves_nothing() -> None:
     async with demo("--longest=4") as running:
-        # A busy machine has not come to the first line by then.
+        # Don't wait for output: on a busy machine the demo times out before its first line.
         record = await running.recorded()
         status = await running.ends()
         assert status == 1, "".join(running.said)

@@ -1,4 +1,4 @@
-"""A gateway that lies, mumbles, and breaks off: all of it is unknown, and a write is sent once."""
+"""A fake etcd gives bad answers.  Each makes the outcome unknown, and no write is sent twice."""
 
 import asyncio
 import json
@@ -59,7 +59,7 @@ async def stops_in_the_middle(request: web.Request) -> web.StreamResponse:
 
 
 class Liar:
-    """An HTTP server in a member's place; it counts what it is asked."""
+    """An HTTP server in place of an etcd member.  It counts its requests."""
 
     def __init__(self) -> None:
         self.asked = 0
@@ -145,7 +145,7 @@ async def test_whatever_is_not_an_answer_leaves_a_write_unknown_and_sent_once(
 
 
 FINE_FOR_A_READ = {"only a header", "unproved loss", "loss of what holds"}
-"""They look like the answer for a prefix without keys."""
+"""To a read, these look like a valid answer for a prefix without keys."""
 
 
 @pytest.mark.parametrize("what", sorted(set(NONSENSE) - FINE_FOR_A_READ))
@@ -245,7 +245,7 @@ def change(revision: int) -> tuple[Change, ...]:
 
 
 async def starts(liar: Liar, stream: AsyncIterator[tuple[Change, ...]]) -> list[str]:
-    """At which revisions the watch asked for the rest, until it told revision 9."""
+    """Read the watch up to revision 9.  Return the start revision of each of its requests."""
     seen: list[str] = []
     wanted = liar.answers
 
@@ -329,7 +329,7 @@ async def test_a_compaction_that_says_less_than_we_know_does_not_move_the_watch_
 
 
 async def test_no_request_makes_etcd_log_a_warning(liars: list[Liar], store: EtcdStore) -> None:
-    """It warns of each one with this header: five a second filled the journal."""
+    """etcd logs a warning for each request with an Accept header, which would fill the journal."""
     seen: list[str] = []
 
     async def looks(request: web.Request) -> web.StreamResponse:

@@ -1,4 +1,4 @@
-"""A real etcd that is left with one member gets the others back, and decides all the while."""
+"""A real etcd grows from one member to three, and accepts writes throughout."""
 
 import asyncio
 import time
@@ -26,7 +26,7 @@ def config_of(etcd: EtcdCluster) -> Config:
     for i, name in enumerate(NODES):
         port = etcd.peer_url(i).rpartition(":")[2]
         lines += [f"[nodes.{name}]", 'host = "127.0.0.1"', f"etcd_peer_port = {port}"]
-        # Nobody listens there: no two nodes may share one.
+        # These ports are unused, but the settings must differ between nodes on one host.
         others = ("etcd_client_port", "api_port", "heartbeat_port", "postgres_port")
         lines += [f"{each} = {100 * i + n}" for n, each in enumerate(others, start=1)]
     return parse("\n".join(lines), name="it")
@@ -38,7 +38,7 @@ async def test_one_member_that_is_left_becomes_three_and_takes_writes_all_the_wh
     config, written, ended = config_of(cluster), 0, asyncio.Event()
 
     async def writes() -> None:
-        """Each within a deadline of the store's, which is shorter than any outage."""
+        """Write continuously.  An outage would exceed the store's deadline and fail a write."""
         nonlocal written
         while not ended.is_set():
             await store.commit((), (Put("/a", str(written).encode()),))

@@ -62,7 +62,7 @@ asyncio.run(main())
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def lab() -> AsyncIterator[NamespaceLab]:
-    """A node that listens everywhere, its peers, an application's host, and somebody else's."""
+    """A node that listens on all `PORTS`, its peers, an application's host and a stranger."""
     async with NamespaceLab((*NODES, APP, STRANGER)) as made:
         log = made.scratch / "listen.log"
         ports = map(str, PORTS)
@@ -85,7 +85,7 @@ def config_of(lab: NamespaceLab) -> Config:
 
 
 async def reached(lab: NamespaceLab, host: str) -> list[int]:
-    """The ports of the node that a program on that host gets a connection to."""
+    """Return the node's ports to which a program on that host can connect."""
     argv = [sys.executable, "-c", KNOCK, lab.hosts[NODE].address, *map(str, PORTS)]
     found: list[int] = json.loads(await asyncio.to_thread(run, [*lab.prefix(host), *argv]))
     return found

@@ -1,4 +1,4 @@
-"""What the demo and the tests leave of a PostgreSQL that they kill."""
+"""The demo and the tests kill PostgreSQL without leaking its shared memory."""
 
 import pytest
 
@@ -9,7 +9,7 @@ pytestmark = pytest.mark.integration
 
 
 async def test_a_killed_server_leaves_no_shared_memory(machine: Machine) -> None:
-    """On a steady server: one that stops or crashes may have unmapped a segment already."""
+    """The server is idle: one that stops or crashes may have unmapped a segment already."""
     ams = await machine.primary("ams")
     memory = {path for each in ams.living() for path in segments_of(each.pid)}
     assert memory

@@ -1,4 +1,4 @@
-"""Both labs, on real processes; the one of namespaces also on real packets."""
+"""Tests both labs with real processes, and the namespace lab also with real packets."""
 
 import asyncio
 import contextlib
@@ -292,7 +292,7 @@ def test_a_sweep_leaves_what_it_does_not_know_how_to_remove() -> None:
         theirs.owner = (os.getpid(), theirs.owner[1] - 1)
         theirs.save()
         assert theirs.dead
-        # Only looked for: somebody may have kept a run on this machine.
+        # Don't sweep kept runs: a developer may have one on this machine.
         assert theirs not in dead_runs(kept_too=True)
         assert theirs not in sweep()
         assert theirs in records()

@@ -46,7 +46,7 @@ async def shared() -> AsyncIterator[Shared]:
 
 
 async def least_s(here: Live, leader: str) -> float:
-    """The least that was left of the leader's permission, looked at for a while."""
+    """Watch the leader's fence for `WATCHED_S`, and return the least permission that was left."""
     fence = FenceClient(locations_of(here.cluster.config, leader).fence_socket)
     left_s, ends_s = [], time.monotonic() + WATCHED_S
     while time.monotonic() < ends_s:
@@ -60,7 +60,7 @@ async def least_s(here: Live, leader: str) -> float:
 
 @asynccontextmanager
 async def crowd(here: Live, node: str) -> AsyncIterator[list[int]]:
-    """Clients without a certificate that ask for /status again and again: the answers' status."""
+    """Run clients without a certificate that poll /status.  Yield their HTTP status codes."""
     answers: list[int] = []
     tls = ssl.create_default_context(cafile=str(here.cluster.directory / "operator" / "ca.crt"))
     url = f"{api_url(here.cluster.config, node)}/status"
@@ -87,7 +87,7 @@ async def crowd(here: Live, node: str) -> AsyncIterator[list[int]]:
 
 
 async def asked_from(address: str, here: Live, node: str) -> int:
-    """What /primary answers to a load balancer at another address than the crowd has."""
+    """Return the HTTP status of /primary for a load balancer at this source address."""
     tls = ssl.create_default_context(cafile=str(here.cluster.directory / "operator" / "ca.crt"))
     connector = aiohttp.TCPConnector(ssl=tls, local_addr=(address, 0))
     timeout = aiohttp.ClientTimeout(total=10.0)
@@ -100,7 +100,7 @@ async def asked_from(address: str, here: Live, node: str) -> int:
 
 
 async def test_a_crowd_of_strangers_takes_nothing_from_the_leader_s_permission(here: Live) -> None:
-    """In turns: other tests stall the machine now and then, but a crowd would cost in each turn."""
+    """Compare medians of several turns: a stall spoils one turn, but a crowd would spoil all."""
     leader = (await here.whole()).state.leader
     alone_s, crowded_s = [], []
     for _ in range(TURNS):
@@ -118,7 +118,7 @@ async def test_a_crowd_of_strangers_takes_nothing_from_the_leader_s_permission(h
 
 @asynccontextmanager
 async def hearing(here: Live, urls: tuple[str, ...]) -> AsyncIterator[dict[str, float]]:
-    """When a proxy that asks there first heard that a node takes writes, by the node's name."""
+    """Watch these URLs as a proxy does.  Yield when it first saw each node as the primary."""
     heard: dict[str, float] = {}
 
     def hear(news: News) -> None:
