@@ -217,6 +217,7 @@ need_extended() {
 
 need_stories() {
     need servers hosts
+    need_conda seaweedfs=4.18
     need_image
 }
 
