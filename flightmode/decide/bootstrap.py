@@ -1,4 +1,4 @@
-"""There is no `state` key: the cluster is new, or etcd has lost its data.
+"""Decides when there is no `state` key: the cluster is new, or etcd has lost its data.
 
 Only the node named in flightmode.toml creates a cluster, and only if every other database node
 reports that it has no data. An emptied etcd must never lead to a second cluster with empty or older

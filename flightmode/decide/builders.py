@@ -8,13 +8,13 @@ from flightmode.model.memory import Memory
 from flightmode.model.view import JobKind, View
 
 SOON_S = 0.02
-"""Something is about to be finished here: look again at once."""
+"""The delay until the next iteration when a step is about to finish."""
 
 IDLE_S = 0.5
-"""Nothing is expected: the longest time between two looks."""
+"""The delay until the next iteration when nothing is expected. No delay is longer."""
 
 _WAITING_S = 0.1
-"""Nobody can write until the end of such a wait is seen."""
+"""The longest delay during a start or a promotion. No client can write until its end is seen."""
 
 
 def answer(
@@ -26,25 +26,29 @@ def answer(
     wake_s: float = IDLE_S,
     problem: str | None = None,
 ) -> Decision:
-    """A decision; the memory stays as it is unless another one is given."""
+    """Build a Decision. It keeps the view's memory unless `memory` is given."""
     return Decision(rule, why, actions, view.memory if memory is None else memory, wake_s, problem)
 
 
 def while_waiting(waited_s: float, least_s: float = SOON_S) -> float:
-    """When to look again: what has taken long will not be over in the next moment, and each look
-    costs a server that has enough to do with its recovery."""
+    """Return the delay until the next iteration, which grows with the time already waited.
+
+    A long wait is unlikely to end in the next moment, and each poll loads a server that is busy
+    with recovery.
+    """
     return min(_WAITING_S, max(least_s, waited_s / 10))
 
 
 def before(decision: Decision, *actions: Action) -> Decision:
-    """The decision with `actions` in front of its own."""
+    """Return the decision with `actions` in front of its own."""
     return replace(decision, actions=(*actions, *decision.actions)) if actions else decision
 
 
 def died_starting(view: View) -> str | None:
-    """Postgres, seen stopped, was started less than `job_retry_s` ago in this term, and ended.
+    """Return an error if PostgreSQL exited within `job_retry_s` of a start in this term.
 
-    A stop, a copy or a rewind of ours since then explains it otherwise.
+    Call this only while PostgreSQL is stopped. Returns None if a stop, clone, refill or rewind has
+    ended since the start, because that job explains why it is down.
     """
     started = view.result(JobKind.START)
     if started is None or started.error is not None or started.term != view.memory.term:

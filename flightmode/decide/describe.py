@@ -9,14 +9,14 @@ PUBLISHED: Final = "write this node's state to etcd"
 
 
 def is_routine(action: Action) -> bool:
-    """Whether it is only one more sign of life, as there are several each second."""
+    """Whether the action is only a periodic sign of life. There are several each second."""
     if isinstance(action, verbs.SwapState):
         return action.purpose == "renew"
     return isinstance(action, (verbs.Publish, verbs.ExtendFence))
 
 
 def in_words(action: Action) -> str:
-    """What was to be done."""
+    """Describe the action in a short imperative phrase."""
     match action:
         case verbs.SwapState():
             return _of_swap(action)

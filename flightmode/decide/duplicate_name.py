@@ -1,9 +1,10 @@
-"""Two machines have this node's name, as after an edit of its address in flightmode.toml (R45).
+"""Handles two machines with one node name, as after an address change in flightmode.toml (R45).
 
-The state names the leader but not its machine, so both machines would read that they lead. The
-machine that holds the term continues normally (I9). No other machine of that name claims, promotes,
-leads or starts anything (I1), or overwrites the other's member record. A running standby keeps
-streaming but is not promoted: commits acknowledged under its name may be on the other machine (I2).
+The other machine is the *namesake*. The state names the leader but not its machine, so both
+machines would read that they lead. The machine that holds the term continues normally (I9). No
+other machine of that name claims, promotes, leads or starts anything (I1), or overwrites the
+other's member record. A running standby keeps streaming but is not promoted: commits acknowledged
+under its name may be on the other machine (I2).
 """
 
 from dataclasses import replace
@@ -18,9 +19,10 @@ from flightmode.model.view import View
 
 
 def namesake(view: View) -> str | None:
-    """Which other machine has this node's name, or may have it; None: none is there.
+    """Return the id of another machine that has or may have this node's name, or None.
 
-    One that was there before this agent is waited for: its record says when it is written next.
+    If the record was written before this agent started, its machine may be gone. That machine
+    counts until it has had time to write the record again.
     """
     memory, theirs, since_s = view.memory, of_another_machine(view), view.store.first_read_s
     if memory.namesake_s is None and theirs is None:
@@ -34,7 +36,7 @@ def namesake(view: View) -> str | None:
 
 
 def _within_s(view: View) -> float:
-    """Return how long the other machine must be silent.
+    """Return how long the other machine must be silent before it counts as gone.
 
     If it was the leader, a promotable standby must have time to replace it before this machine
     starts to publish under its name.
@@ -55,7 +57,10 @@ def of_another_machine(view: View) -> MemberSeen | None:
 
 
 def holds(view: View) -> bool:
-    """Whether this very machine leads the term: it swapped for it, or its fence serves it."""
+    """Whether this machine, and not just its name, holds the term.
+
+    It does if etcd confirmed its swap in this term, or if its fence runs this term's primary.
+    """
     state, fence = view.store.state, view.fence
     if state is None or state.leader != view.me.name:
         return False
@@ -65,7 +70,7 @@ def holds(view: View) -> bool:
 
 
 def stands_back(view: View) -> bool:
-    """Whether this machine leaves everything to its namesake."""
+    """Whether this machine must stay idle because another machine has its name."""
     if namesake(view) is None:
         return False
     state = view.store.state
@@ -75,7 +80,7 @@ def stands_back(view: View) -> bool:
 
 
 def stand_back(view: View) -> Decision:
-    """Nothing; but a primary of a term that is over ends (I1)."""
+    """Stay idle, but fence a primary of an earlier term (I1)."""
     state, fence, problem = view.store.state, view.fence, _problem(view)
     serves = fence.reachable and fence.running and fence.role is Role.PRIMARY
     if state is not None and state.pause is None and serves and fence.term < state.term:
@@ -87,7 +92,7 @@ def stand_back(view: View) -> Decision:
 
 
 def beside_a_namesake(view: View, decision: Decision) -> Decision:
-    """Add the duplicate name to the decision of the machine that keeps working."""
+    """Report the duplicate name as the decision's problem, unless it already has one."""
     if decision.problem is not None or namesake(view) is None:
         return decision
     return replace(decision, problem=_problem(view))
@@ -99,9 +104,9 @@ def _problem(view: View) -> str:
 
 
 def keeps_silent(view: View) -> bool:
-    """Whether to publish nothing.
+    """Whether this machine must not publish its member record.
 
-    A newcomer must not overwrite the record that other nodes rely on.
+    A newly arrived machine must not overwrite the record that other nodes rely on.
     """
     runs = view.fence.reachable and view.fence.running
     return namesake(view) is not None and view.memory.published is None and not runs

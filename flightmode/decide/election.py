@@ -21,7 +21,8 @@ from flightmode.model.member import NodeKind
 from flightmode.model.server import Run
 from flightmode.model.view import View
 
-# No client can write until the next iteration, and the step is complete once its action returns.
+# The delay after a detach or a claim. The step is complete once its action returns, and no client
+# can write until the failover ends.
 _AT_ONCE_S = 0.001
 
 
@@ -36,7 +37,7 @@ def election(view: View) -> Decision | None:
         return None
     if view.server.following is not None or view.server.receiver is not None:
         why = f"{reason}: detaching first, so that the old primary can't acknowledge more commits"
-        # A remaining WAL receiver ends when PostgreSQL gets to it; asking again does not help.
+        # PostgreSQL stops a remaining WAL receiver in its own time: polling faster does not help.
         wake_s = SOON_S if view.server.following is None else _AT_ONCE_S
         return answer(view, "following: detach", why, Detach(view.memory.term), wake_s=wake_s)
     why = f"{reason}; detached at {view.server.position}: claiming the lead"
@@ -72,9 +73,9 @@ def _reason(view: View) -> str | None:
 
 
 def _lost(view: View) -> str | None:
-    """The fast path: two nodes miss every sign of life of the leader's host.
+    """Return the fast path's reason to claim: two nodes miss every sign of the leader's host.
 
-    It only saves the wait for the ttl. As on the slow path, the detach and the swap are what stops
+    The fast path only saves the wait for the ttl. As on the slow path, the detach and the swap stop
     the old primary from acknowledging commits.
     """
     other = second_observer(view)
@@ -146,7 +147,7 @@ def forced_now(view: View) -> str | None:
 
 
 def _forced(view: View) -> Request | None:
-    """A person accepted a loss and named this node."""
+    """Return the unexpired request for a forced failover to this node, or None."""
     request = wanted(view, RequestKind.FAILOVER)
     if request is None or request.node != view.me.name or request.expires_wall_s < view.wall_s:
         return None
@@ -154,11 +155,12 @@ def _forced(view: View) -> Request | None:
 
 
 def _forced_reason(view: View, request: Request) -> str | None:
-    """Even a forced claim waits until the permission from the old leader's renewals has expired.
+    """Return the reason for a forced claim, or None while the claim must wait.
 
-    A leader in mode solo has no deadline, and a leader with a standby's promise has a later one
-    (S6). Such a leader may acknowledge commits until it learns of the claim. The person was warned
-    of this (docs/guarantees.md).
+    It waits until the old leader's lease, and any promise of this node, has expired. A leader in
+    mode solo has no deadline, and a leader with a standby's promise has a later one (S6). Such a
+    leader may acknowledge commits until it learns of the claim. The person was warned of this
+    (docs/guarantees.md).
     """
     if silent_for_s(view) < lease_s(view) or promised(view):
         return None

@@ -1,4 +1,4 @@
-"""etcd is unreachable or refuses writes: the nodes can't agree, so nothing changes (S1).
+"""Decides while etcd is unreachable or refuses writes. No role changes meanwhile (S1).
 
 A leader continues until its permission ends, and the fence enforces that without the agent. A
 standby continues as it is. A leader in mode solo continues without a deadline (I6). If a lost reply
@@ -14,13 +14,13 @@ from flightmode.model.server import Run
 from flightmode.model.view import View
 
 _WAITING_S = 0.1
-# An etcd that elects a new leader is silent for a second or two.  When it answers again it seems to
-# have refused writes for as long, until the next look.
+# Poll quickly for this long after etcd begins to refuse writes. An etcd election takes a second or
+# two. Afterwards etcd seems to have refused writes for that time, until the next read.
 _NEWLY_S = 10.0
 
 
 def isolation(view: View) -> Decision:
-    """Wait for the store."""
+    """Wait until etcd answers and accepts writes again."""
     if view.store.refuses_since_s is not None:
         return _refused(view, view.now_s - view.store.refuses_since_s)
     silent_s = view.now_s - view.store.read_s
@@ -34,7 +34,7 @@ def isolation(view: View) -> Decision:
 
 
 def _agreed(view: View) -> tuple[Action, ...]:
-    """What a leader that is alone, or paused, was allowed by the state as last known."""
+    """Return the actions that the last known state allows a leader in mode solo or in a pause."""
     state, runs = view.store.state, view.server.run in (Run.PRIMARY, Run.SILENT)
     if state is None or state.leader != view.me.name or state.given or not runs:
         return ()

@@ -11,10 +11,10 @@ from flightmode.model.view import View
 
 
 def better_place(view: View, etcd: Placement) -> str | None:
-    """The node whose member should lead etcd instead; None: leave it.
+    """Return the node that should take over etcd's leadership, or None to leave it where it is.
 
-    Only the leader asks for it, of a quiet cluster: while anything is suspect, etcd's own
-    election may be under way, and a move would be one disturbance more.
+    Only the cluster's leader asks for a move, and only while the cluster is quiet. During a
+    suspected failure etcd may be holding an election, and a move would disturb it further.
     """
     state = view.store.state
     if not view.store.reachable or state is None or state.leader != view.me.name:
@@ -28,7 +28,7 @@ def better_place(view: View, etcd: Placement) -> str | None:
 
 
 def anything_on(view: View) -> bool:
-    """Whether the cluster is busy, or something is suspect."""
+    """Whether a suspicion, handover, pause, request, job or swap of unknown outcome is pending."""
     suspected = any(seen.member.suspects is not None for seen in view.store.members)
     state = view.store.state
     changing = state is not None and (state.handover is not None or state.pause is not None)

@@ -1,4 +1,4 @@
-"""etcd holds an older state than the cluster has reached: it was restored from a backup.
+"""Detects that etcd was restored from a backup, and holds an outdated state.
 
 A fence knows the highest term that it has served, whatever etcd says. The nodes that the older
 state names may lack commits acknowledged since. So no node is stopped, started or promoted because
@@ -20,7 +20,7 @@ def superseded(view: View) -> bool:
 
 
 def stand_still(view: View) -> Decision:
-    """Nothing but to say so."""
+    """Report that etcd's state is outdated, and take no action."""
     state, fence = state_of(view), view.fence
     why = f"etcd says {state.leader} leads term {state.term}, but this node saw term {fence.term}"
     problem = f"FM632: {why}: etcd was restored from a backup"
@@ -28,10 +28,11 @@ def stand_still(view: View) -> Decision:
 
 
 def newer_elsewhere(view: View) -> str | None:
-    """Return how another live node shows that etcd's state is older than the cluster, or None.
+    """Return another live node's evidence that etcd's state is outdated, or None.
 
     Such a node's fence has served a later term, or it was a primary on a later timeline than the
-    primary that would start here.  A node that a person has passed over doesn't count.
+    primary that would start here. The timeline of a node that a forced failover passed over doesn't
+    count.
     """
     for seen in view.store.members:
         if seen.member.name == view.me.name or not _heard(view, seen):
@@ -44,9 +45,9 @@ def newer_elsewhere(view: View) -> str | None:
 
 
 def unheard(view: View) -> str | None:
-    """The database node to wait for a moment: it could say that the state is an older one.
+    """Return a database node to wait for, because it could reveal that the state is outdated.
 
-    Only by an agent that was itself started in this term.
+    Only an agent that started during this term waits, and for at most `member_fresh_s`.
     """
     store, since_s = view.store, view.store.first_read_s
     if store.saw_term_begin or since_s is None or view.now_s - since_s > view.policy.member_fresh_s:
@@ -70,7 +71,10 @@ def _on_a_later_timeline(view: View, seen: MemberSeen) -> bool:
 
 
 def outdated(view: View) -> Decision | None:
-    """A state from a backup names a leader that may lack what was acknowledged since (I2)."""
+    """Hold back a start or a promotion if the state may come from a backup; None: go ahead.
+
+    The leader that such a state names may lack commits that were acknowledged since (I2).
+    """
     newer = newer_elsewhere(view)
     if newer is not None:
         term = state_of(view).term

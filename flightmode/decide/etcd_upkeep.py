@@ -14,15 +14,15 @@ from flightmode.model.etcd_space import MemberRoom, StoreRoom
 from flightmode.model.server import Run
 from flightmode.model.view import View
 
-# Less than this part of the quota in gaps is not worth a pause of a member.
+# A defragmentation pauses a member, so it must free more than this fraction of the quota.
 _GAPS = 1 / 8
 _ALERT = 1 / 2
-# A member above it would raise the alarm again with the next write.
+# A member that fills this fraction of the quota could raise the quota alarm again at once.
 _ROOMY = 3 / 4
 
 
 class Chore(StrEnum):
-    """What can be done about it."""
+    """A maintenance operation: compact, defragment, move etcd's leader, or disarm the alarm."""
 
     FORGET = "forget old revisions"
     DEFRAGMENT = "close the gaps"
@@ -32,14 +32,14 @@ class Chore(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """One of them, and whose member it is for."""
+    """A chore, and the node whose etcd member it applies to."""
 
     chore: Chore
     node: str = ""
 
 
 def next_task(view: View, room: StoreRoom) -> Task | None:
-    """What this node has done now; None: nothing."""
+    """Return the maintenance task that this node should run now, or None."""
     if room.leader is None or not _is_mine(view, room) or not (room.full or _quiet(view, room)):
         return None
     tight = [each for each in room.members if each.size >= room.quota * _ROOMY]
@@ -54,7 +54,11 @@ def next_task(view: View, room: StoreRoom) -> Task | None:
 
 
 def _is_mine(view: View, room: StoreRoom) -> bool:
-    """One node does it: the cluster's leader, or the first whose machine answers."""
+    """Whether this node maintains etcd.
+
+    The cluster's leader does if its etcd member answers. Otherwise the first node by name whose
+    member answers does.
+    """
     there = sorted(each.node for each in room.members)
     leader = "" if view.store.state is None else view.store.state.leader
     return view.me.name == (leader if leader in there else there[0])
@@ -64,14 +68,14 @@ def _close_gaps(view: View, room: StoreRoom, gappy: list[MemberRoom]) -> Task | 
     follower = next((each.node for each in gappy if each.node != room.leader), None)
     if follower is not None:
         return Task(Chore.DEFRAGMENT, follower)
-    # The primary's own host is the last that should lead etcd.
+    # Choose this host last: it normally runs the primary, which should not be beside etcd's leader.
     others = [each.node for each in room.members if each.node != room.leader]
     others.sort(key=lambda node: node == view.me.name)
     return Task(Chore.MOVE, others[0]) if others else None
 
 
 def _quiet(view: View, room: StoreRoom) -> bool:
-    """Every member answers, a primary serves, and nothing is suspect."""
+    """Whether every etcd member answers, the primary runs here, and nothing else is pending."""
     there = {each.node for each in room.members} >= {node.name for node in view.policy.nodes}
     serves = view.store.reachable and view.server.run is Run.PRIMARY
     return there and serves and not anything_on(view)

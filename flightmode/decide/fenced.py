@@ -12,7 +12,7 @@ _WHY: Final = {
 
 
 def stopped_by_fence(view: View) -> str | None:
-    """What the fence did and why; None: Postgres ended in another way."""
+    """Return a message on why the fence stopped PostgreSQL, or None if the fence did not."""
     fence, state = view.fence, view.store.state
     ours = state is not None and fence.term == state.term
     if not (view.memory.fenced or (ours and fence.expired)):

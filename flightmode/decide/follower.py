@@ -1,4 +1,4 @@
-"""Another node is the leader: this node is its standby, or becomes its standby."""
+"""Decides for a database node that is not the leader: it is a standby, or must become one."""
 
 from dataclasses import replace
 
@@ -83,7 +83,7 @@ def _unresponsive(view: View) -> Decision:
     return answer(view, "following: silent", "PostgreSQL does not answer", problem=problem)
 
 
-# ------------------------------------------------------------------ it is a primary
+# ------------------------------------------------------------------ Postgres is primary
 
 
 def _plays_primary(view: View) -> bool:
@@ -92,7 +92,7 @@ def _plays_primary(view: View) -> bool:
 
 
 def _step_down(view: View) -> Decision:
-    """Only the leader may run a primary (I1).
+    """Fence the local primary, because only the leader may run one (I1).
 
     A pause keeps the primary running, except after a forced failover. This primary may have been in
     mode solo, and then only this step stops it from acknowledging commits to its clients.
@@ -106,7 +106,7 @@ def _step_down(view: View) -> Decision:
     return answer(view, "following: step down", why, FencePostgres(state.term, why), wake_s=SOON_S)
 
 
-# ------------------------------------------------------------------ it is a standby
+# ------------------------------------------------------------------ Postgres is a standby
 
 
 def _standby(view: View) -> Decision:
@@ -156,7 +156,10 @@ def _may_have_claimed(view: View) -> bool:
 
 
 def _led_by_a_stranger(view: View) -> Decision | None:
-    """Nodes are reconfigured one at a time, so this node may not know the newest node yet."""
+    """Report a leader that this node's flightmode.toml does not list as a database node.
+
+    Nodes are reconfigured one at a time, so this node may not know the newest node yet.
+    """
     leader = state_of(view).leader
     if leader in view.policy.databases:
         return None
@@ -165,7 +168,7 @@ def _led_by_a_stranger(view: View) -> Decision | None:
 
 
 def _settled(view: View) -> Decision:
-    """This node follows the right leader: only check that it streams."""
+    """Check that this standby streams. It already follows the right leader."""
     state, receiver = state_of(view), view.server.receiver
     wake_s = _until_claim_s(view)
     if receiver is not None and receiver.streaming:
@@ -193,7 +196,7 @@ def _until_claim_s(view: View) -> float:
     starts = leader is not None and leader.run is Run.STARTING and not stops
     asked = any(request.kind is RequestKind.SWITCHOVER for request in view.store.requests)
     if asked and not starts:
-        # The leader waits for our position to pass its last one (S7).
+        # In a switchover, the leader waits until this standby reports all of its WAL (S7).
         return _LAST_WAL_S if stops else SOON_S
     if state.mode is not Mode.SYNC or view.me.name not in state.sync or paused(view):
         return IDLE_S
@@ -219,7 +222,7 @@ def _diverged(view: View, leader: Member) -> bool:
 
 
 def _namesake(mine: History | None, theirs: History) -> bool:
-    """Same timeline number, different ancestors: two nodes were promoted independently."""
+    """Whether both timelines have one number but different ancestors, after separate promotions."""
     if mine is None or mine.timeline != theirs.timeline:
         return False
     return mine.ancestors != theirs.ancestors
@@ -259,9 +262,10 @@ def _slot_lost(view: View, leader: Member) -> bool:
 
 
 def _wal_gone(view: View, leader: Member) -> bool:
-    """The slot exists but was created too late: a clone was interrupted, or the leader changed.
+    """Whether the leader has already removed the WAL that this standby needs next.
 
-    A standby first replays its own WAL. Only then is its position the one that it will ask for.
+    This happens if the slot was created too late: a clone was interrupted, or the leader changed. A
+    standby first replays its own WAL. Only then is its position the one that it will ask for.
     """
     return view.server.starved and view.server.position < leader.oldest_wal
 
@@ -275,9 +279,9 @@ def _request(view: View) -> Decision | None:
 
 
 def _reinit(view: View) -> Decision | None:
-    """Clone from the leader again. The request ends when a clone started after it has succeeded.
+    """Handle a reinit request while PostgreSQL runs. It ends when a new clone has succeeded.
 
-    PostgreSQL is running. Without a primary to copy it keeps running: it may be needed (I9).
+    Without a primary to clone from, PostgreSQL keeps running: it may be needed (I9).
     """
     request = _reinit_request(view)
     if request is None:
@@ -315,7 +319,7 @@ def _cloned(view: View) -> bool:
     )
 
 
-# ------------------------------------------------------------------ it is down
+# ------------------------------------------------------------------ Postgres is down
 
 
 def _down(view: View) -> Decision:
@@ -420,7 +424,10 @@ def _counted_on(view: View) -> bool:
 
 
 def _until_not_counted_on(view: View) -> Decision:
-    """A node must not be promotable during a clone or rewind (I5). Its silence gets it removed."""
+    """Wait until the leader removes this silent node from the sync set.
+
+    A node must not be promotable during a clone or a rewind (I5).
+    """
     why = f"waiting until {state_of(view).leader} has removed this node from the sync set"
     return answer(view, "rejoin: counted on", why, wake_s=0.1)
 

@@ -1,4 +1,4 @@
-"""A person has forced a failover to another node, and this leader cannot serve.
+"""Lets a leader that cannot serve give way to a forced failover to another node.
 
 A forced claim needs the leader to be silent for its whole lease (I8). So a leader whose agent is
 alive must stop renewing, or it would block the failover. A leader that can still start has every
@@ -15,15 +15,15 @@ from flightmode.model.decision import Decision
 from flightmode.model.server import Run
 from flightmode.model.view import JobKind, View
 
-# What SIGKILL has not ended by then waits for its disk.
+# A process that survives SIGKILL for this long is blocked on its disk.
 _DYING_S = 1.0
 
 
 def gives_way(view: View, wrong: str | None) -> Decision | None:
-    """Neither renew nor start anything, while the request lasts; None: it need not.
+    """Stop renewing and start nothing while a forced failover is pending; None: carry on.
 
-    `wrong`: why the data directory is of no use.  When the request is over and nobody has claimed,
-    all goes on as before, and nothing is started before a renewal was confirmed again.
+    `wrong` says why the data directory is unusable, if it is. If the request ends without a claim,
+    this node continues as leader. It then starts nothing until a renewal is confirmed again.
     """
     request = asked(view, RequestKind.FAILOVER)
     if request is None or not _names_another(view, request) or not _lies_down(view, wrong):
@@ -44,16 +44,16 @@ def _names_another(view: View, request: Request) -> bool:
 
 
 def _may_claim(view: View, name: str | None) -> bool:
-    """Whether that node has data and is alive.  Otherwise nobody would lead until the request ends.
+    """Whether the named node has data and is alive. If not, giving way would leave no leader.
 
-    A node without data waits for a clone of this one, and a silent node may be gone too.
+    A node without data waits to clone this one, and a silent node may be gone too.
     """
     member = None if name is None else view.store.member(name)
     return member is not None and member.run is not Run.ABSENT and fresh(view, member.name)
 
 
 def _lies_down(view: View, wrong: str | None) -> bool:
-    """Postgres is down, and nothing that was begun could still bring it up."""
+    """Whether PostgreSQL is down, and no pending job or start could still bring it up."""
     since_s = view.memory.dying_since_s
     if view.job is not None:
         return False
@@ -63,7 +63,7 @@ def _lies_down(view: View, wrong: str | None) -> bool:
         case Run.DYING | Run.SILENT | Run.STARTING:
             return since_s is not None and view.now_s - since_s >= _DYING_S
         case Run.STOPPED:
-            # In a pause only what the fence ended starts again.
+            # During a pause, PostgreSQL counts as staying down unless the fence stopped it.
             stays_down = state_of(view).pause is not None and not view.memory.fenced
             return wrong is not None or stays_down or _start_failed(view)
         case _:
@@ -71,7 +71,7 @@ def _lies_down(view: View, wrong: str | None) -> bool:
 
 
 def _start_failed(view: View) -> bool:
-    """In this term, and it has not been up since."""
+    """Whether the last start in this term failed, or PostgreSQL has not come up since."""
     start = view.result(JobKind.START)
     if start is None or start.term != state_of(view).term:
         return False

@@ -17,15 +17,15 @@ from flightmode.model.decision import Decision
 from flightmode.model.view import View
 
 _ROOMY: Final = 5
-"""As many times the floor the standby has free: its disk fills as this one did."""
+"""The standby needs this multiple of `disk_floor` free, because its disk fills just as fast."""
 _AGAIN_S: Final = 60.0
 _EXPIRES_S: Final = 60.0
 
 
 def moves_out(view: View) -> Decision | None:
-    """Hand over because the disk is full.
+    """Request a switchover if the disk is nearly full.
 
-    None if there is room, or a switchover would not help.
+    Returns None if there is enough space, or if a switchover would not help.
     """
     state, policy, successor = state_of(view), view.policy, successor_of(view)
     if view.server.disk_free >= policy.disk_floor or successor is None or state.pause is not None:
@@ -50,7 +50,10 @@ def moves_out(view: View) -> Decision | None:
 
 
 def _came_for_it(view: View) -> bool:
-    """What fills each disk in turn is not to move the lead back and forth."""
+    """Whether this node recently became leader because the previous leader's disk was full.
+
+    A workload that fills each disk in turn must not move the lead back and forth.
+    """
     state = state_of(view)
     return (
         DISK_FULL in state.reason and view.wall_s - state.since_wall_s < view.policy.crash_window_s

@@ -10,7 +10,8 @@ from flightmode.model.decision import Decision
 from flightmode.model.server import Run
 from flightmode.model.view import JobKind, View
 
-# As many times `hang_after_s` has who can't be replaced: sessions that stand may be served.
+# A primary without a successor gets this multiple of `hang_after_s`, because it may still be
+# serving its open sessions.
 _TIMES_ALONE = 5
 # A starting server gets this multiple, because it first removes old temporary files.  One that was
 # recently restarted for hanging gets a further multiple.
@@ -19,10 +20,10 @@ _TIMES_AGAIN = 15
 
 
 def hung_primary(view: View) -> Decision | None:
-    """S10: it takes no new connection, or its disk no write.
+    """Kill a primary that accepts no new connection, or whose disk accepts no write (S10).
 
-    SIGKILL at once: a stopped postmaster would not hear anything less.  What follows is what
-    follows the death of a Postgres: another node takes over, or it is started in its place.
+    It gets SIGKILL at once, because a frozen postmaster handles no other signal. The leader then
+    proceeds as after a crash: a standby takes over, or PostgreSQL restarts in place.
     """
     policy, memory = view.policy, view.memory
     if view.probe.failing_since_s is None or policy.hang_after_s <= 0:
@@ -36,14 +37,14 @@ def hung_primary(view: View) -> Decision | None:
         if before_s is None or view.now_s - before_s >= policy.crash_window_s:
             memory = replace(memory, started_anew_s=view.now_s)
         elif view.now_s - before_s >= policy.hang_after_s:
-            # What a new one has not cured, the next one hardly will.
+            # The last restart did not cure the hang, so another one is unlikely to.
             limit_s *= _TIMES_AGAIN
     hangs_s = _deaf_s(view) if successor is None else _useless_s(view)
     if hangs_s < limit_s:
         return None
     then = f"{successor} can take over at once" if successor else "no standby can take over"
     why = f"PostgreSQL hangs ({view.probe.why}) and {then}: killing PostgreSQL"
-    # From now on it counts as one that dies, whatever a look shows of it.
+    # From now on PostgreSQL counts as dying, even if it still appears to run.
     memory = replace(memory, crashed=True, starting_since_s=None, dying_since_s=view.now_s)
     kill = KillRemnants(state_of(view).term)
     return answer(view, "leading: hung", why, kill, memory=memory, wake_s=SOON_S)
@@ -54,18 +55,18 @@ def _times_alone(view: View) -> int:
 
 
 def _useless_s(view: View) -> float:
-    """How long it has taken no new connection, or no write, since it became the primary."""
+    """Return how long PostgreSQL has failed its probes since it became the primary."""
     if view.server.run not in (Run.PRIMARY, Run.SILENT):
         return 0.0
     return _hangs_s(view, view.probe.failing_since_s, view.memory.primary_since_s)
 
 
 def _deaf_s(view: View) -> float:
-    """How long it has taken no new connection.
+    """Return how long PostgreSQL has accepted no new connection.
 
-    Only that counts where nobody could take over: a slow disk serves slowly, and one that stalls
-    may answer at any moment.  A postmaster that hangs is deaf to whatever we want of it: that
-    commits need not wait for a lost standby, or that this one comes back.
+    Only this counts when no standby can take over: a slow disk still serves, and a stalled disk may
+    recover at any moment. But a hung postmaster can't apply a setting that stops commits from
+    waiting for a lost standby, and can't let that standby reconnect.
     """
     if view.server.run not in (Run.PRIMARY, Run.SILENT, Run.STARTING):
         return 0.0
@@ -74,9 +75,9 @@ def _deaf_s(view: View) -> float:
 
 
 def _hangs_s(view: View, since_s: float | None, begun_s: float | None) -> float:
-    """As far as a probe has seen: what was since, only the next one tells.
+    """Return the time from `since_s` to the last failed probe. Nothing later is known yet.
 
-    `begun_s`: a probe of the one before says nothing of a Postgres that was started since.
+    Failures before `begun_s` don't count, because they concern an earlier PostgreSQL process.
     """
     until_s = view.probe.failed_s
     if since_s is None or until_s is None:
@@ -85,6 +86,9 @@ def _hangs_s(view: View, since_s: float | None, begun_s: float | None) -> float:
 
 
 def begins_or_ends(view: View) -> bool:
-    """A start or a stop is under way.  Any other job of a leader needs its Postgres, and so hangs
-    with it: it must neither keep that alive nor be waited for."""
+    """Whether a start or stop job is running.
+
+    Any other job of a leader needs PostgreSQL, and hangs when PostgreSQL hangs. Such a job must
+    delay neither the kill nor a handover.
+    """
     return view.job is not None and view.job.kind in (JobKind.START, JobKind.STOP)

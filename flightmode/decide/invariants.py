@@ -23,7 +23,7 @@ from flightmode.model.view import View
 
 
 def check(view: View, decision: Decision) -> None:
-    """Raises AssertionError when the decision breaks a rule."""
+    """Check the decision against the safety rules. Raises AssertionError if it breaks one."""
     swaps = [action for action in decision.actions if isinstance(action, SwapState)]
     assert len(swaps) <= 1, "more than one swap of the state in a decision"
     for swap in swaps:
@@ -31,7 +31,7 @@ def check(view: View, decision: Decision) -> None:
     for action in decision.actions:
         _check_action(view, action)
         if isinstance(action, SwapState):
-            # The next action is carried out only when this one was confirmed.
+            # Later actions run only if this swap is confirmed, so check them against its state.
             view = replace(view, store=replace(view.store, state=action.state, in_doubt=None))
 
 

@@ -1,4 +1,4 @@
-"""This node is the leader, so its PostgreSQL must be the primary of this term.
+"""Decides for the leader, whose PostgreSQL must be the primary of this term.
 
 Each function handles one state of the local PostgreSQL. Renewals continue in all of these states,
 and an iteration secures the renewal before its other work.
@@ -61,7 +61,7 @@ _DYING_S = 1.0
 
 
 def leading(view: View) -> Decision:
-    """What the leader does."""
+    """Decide for the leader, and add a renewal if one is due."""
     if view.store.in_doubt is not None:
         why = "the outcome of a write to etcd is unknown: resolving that first"
         return answer(view, "leading: settle", why, renew(view), *_alone_again(view), wake_s=0.1)
@@ -96,9 +96,10 @@ def leading(view: View) -> Decision:
 
 
 def _alone_again(view: View) -> tuple[Action, ...]:
-    """Lift the fence: after a confirmed renewal, no earlier swap can still add a standby.
+    """Lift the fence in mode solo. These actions must follow a renewal in the same decision.
 
-    A leader in mode solo must not be fenced (I6), and etcd may be gone by the next iteration.
+    After a confirmed renewal, no earlier swap can still add a standby. A leader in mode solo must
+    not be fenced (I6), and etcd may be gone by the next iteration.
     """
     state, fence = state_of(view), view.fence
     runs = view.server.run in (Run.PRIMARY, Run.SILENT)
@@ -154,8 +155,10 @@ def _by_run(view: View) -> Decision:
 
 
 def _remnants(view: View) -> Decision:
-    """The postmaster is dead, so kill its child processes. The standby need not wait for that: it
-    detaches before it claims, and after the detach they can't acknowledge a commit (I3).
+    """Kill the processes that a dead postmaster left behind, and hand over if possible.
+
+    The standby need not wait for them to exit: it detaches before it claims, and after the detach
+    they can't acknowledge a commit (I3).
 
     On a stalled disk they survive even SIGKILL until the disk responds. The crash-loop guard does
     not apply then: PostgreSQL can't restart in place, and no query stalls a disk.
@@ -171,8 +174,10 @@ def _remnants(view: View) -> Decision:
 
 
 def _died(view: View) -> bool:
-    """Whether PostgreSQL died by itself, and not in a crash loop (S10). A failed start is not a
-    crash loop, because no query can cause it."""
+    """Whether PostgreSQL died by itself, and not in a crash loop (S10).
+
+    A failed start is not a crash loop, because no query can cause it.
+    """
     goes_round = crashes_go_round(view) and not _came_not_up(view)
     return view.memory.crashed and not _own_restart(view) and not goes_round
 
@@ -348,8 +353,10 @@ def _start_hangs(view: View) -> Decision | None:
 
 
 def _no_restart(view: View) -> tuple[FinishRequest, ...]:
-    """Fail a requested restart if the leader changes, or this node would restart again as a
-    standby."""
+    """Fail a pending restart request, because another node takes over.
+
+    Otherwise this node would restart again as a standby.
+    """
     request = wanted(view, RequestKind.RESTART)
     if request is None or not _own_restart(view):
         return ()
@@ -367,9 +374,10 @@ def _until_job_ends(view: View) -> Decision:
 
 
 def _without_fence(view: View) -> Decision:
-    """The fence died and PostgreSQL with it, so this node can't start or stop anything (I9).
+    """Give up the lead if possible, because the fence has died and PostgreSQL with it (I9).
 
-    The crash-loop guard does not apply: no query kills a fence.
+    Without its fence this node can't start or stop anything. The crash-loop guard does not apply:
+    no query kills a fence.
     """
     state, successor = state_of(view), successor_of(view)
     if state.pause is None and state.handover is not None:
@@ -384,7 +392,10 @@ def _without_fence(view: View) -> Decision:
 
 
 def _no_data(view: View) -> Decision:
-    """Hand over: if this leader only renewed, the node with the data could never lead (I9)."""
+    """Hand over if possible, because the data directory is missing.
+
+    If this leader only kept renewing, the node with the data could never lead (I9).
+    """
     state, successor = state_of(view), successor_of(view)
     if state.pause is None and state.handover is not None:
         return _offered(view, state.handover)

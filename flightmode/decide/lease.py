@@ -18,8 +18,9 @@ from flightmode.model.view import StoreView
 def promises(store: StoreView, me: str, asker: str, term: int) -> bool:
     """Whether this node may promise `asker` not to claim for a while.
 
-    `store` is as of the last look.  A doubtful swap of ours may be a claim; one of an earlier
-    life of this agent can no longer be carried out once the state has changed since it began.
+    `store` dates from the last iteration. A swap of this node with an unknown outcome may be a
+    claim, so it forbids a promise. An earlier agent process may have sent a claim too. That claim
+    can no longer be applied once this agent has seen the state change.
     """
     state = store.state
     return (
@@ -34,23 +35,26 @@ def promises(store: StoreView, me: str, asker: str, term: int) -> bool:
 
 
 def promised_for_s(state: ClusterState | None, policy: Policy) -> float:
-    """How long a promise holds: no longer than a next life of this agent waits in any case."""
+    """Return how long a promise lasts.
+
+    A restarted agent forgets its promise, so it must not outlast that agent's wait before a claim.
+    """
     recorded_s = 0.0 if state is None else state.ttl_s
     return min(policy.ttl_s, recorded_s or policy.ttl_s)
 
 
 def whom_to_ask(state: ClusterState | None, me: str) -> tuple[str, ...]:
-    """Those whose promise a leader needs: all who are promotable."""
+    """Return the nodes whose promise the leader needs: all promotable standbys."""
     if state is None or state.leader != me or state.mode is not Mode.SYNC:
         return ()
     return state.sync
 
 
 def leased_until_s(state: ClusterState, leased: Leased | None, policy: Policy) -> float | None:
-    """Until when the promise lets the leader's Postgres run; None: it does not.
+    """Return until when the promise lets the primary run, or None if it does not apply.
 
-    A change of the state that this leader does not know of can only have taken the standby
-    out of the sync set, or be the standby's own claim, which it does not promise against.
+    The state may have changed without this leader's knowledge, in only two ways. Either the standby
+    left the sync set, and can't claim. Or the standby claimed, and then it gives no promise.
     """
     if leased is None or leased.term != state.term or state.mode is not Mode.SYNC:
         return None

@@ -30,13 +30,14 @@ _HELD = attrgetter(*(each.name for each in fields(Slot) if each.name != "active"
 
 
 KEPT = "PostgreSQL keeps the settings of before"
-"""Ends what a node says of settings that are configured and do not run there."""
+"""The suffix of a warning about configured settings that PostgreSQL has refused."""
 
 
 def publish(view: View, decision: Decision) -> Decision:
-    """Add the publication, when it is due, or something of weight has changed and there is time.
+    """Add a Publish action if one is due, or if the record has an important change.
 
-    Also to a store that takes no writes: the first that it takes again tells everybody.
+    A change waits during the urgent steps of a failover. A node also publishes while etcd refuses
+    writes, because the first accepted write shows all nodes that etcd has recovered.
     """
     refuses = view.store.refuses_since_s is not None
     if not (view.store.reachable or refuses) or keeps_silent(view):
@@ -52,8 +53,10 @@ def publish(view: View, decision: Decision) -> Decision:
 
 
 def _hurries(view: View, decision: Decision) -> bool:
-    """Nobody can write before the steps that this node takes now; what it says of itself is not
-    among them, until it is the primary."""
+    """Whether this node is handing over, detaching, claiming or promoting.
+
+    No client can write until these steps end, and they don't need the member record.
+    """
     state = view.store.state
     promotes = state is not None and state.leader == view.me.name
     return (promotes and view.server.run is Run.STANDBY) or any(
@@ -64,22 +67,22 @@ def _hurries(view: View, decision: Decision) -> bool:
 
 
 def _there(view: View) -> Member | None:
-    """What the store shows of this node.
+    """Return this machine's record as etcd shows it, or else the last one that it published.
 
-    That is not always what was said last: a word of long ago may arrive behind it.
+    The two can differ, because a delayed write may overwrite a newer one.
     """
     shown = view.store.member(view.me.name)
     return shown if shown and shown.machine == view.machine else view.memory.published
 
 
 def _parts(view: View, memory: Memory) -> bool:
-    """A stop that somebody asked for: the proxies hold their clients before it comes (S7)."""
+    """Whether a requested stop of the primary is near, so that proxies must hold clients (S7)."""
     planned = memory.task is not None and memory.task_stage == "stop"
     return planned and view.server.run is Run.PRIMARY
 
 
 def _weighty(view: View, before: Member | None, now: Member) -> bool:
-    """A change that others wait for; positions only while a switchover does."""
+    """Whether other nodes wait for this change. During a switchover, every change counts."""
     if before is None:
         return True
     if any(request.kind is RequestKind.SWITCHOVER for request in view.store.requests):
@@ -88,12 +91,12 @@ def _weighty(view: View, before: Member | None, now: Member) -> bool:
 
 
 def says_more(before: Member, now: Member) -> bool:
-    """Whether more has changed than what always does: positions, and how full the disk is."""
+    """Whether the records differ in more than the fields that change often, such as positions."""
     return _LASTING(before) != _LASTING(now) or _idle(before.slots) != _idle(now.slots)
 
 
 def _idle(slots: tuple[Slot, ...]) -> list[object]:
-    """All of them, but for whether somebody streams from them."""
+    """Return the slots' fields, without `active`."""
     return [_HELD(slot) for slot in slots]
 
 
@@ -165,7 +168,7 @@ def _warnings(view: View) -> tuple[str, ...]:
 def _undone(stray: str) -> str:
     """Build the warning for an unsafe `name = value`.
 
-    The agent itself removes only reserved settings.
+    It asks the user to reset the value, because the agent removes only reserved settings.
     """
     name = stray.partition(" ")[0]
     return f"{stray}: this value is unsafe; remove it with ALTER SYSTEM RESET {name}"

@@ -12,7 +12,7 @@ from flightmode.model.cluster import ClusterState, Mode
 from flightmode.model.server import Role
 from flightmode.model.view import View
 
-# A deadline that moved by less is not worth a datagram.
+# The fence is not sent a new deadline that differs from its current one by less than this.
 _WORTH_A_DATAGRAM_S = 0.05
 # An exiting agent renews if its last renewal is this old, so the next agent has a fresh permission.
 _LEFT_S = 0.2

@@ -1,4 +1,4 @@
-"""This node holds the term but runs a standby: promote it, or hand the term back.
+"""Promotes the standby of a node that holds the term, or hands the term back.
 
 A term that can't be used is an outage for all clients. So a leader that can't promote hands the
 lead back to the previous leader, provided that no node was or will be promoted in this term (S3.6,
@@ -31,7 +31,7 @@ _STANDS_STILL = 4
 
 
 def taking_over(view: View) -> Decision:
-    """This node holds the term and PostgreSQL is still in recovery: promote it (S3.5)."""
+    """Take the next step to promote PostgreSQL, on a leader that still runs a standby (S3.5)."""
     state = state_of(view)
     if not confirmed(view):
         return answer(view, "leading: confirm", "confirming the term", renew(view), wake_s=SOON_S)
@@ -59,7 +59,7 @@ def take_up(view: View) -> SwapState:
 
 
 def _unguarded(view: View) -> Decision:
-    """Never promote without a fence (S4). The previous leader may get the lead back.
+    """Wait for the fence, and then hand the lead back if possible. A promotion needs a fence (S4).
 
     Without the fence PostgreSQL can't be stopped, so handing back requires certainty that no
     promotion is still pending.
@@ -112,7 +112,7 @@ def _stands_still(view: View) -> bool:
 
 
 def promotion_ended(view: View) -> Decision:
-    """A promotion was started here, and PostgreSQL is now down."""
+    """Hand the lead back or restart PostgreSQL, after it went down during its promotion."""
     data, previous = view.server.data, _handback_target(view)
     memory: Memory = replace(view.memory, promoting_since_s=None)
     if data is not None and data.standby_signal and previous is not None:
@@ -133,7 +133,7 @@ def unused(view: View) -> Decision | None:
 
 
 def _handback_target(view: View) -> str | None:
-    """The previous leader, if it is up and its data is as it left it (S3.6)."""
+    """Return the previous leader if it can take the lead back, or else None (S3.6)."""
     previous = state_of(view).previous
     member = view.store.member(previous) if previous else None
     if member is None or not fresh(view, member.name):
@@ -144,7 +144,10 @@ def _handback_target(view: View) -> str | None:
 
 
 def _hand_back(view: View, previous: str, why: str, memory: Memory) -> Decision:
-    """Call this only if no node was or will be promoted in this term (S3.6)."""
+    """Give the lead back to `previous`.
+
+    Call this only if no node was or will be promoted in this term (S3.6).
+    """
     state = replace(
         state_of(view),
         term=state_of(view).term + 1,

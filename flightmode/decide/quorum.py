@@ -110,9 +110,10 @@ def _unseen(view: View, holder: Watched) -> bool:
 
 
 def _overruled(view: View, holder: str) -> Step:
-    """The names were changed outside Flightmode, so the holder may lack acknowledged commits (I2).
+    """Record mode solo, because synchronous_standby_names was changed outside Flightmode.
 
-    Once mode solo is recorded, Flightmode may set the names again.
+    The holder may now lack acknowledged commits (I2). Once mode solo is recorded, Flightmode may
+    set the names again.
     """
     removed = tuple(pair for pair in view.memory.removed if pair[0] != holder)
     memory = replace(view.memory, removed=(*removed, (holder, view.now_s)))
@@ -135,7 +136,10 @@ def _relieved(view: View, holder: str) -> bool:
 
 
 def _started_unproven(view: View) -> bool:
-    """After a start, commits don't wait until the checkpointer has read the names (syncrep.c)."""
+    """Whether PostgreSQL has started, and commits are not yet proven to wait for the holder.
+
+    After a start, commits don't wait until the checkpointer has read the names (syncrep.c).
+    """
     return not view.server.admits_clients and view.server.sync_since is None
 
 
@@ -237,7 +241,7 @@ def _just_gone(view: View, name: str) -> bool:
 
 
 def _just_started(view: View) -> bool:
-    """A primary that has just started gives its standby time to reconnect."""
+    """Whether the primary started so recently that its standby may still be reconnecting."""
     since_s = view.memory.primary_since_s
     return since_s is None or view.now_s - since_s < view.policy.standby_silent_s
 

@@ -24,12 +24,12 @@ from flightmode.model.decision import Decision
 from flightmode.model.server import Run
 from flightmode.model.view import JobKind, View
 
-# How much permission is to be left when a pause ends.
+# A pause ends only if the leader then has this much permission left. Otherwise it renews first.
 _LEFT_S = 1.0
 
 
 def wanted(view: View, kind: RequestKind) -> Request | None:
-    """The request of that kind that concerns this node or everybody, expired or not."""
+    """Return the request of this kind that names this node or no node, even if it has expired."""
     for request in view.store.requests:
         if request.kind is kind and request.node in (None, view.me.name):
             return request
@@ -42,19 +42,26 @@ def asked(view: View, kind: RequestKind) -> Request | None:
 
 
 def planned_stop(view: View, sending: Sending | None = None) -> StopPostgres:
-    """In peace (S5): a primary's clients have a moment for what is under way."""
+    """Build a fast shutdown (S5). A primary first gives running transactions a moment to finish."""
     settle_s = view.policy.settle_s if view.server.run is Run.PRIMARY else 0.0
     patience_s = view.policy.stop_patience_s
     return StopPostgres(view.memory.term, True, patience_s, settle_s, sending)
 
 
 def by_leader(view: View) -> Decision | None:
-    """Pauses, recorded in the state so that a claim cannot overlook them (I7); and refusals."""
+    """Handle the requests that only the leader ends: expired or refused ones, pause and resume.
+
+    A pause is recorded in the state, so that a claim cannot overlook it (I7).
+    """
     return _expired(view) or _pause(view) or _resume(view) or _refused(view)
 
 
 def _refused(view: View) -> Decision | None:
-    """What can't be done to a cluster whose leader lives, or to the leader itself."""
+    """End a request that does not apply to this leader.
+
+    These are a forced failover while the primary runs, a reinit of the leader, and a restart that
+    was meant for a standby.
+    """
     forced = asked(view, RequestKind.FAILOVER)
     if forced is not None and view.server.run is Run.PRIMARY:
         ours = forced.node == view.me.name
@@ -92,7 +99,7 @@ def _pause(view: View) -> Decision | None:
         finish = FinishRequest(request, False, "the end of the pause is not in the future")
         return answer(view, "leading: pause", "the requested pause has no future end", finish)
     if view.server.run not in (Run.PRIMARY, Run.SILENT) and successor_of(view) is not None:
-        # A node that could serve does so first, because the pause would keep every node from it.
+        # Get a primary running first: a standby could take over, and the pause would prevent that.
         return None
     pause = Pause(request.until_wall_s, request.asked_by)
     finish = FinishRequest(request, True, "no failover and no fencing until the pause ends")
@@ -100,10 +107,10 @@ def _pause(view: View) -> Decision | None:
         return answer(view, "leading: pause", "the pause is recorded", finish, wake_s=SOON_S)
     why, before = f"{request.asked_by} asked for a pause", state_of(view).pause
     if before is not None and pause.until_wall_s < before.until_wall_s:
-        # The longer one ends first, with its deadline (I8).
+        # End the longer pause first, so that the fence drops its longer deadline (I8).
         return None if _keeps_its_deadline(view) else _ended(view, why)
     paused = swap(view, "pause", replace(state_of(view), pause=pause))
-    # The fence hears of it at once: at the next look etcd may be gone.
+    # Give the fence the pause's deadline at once: etcd may be gone by the next iteration.
     then = replace(view, store=replace(view.store, state=paused.state))
     told = (*fence_actions(view), paused, *fence_actions(then))
     return answer(view, "leading: pause", why, *told, wake_s=SOON_S)
@@ -125,13 +132,16 @@ def _resume(view: View) -> Decision | None:
 
 
 def _keeps_its_deadline(view: View) -> bool:
-    """Whether a silent fence may still use the pause's end as its deadline (I8)."""
+    """Whether an unreachable fence may still use the pause's end as its deadline (I8)."""
     down = view.server.run in (Run.DYING, Run.STOPPED, Run.ABSENT)
     return not view.fence.reachable and not down and not solo_confirmed(view)
 
 
 def _ended(view: View, why: str) -> Decision:
-    """The long deadline ends BEFORE the swap: after it others may claim and we may be dead (I8)."""
+    """End the pause: shorten the fence's deadline BEFORE the swap (I8).
+
+    After the swap other nodes may claim, and this agent may die before it can tell the fence.
+    """
     without = replace(state_of(view), pause=None)
     after = replace(view, store=replace(view.store, state=without))
     end_s = deadline_s(after)
@@ -142,12 +152,12 @@ def _ended(view: View, why: str) -> Decision:
 
 
 def own_task(view: View) -> Decision | None:
-    """A reload or restart of this node's running Postgres."""
+    """Handle a request to reload or restart this node's running PostgreSQL."""
     return _reload(view) or _restart(view)
 
 
 def _reload(view: View) -> Decision | None:
-    """Ended well only when PostgreSQL has taken the settings."""
+    """Handle a reload request. It succeeds only if PostgreSQL accepts the settings."""
     request, restart = wanted(view, RequestKind.RELOAD), wanted(view, RequestKind.RESTART)
     restarts = restart is not None and restart.id == view.memory.task
     if request is None or request.node is None or restarts or view.job is not None:
@@ -171,7 +181,7 @@ def _restart(view: View) -> Decision | None:
     if request is None or request.node is None:
         return None
     if view.job is not None and view.job.kind == JobKind.SETTINGS:
-        # At most one job runs, and that one ends by itself.
+        # Only one job can run at a time, so wait until the settings job ends.
         return None
     if view.memory.task != request.id:
         return _restart_begins(view, request)
@@ -190,7 +200,7 @@ def _restart(view: View) -> Decision | None:
 
 
 def _restart_begins(view: View, request: Request) -> Decision | None:
-    """A checkpoint first, so that a primary is away for a moment only."""
+    """Begin a restart. A primary first writes a checkpoint, to keep its downtime short."""
     if view.server.run is not Run.PRIMARY:
         return _restart_stops(view, request)
     if view.job is not None:
@@ -208,12 +218,11 @@ def _restart_stops(view: View, request: Request) -> Decision:
 
 
 def _answers(view: View) -> bool:
-    """Postgres answers again, and the stop that the task began is behind us."""
+    """Whether PostgreSQL answers again after the stop of this restart."""
     return view.server.run in (Run.PRIMARY, Run.STANDBY) and _stop_ended(view)
 
 
 def _stop_ended(view: View) -> bool:
-    """Whether the stop has ended,
-    even if an earlier agent did it and this one started the server."""
+    """Whether the stop has ended. A start counts too: an earlier agent may have done the stop."""
     results = (view.result(kind) for kind in (JobKind.STOP, JobKind.START))
     return any(each is not None and each.ended_s >= view.memory.task_since_s for each in results)

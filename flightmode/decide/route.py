@@ -18,7 +18,7 @@ from flightmode.model.view import StoreView, View
 
 
 class Outlook(Protocol):
-    """What the store tells anybody, also who is no node: a `View` is one."""
+    """The part of a `View` that routing needs. A proxy, which is not a node, has one too."""
 
     @property
     def now_s(self) -> float: ...
@@ -35,12 +35,12 @@ class Route:
     writes: str | None
     """The member that accepts writes; None: nobody does now."""
     reads: tuple[str, ...]
-    """Standbys that stream from it, in the order of the file; without one, the primary."""
+    """The streaming standbys, in the order of flightmode.toml; if there are none, the primary."""
     reason: str
 
 
 def route(view: View) -> Route:
-    """As this node sees it."""
+    """Return where writes and reads should go, as this node sees the cluster."""
     state = view.store.state
     if state is None:
         return Route(None, (), "there is no cluster yet")
@@ -54,7 +54,7 @@ def route(view: View) -> Route:
 
 
 def obstacle_to_writes(outlook: Outlook) -> str | None:
-    """What keeps the leader from taking writes, as far as the store tells; None: nothing."""
+    """Return why the leader accepts no writes according to etcd, or None if it accepts them."""
     state = outlook.store.state
     return "there is no cluster yet" if state is None else _obstacle_there(outlook, state)
 
@@ -82,7 +82,7 @@ def streams(view: View, name: str) -> bool:
 
 
 def unwell(view: View) -> str | None:
-    """Why this node does not do its part; None: it does."""
+    """Return why this node does not fulfil its role, or None if it is healthy."""
     state = view.store.state
     if view.me.kind is NodeKind.WITNESS:
         return None if view.store.reachable else "etcd does not answer"
@@ -96,7 +96,7 @@ def unwell(view: View) -> str | None:
 
 
 def _obstacle_here(view: View) -> str | None:
-    """What keeps this node, which the state names, from taking writes."""
+    """Return why this node, the leader, accepts no writes, or None if it accepts them."""
     me = view.me.name
     if view.server.run is not Run.PRIMARY:
         return f"{me} leads, but its PostgreSQL is {view.server.run}"
@@ -108,7 +108,11 @@ def _obstacle_here(view: View) -> str | None:
 
 
 def _permitted(view: View) -> bool:
-    """The fence's word where there is one: it is what stops Postgres; else our own count."""
+    """Whether this node's permission is in force.
+
+    The fence's report decides, because the fence is what stops PostgreSQL. If the fence is
+    unreachable, the agent computes the permission itself.
+    """
     fence, state = view.fence, view.store.state
     assert state is not None
     if fence.reachable:
@@ -119,7 +123,7 @@ def _permitted(view: View) -> bool:
 
 
 def _obstacle_there(view: Outlook, state: ClusterState) -> str | None:
-    """What keeps the leader, another node, from taking writes as far as is known here."""
+    """Return why the leader accepts no writes, judging by the state and its record, or None."""
     if state.handover is not None:
         return f"{state.leader} is handing over to {state.handover.to}"
     seen = _seen(view, state.leader)
@@ -135,10 +139,11 @@ def _obstacle_there(view: Outlook, state: ClusterState) -> str | None:
 
 
 def _silent(view: Outlook, state: ClusterState) -> bool:
-    """Whether its permission must be over.  In mode solo and in a pause nothing ends it (I6, I7).
+    """Whether the leader has been silent for so long that its permission must have ended.
 
-    While the store does not answer, nothing is known; and when it does again, the first who writes
-    need not be the leader, who has led all the time by its standby's promise (S6).
+    Silence ends no permission in mode solo or in a pause (I6, I7). Silence during an etcd outage
+    does not count either. The leader may have kept serving on its standby's promise (S6), and it
+    need not be the first node to write afterwards.
     """
     if state.mode is Mode.SOLO or state.pause is not None or not view.store.reachable:
         return False

@@ -9,7 +9,7 @@ from flightmode.model.view import View
 
 
 class Situation(Enum):
-    """The module of the same name handles each situation (OBSERVING: `witness.py`)."""
+    """A node's situation. `decide` in `__init__.py` calls one handler for each."""
 
     ISOLATION = auto()
     OBSERVING = auto()

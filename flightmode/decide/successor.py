@@ -8,7 +8,7 @@ from flightmode.model.view import View
 
 
 def successor_of(view: View) -> str | None:
-    """The promotable standby that is up, if there is one."""
+    """Return the promotable standby that could take over at once, or None."""
     for name in state_of(view).sync:
         member = view.store.member(name)
         if member is None or not fresh(view, name):
@@ -21,7 +21,7 @@ def successor_of(view: View) -> str | None:
 
 
 def spared(view: View) -> str | None:
-    """Why nobody takes over from a Postgres that has died, although somebody could."""
+    """Return a message if the crash-loop guard prevents a possible failover, or else None."""
     if not view.memory.crashed or successor_of(view) is None or not crashes_go_round(view):
         return None
     crashes, window_s = view.policy.crashes_max + 1, view.policy.crash_window_s
@@ -32,7 +32,10 @@ def spared(view: View) -> str | None:
 
 
 def crashes_go_round(view: View) -> bool:
-    """S10: a query that kills Postgres will kill the next one too."""
+    """Whether the cluster is in a crash loop (S10).
+
+    A failover would not help then: a query that kills one primary will kill the next one too.
+    """
     since_s = view.wall_s - view.policy.crash_window_s
     recent = [at_s for at_s in state_of(view).crashes_wall_s if at_s > since_s]
     return len(recent) >= view.policy.crashes_max

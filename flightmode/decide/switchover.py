@@ -38,7 +38,7 @@ _LAST_WORD_S = 0.3
 
 
 def drive(view: View) -> Decision | None:
-    """The steps while Postgres still runs as primary."""
+    """Take the next step of a switchover while PostgreSQL still runs as primary."""
     request = asked(view, RequestKind.SWITCHOVER)
     if request is None:
         return None
@@ -110,7 +110,10 @@ def _after_checkpoint(view: View, request: Request) -> Decision | None:
 
 
 def _catching_up(view: View, request: Request) -> Decision | None:
-    """Writes continue while the target catches up: clients wait for any lag left at the stop."""
+    """Wait until the target has nearly caught up, and then stop PostgreSQL.
+
+    Writes continue meanwhile. Any lag that is left at the stop adds to the clients' wait.
+    """
     refusal, target = _refusal(view, request), _target(view, request)
     if refusal is not None:
         return _refused(view, request, refusal)
@@ -143,7 +146,7 @@ def _refused(view: View, request: Request, why: str) -> Decision:
 
 
 def _stopping(view: View, request: Request) -> Decision | None:
-    """PostgreSQL is still up: either the stop is in progress, or it failed and the request ends."""
+    """Wait for the stop, or fail the request if PostgreSQL is still up after the stop job."""
     result = view.result(JobKind.STOP)
     if view.job is None and result is not None and result.ended_s >= view.memory.task_since_s:
         why = result.error or "PostgreSQL came up again here; the switchover was abandoned"
@@ -155,7 +158,7 @@ def _stopping(view: View, request: Request) -> Decision | None:
 
 
 def stopping(view: View) -> Decision | None:
-    """PostgreSQL no longer accepts connections, and sends the last of its WAL to the target."""
+    """Wait while a switchover's stop sends the last WAL to the target; None: no such stop runs."""
     request = asked(view, RequestKind.SWITCHOVER)
     mine = request is not None and view.memory.task == request.id
     ends = view.job is not None and view.job.kind == JobKind.STOP
@@ -170,7 +173,7 @@ def _until_stopped(view: View, request: Request) -> Decision:
 
 
 def stopped(view: View) -> Decision | None:
-    """PostgreSQL is down: prove that the target has all WAL and give it the term, or restart."""
+    """After the stop, prove that the target has all WAL and give it the term, or else restart."""
     request = asked(view, RequestKind.SWITCHOVER)
     mine = request is not None and view.memory.task == request.id
     if request is None or not mine or view.memory.task_stage != "stop":
@@ -224,12 +227,12 @@ def _give_away(view: View, request: Request, target: str) -> Decision:
 
 
 def take_back(view: View, data: DataDirectory) -> Decision | None:
-    """The target died before it accepted the term, so no node was or will be promoted in that term.
+    """Take the term back from a target that fell silent before it accepted the term.
 
-    The target's swap and this swap compare with the same revision, so only one of them wins. The
-    same holds for two swaps of ours: if the first has an unknown outcome, the second settles it.
-    PostgreSQL stopped cleanly here, so this node has every acknowledged commit, and no commit was
-    acknowledged since.
+    No node was or will be promoted in that term. The target's swap and this swap compare with the
+    same revision, so only one of them wins. The same holds for two swaps of ours: if the first has
+    an unknown outcome, the second settles it. PostgreSQL stopped cleanly here, so this node has
+    every acknowledged commit, and no commit was acknowledged since.
     """
     state = state_of(view)
     mine = state.given and state.previous == view.me.name

@@ -15,12 +15,12 @@ from flightmode.model.view import View
 _LITTLE_TO_GET: Final = 1 << 20
 _LITTLE_TO_REPLAY: Final = 32 << 20
 _MOMENT_S: Final = 0.3
-# A pace is taken over so long: a standby writes and replays by fits and starts.
+# The speed is measured over this interval, because a standby flushes and replays in bursts.
 _MEASURED_S: Final = 2.0
 
 
 def paced(view: View, target: str) -> View:
-    """The view with the target's pace brought up to this moment."""
+    """Return the view with an updated measurement of the target's speed."""
     row, before = view.server.replica(target), view.memory.pace
     if row is None:
         return view
@@ -36,7 +36,7 @@ def paced(view: View, target: str) -> View:
 
 
 def behind(view: View, target: str) -> str | None:
-    """What it lacks; None: clients would not notice."""
+    """Describe the target's lag, or return None if clients would not notice it."""
     row, pace = view.server.replica(target), view.memory.pace
     if row is None:
         return f"{target} is not streaming"

@@ -16,7 +16,8 @@ from flightmode.model.memory import Memory, Watched
 from flightmode.model.server import Replica, Run
 from flightmode.model.view import JobKind, View
 
-# How long a dying Postgres may look like one whose standby has gone.
+# How long a standby that stopped streaming stays watched. A dying primary loses its walsenders
+# first, which looks the same for a moment.
 _GONE_S: Final = 0.1
 _UNTIL_PRIMARY: Final[dict[str, Any]] = {
     "crashed": False,
@@ -28,13 +29,13 @@ _UNTIL_PRIMARY: Final[dict[str, Any]] = {
     "standing_since_s": None,
     "unguarded_since_s": None,
 }
-"""What is remembered until this node's Postgres runs as the primary, as it is from then on."""
+"""The memory fields that are reset once PostgreSQL runs as primary, with their reset values."""
 _ON_THE_WAY: Final = attrgetter(*_UNTIL_PRIMARY)
 _ARRIVED: Final = tuple(_UNTIL_PRIMARY.values())
 
 
 def refresh(view: View) -> View:
-    """The view with its memory brought up to this moment."""
+    """Return the view with its memory updated from the current observations."""
     state = view.store.state
     memory = view.memory
     if state is not None and memory.term != state.term:
@@ -57,9 +58,9 @@ def refresh(view: View) -> View:
 
 
 def _namesake(view: View, memory: Memory) -> Memory:
-    """Remember a second machine with this name.  Both write one record, so a read shows only one.
+    """Remember a second machine with this name. Both write one record, so a read shows only one.
 
-    While etcd is silent nobody can write, so that time doesn't count.
+    No machine can publish while etcd is unreachable, so that time doesn't count as silence.
     """
     if not view.store.reachable:
         there = namesake(replace(view, memory=memory))
@@ -71,8 +72,10 @@ def _namesake(view: View, memory: Memory) -> Memory:
 
 
 def _task(view: View, memory: Memory) -> Memory:
-    """It is over with its request, also when the answer to what ended that was lost: a leader that
-    goes on saying that it is about to stop has the proxies hold everybody (S7)."""
+    """Forget the task once its request is gone, even if the reply to the removal was lost.
+
+    Otherwise a leader would keep announcing a stop, and the proxies would hold all clients (S7).
+    """
     if memory.task is None:
         return _taken_over(view, memory)
     if any(each.id == memory.task for each in view.store.requests):
@@ -81,9 +84,9 @@ def _task(view: View, memory: Memory) -> Memory:
 
 
 def _taken_over(view: View, memory: Memory) -> Memory:
-    """Postgres is down here and a restart is asked for: an agent before this one has stopped it.
+    """Resume a requested restart if PostgreSQL is down: an earlier agent process has stopped it.
 
-    That it is to come up again, also in a pause, only the request still tells.
+    Only the request still shows that PostgreSQL must start again, even during a pause.
     """
     request = wanted(view, RequestKind.RESTART)
     if request is None or request.node is None or view.server.run is not Run.STOPPED:
@@ -92,13 +95,13 @@ def _taken_over(view: View, memory: Memory) -> Memory:
 
 
 def _heard_of_wal(view: View, memory: Memory) -> Memory:
-    """When the leader's Postgres last spoke to this standby.
+    """Record when the leader's PostgreSQL last sent this standby anything.
 
-    Without a receiver (also one that has just ended) new WAL is the only trace of it.
+    If there is no WAL receiver, or it has just exited, a higher WAL position is the only evidence.
     """
     server, receiver = view.server, view.server.receiver
     if server.run is not Run.STANDBY:
-        # What it heard before it ended, or would have heard since, nobody can tell.
+        # Without a running standby the primary's silence can't be observed, so assume it is alive.
         return memory if memory.wal_heard_s is None else replace(memory, wal_heard_s=view.now_s)
     heard_s = memory.wal_heard_s
     if receiver is not None and receiver.heard_ago_s is not None:
@@ -110,10 +113,10 @@ def _heard_of_wal(view: View, memory: Memory) -> Memory:
 
 
 def _as_leader(view: View, memory: Memory) -> Memory:
-    """When Postgres began to run as this term's primary, and whether it has died since."""
+    """Track the leader's PostgreSQL: when it began to start, to run as primary, or to die."""
     if view.server.run is Run.PRIMARY:
         return _as_primary(view, memory)
-    # One that was killed may look as if it ran, or started, until it is gone.
+    # A killed PostgreSQL may look silent or starting until its last process is gone.
     there = view.server.run in (Run.DYING, Run.SILENT, Run.STARTING)
     dying_since_s = memory.dying_since_s if there else None
     if view.server.run is Run.DYING and dying_since_s is None:
@@ -127,11 +130,11 @@ def _as_leader(view: View, memory: Memory) -> Memory:
     gone = view.server.run in (Run.STOPPED, Run.DYING)
     fenced = view.fence.reachable and view.fence.expired
     if gone and memory.primary_since_s is not None:
-        # As it ends it refuses connections like one that starts.
+        # A dying server refuses connections like a starting one, so forget that it seemed to start.
         memory = replace(memory, primary_since_s=None, admit_from=None, starting_since_s=None)
         memory = replace(memory, crashed=True, fenced=fenced)
     elif gone and fenced and not memory.crashed and not memory.fenced:
-        # An agent before this one saw it run; the fence still knows why it does not.
+        # Only an earlier agent process saw PostgreSQL run, but the fence knows why it stopped.
         memory = replace(memory, fenced=True)
     # A server that is being stopped refuses connections as one that starts does.
     stopping = view.job is not None and view.job.kind == JobKind.STOP
@@ -143,7 +146,7 @@ def _as_leader(view: View, memory: Memory) -> Memory:
 
 
 def _as_primary(view: View, memory: Memory) -> Memory:
-    """The same value when nothing of it is news, as at most looks."""
+    """Update the memory of a running primary. Returns the same object if nothing has changed."""
     since_s = view.now_s if memory.primary_since_s is None else memory.primary_since_s
     unfit_since_s = _unfit_since_s(view, memory)
     if unfit_since_s != memory.unfit_since_s:
@@ -163,7 +166,10 @@ def _as_primary(view: View, memory: Memory) -> Memory:
 
 
 def _unfit_since_s(view: View, memory: Memory) -> float | None:
-    """While etcd is silent nobody can say anything."""
+    """Return since when the sync standby has been unable to take over, or None.
+
+    An etcd outage resets this time, because the standby can't publish its record then.
+    """
     state = view.store.state
     fits = state is None or state.mode is not Mode.SYNC or successor_of(view) is not None
     if fits or not view.store.reachable:
@@ -172,7 +178,10 @@ def _unfit_since_s(view: View, memory: Memory) -> float | None:
 
 
 def _standing(view: View, memory: Memory) -> Memory:
-    """A promotion first replays what was received, and that may be much."""
+    """Track since when replay has stood still during a promotion.
+
+    A promotion first replays all received WAL, so a long promotion need not be stuck.
+    """
     asked = memory.promote_asked and view.server.run is Run.STANDBY
     at = view.server.replayed if asked else None
     if at == memory.standing_at:
@@ -187,7 +196,11 @@ def _unguarded_since_s(view: View, memory: Memory) -> float | None:
 
 
 def _overruled(view: View, memory: Memory) -> bool:
-    """Whether the names are somebody else's: seen in mode sync, or because ours took no effect."""
+    """Whether synchronous_standby_names was set outside Flightmode.
+
+    In mode sync, the names then differ from the sync set. In mode solo, Flightmode's own setting
+    has failed to take effect.
+    """
     server, state, since_s = view.server, view.store.state, memory.primary_since_s
     assert state is not None
     if state.mode is Mode.SYNC:
@@ -208,7 +221,7 @@ def _watched(view: View, memory: Memory) -> tuple[Watched, ...]:
     from observation to observation, so a slow answer from etcd doesn't use it up.
     """
     if view.server.run in (Run.SILENT, Run.STARTING):
-        # Nobody has seen a standby go.
+        # PostgreSQL does not answer, so there is no evidence that a standby has gone.
         return memory.watched
     if view.server.run is not Run.PRIMARY:
         return ()
@@ -225,10 +238,12 @@ def _watched(view: View, memory: Memory) -> tuple[Watched, ...]:
 
 
 def _watch(row: Replica, before: Watched | None, view: View) -> Watched:
-    """A sign of life is that it has flushed more, or a reply on a connection that lasts.
+    """Update one standby's entry from its row in pg_stat_replication.
 
-    That it connects is none: one that comes and goes, and takes nothing, would never count as lost.
-    The time that it writes in is its own clock's, and is only compared with itself.
+    A sign of life is a higher flush position, or a new reply on a connection that has lasted.
+    Connecting alone is none, or a standby that keeps reconnecting without flushing would never
+    count as lost. The reply time comes from the standby's clock, so it is compared only with its
+    last value.
     """
     now_s = view.now_s
     seen = Watched(row.name, now_s, now_s, row.reply_marker, row.flushed, row.pid)
@@ -239,6 +254,6 @@ def _watch(row: Replica, before: Watched | None, view: View) -> Watched:
     replied = row.reply_marker != before.marker and now_s - since_s >= _GONE_S
     if row.flushed <= before.flushed and not replied:
         return replace(seen, since_s=since_s, spoke_s=before.spoke_s, flushed=before.flushed)
-    # A connection outlives a silence, so the standby must prove itself again after one (S2).
+    # A connection can survive a long silence, so restart the standby's stable time after one (S2).
     broken = now_s - before.spoke_s >= view.policy.standby_silent_s
     return replace(seen, since_s=now_s if broken else since_s)

@@ -8,14 +8,14 @@ from flightmode.model.member import Member
 from flightmode.model.view import JobKind, JobResult, View
 
 _AGAIN_S: Final = 3600.0
-"""Within this time a second try is not worth it: the data are copied."""
+"""A node that lacks WAL again within this time after a refill is cloned instead."""
 
 
 def lacks_only_wal(view: View, leader: Member) -> bool:
-    """Asked of a standby whose WAL is gone at `leader`.  In doubt it is copied.
+    """Whether WAL from the backups can repair a standby whose WAL `leader` no longer has.
 
-    After a forced failover, two timelines may have one number, and the WAL of both would be stored
-    under the same names (I2).
+    If in doubt, the standby is cloned. After a forced failover, two timelines may have the same
+    number, and the WAL of both would be stored under the same names (I2).
     """
     data, history = view.server.data, view.server.history
     tried = view.result(JobKind.REFILL)
@@ -32,9 +32,10 @@ def lacks_only_wal(view: View, leader: Member) -> bool:
 
 
 def refill_failed(view: View) -> bool:
-    """In this term, and the data are still the same.  The new slot does not show what is missing.
+    """Whether a refill failed in this term, and no clone has replaced the data since.
 
-    Once the server has started, it tells itself whether it lacks WAL; but not if it ended at once.
+    The new slot on the leader does not show that WAL is missing. A running standby shows that
+    itself, but a server that exits at once does not. So such an exit counts as a failed refill.
     """
     refill = view.result(JobKind.REFILL)
     if refill is None or refill.term != state_of(view).term or _since(view, refill, JobKind.CLONE):
@@ -45,6 +46,6 @@ def refill_failed(view: View) -> bool:
 
 
 def _since(view: View, refill: JobResult, kind: str) -> bool:
-    """Whether a job of that kind has ended well after it."""
+    """Whether a job of this kind has succeeded since the refill ended."""
     result = view.result(kind)
     return result is not None and result.error is None and result.ended_s >= refill.ended_s

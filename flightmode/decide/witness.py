@@ -7,7 +7,7 @@ from flightmode.model.view import View
 
 
 def observing(view: View) -> Decision:
-    """Be seen, and say so when the leader's host is not (S3.1)."""
+    """Observe the cluster, and report when the leader's host is silent (S3.1)."""
     state = view.store.state
     seen = "no cluster yet" if state is None else f"{state.leader} leads term {state.term}"
     if suspects(view) is not None:

@@ -1,8 +1,8 @@
 """Every action that the system can take, as a closed union of values.
 
 Most actions carry the term in which they were decided. The executor (`agent/act.py`) checks an
-action's precondition again before it runs the action. Every action is safe to repeat. An order
-written in capitals is part of the contract.
+action's precondition again before it runs the action. Every action is safe to repeat. MUST, BEFORE
+and AFTER mark an order that callers have to keep. A "job" runs in the background.
 """
 
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ Purpose = Literal[
     "pause",
     "resume",
 ]
-"""What a swap of the state is for."""
+"""The purpose of a swap of the state."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +104,7 @@ class StartPostgres:
     term: int
     deadline_s: float | None
     following: str | None
-    """For a standby: the member to follow; None: nobody yet."""
+    """The member that a standby follows; None: it starts without an upstream."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""What a repository holds: segments of the write-ahead log (WAL), and backups of the database."""
+"""The WAL segments and backups in a repository, and the reports and requests about them."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -14,32 +14,32 @@ REHEARSAL_DUTY: Final = "rehearsal"
 """The duties that publish a `WalReport`, a `BackupReport` and a `RehearsalReport`."""
 
 AT_ONCE: Final = 4
-"""Segments that are stored side by side: most of the time goes into waiting for the storage.
-The next ones begin only when all of these are stored."""
+"""How many segments are uploaded in parallel, because an upload mostly waits for the storage. The
+next batch starts only when the whole batch is stored."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Segment:
-    """One file of WAL.  `number` counts from the first byte of WAL, whatever the timeline."""
+    """One WAL file. `number` counts segments from the start of WAL, regardless of the timeline."""
 
     timeline: int
     number: int
 
     def name(self, size: int) -> str:
-        """As PostgreSQL names it, for segments of `size` bytes (manual, 30.6 WAL Internals)."""
+        """Return the file name, for segments of `size` bytes (manual, 30.6 WAL Internals)."""
         each = (1 << 32) // size
         return f"{self.timeline:08X}{self.number // each:08X}{self.number % each:08X}"
 
     def end(self, size: int) -> Lsn:
-        """The position after its last byte."""
+        """Return the LSN after the segment's last byte."""
         return Lsn((self.number + 1) * size)
 
 
 def expected(history: History, since: int, until: int, size: int) -> Iterator[Segment]:
-    """The segments with the numbers from `since` up to `until`, without it.
+    """Yield the segments numbered from `since` up to, but not including, `until`.
 
-    Each on the newest timeline that had begun by then: the first segment of a timeline begins with
-    a copy of what its ancestor had (XLogInitNewTimeline of xlog.c).
+    Each is on the newest timeline that begins in or before it. A timeline's first segment starts
+    with a copy of its parent's WAL (XLogInitNewTimeline in xlog.c).
     """
     begins = [(history.timeline, 0)]
     if history.ancestors:
@@ -51,7 +51,7 @@ def expected(history: History, since: int, until: int, size: int) -> Iterator[Se
 
 
 class BackupKind(StrEnum):
-    """The words of pgBackRest."""
+    """The type of a backup. The values are pgBackRest's names."""
 
     FULL = "full"
     INCREMENTAL = "incr"
@@ -66,26 +66,25 @@ class Backup:
     began_wall_s: float
     ended_wall_s: float
     start: Lsn
-    """A restore of it reads all WAL from here."""
+    """A restore of this backup reads all WAL from this LSN on."""
     stop: Lsn
-    """No moment before this one can be restored from it."""
+    """The earliest LSN to which this backup can be restored."""
     database_bytes: int
     stored_bytes: int
-    """What it added to the repository."""
+    """The bytes that this backup added to the repository."""
     timeline: int = 1
     damaged: bool = False
-    """Pages in it fail their checksums.  An incremental backup inherits this with each damaged
-    file that it does not copy again."""
+    """The backup has pages that fail their checksums. An incremental backup inherits the damage
+    with each damaged file that it does not copy again."""
 
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """What the key may do in the storage, besides writing and reading."""
+    """The result of a storage test: what the credentials allow besides writing and reading."""
 
     deletes: bool
     keeps_versions: bool | None
-    """Whether what is deleted can be brought back; None: this kind of storage can't, or does not
-    say."""
+    """Whether deleted files can be recovered. None: the storage is not S3, or did not say."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +94,7 @@ class Contents:
     system_identifier: str | None
     """The identifier of the cluster that they belong to.  None if nothing was ever stored."""
     complete: tuple[Backup, ...] = ()
-    """Includes the damaged ones."""
+    """All finished backups, including damaged ones."""
 
     @property
     def backups(self) -> tuple[Backup, ...]:
@@ -105,12 +104,12 @@ class Contents:
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """WAL that is lost.  No backup that began before it leads to what comes after it."""
+    """A range of lost WAL. A backup from before the gap can't be restored to a time after it."""
 
     begin: Lsn
     end: Lsn
     from_wall_s: float
-    """The last moment before it that can be restored."""
+    """The last restorable time before the gap."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,15 +120,15 @@ class WalReport:
     wall_s: float
     system_identifier: str
     until: Lsn
-    """Up to here all WAL is stored, but for `gaps`."""
+    """All WAL before this LSN is stored, except for `gaps`."""
     newest_wall_s: float | None = None
     """The newest moment that can be restored; None: there is no backup yet."""
     gaps: tuple[Gap, ...] = ()
     problem: str | None = None
-    """Why it does not go on."""
+    """The error that stops WAL archiving, if any."""
     term: int = 0
-    """In which term `until` was found (0: a version that did not say): a later one may have begun
-    with an earlier moment."""
+    """The term in which `until` was determined (0: written by a version without this field). A
+    later term may have begun from an earlier point in time."""
     sought: tuple[Segment, ...] = ()
     """Segments that are neither stored nor on the leader.  Any node that has one stores it."""
     wish: str | None = None
@@ -138,9 +137,10 @@ class WalReport:
 
 @dataclass(frozen=True, slots=True)
 class EndMarkerRequest:
-    """A restore on another node asks the leader to commit something, and to store it at once.
+    """Asks the leader to commit a transaction and archive it at once, for a restore elsewhere.
 
-    Recovery to a moment ends at the first commit after it, and a quiet database has none.
+    Recovery to a given time ends at the first commit after that time, and an idle database has
+    none.
     """
 
     id: str
@@ -148,17 +148,17 @@ class EndMarkerRequest:
 
 @dataclass(frozen=True, slots=True)
 class UserArchiveReport:
-    """How far a user's own archive_command is, at `archived/<node>` of what the stewards write."""
+    """The progress of a user's own archive_command. The stewards keep it at `archived/<node>`."""
 
     node: str
     wall_s: float
     term: int
     leads: bool
-    """False: it led before, and this is what it left undone."""
+    """Whether the node leads. If False, it led before, and its unarchived WAL begins at `since`."""
     since: Lsn
-    """All segments that end before it are in that archive."""
+    """All segments that end before this LSN are in the user's archive."""
     settled: int = 0
-    """The last term in which it has taken on what the leader before had left undone."""
+    """The last term in which this node took over the previous leader's unarchived WAL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,37 +172,37 @@ class BackupRequest:
 
 @dataclass(frozen=True, slots=True)
 class BackupReport:
-    """The backups, as the node that makes them said last."""
+    """The latest report of the node that makes the backups."""
 
     node: str
     wall_s: float
     backups: tuple[Backup, ...] = ()
     running: BackupKind | None = None
     problem: str | None = None
-    """Why the last one failed; None: it did not."""
+    """Why the last backup failed; None: it did not."""
     wish: str | None = None
-    """The id of the last wish that was carried out, or has failed."""
+    """The id of the last `BackupRequest` that was carried out or failed."""
     stored_bytes: int | None = None
-    """What all of it took in the storage after the last backup, the WAL included."""
+    """The size of the repository after the last backup, including WAL."""
     hindrance: str | None = None
-    """Why none can begin now: the storage does not say which backups it has."""
+    """Why no backup can start now: the error from listing the stored backups."""
     damaged: str | None = None
     """The label of the newest backup, if it has damaged pages.  `backups` has only good ones."""
 
 
 @dataclass(frozen=True, slots=True)
 class RehearsalReport:
-    """The last time that the backups were restored to see whether they can be."""
+    """The result of the last rehearsal, which is a test restore of the backups."""
 
     node: str
     wall_s: float
     moment_wall_s: float
-    """What was restored."""
+    """The point in time that was restored."""
     database_bytes: int
     took_s: float = 0.0
     problem: str | None = None
     wish: str | None = None
-    """The id of the last wish that was carried out, or has failed."""
+    """The id of the last `RehearsalRequest` that was carried out or failed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,7 +215,7 @@ class RehearsalRequest:
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """How far a restore goes: to a time, to a named restore point, or as far as there is WAL."""
+    """The target of a restore: a time, a named restore point, or else the end of the WAL."""
 
     wall_s: float | None = None
     point: str | None = None

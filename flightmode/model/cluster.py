@@ -71,7 +71,7 @@ class ClusterState:
 
 
 DISK_FULL: Final = "whose disk is full"
-"""Follows the name of a node that requests a switchover by itself."""
+"""The suffix of `asked_by` when a leader requests a switchover because its disk is full."""
 
 
 def is_planned(reason: str) -> bool:
@@ -93,11 +93,11 @@ class HistoryEntry:
 
 
 class RequestKind(StrEnum):
-    """What a person may ask of the cluster."""
+    """The kinds of request that a person can make."""
 
     SWITCHOVER = "switchover"
     FAILOVER = "failover"
-    """Promote although acknowledged commits may be missing there (the human escape hatch)."""
+    """Promote a node although it may lack acknowledged commits. Only a person can ask for this."""
     PAUSE = "pause"
     RESUME = "resume"
     RESTART = "restart"

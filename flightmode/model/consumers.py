@@ -15,18 +15,18 @@ class LogicalSlot:
     active: bool
     """Its consumer is connected."""
     restart: Lsn
-    """From there on it needs WAL."""
+    """The slot needs the WAL from this LSN on."""
     confirmed: Lsn
-    """Its consumer has all up to there."""
+    """The consumer has confirmed all changes up to this LSN."""
     catalog_xmin: int
-    """It needs the system catalogs as that transaction saw them."""
+    """The slot needs the system catalogs as this transaction saw them."""
     lost: bool = False
-    """Its WAL is gone, and it is of no use any more."""
+    """The WAL that the slot needs was removed, so the slot is unusable."""
 
 
 @dataclass(frozen=True, slots=True)
 class Consumers:
-    """What a node says of them, at `slots/<node>` of what the stewards write."""
+    """A node's report on its logical slots. The stewards keep it at `slots/<node>`."""
 
     node: str
     wall_s: float

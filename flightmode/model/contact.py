@@ -13,29 +13,30 @@ SSH_PORT: Final = 22
 
 
 STALE_S: Final = 5.0
-"""An agent looks each second.  One that hangs still shows its last picture; others know better."""
+"""A status older than this is stale, so other nodes are preferred. An agent updates its status
+every second, but the API of a hung agent keeps serving the last one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Contact:
-    """One node."""
+    """The address of one node's API."""
 
     host: str
     port: int = API_PORT
 
     @property
     def url(self) -> str:
-        """Without a slash at its end."""
+        """The API's base URL, without a trailing slash."""
         return f"https://{bracketed(self.host)}:{self.port}"
 
 
 def bracketed(host: str) -> str:
-    """An IPv6 address as it stands in a URL."""
+    """Return the host as written in a URL, where an IPv6 address needs brackets."""
     return f"[{host}]" if ":" in host else host
 
 
 def ssh_login(host: str, user: str, port: int, key: Path | None) -> str:
-    """The words that a person types after `ssh` to log in to that host."""
+    """Return the arguments that a person types after `ssh` to log in to the host."""
     with_key = [] if key is None else ["-i", str(key)]
     at_port = [] if port == SSH_PORT else ["-p", str(port)]
     return shlex.join([*with_key, *at_port, f"{user}@{host}"])

@@ -1,11 +1,11 @@
-"""Where etcd's leader is, as one node found it."""
+"""The location of etcd's leader, as one node observed it."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """Which node's member of etcd leads, and which answer and follow it."""
+    """The node whose etcd member leads, and the nodes whose members are healthy (`well`)."""
 
     leader: str | None
     well: tuple[str, ...] = ()

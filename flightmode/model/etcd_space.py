@@ -1,35 +1,35 @@
-"""How much room etcd has left, as one node found it."""
+"""The space that etcd has left, as one node measured it."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class MemberRoom:
-    """The file of one member; etcd never makes it smaller by itself."""
+    """The size of one etcd member's database file. etcd never shrinks the file by itself."""
 
     node: str
     size: int
-    """In bytes.  At the quota the whole of etcd refuses writes."""
+    """In bytes. If one member reaches the quota, the whole etcd cluster refuses writes."""
     gaps: int
-    """How many of them hold nothing any more."""
+    """The unused bytes in the file, which a defragmentation would free."""
     uncounted: bool = False
-    """It was told to forget old revisions, and has not closed its gaps since.
+    """The member was compacted and not defragmented since, so `gaps` may be too low.
 
-    etcd counts them at its next writes, which a full etcd does not accept.
+    etcd updates that figure at its next writes, and a full etcd accepts none.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class StoreRoom:
-    """What the members say."""
+    """The quota of the etcd cluster, and the space that its members use."""
 
     quota: int
     leader: str | None
-    """Whose member leads etcd; None: they disagree, or it does not answer."""
+    """The node whose member leads etcd; None: the members disagree, or the leader is silent."""
     members: tuple[MemberRoom, ...] = ()
-    """Those that answer."""
+    """The members that answer and have a leader."""
     full: bool = False
-    """A member was at its quota, and until that alarm is taken back no write is accepted."""
+    """A member reached its quota. etcd accepts no writes until that alarm is disarmed."""
 
 
 NOT_MEASURED = StoreRoom(1, None)

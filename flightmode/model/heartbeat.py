@@ -1,6 +1,6 @@
-"""Heartbeats from other nodes, outside the store: signs of life that safety never relies on.
+"""Heartbeats from other nodes: signs of life that bypass etcd. Safety never relies on them.
 
-All times are CLOCK_BOOTTIME of the node that hears.
+All times are CLOCK_BOOTTIME of the receiving node.
 """
 
 from dataclasses import dataclass
@@ -8,17 +8,17 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Heard:
-    """When each heartbeat of one database node was last heard; None: not since we listen."""
+    """When each heartbeat of one database node last arrived; None: not since listening began."""
 
     node: str
     agent_udp_s: float | None = None
     agent_tcp_s: float | None = None
     fence_s: float | None = None
-    """The fence sends over UDP alone: it must never wait for anybody."""
+    """The fence sends only over UDP, because it must never block."""
 
     @property
     def all_known(self) -> tuple[float, float, float] | None:
-        """All three; None when one of them was never heard: its silence says nothing."""
+        """The three times, or None if one heartbeat never arrived: its silence proves nothing."""
         agent_udp_s, agent_tcp_s, fence_s = self.agent_udp_s, self.agent_tcp_s, self.fence_s
         if agent_udp_s is None or agent_tcp_s is None or fence_s is None:
             return None
@@ -27,16 +27,15 @@ class Heard:
 
 @dataclass(frozen=True, slots=True)
 class Listening:
-    """What a node has heard, and how well it has listened."""
+    """The heartbeats that a node has received, and since when it has been listening."""
 
     since_s: float | None = None
-    """Since when this agent listens; None: it does not."""
+    """When this agent began to listen; None: it is not listening."""
     attentive_since_s: float = 0.0
-    """Since when it has listened without a gap.
-    A stalled node can't say that others were silent."""
+    """The start of uninterrupted listening. A stalled node can't tell that others were silent."""
     heard: tuple[Heard, ...] = ()
     deaf: str | None = None
-    """Why it does not listen, for people."""
+    """A message that says why the agent is not listening."""
 
     def of(self, node: str) -> Heard | None:
         return next((heard for heard in self.heard if heard.node == node), None)

@@ -8,7 +8,7 @@ class Lsn(int):
 
     @classmethod
     def parse(cls, text: str) -> "Lsn":
-        """From `X/X`.  Raises PostgresError when it is not an LSN."""
+        """Parse an LSN of the form `X/X`. Raises PostgresError for any other text."""
         high, slash, low = text.partition("/")
         try:
             if not slash:
@@ -25,4 +25,4 @@ class Lsn(int):
 
 
 NOWHERE = Lsn(0)
-"""Before all WAL: nothing is known to be there."""
+"""The position before all WAL. It stands for an unknown position, or for no WAL at all."""

@@ -13,7 +13,10 @@ OPERATOR: Final = "operator"
 """The name on the cluster operator's certificate. No application host has this name."""
 
 NO_FENCE = "none"
-"""The `fence_level` of a node whose fence does not answer. It can't promote, start or stop."""
+"""The `fence_level` of a node whose fence does not answer.
+
+Such a node can't promote, start or stop PostgreSQL.
+"""
 
 
 class NodeKind(StrEnum):
@@ -73,8 +76,7 @@ class Member:
     oldest_wal: Lsn = NOWHERE
     """A standby whose WAL ends before this position can't stream from this node."""
     readiness: Readiness | None = None
-    """The last readiness check.
-    None if it is over a minute old, or the node's version lacks it."""
+    """The last readiness check. None if it is over a minute old, or the node's version has none."""
     certificate_ends_wall_s: float | None = None
     wall_s: float | None = None
     """The node's wall clock when it wrote this record, in whole seconds."""

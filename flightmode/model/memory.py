@@ -31,13 +31,13 @@ class Pace:
     flushed: Lsn
     replayed: Lsn
     flushes: float | None = None
-    """Bytes a second; None: not measured yet."""
+    """The flush speed, in bytes a second like `replays`; None: not measured yet."""
     replays: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """An agent restart may lose all of this without harm to safety."""
+    """The state that a node keeps between decisions. Losing it in an agent restart is safe."""
 
     term: int = 0
     """The term of the other fields. A new term clears all but `published*` and `namesake*`."""
@@ -46,7 +46,7 @@ class Memory:
     crashed: bool = False
     """PostgreSQL ran as this term's primary and died: a standby is asked to take over."""
     fenced: bool = False
-    """… and the fence's permission had expired when it died: this node did not want it stopped."""
+    """The fence's permission had expired when PostgreSQL stopped, so it was not a real crash."""
     promoting_since_s: float | None = None
     promote_asked: bool = False
     """This agent may have asked Postgres to promote in this term: it may yet become a primary."""
@@ -69,24 +69,24 @@ class Memory:
     overruled: bool = False
     """A synchronous_standby_names set outside Flightmode overrides ours."""
     admit_from: Lsn | None = None
-    """A primary starts closed to clients, and opens once the sync standby has flushed this (S8)."""
+    """A primary admits clients once the sync standby has flushed this LSN (S8)."""
     moved_out_s: float | None = None
     """When this node last asked for a switchover because its disk is full."""
     task: str | None = None
-    """The id of the request that is being carried out here …"""
+    """The id of the request that this node is carrying out."""
     task_since_s: float = 0.0
     task_stage: str = ""
-    """… and its stage: "checkpoint", "catch up", "stop", "clone", "settings"."""
+    """The stage of that work: "checkpoint", "catch up", "stop", "clone" or "settings"."""
     pace: Pace | None = None
     """Set while a switchover waits for its target."""
     namesake: str | None = None
-    """The machine that was last seen to write under this node's name …"""
+    """The id of the other machine that was last seen publishing under this node's name."""
     namesake_s: float | None = None
-    """… and when. Time during which etcd is unreachable does not count."""
+    """When `namesake` was last seen. Time during which etcd is unreachable does not count."""
     published: Member | None = None
     published_s: float = -1e9
     wal_heard_s: float | None = None
-    """When the leader's Postgres last sent this standby anything (S3.1's veto)."""
+    """When the primary last sent anything here. A recent message blocks the fast path (S3.1)."""
     wal_seen: Lsn = NOWHERE
     """This standby's WAL position at the last observation."""
     astray_since_s: float | None = None

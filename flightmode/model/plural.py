@@ -2,6 +2,6 @@
 
 
 def counted(count: float, noun: str, plural: str = "") -> str:
-    """`1 step`, `2 steps`.  Pass `plural` if it is not the noun with an s.  Rounds the count."""
+    """Return `1 step` or `2 steps`, with a rounded count. Pass `plural` for an irregular noun."""
     whole = round(count)
     return f"{whole} {noun if whole == 1 else plural or f'{noun}s'}"

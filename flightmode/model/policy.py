@@ -7,43 +7,43 @@ from flightmode.model.member import Node, NodeKind
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """From flightmode.toml; equal on all nodes."""
+    """The settings from flightmode.toml. They are meant to be equal on all nodes."""
 
     nodes: tuple[Node, ...]
     bootstrap: str
-    """The database node that makes the cluster when there is none yet."""
+    """The database node that creates the cluster when there is none yet."""
     pg_major: int
     ttl_s: float = 5.0
-    """How long a silent leader keeps its right to write."""
+    """The length of the leader's lease: how long a leader that does not renew keeps the lead."""
     renew_every_s: float = 1.0
     margin: float = 0.1
-    """The part of the ttl given away for clock drift and slow scheduling (I8)."""
+    """The fraction of the ttl that is reserved for clock drift and slow scheduling (I8)."""
     suspect_after_s: float = 1.5
-    """How long every sign of life of the leader's host has to be missing at two nodes before its
-    standby takes over without waiting for the ttl (S3.1); 0: it always waits."""
+    """How long two nodes must miss every sign of life of the leader's host before the standby takes
+    over without waiting for the ttl (S3.1). 0 disables this fast path."""
     standby_silent_s: float = 2.0
     """After this time without a sign of life from the sync standby, the leader switches to solo."""
     standby_lost_s: float = 0.8
-    """… and one whose host sends no heartbeat any more, for only so long; 0: no such haste."""
+    """Replaces `standby_silent_s` when the heartbeats of the standby's host stop too; 0: off."""
     stable_for_s: float = 1.0
-    """How long a standby streams before it enters the sync set …"""
+    """How long a standby must stream before it enters the sync set."""
     stable_after_flap_s: float = 10.0
-    """… and how long, if it was removed within the last `flap_window_s`."""
+    """Replaces `stable_for_s` for a standby that was removed within the last `flap_window_s`."""
     flap_window_s: float = 60.0
     member_fresh_s: float = 3.0
-    """A member's record that has not changed for longer says nothing of the present."""
+    """A member record that has not changed for longer than this is stale."""
     handover_patience_s: float = 2.0
-    """How long an offered handover waits for its claimant before the leader restarts in place."""
+    """How long the leader waits for a standby to accept a handover before it restarts in place."""
     start_patience_s: float = 10.0
     """How long a primary may take to start while a promotable standby is waiting."""
     promote_patience_s: float = 5.0
     switchover_patience_s: float = 10.0
     """How long the leader tries to complete a switchover once Postgres is being stopped."""
     settle_s: float = 0.5
-    """How long a planned stop of a primary waits for the transactions that are under way, while
-    the proxies begin no more. A client that bypasses the proxies notices nothing of it."""
+    """How long a planned stop of a primary waits for running transactions, while the proxies start
+    no new ones. Clients that bypass the proxies are not held."""
     stop_patience_s: float = 2.0
-    """A planned stop ends waits for logical walsenders after this, then SIGQUIT (S5)."""
+    """A planned stop waits this long for logical walsenders, then falls back to SIGQUIT (S5)."""
     hang_after_s: float = 4.0
     """A primary that accepts no new connection, or no small write, for this time is killed if a
     standby could take over (S10).  0 means never."""
@@ -51,17 +51,17 @@ class Policy:
     """After this number of crashes within `crash_window_s`, PostgreSQL restarts in place."""
     crash_window_s: float = 600.0
     disk_floor: float = 0.02
-    """A node with less of its disk free is never promoted."""
+    """A node is never promoted while less than this fraction of its disk is free."""
     job_retry_s: float = 5.0
-    """Pause after a failed clone or rewind."""
+    """The delay before a failed job, such as a clone or a rewind, is tried again."""
     pause_grace_s: float = 60.0
-    """Others honour a pause so much longer than it lasts: wall clocks differ."""
+    """Followers honour a pause for this long after its end, because wall clocks differ."""
     proxies: tuple[str, ...] = ()
-    """Addresses of the applications' machines: each has a proxy."""
+    """The addresses of the application machines. Each runs a proxy."""
     backups: bool = False
-    """WAL is stored, and a standby may get from there what its leader no longer has."""
+    """Whether WAL is archived, so that a standby can fetch WAL that its leader no longer has."""
     people: tuple[str, ...] = ()
-    """Who gets alerts, in the order in which they are called.  Nothing is decided by it."""
+    """The people who get alerts, in calling order. No failover decision depends on this."""
 
     def node(self, name: str) -> Node | None:
         return next((node for node in self.nodes if node.name == name), None)

@@ -8,9 +8,9 @@ from typing import Any
 
 
 def printable(text: str, keep: str = "") -> str:
-    """Each character that is not printed as itself becomes its escape, like `\\x1b`.
+    """Replace each unprintable character with its escape, such as `\\x1b`.
 
-    `keep`: characters that stay all the same, as the line breaks of a text of several lines.
+    The characters in `keep` stay unchanged, for example the line breaks of a multi-line text.
     """
     if text.isprintable():
         return text

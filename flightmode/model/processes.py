@@ -28,7 +28,7 @@ class Process:
     name: str
     release: str
     replaced: bool = False
-    """It is a proxy that another one took over from.  It exits after its last client."""
+    """Whether this is an old proxy that a new one has replaced. It exits after its last client."""
 
 
 def release_of(path: str) -> str:

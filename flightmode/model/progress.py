@@ -17,21 +17,21 @@ class Progress:
     said: str = ""
     """The step's output, if it is meant for the operator."""
     debian: bool = False
-    """It installs packages of Debian's."""
+    """Whether the step installs Debian packages."""
     ended_s: float = 0.0
     """When it ended, by CLOCK_MONOTONIC."""
 
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The stretches of a run, one after the other; together they are all of it."""
+    """The durations of the phases of a provisioning run. They add up to its total time."""
 
     making_s: float
-    """Looking at the hosts, and making the wheels that they get."""
+    """The time to inspect the hosts and build their wheels."""
     packages_s: float
-    """While at least one host installed Debian's packages: a mirror's time and dpkg's, not ours."""
+    """The time in which any host installed Debian packages. It depends on the mirror and dpkg."""
     steps_s: float
-    """The rest of the steps."""
+    """The remaining time of the steps."""
     settling_s: float
     """The time from the last step until the cluster was healthy."""
 

@@ -8,24 +8,24 @@ from flightmode.model.timeline import History
 
 
 class Run(StrEnum):
-    """In which state the local Postgres is."""
+    """The run state of the local PostgreSQL."""
 
     ABSENT = "absent"
     """There is no data directory, or it is empty."""
     STOPPED = "stopped"
-    """Nothing of it runs, not even a leftover backend."""
+    """No PostgreSQL process runs, not even a leftover backend."""
     DYING = "dying"
     """The postmaster is gone but some of its children still live."""
     STARTING = "starting"
-    """It runs and does not answer yet (recovery, or just started)."""
+    """PostgreSQL runs but does not answer yet: it is in recovery, or has just started."""
     STANDBY = "standby"
     PRIMARY = "primary"
     SILENT = "silent"
-    """It runs, did answer before, and does not now."""
+    """PostgreSQL runs and has answered before, but does not answer now."""
 
 
 class Role(StrEnum):
-    """As what a Postgres is started."""
+    """The role in which PostgreSQL is started."""
 
     PRIMARY = "primary"
     STANDBY = "standby"
@@ -36,7 +36,7 @@ _OF_A_STANDBY = ("in archive recovery", "shut down in recovery")
 
 @dataclass(frozen=True, slots=True)
 class DataDirectory:
-    """What pg_controldata and the files say of a data directory."""
+    """The state of a data directory, read from pg_controldata and from its files."""
 
     system_identifier: str
     pg_major: int
@@ -44,24 +44,25 @@ class DataDirectory:
     control_state: str
     """As pg_controldata prints it: "in production", "shut down", "shut down in recovery", …"""
     position: Lsn
-    """At least how far its WAL goes: the latest checkpoint, or the minimum recovery end."""
+    """A lower bound for the end of its WAL: the latest checkpoint, or the minimum recovery end."""
     standby_signal: bool
     unfinished: str | None = None
-    """"rewind" or "clone" when that was begun here and not finished: not a usable copy."""
+    """The unfinished operation, "rewind" or "clone". If set, the data is unusable."""
 
     @property
     def was_primary(self) -> bool:
-        """Whether it last ran as a primary (and so may hold WAL that nobody else has).
+        """Whether the directory last ran as a primary, and so may hold WAL that no other node has.
 
-        Also one that was killed "in crash recovery".  Without the signal and still "in archive
-        recovery" it is a standby whose promotion was cut off (StartupXLOG removes the file first):
-        as a primary it would write on the old timeline.
+        That includes a server that was killed "in crash recovery". A directory that lacks
+        standby.signal but is still "in archive recovery" is a standby whose promotion was
+        interrupted (StartupXLOG removes the file first). As a primary it would write on the old
+        timeline.
         """
         return not self.standby_signal and self.control_state not in _OF_A_STANDBY
 
     @property
     def was_standby(self) -> bool:
-        """Whether it certainly last ran as one, and nobody had begun to promote it."""
+        """Whether the directory certainly last ran as a standby, and no promotion had begun."""
         return self.standby_signal and self.control_state in _OF_A_STANDBY
 
     @property
@@ -78,7 +79,7 @@ class Receiver:
     flushed: Lsn
     timeline: int
     heard_ago_s: float | None = None
-    """How long ago the primary last sent it anything, also a mere keepalive."""
+    """How long ago the primary last sent a message, including keepalives."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,9 +95,9 @@ class Replica:
     flushed: Lsn
     replayed: Lsn
     reply_marker: str
-    """reply_time as text: a new value means that the standby spoke (its clock is not trusted)."""
+    """reply_time as text. A new value means a new reply; the standby's clock is not trusted."""
     pid: int
-    """The walsender's pid, which ends with its connection."""
+    """The walsender's pid. Each new connection has a new walsender."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +121,7 @@ class Server:
     run: Run
     data: DataDirectory | None = None
     history: History | None = None
-    """Its timeline and where it came from (None when it is not known)."""
+    """The current timeline and its ancestors; None: unknown."""
     position: Lsn = NOWHERE
     """How far WAL is flushed here: written by a primary; received, or replayed, by a standby."""
     replayed: Lsn = NOWHERE
@@ -128,43 +129,43 @@ class Server:
     """The member that the *effective* primary_conninfo names; None when it is empty."""
     receiver: Receiver | None = None
     starved: bool = False
-    """Whether a standby has replayed all that it has, and was given no more when it asked."""
+    """Whether a standby has replayed all of its WAL, and its last attempt to get more failed."""
     sync_names: tuple[str, ...] = ()
     """The members in the *effective* synchronous_standby_names (pg_settings), sorted."""
     sync_since: Lsn | None = None
-    """Since which position every commit is known to wait for `sync_names`; None: not proven."""
+    """The LSN from which every commit is proven to wait for `sync_names`; None: not proven."""
     replicas: tuple[Replica, ...] = ()
     slots: tuple[Slot, ...] = ()
     oldest_wal: Lsn = NOWHERE
-    """Where the WAL begins that is still here; NOWHERE: not known."""
+    """The start of the oldest WAL that this server still has; NOWHERE: unknown."""
     admits_clients: bool = True
-    """Whether pg_hba lets others in than our own roles (S8)."""
+    """Whether pg_hba admits roles other than Flightmode's own (S8)."""
     pending_restart: tuple[str, ...] = ()
     """Settings that wait for a restart."""
     lowered_commit: tuple[str, ...] = ()
     """Roles or databases for which synchronous_commit is set below `on` (S2): a loud warning."""
     disk_free: float = 1.0
-    """Free part of the data directory's file system, 0..1."""
+    """The free fraction of the data directory's file system, 0..1."""
     replaced: tuple[str, ...] = ()
     """The directories with old data that a clone has replaced (I10)."""
     prepared: bool = False
-    """Our roles exist and our settings are in place (only known of a running primary)."""
+    """Flightmode's roles and settings are in place. This is known only for a running primary."""
     stray_settings: tuple[str, ...] = ()
-    """Settings that safety rests on and that are otherwise, `name = value`: a loud warning."""
+    """Safety-critical settings with an unsafe value, as `name = value`. Each raises a warning."""
     unfit_locales: tuple[str, ...] = ()
-    """Databases that could not be opened here, or not be searched, and why: a loud warning."""
+    """Warnings about databases whose locale is missing on this host, or sorts differently here."""
     outgrown: bool = False
-    """A standby that replays nothing any more: its primary was given more connections, or the like,
-    than it has.  It needs a start, with as many."""
+    """The standby has paused replay, because a setting such as max_connections is now higher on its
+    primary. It must restart with the higher value."""
     refused_settings: tuple[str, ...] = ()
     """PostgreSQL's errors about its new settings.  The previous settings stay in force."""
 
     taken_out: tuple[str, ...] = ()
-    """Settings of ours that somebody else had set, and that were lately taken out of
-    postgresql.auto.conf: a warning."""
+    """Managed settings that were set by hand, and that the agent recently removed from
+    postgresql.auto.conf. They raise a warning."""
 
     last_words: str = ""
-    """What it says instead of serving: to who would log in, or when its last start failed."""
+    """PostgreSQL's error message when it refuses a login, or when its last start failed."""
 
     def replica(self, name: str) -> Replica | None:
         return next((row for row in self.replicas if row.name == name), None)
@@ -175,17 +176,17 @@ class Server:
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """Whether a running primary takes a new connection and a small write (S10)."""
+    """The result of probing the primary with a new connection and a small write (S10)."""
 
     failing_since_s: float | None = None
-    """Since when (boottime) it does not; None: it does, or is not asked."""
+    """Since when (boottime) the probes have failed; None: they pass, or none is running."""
     why: str = ""
     deaf_since_s: float | None = None
-    """Since when it takes no new connection at all; None: the last probe got one."""
+    """Since when new connections have failed; None: the last probe could connect."""
     failed_s: float | None = None
-    """When the last one had failed: what was since, only the next one tells."""
+    """When the last probe failed. Only the next probe can show whether the failure has lasted."""
     passed_s: float | None = None
-    """When the last one had begun, if it found that all is well."""
+    """When the last probe started, if it passed."""
 
 
 NOT_PROBED = Probe()
@@ -193,13 +194,13 @@ NOT_PROBED = Probe()
 
 @dataclass(frozen=True, slots=True)
 class FenceView:
-    """What the fence says of itself."""
+    """The state that the fence reports."""
 
     reachable: bool
     running: bool = False
-    """A postmaster of ours runs."""
+    """A postmaster that the fence started is running."""
     tree_empty: bool = True
-    """Nothing of any Postgres that it started is left."""
+    """No process remains of any PostgreSQL that the fence started."""
     role: Role | None = None
     term: int = 0
     deadline_s: float | None = None
@@ -211,4 +212,4 @@ class FenceView:
     exited_s: float | None = None
     """When the last postmaster exited."""
     ended_by: str | None = None
-    """Why the permission is not in force any more: deadline | clock jump | void."""
+    """Why the permission ended: deadline | clock jump | void."""

@@ -5,19 +5,19 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Staged:
-    """What the steward of that machine goes by, also after a reboot."""
+    """A staging copy's settings and state. The local steward reads them, also after a reboot."""
 
     until_wall_s: float
-    """It is deleted then."""
+    """When the copy is deleted."""
     made_wall_s: float
     port: int
     moment_wall_s: float | None = None
-    """What was restored; None: the newest moment."""
+    """The point in time that was restored; None: the latest."""
     database_bytes: int = 0
     took_s: float = 0.0
     open: bool = False
-    """Its data are scrubbed, and people may connect.  Until then it is of no use to anybody."""
+    """Whether the data is scrubbed, so that people may connect. Until then the copy is unusable."""
     proxy_port: int = 0
-    """Where its proxy listens; 0: it has none, for an older version made it."""
+    """The port of the copy's proxy; 0: an older version made the copy, without a proxy."""
     counted: bool = False
-    """The cluster knows that these backups were restored."""
+    """Whether this restore has been counted as a rehearsal of the backups."""

@@ -53,5 +53,4 @@ class Status:
     nodes: tuple[StatusNode, ...] = ()
     headline: str = ""
     findings: tuple[StatusFinding, ...] | None = None
-    """The findings.  None if the node's version reports none,
-    which doesn't mean that all is well."""
+    """None if the node's version reports no findings. That does not mean that all is well."""

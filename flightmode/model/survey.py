@@ -4,46 +4,46 @@ from dataclasses import dataclass
 from typing import Final
 
 SEEN_FOR_S: Final = 60.0
-"""What was seen longer ago says nothing of the present."""
+"""A check that is older than this is stale."""
 
 
 @dataclass(frozen=True, slots=True)
 class Readiness:
-    """What a node has found out about itself.  Part of its record, which is written each second."""
+    """The result of a node's self-check. It is part of the member record, written every second."""
 
     room: float = 1.0
-    """Free part of the disk that etcd and the journal are on, 0..1."""
+    """The free fraction of the disk that holds etcd and the journal, 0..1."""
     missing_libraries: tuple[str, ...] = ()
     """Libraries that its databases use and this machine lacks, each as `library (database)`."""
     settings: tuple[str, ...] = ()
-    """`name=digest` of every setting that is to be the same on all nodes; no value is told."""
+    """`name=digest` for the settings that should be equal on all nodes. No value is revealed."""
     connections: int = 0
-    """Clients: of a primary all, of a standby those that did something within a minute."""
+    """The number of clients. A standby counts only those that were active in the last minute."""
     connections_max: int = 0
-    """How many may come in."""
+    """How many clients PostgreSQL accepts, not counting the reserved connections."""
     clients: tuple[str, ...] = ()
-    """The addresses that they come from, sorted."""
+    """The addresses of the proxies that are connected, sorted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Votes:
-    """How the members of etcd are, as one node finds them."""
+    """The health of etcd's members, as one node observed it."""
 
     seen_s: float
-    """When it looked last (own clock)."""
+    """The time of the last check (own clock)."""
     well: tuple[str, ...] = ()
     """The nodes whose member answers and follows a leader."""
     ailed: tuple[tuple[str, float], ...] = ()
-    """The nodes whose member was not well, and when that was last seen (own clock)."""
+    """The nodes whose member has been unhealthy, each with the last such time (own clock)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """Both, as last seen by one node."""
+    """One node's latest checks of its own readiness and of etcd's members."""
 
     readiness: Readiness | None = None
     readiness_s: float = 0.0
-    """When that was found out (own clock)."""
+    """When `readiness` was checked (own clock)."""
     votes: Votes | None = None
 
     def readiness_at(self, now_s: float) -> Readiness | None:

@@ -4,7 +4,7 @@ import codecs
 from typing import Final
 
 _MARKS: Final = (
-    # The longer ones first: that of UTF-32 begins like that of UTF-16.
+    # UTF-32 comes before UTF-16, because their little-endian marks begin with the same bytes.
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
@@ -15,7 +15,7 @@ _RICH: Final = "{\\rtf"
 
 
 def decoded(data: bytes) -> str:
-    """The text, with "\\n" at the ends of its lines.  Raises ValueError: why it is none."""
+    """Decode `data` and normalize its line endings. Raises ValueError if it is not plain text."""
     encoding, mark = _encoding(data)
     try:
         text = data[len(mark) :].decode(encoding)
@@ -32,7 +32,7 @@ def _encoding(data: bytes) -> tuple[str, bytes]:
     for mark, encoding in _MARKS:
         if data.startswith(mark):
             return encoding, mark
-    # Without a mark: every second byte of plain letters is zero.
+    # There is no byte order mark. In UTF-16, every second byte of ASCII text is zero.
     if data[1:2] == b"\0" and data[:1] != b"\0":
         return "utf-16-le", b""
     if data[:1] == b"\0" and data[1:2] != b"\0":

@@ -7,7 +7,7 @@ from flightmode.model.lsn import NOWHERE, Lsn
 
 @dataclass(frozen=True, slots=True)
 class Switch:
-    """`timeline` was left at `end` for the next one (a line of a .history file)."""
+    """One line of a .history file: `timeline` ended at `end`, where the next timeline began."""
 
     timeline: int
     end: Lsn
@@ -15,16 +15,16 @@ class Switch:
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """The timeline a server is on, and the ones it came through, oldest first."""
+    """A server's current timeline and its ancestors, oldest first."""
 
     timeline: int
     ancestors: tuple[Switch, ...] = ()
 
     def end_of(self, timeline: int) -> Lsn | None:
-        """Up to where WAL of `timeline` belongs to this history.
+        """Return the LSN up to which the WAL of `timeline` belongs to this history.
 
-        None: to its very end (it is the current timeline).  A timeline that is not
-        part of this history belongs up to nowhere: Lsn(0).
+        Returns None for the current timeline, which has no end, and NOWHERE for a timeline that is
+        not in this history.
         """
         if timeline == self.timeline:
             return None
@@ -40,7 +40,7 @@ class History:
 
 
 def parse(timeline: int, text: str) -> History:
-    """The history of `timeline` from the text of its file (the format is that of timeline.c)."""
+    """Parse the .history file of `timeline` (timeline.c defines the format)."""
     switches = []
     for line in text.splitlines():
         fields = line.partition("#")[0].split()

@@ -87,7 +87,7 @@ class Job:
     term: int
     started_s: float
     source: str = ""
-    """The leader whose data it copies; empty: none."""
+    """The leader whose data the job copies; empty if the job copies nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +113,7 @@ class View:
     now_s: float
     """CLOCK_BOOTTIME."""
     wall_s: float
-    """Unix time: for people, and for expiries that people gave."""
+    """Unix time, for display and for the expiry of requests and pauses."""
     looked_s: float
     """When the local observation began (own clock). `now_s` is taken after etcd's answer."""
     me: Node
@@ -147,7 +147,7 @@ class View:
 
     @property
     def counted_s(self) -> float:
-        """This view's deadlines count from here: when the renewal or promise request was sent.
+        """The time from which deadlines count: when the renewal or the promise request was sent.
 
         An expired promise allows no deadline, so it is left out. It may predate a clock jump that
         only the fence has seen, and the fence would then refuse every later deadline.
