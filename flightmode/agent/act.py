@@ -244,7 +244,7 @@ class Executor:
             self._parting_told.clear()
 
     async def _claim(self, action: verbs.SwapState) -> None:
-        """Check again: this node may have promised not to claim since the view was taken (S6)."""
+        """Claim leadership, unless this node has promised not to since the view was taken (S6)."""
         state = self._tracker.state
         offered = state is not None and state.handover is not None
         if self._leases.promised and not offered:

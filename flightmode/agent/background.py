@@ -8,7 +8,7 @@ _AGAIN_S: Final = 1.0
 
 
 async def keep_up(work: Callable[[], Awaitable[None]]) -> None:
-    """Until `work` ends or is cancelled.  After an error that nobody foresaw it begins again."""
+    """Run `work` until it returns or is cancelled.  Report any exception, and restart it."""
     while True:
         try:
             return await work()

@@ -5,10 +5,10 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """Two clocks, because a person's time may jump and a deadline's must not."""
+    """A monotonic clock and a wall clock.  Wall time may jump, so deadlines can't use it."""
 
     def now_s(self) -> float:
-        """CLOCK_BOOTTIME: does not jump, goes on while the machine is suspended."""
+        """Return CLOCK_BOOTTIME, which never jumps and keeps counting during a suspend."""
 
     def wall_s(self) -> float:
         """Unix time."""

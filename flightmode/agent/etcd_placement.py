@@ -14,12 +14,15 @@ from flightmode.store.port import Placing
 _log = structlog.get_logger("agent.placing")
 
 LOOK_S = 3.0
-# A leader that goes back and forth would be worse than one in the wrong place.
+# Minimum time between two moves: a flapping etcd leader is worse than a badly placed one.
 _NOT_AGAIN_S = 15.0
 
 
 async def keep_placed(placing: Placing, clock: Clock, last_view: Callable[[], View | None]) -> None:
-    """Until cancelled.  Beside the loop: renewals never wait for it."""
+    """Keep etcd's leader off the primary's host, until cancelled.  Only the cluster's leader acts.
+
+    This runs as a background task, so renewals never wait for it.
+    """
     moved_s = -_NOT_AGAIN_S
     while True:
         await asyncio.sleep(LOOK_S)

@@ -15,11 +15,11 @@ _log = structlog.get_logger("agent.upkeep")
 
 LOOK_S = 10.0
 _SOON_S = 1.0
-"""While etcd refuses writes nobody can take over."""
+"""The check interval while etcd is full.  It refuses writes then, so no standby can take over."""
 
 
 class Keeper:
-    """One node's.  All of them look, and one of them acts."""
+    """Keeps etcd below its quota.  Every node measures the space, but only one frees it."""
 
     def __init__(self, upkeep: Upkeep, placing: Placing) -> None:
         self._upkeep = upkeep
@@ -27,7 +27,7 @@ class Keeper:
         self.seen: StoreRoom = NOT_MEASURED
 
     async def run(self, last_view: Callable[[], View | None]) -> None:
-        """Until cancelled.  One task at a time, each waited for."""
+        """Call `step` periodically until cancelled.  Each task ends before the next one starts."""
         while True:
             await asyncio.sleep(_SOON_S if self.seen.full else LOOK_S)
             view = last_view()
@@ -39,7 +39,7 @@ class Keeper:
                 _log.info("could not check or free space in etcd", why=str(failure))
 
     async def step(self, view: View) -> None:
-        """One look, and the task that follows from it.  Raises StoreError."""
+        """Measure etcd's space, and run the task that is due, if any.  Raises StoreError."""
         self.seen = await self._upkeep.look()
         task = next_task(view, self.seen)
         if task is not None:

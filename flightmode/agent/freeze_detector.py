@@ -9,7 +9,7 @@ agent discards it and requests a new one at once, while some time is left.
 
 from flightmode.agent.clock import Clock
 
-# As the fence has it: what clocks may move apart by themselves is far less.
+# The same threshold as the fence's. Normal drift between the two clocks is far smaller.
 _JUMP_S = 0.5
 _EVER_S = -1e9
 
@@ -24,14 +24,17 @@ class Steadiness:
         self._clock = clock
         self._apart_s = clock.wall_s() - clock.now_s()
         self.since_s = _EVER_S
-        """What was sent before that counts for nothing any more, in `now_s`."""
+        """The `now_s` of the last freeze.  Renewals and promises requested earlier are void."""
 
     def stood_still(self) -> None:
-        """The fence says so.  It adds up what is too short to be seen here, one look at a time."""
+        """Record a freeze that the fence has reported.
+
+        The fence adds up small jumps.  `look` misses them: it compares only consecutive samples.
+        """
         self.since_s = self._clock.now_s()
 
     def look(self) -> float:
-        """`since_s`, as of now."""
+        """Check whether the wall clock has jumped since the last call, and return `since_s`."""
         now_s = self._clock.now_s()
         apart_s = self._clock.wall_s() - now_s
         if abs(apart_s - self._apart_s) > _JUMP_S:

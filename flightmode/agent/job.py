@@ -45,7 +45,7 @@ class JobRunner:
     ) -> None:
         """Start `work`.  Raises Busy (and closes `work`) when another job runs.
 
-        `source`: the leader that it needs.
+        `source`: the leader that the job depends on, if any.  See `give_up`.
         """
         if self.running is not None:
             work.close()
@@ -73,9 +73,9 @@ class JobRunner:
             self._bell.ring()
 
     def give_up(self, leader: str) -> None:
-        """End the job that needs another node than `leader`, if there is one.
+        """Cancel the running job if it depends on a node other than the current `leader`.
 
-        A program of PostgreSQL waits without an end for a server whose disk stands still.
+        PostgreSQL's tools wait forever for a server whose disk has stalled.
         """
         job = self.running
         if job is None or not job.source or job.source == leader or self._task is None:
@@ -85,7 +85,7 @@ class JobRunner:
             self._task.cancel()
 
     async def cancel(self) -> None:
-        """Cancel what runs and wait until it is gone."""
+        """Cancel the running job, and wait until it has ended."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)

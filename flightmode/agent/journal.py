@@ -31,30 +31,30 @@ _CLOSE_S = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One decision: what was seen, what was decided, and what became of it."""
+    """One journal entry: the view, the decision, and the outcome of its actions."""
 
     view: View
     decision: Decision
     errors: tuple[str | None, ...]
-    """One for each action that was tried, in order."""
+    """The error of each action that was tried, in order.  None means success."""
 
 
 class Journal(Protocol):
-    """Where decisions are written down."""
+    """Records an agent's decisions."""
 
     def write(self, view: View, decision: Decision, outcomes: tuple[Done, ...]) -> None:
-        """Keep it, or not if it says nothing new.  Never blocks, never raises."""
+        """Record the decision, unless it is a routine repeat.  Never blocks, never raises."""
 
 
 class Silence:
-    """Which decisions say nothing new."""
+    """Filters out routine decisions that repeat the rule of the last recorded one."""
 
     def __init__(self) -> None:
         self._rule = ""
         self._kept_s = -1e9
 
     def hides(self, view: View, decision: Decision, outcomes: tuple[Done, ...]) -> bool:
-        """Whether this one may be left out."""
+        """Return whether to omit this decision.  If not, remember it as the last recorded one."""
         failed = any(done.error is not None for done in outcomes)
         quiet = all(is_routine(done.action) for done in outcomes) and not failed
         recent = view.now_s - self._kept_s < _QUIET_S
@@ -65,12 +65,12 @@ class Silence:
 
 
 def _private(path: str, flags: int) -> int:
-    """Names of databases and roles stand in it, and who asked for what."""
+    """Open a file with mode 0600: the journal names databases, roles, and who made each request."""
     return os.open(path, flags, 0o600)
 
 
 class FileJournal:
-    """`journal.jsonl` in the node's state directory, a few generations of it."""
+    """Writes `journal.jsonl` in the node's state directory, and keeps a few rotated files."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -78,12 +78,11 @@ class FileJournal:
         self._queue: queue.Queue[Record | None] = queue.Queue(_WAITING)
         self._thread = threading.Thread(target=self._run, name="journal", daemon=True)
         self.dropped = 0
-        """Records that could not be written, or not in time."""
+        """How many records were lost to a write error or a full queue."""
         self._begun = False
         """Whether this process has written a line."""
         self._abridged = Abridged()
-        """What the newest file already contains.
-        It starts empty for each file, and for each process."""
+        """The timeline histories that this process has written to the current file."""
         self.recent: deque[Record] = deque(maxlen=_RECENT)
         """The latest records, for readers in this process."""
         self._thread.start()
@@ -103,9 +102,9 @@ class FileJournal:
             self.dropped += 1
 
     def close(self) -> None:
-        """Write what waits, at most for two seconds."""
+        """Write the queued records and stop the thread.  Waits at most two seconds."""
         with suppress(queue.Full):
-            # Behind a disk that stands still nobody takes anything: what waits is lost.
+            # If the disk has stalled, the queue does not drain, and its records are lost.
             self._queue.put(None, timeout=_CLOSE_S)
             self._thread.join(_CLOSE_S)
 
@@ -116,7 +115,7 @@ class FileJournal:
             except Exception:
                 # This includes a lack of memory.  The next record may fit.
                 self.dropped += 1
-                # What it was to tell the lines after it is not there.
+                # The lost lines may have held a history that later lines would refer to.
                 self._abridged = Abridged()
 
     def _append(self, record: Record) -> None:
@@ -129,13 +128,13 @@ class FileJournal:
         if not self._begun:
             self._close_to_others()
         with open(self.path, "ab", opener=_private) as file:
-            # What an earlier life left may be torn: then this line must not share its fate.
+            # An earlier process may have left a partial last line, so start on a new one.
             torn = not self._begun and file.tell() > 0
             file.write((b"\n" if torn else b"") + b"\n".join([*lines, b""]))
             self._begun = True
 
     def _close_to_others(self) -> None:
-        """Files of a version that left them open to every user of the machine."""
+        """Set mode 0600 on journal files that an older release left readable by other users."""
         for each in self._directory.glob(f"{self.path.name}*"):
             if each.stat().st_mode & 0o077:
                 each.chmod(0o600)

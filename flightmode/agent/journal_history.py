@@ -13,19 +13,19 @@ from flightmode.store import codec
 _MARK: Final = "told_as"
 _ANCESTORS: Final = "ancestors"
 _FEW: Final = 2
-"""How many switches are no longer than a mark."""
+"""A history with at most this many switches stays in its line: a mark would save nothing."""
 
 T = TypeVar("T")
 
 
 class Abridged:
-    """Tracks what the earlier lines of one journal file already contain."""
+    """Replaces timeline histories with marks in one journal file, and restores them on reading."""
 
     def __init__(self) -> None:
         self._told: dict[str, list[Any]] = {}
 
     def lines(self, value: object) -> list[bytes]:
-        """The record, after what it needs and the file does not have yet."""
+        """Encode a record as lines: first each history that the file lacks, then the record."""
         news: list[dict[str, Any]] = []
         record = self._without(codec.to_data(value), news)
         return [codec.dump_data(each) for each in (*news, record)]
@@ -49,8 +49,10 @@ class Abridged:
         return told
 
     def read(self, kind: type[T], data: Any) -> T | None:
-        """The record of a line; None: it tells what later lines need, or lacks what an earlier one
-        has told.  Raises RecordUnreadable."""
+        """Decode the record in one parsed line.  Raises RecordUnreadable.
+
+        Returns None if the line only defines a history, or refers to a mark that is not defined.
+        """
         if isinstance(data, dict) and _MARK in data:
             self._told[data[_MARK]] = data[_ANCESTORS]
             return None

@@ -25,12 +25,15 @@ _log = structlog.get_logger("agent.lease")
 
 LONG_AGO_S = -1e9
 _NEVER = (-1.0, 0.0)
-# A deadline that moved by less is not worth a datagram.
+# The fence gets a new deadline only if it is at least this much later than its current one.
 _WORTH_S = 0.3
 
 
 class LeaseBook:
-    """One node's, for one life of its agent; implements `flightmode.heartbeat.port.Leases`."""
+    """Tracks the promises that this agent process has given and received.
+
+    Implements `flightmode.heartbeat.port.Leases`.
+    """
 
     def __init__(self, me: str, policy: Policy, tracker: Tracker, clock: Clock) -> None:
         self._me = me
@@ -40,19 +43,25 @@ class LeaseBook:
         self.steady = Steadiness(clock)
         self._claiming = False
         self.alone = True
-        """No other machine carries this node's name: a promise is not another one's to break."""
+        """Whether no other machine has this node's name.
+
+        If one does, this node promises nothing, because that machine could break the promise.
+        """
         self._news = asyncio.Event()
         self.telling = asyncio.Lock()
-        """Held while the fence is told until when: what was decided later must arrive later."""
+        """Held while a deadline is sent to the fence, so that deadlines arrive in order."""
         self.granted_until_s = LONG_AGO_S
-        """Until then, by our clock, this node has promised not to claim."""
+        """This node has promised not to claim before this time, on its own clock."""
         self.leased: Leased | None = None
-        """The best promise that this node has in hand."""
+        """The newest promise that this node has received."""
 
     # ------------------------------------------------------------------ promising
 
     def asked(self, node: str, term: int) -> float | None:
-        """For how long we promise `node` not to claim; None: we don't.  The promise stands."""
+        """Promise `node` not to claim, and return for how many seconds.  Returns None to refuse.
+
+        The promise binds this node from now on.
+        """
         if (
             self._claiming
             or not self.alone
@@ -68,8 +77,7 @@ class LeaseBook:
 
     @property
     def in_hand(self) -> Leased | None:
-        """Return the promise that this node holds,
-        unless the machine stood still since it asked."""
+        """Return the promise that this node holds, unless the machine froze after requesting it."""
         return self.sent_since(self.steady.look())
 
     def sent_since(self, since_s: float) -> Leased | None:
@@ -78,12 +86,15 @@ class LeaseBook:
 
     @property
     def promised(self) -> bool:
-        """A promise of ours stands now."""
+        """Whether a promise that this node gave is still in force."""
         return self._clock.now_s() < self.granted_until_s
 
     @contextmanager
     def claiming(self) -> Iterator[None]:
-        """While a claim of ours is under way; what is unknown after it is in doubt (S1)."""
+        """Refuse to give promises while this node's claim is in flight.
+
+        If its outcome is unknown afterwards, the tracker's `in_doubt` blocks promises (S1).
+        """
         self._claiming = True
         try:
             yield
@@ -93,13 +104,13 @@ class LeaseBook:
     # ------------------------------------------------------------------ being promised
 
     def wish(self) -> tuple[int, tuple[str, ...]] | None:
-        """For which term we would like a promise, and whose; None: for none."""
+        """Return the term and the standbys to ask for a promise, or None if none is needed."""
         state = self._tracker.state
         whom = whom_to_ask(state, self._me)
         return (state.term, whom) if state is not None and whom else None
 
     def granted(self, leased: Leased) -> None:
-        """A promise has arrived."""
+        """Store a received promise if it is the newest one, and wake `extend`."""
         known = self.leased
         newer = known is None or (known.term, known.sent_s) < (leased.term, leased.sent_s)
         if newer:
@@ -107,12 +118,15 @@ class LeaseBook:
             self._news.set()
 
     def _alone(self, term: int) -> bool:
-        """Mode solo was confirmed, also when no look has seen it yet: no deadline (I6)."""
+        """Whether etcd has confirmed mode solo in this term, even if no view shows it yet.
+
+        In mode solo the fence has no deadline (I6).
+        """
         renewed = self._tracker.renewed
         return renewed is not None and renewed.term == term and renewed.solo
 
     async def extend(self, fence: Fence) -> None:
-        """Tell the fence of promises as they come, until cancelled."""
+        """Extend the fence's deadline whenever a promise arrives, until cancelled."""
         while True:
             await self._news.wait()
             self._news.clear()
@@ -121,8 +135,8 @@ class LeaseBook:
     async def allow(self, fence: Fence, term: int, until_s: float, counted_s: float) -> None:
         """Set the fence's deadline; see `Fence.extend`.  The caller holds `telling`.
 
-        What it refuses because this machine stood still is of no more use here either: else a
-        leader would offer it again until its time is up, instead of renewing.
+        If the fence refuses because the machine froze, earlier renewals and promises become void
+        here too.  Otherwise the leader would offer them until they expire, instead of renewing.
         """
         try:
             await fence.extend(term, until_s, counted_s)
@@ -132,7 +146,7 @@ class LeaseBook:
             raise
 
     async def _telling(self, fence: Fence) -> None:
-        """A fence that does not take it is told at the next look."""
+        """Call `_tell` under the lock.  A failure is only logged: the next iteration retries."""
         async with self.telling:
             try:
                 await self._tell(fence)
@@ -140,16 +154,17 @@ class LeaseBook:
                 _log.info("could not give the fence its new deadline", why=str(failure))
 
     async def renewed(self, fence: Fence) -> None:
-        """A renewal was confirmed: the fence hears of it at once.  At the next look, behind a store
-        that answers slowly, it may be too late.
+        """Extend the fence's deadline as soon as etcd has confirmed a renewal.
+
+        If etcd answers slowly, the next iteration may be too late.
         """
         await self._telling(fence)
 
     async def _tell(self, fence: Fence) -> None:
-        """Until when the last renewal, or the promise in hand, lets Postgres run.
+        """Extend the fence's deadline as far as the last renewal or the newest promise allows.
 
-        It shortens nothing: a deadline that lies beyond it is that of a pause (I7).  Whether that
-        pause still lasts is for a look to say: the state as last read may have been changed since.
+        It never shortens the deadline, because a later one comes from a pause (I7).  Only the loop
+        can decide whether that pause has ended: the state that was last read may be out of date.
         """
         state = self._tracker.state
         if state is None or state.leader != self._me or self._alone(state.term):
@@ -159,14 +174,14 @@ class LeaseBook:
             return
         seen = await fence.status()
         if seen.term == state.term and (seen.lifted or seen.expired):
-            # After an end the next permission comes with a look, which sees what has ended.
+            # Only the loop grants a permission after an expiry, because it sees what has stopped.
             return
         known_s = seen.deadline_s if seen.term == state.term else None
         if known_s is None or until_s - known_s >= _WORTH_S:
             await self.allow(fence, state.term, until_s, counted_s)
 
     def _by_renewal(self, state: ClusterState) -> tuple[float, float]:
-        """Until when, and from when that counts."""
+        """Return the deadline that the last renewal allows and when it was sent, or `_NEVER`."""
         renewed, policy = self._tracker.renewed, self._policy
         if renewed is None or renewed.term != state.term or state.mode is not Mode.SYNC:
             return _NEVER

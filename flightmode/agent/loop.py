@@ -230,7 +230,7 @@ def _decided(view: View) -> Decision:
 
 
 def remembered(view: View, decision: Decision, outcomes: tuple[Done, ...]) -> Memory:
-    """The next memory: it keeps all observations, but a decision only as far as it was carried out.
+    """Return the next memory: all observations, and the decision as far as it was carried out.
 
     A failed action may still have taken effect. Usually that does not matter: the next iteration
     sees the effect or repeats the action. There are two exceptions. A promotion can happen long

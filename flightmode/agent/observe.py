@@ -41,7 +41,7 @@ class Identity:
 
 
 class Observer:
-    """Only observes. It changes nothing, and does not raise if something it observes is broken."""
+    """Builds views. It changes nothing, and does not raise if an observed component is broken."""
 
     def __init__(
         self,

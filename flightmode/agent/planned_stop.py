@@ -27,9 +27,9 @@ _log = structlog.get_logger("agent.stopping")
 _POLL_S = 0.003
 _KILLED_AFTER_S = 5.0
 _TELLS_S = 2.0
-"""How long etcd may take to store the news of a stop.  Without etcd it goes on all the same."""
+"""How long to wait for etcd to store the notice of a stop.  After that, the stop goes ahead."""
 _SENDS_S = 0.1
-"""Between two looks at how far the node is that takes over."""
+"""The interval between two checks of the WAL position of the node that takes over."""
 
 
 class NotStopped(AgentError):
@@ -47,9 +47,9 @@ async def stop_postgres(
     position_of: Callable[[str], Lsn] = lambda _: NOWHERE,
     told: asyncio.Event | None = None,
 ) -> None:
-    """Until nothing of Postgres runs.  Raises NotStopped.
+    """Stop PostgreSQL, and wait until all its processes have exited.  Raises NotStopped.
 
-    `position_of`: how far a node's WAL goes, as it last said; only a switchover asks.
+    `position_of`: returns the LSN that a node last reported.  Only a switchover uses it.
     `told`: set once the proxies can read that this primary is about to stop.
     """
     if not action.fast:
@@ -72,7 +72,7 @@ async def stop_postgres(
 
 
 class _Target:
-    """The node that takes over, while it gets the last of the WAL."""
+    """Watches the node that takes over while it receives the last of the WAL."""
 
     def __init__(
         self, sending: Sending, patience_s: float, position_of: Callable[[str], Lsn]
@@ -80,14 +80,17 @@ class _Target:
         self._sending, self._patience_s, self._position_of = sending, patience_s, position_of
 
     async def has_all(self, postgres: Postgres, fence: Fence, clock: Clock) -> bool:
-        """Wait until Postgres has ended because of that; False: it gets no more, or too slowly."""
+        """Keep only the target's walsender, and wait for PostgreSQL to exit.  True if it did.
+
+        Returns False if that walsender is gone, or if the transfer stalls or takes too long.
+        """
         sending, began_s = self._sending, clock.now_s()
         at, moved_s = self._position_of(sending.to), began_s
         while await postgres.end_walsenders((sending.pid,)):
             if await _gone(fence, clock, _SENDS_S):
                 return True
             now_s, position = clock.now_s(), self._position_of(sending.to)
-            # Before the last record is written there may be nothing to send.
+            # Until the shutdown checkpoint is written there may be nothing to send: no stall.
             if position > at or not await postgres.has_ended_its_wal():
                 at, moved_s = position, now_s
             if now_s - moved_s >= self._patience_s or now_s - began_s >= sending.most_s:
@@ -107,7 +110,7 @@ async def _settled(postgres: Postgres, within_s: float) -> None:
     try:
         await postgres.settle(within_s)
     except PostgresError as failure:
-        # A server that doesn't answer must be stopped all the more.
+        # An unresponsive server must still be stopped.
         _log.info("not waiting for clients", why=str(failure))
 
 
@@ -127,10 +130,10 @@ async def _stop_within(fence: Fence, clock: Clock, mode: str, patience_s: float)
 
 
 async def _gone(fence: Fence, clock: Clock, patience_s: float) -> bool:
-    """Whether everything has ended within the time.  Only a positive sign counts.
+    """Wait up to `patience_s` for the fence to confirm that all of PostgreSQL has exited.
 
-    A missed answer is no sign, and no reason to give up: the stop goes on, and nobody else would
-    bring it to its end.  If the fence stays away, the next step fails.
+    A missed answer confirms nothing, but does not end the wait: the stop is under way, and only
+    this job will finish it.  If the fence stays unreachable, the next step fails.
     """
     until_s = clock.now_s() + patience_s
     while True:

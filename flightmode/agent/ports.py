@@ -13,23 +13,22 @@ from flightmode.store.port import Placing, Store
 
 @dataclass(frozen=True, slots=True)
 class Hands:
-    """One of each.  A witness has neither Postgres nor a fence."""
+    """The adapters that one agent uses.  A witness has neither PostgreSQL nor a fence."""
 
     clock: Clock
     store: Store
     cluster: str
-    """The cluster's name: below it lie all its keys (store/keys.py)."""
+    """The cluster's name, which is part of the prefix of all its etcd keys (store/keys.py)."""
     postgres: Postgres | None
     fence: Fence | None
     placing: Placing | None = None
     """Moves etcd's leader.  With None, it stays where it is."""
     pulse: Pulse | None = None
-    """The heartbeats.  With None, none are sent or heard,
-    and a failover waits for the whole ttl."""
+    """Sends and receives heartbeats.  With None, a failover waits for the whole ttl."""
     surveyor: Surveyor | None = None
     """Checks what the next failover needs.
     With None, `status` reports that nothing was checked."""
     keeper: Keeper | None = None
-    """Watches how full etcd is.  With None, nothing does."""
+    """Keeps etcd below its quota.  With None, etcd's space is neither measured nor freed."""
     refilling: Refilling | None = None
     """Fetches WAL from the backups.  With None, a standby that lacks WAL must be cloned."""

@@ -24,7 +24,7 @@ _ASKED = (Run.PRIMARY, Run.SILENT, Run.STARTING)
 
 
 class Prober:
-    """Asks this node's primary, and remembers since when it has failed."""
+    """Probes this node's primary, and tracks since when the probes have been failing."""
 
     def __init__(self, clock: Clock, bell: Bell) -> None:
         self._clock = clock
@@ -33,11 +33,11 @@ class Prober:
         self.seen = NOT_PROBED
 
     def soon(self) -> None:
-        """Do not wait for its turn: a decision depends on the next one."""
+        """Run the next probe without the usual delay, because a decision depends on it."""
         self._wanted.ring()
 
     async def run(self, postgres: Postgres, last_view: Callable[[], View | None]) -> None:
-        """Until cancelled."""
+        """Probe periodically while PostgreSQL is primary, silent or starting, until cancelled."""
         while True:
             view = last_view()
             if view is None or view.server.run not in _ASKED:
@@ -67,11 +67,11 @@ class Prober:
 
 
 def failed(before: Probe, failure: ServerSilent, began_s: float, now_s: float) -> Probe:
-    """What is known after one more probe, begun at `began_s`, has waited in vain until `now_s`.
+    """Return the probe state after one more failed probe, which ran from `began_s` to `now_s`.
 
-    An agent or a machine that stood still meanwhile has not waited for all that time: each failure
-    counts for as long as a probe may take, and the pause before it.  After a longer gap nobody
-    knows whether it is the same hang.
+    Time in which the agent or the machine was frozen does not count as a hang.  So each failure
+    adds at most the probe's timeout and the delay before it.  After a freeze that is longer than
+    the timeout, the count restarts, because this may be a different hang.
     """
     since_s, stood_s = max(began_s, now_s - PROBE_S), 0.0
     if before.failed_s is not None:

@@ -19,7 +19,7 @@ _CODE = re.compile(r"FM\d{3}")
 
 @dataclass(frozen=True, slots=True)
 class Replayed:
-    """One record, and what would be decided now."""
+    """A journal record, and the decision that the current code makes from its view."""
 
     line: int
     record: Record
@@ -27,7 +27,7 @@ class Replayed:
 
     @property
     def same(self) -> bool:
-        """Whether today's code would do the same (the words may differ)."""
+        """Whether the current code picks the same rule and actions.  Messages may differ."""
         then, now = self.record.decision, self.now
         would = now.actions
         if not any(isinstance(each, Publish) for each in then.actions):
@@ -36,8 +36,10 @@ class Replayed:
         return (then.rule, did) == (now.rule, [_wordless(each) for each in would])
 
     def _rewords(self, action: Action) -> bool:
-        """Whether it replaces this node's report in etcd, in which an older release has put the
-        same problem and warnings in other words."""
+        """Whether the action publishes this node's problem and warnings again, in new words.
+
+        An older release may have stored the same error codes in etcd with other messages.
+        """
         view = self.record.view
         old = view.store.member(view.me.name)
         if old is None or not isinstance(action, Publish):
@@ -48,7 +50,7 @@ class Replayed:
 
 
 def _wordless(action: Action) -> Action:
-    """The action without its texts for people, which any release may reword."""
+    """Return the action without its messages, which any release may reword."""
     match action:
         case FinishRequest() | FencePostgres():
             return replace(action, why="")
@@ -60,7 +62,7 @@ def _wordless(action: Action) -> Action:
 
 
 def _coded(member: Member) -> tuple[str | None, tuple[str, ...]]:
-    """The error codes of its problem and of its warnings."""
+    """Return the error codes of the member's problem and warnings."""
     problem = None if member.problem is None else _code(member.problem)
     return problem, tuple(_code(each) for each in member.warnings)
 
@@ -71,11 +73,11 @@ def _code(text: str) -> str:
 
 
 def records(path: Path) -> Iterator[tuple[int, Record]]:
-    """Line number and record, of each whole line.
+    """Yield the line number and the record of each intact line.
 
-    Left out are a torn last line, and what a power loss has made of lines that were not synced:
-    the journal is for people, and nobody waits for the disk on its behalf.  Raises
-    RecordUnreadable for a line of something else, and for a file with nothing but such damage.
+    A partial last line is skipped, and so are lines that a power loss has corrupted.  The journal
+    is only for diagnosis, so it is never fsynced.  Raises RecordUnreadable if a line is JSON but
+    not a record, or if the file has only corrupt lines.
     """
     damaged, whole, abridged = b"", False, Abridged()
     with path.open("rb") as file:
@@ -103,6 +105,6 @@ def _json(line: bytes) -> object:
 
 
 def replay(path: Path) -> Iterator[Replayed]:
-    """Every record of the journal, decided again."""
+    """Yield each record of the journal with the decision that the current code makes."""
     for number, record in records(path):
         yield Replayed(number, record, decide(record.view))

@@ -23,10 +23,13 @@ _log = structlog.get_logger("agent.surveying")
 
 VOTES_EVERY_S: Final = 5.0
 READINESS_EVERY_S: Final = 25.0
-"""Two in a row may fail before what is known is too old."""
+"""The interval between readiness checks.  Two in a row may fail before the result is too old."""
 _SOON_S: Final = 1.0
 _CONNECTS_S: Final = 3.0
-"""A standby that has just started looks before the proxies have come, and so once more."""
+"""The delay before one more check when a proxy is newly missing on a standby.
+
+A standby that has just started runs its first check before the proxies have connected.
+"""
 _ELECTION_S: Final = 2.0
 """During an etcd election no member has a leader, so only two failed checks count as unhealthy."""
 
@@ -46,7 +49,7 @@ class Surveyor:
         self.seen: Survey = NOT_SURVEYED
 
     async def run(self, last_view: Callable[[], View | None]) -> None:
-        """Until cancelled."""
+        """Check etcd's members and this node's readiness periodically, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._count_votes(last_view))
             tasks.create_task(self._test_itself(last_view))
@@ -101,7 +104,10 @@ class Surveyor:
 
 
 def counted(before: Votes | None, nodes: Iterable[str], well: set[str], now_s: float) -> Votes:
-    """After one more look.  When each member was ill last is kept, for some come and go."""
+    """Return the health of etcd's members after one more check.
+
+    It keeps the time at which each member was last unhealthy, to detect members that flap.
+    """
     ailed = {} if before is None else dict(before.ailed)
     ailed |= {name: now_s for name in nodes if name not in well}
     return Votes(now_s, tuple(sorted(well)), tuple(sorted(ailed.items())))

@@ -4,7 +4,7 @@ import asyncio
 
 
 class Bell:
-    """Rung from anywhere in the event loop; a ring is never lost, many rings are one."""
+    """A wake-up signal for tasks of one event loop.  No ring is lost; several count as one."""
 
     def __init__(self) -> None:
         self._rung = asyncio.Event()
@@ -13,7 +13,7 @@ class Bell:
         self._rung.set()
 
     async def wait(self, timeout_s: float) -> None:
-        """Until rung, or for `timeout_s` at the longest."""
+        """Wait until the bell rings, for at most `timeout_s`."""
         timer = asyncio.get_running_loop().call_later(timeout_s, self.ring)
         try:
             await self._rung.wait()

@@ -13,7 +13,7 @@ from flightmode.errors import ProgramMissing
 
 
 def need_linux(verb: str) -> None:
-    """Raises ProgramMissing on another system."""
+    """Check that this machine runs Linux.  Raises ProgramMissing."""
     system: str = sys.platform
     if system != "linux":
         raise ProgramMissing(
@@ -24,7 +24,7 @@ def need_linux(verb: str) -> None:
 
 
 def need_binaries(verb: str) -> None:
-    """Raises ProgramMissing if Flightmode was installed without its proxy and its fence."""
+    """Check for Linux, and for the compiled proxy and fence.  Raises ProgramMissing."""
     need_linux(verb)
     if find_spec("flightmode._native") is None:
         # Imported here: the services start through this module, and must start quickly.
@@ -51,7 +51,7 @@ def reinstall_command(direct_url: str | None) -> str:
     elif origin.get("dir_info", {}).get("editable"):
         source = ["--editable", unquote(urlsplit(url).path)]
     else:
-        # A wheel without the binaries would come back without them: only a checkout helps then.
+        # Reinstalling a wheel would not add the binaries, so suggest a checkout in that case.
         source = [url if url and not url.endswith(".whl") else "."]
     # Without --no-cache-dir, pip would install the wheel that it built the last time.
     again = ["install", "--force-reinstall", "--no-deps", "--no-cache-dir"]

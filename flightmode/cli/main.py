@@ -39,9 +39,9 @@ def flightmode(
 
 
 def run(argv: Sequence[str] | None = None) -> None:
-    """Carry out a command line and exit as documented in docs/reference/exit-codes.md.
+    """Run a command line, and exit as documented in docs/reference/exit-codes.md.
 
-    Words that make no sense end with 2, Ctrl-C with 130: that is typer's part.
+    Typer itself exits with 2 on a usage error, and with 130 on Ctrl-C.
     """
     words = list(sys.argv[1:] if argv is None else argv)
     try:
@@ -51,16 +51,16 @@ def run(argv: Sequence[str] | None = None) -> None:
 
 
 def fail(failure: Exception, words: Sequence[str]) -> NoReturn:
-    """Tell why that command line failed, and exit.
+    """Print the error of the command line `words`, and exit with the error's status.
 
-    Whatever nobody thought of is FM599, with its trace.
+    An unexpected exception is reported as FM599, with its traceback.
     """
     if not isinstance(failure, FlightmodeError):
         unforeseen = Unforeseen("".join(traceback.format_exception_only(failure)).strip())
         _tell(unforeseen, traceback.format_exception(failure), as_json="--json" in words)
         sys.exit(unforeseen.exit_status)
     if isinstance(failure, StepFailed) and failure.hint_text == StepFailed.hint:
-        # Each verb that carries out steps goes on where it stopped.
+        # Verbs that run steps resume where they stopped, so the hint is the same command again.
         failure.hint_text = shlex.join(["flightmode", *words])
     failure.hint_text = _of_the_same(failure.hint_text, words)
     _tell(failure, (), as_json="--json" in words)
@@ -68,7 +68,7 @@ def fail(failure: Exception, words: Sequence[str]) -> NoReturn:
 
 
 def _of_the_same(hint: str, words: Sequence[str]) -> str:
-    """A command that is about a cluster is about the one whose flightmode.toml was named."""
+    """Add the user's `--config` to a hinted command that takes it, so both use the same cluster."""
     named = next((at for at, word in enumerate(words) if word in ("--config", "-c")), len(words))
     is_ours = hint.startswith("flightmode ") and "--config" not in hint and "--help" not in hint
     if named + 1 >= len(words) or not is_ours:
@@ -81,13 +81,13 @@ def _of_the_same(hint: str, words: Sequence[str]) -> str:
 
 
 def _indented(message: str) -> str:
-    """Its first line, and the others further in than a hint: a message may quote somebody else."""
+    """Indent all lines but the first deeper than a hint, so that quoted text can't pass for one."""
     first, *others = message.split("\n")
     return "\n".join((first, *(f"    {line.removeprefix('  ')}" for line in others)))
 
 
 def _tell(failure: FlightmodeError, trace: Sequence[str], *, as_json: bool) -> None:
-    # Imported here: what runs for months has no use for colours.
+    # Imported here, so that the long-running services don't load rich.
     from flightmode.cli.show import err, in_json
 
     if as_json:

@@ -1,4 +1,4 @@
-"""How the progress of an operation looks on a terminal, or to a program."""
+"""Prints the progress of an operation, as text or as JSON."""
 
 from rich.console import Console
 from rich.text import Text
@@ -9,7 +9,10 @@ from flightmode.operations.local.progress import Caution, Decided, News, Provisi
 
 
 def reporter(*, json: bool, words: Console = out) -> Report:
-    """For the verbs.  With `json` a program reads standard output: it gets results only."""
+    """Return a callback that prints an operation's progress.  Plain messages go to `words`.
+
+    With `json`, a program reads standard output, so only results are printed there.
+    """
 
     def report(news: News) -> None:
         match news:
@@ -31,7 +34,7 @@ def reporter(*, json: bool, words: Console = out) -> Report:
 
 
 def _show_step(step: Progress) -> None:
-    """One line for a step; and what it printed, where that is meant for people."""
+    """Print one line for a step, then any output of the step that is meant for the user."""
     where = f"{step.host:>10} {step.number:3}/{step.of:<3}"
     took = f"{step.took_s:6.1f} s" if step.ended else "       …"
     out.print(f"{where} {took}  {step.title}")

@@ -10,7 +10,7 @@ from flightmode.operations.clients.requests import Asking, carry
 
 
 async def ask(cluster: Cluster, wish: Asking, *, json: bool, done: str = "") -> None:
-    """Make the request, wait, and show how it ended: in the cluster's words, or as `done` says.
+    """Send a request, wait for it, and print the outcome.  `done` replaces the cluster's message.
 
     Raises RequestRefused, RequestUnfinished.
     """
@@ -24,7 +24,7 @@ async def ask(cluster: Cluster, wish: Asking, *, json: bool, done: str = "") -> 
 
 
 def confirm(name: str) -> None:
-    """Before what can't be taken back.  Raises NotConfirmed."""
+    """Make the user type the cluster's name before an irreversible step.  Raises NotConfirmed."""
     answer = typer.prompt(f"Type the cluster's name ({name}) to continue", err=True)
     if answer.strip() != name:
         raise NotConfirmed("that is not the cluster's name; nothing was done")

@@ -23,12 +23,12 @@ _RUN_STYLE: Final = {"primary": "green", "standby": "green", "stopped": "red", "
 
 
 def as_json(value: object, *, one_line: bool = False) -> None:
-    """One JSON document on standard output; `one_line` where more of them follow."""
+    """Print one JSON document on standard output.  Use `one_line` for a stream of documents."""
     print(in_json(value, indent=None if one_line else 2), flush=True)
 
 
 def in_json(value: object, *, indent: int | None = None) -> str:
-    """Render JSON with the letters of all scripts unescaped.
+    """Render JSON, and leave printable non-ASCII characters unescaped.
 
     Terminal control characters are escaped, which makes no difference to a JSON parser.
     """
@@ -39,9 +39,9 @@ def in_json(value: object, *, indent: int | None = None) -> str:
 
 
 def status_view(status: dict[str, Any]) -> RenderableType:
-    """The cluster on one screen: how it is for customers, what is lacking, and the machines.
+    """Render the status: the headline, the findings, the table of nodes, and notes.
 
-    Names in it are other people's: none of them begins a line.
+    Names in the status are untrusted.  They are escaped, so that none can forge a line.
     """
     status = all_printable(status)
     backups = backups_view(status["backups"]) if "backups" in status else []
@@ -82,14 +82,14 @@ def _headline_of_before(status: dict[str, Any]) -> Text:
 
 
 def _findings(status: dict[str, Any]) -> Iterable[Text]:
-    """Each with its cause, its code, and the command that comes next."""
+    """Yield each finding with its cause, its code, and the command to type next."""
     for each in status.get("findings", ()):
         style = "red" if each["level"] == "alarm" else "yellow"
         yield Text(f"- {each['what']}", style=style).append(f"  {each['code']}", style="dim")
         yield Text(f"    {_where(each)}: ", style="dim").append(each["remedy"], style="not dim")
     if "findings" not in status:
         yield from (Text(f"- {each}", style="yellow") for each in concerns(status))
-        # Without its version: that release and the next one both call themselves 0.1.0.
+        # The text names no version: that release and the next one both report 0.1.0.
         text = f"- {status['node']} runs an older release, which does not report everything"
         yield Text(text, style="yellow")
 
@@ -98,7 +98,10 @@ _ON_THE_NODE: Final = ("flightmode logs", "flightmode check")
 
 
 def _where(finding: dict[str, Any]) -> str:
-    """Where the command is typed: an operator's machine has the keys and the authority."""
+    """Return the label of a remedy, which names the node if the command must run there.
+
+    Most `flightmode` commands belong on the operator's machine, which has the keys and the CA.
+    """
     remedy, node = finding["remedy"], finding["node"]
     ours = remedy.startswith("flightmode ") and not remedy.startswith(_ON_THE_NODE)
     return "next" if ours or node is None else f"next, on {node}"
@@ -135,7 +138,7 @@ def _row(node: dict[str, Any]) -> tuple[str | Text, ...]:
 
 
 def _postgres(node: dict[str, Any], run: str) -> str:
-    """What a silent node said last may be true no more."""
+    """Return a node's `postgres` column.  A silent node's report is marked as possibly outdated."""
     if run and not node["heard"]:
         return f"last seen as {run}"
     job = f" ({node['job']})" if node["job"] else ""
@@ -151,7 +154,7 @@ def _heard(node: dict[str, Any]) -> Text:
 
 
 def _notes(status: dict[str, Any]) -> Iterable[Text]:
-    """What is under way, and whose picture this is."""
+    """Yield notes on a pause, a handover and open requests, and name the node that answered."""
     state, seen = status["state"], f"as {status['node']} sees it, {status['age_s']:.1f} s ago"
     if state is None:
         yield Text(seen, style="dim")
@@ -173,7 +176,7 @@ def _notes(status: dict[str, Any]) -> Iterable[Text]:
 
 
 def backups_view(found: dict[str, Any]) -> list[Text]:
-    """How far back the cluster can go, and what is wrong with it."""
+    """Render the latest restorable point, problems and gaps of the backups, and the rehearsal."""
     # Released versions do not report damage.
     lines, damage = [], found.get("damage")
     if found["newest_wall_s"] is not None:
@@ -193,7 +196,7 @@ def backups_view(found: dict[str, Any]) -> list[Text]:
 
 
 def _lost(spans: Sequence[dict[str, float]]) -> Iterable[Text]:
-    """Between two spans is a gap."""
+    """Yield a warning for each gap between two restorable time ranges."""
     for before, after in pairwise(spans):
         since, until = when(before["to_wall_s"]), when(after["from_wall_s"])
         text = f"backups: no moment from {since} to {until} can be restored"
@@ -201,7 +204,7 @@ def _lost(spans: Sequence[dict[str, float]]) -> Iterable[Text]:
 
 
 def _rehearsal(found: dict[str, Any]) -> Iterable[Text]:
-    """Whether they were ever restored."""
+    """Yield the result of the last rehearsal, if there was one."""
     if found["rehearsed_wall_s"] is None:
         return
     ago = duration(found["wall_s"] - found["rehearsed_wall_s"])
@@ -214,7 +217,7 @@ def _rehearsal(found: dict[str, Any]) -> Iterable[Text]:
 
 
 def decision_view(told: dict[str, Any]) -> Text:
-    """One decision in words, and whose it is."""
+    """Render one decision: its time, node, rule, reason, problem and actions."""
     told = all_printable(told)
     text = Text(f"{when(told['wall_s'], seconds=True)}  {told['node']}  ", style="dim")
     text.append(told["rule"], style="bold")

@@ -9,9 +9,9 @@ from flightmode.daemon.skip_rich import colourless
 
 
 def main() -> None:
-    """Be the steward until it is told to end.  Fails as every verb does."""
+    """Run the steward until it is stopped.  Errors are reported as for any other verb."""
     settings, *words = sys.argv[1:]
-    # For `pgrep flightmode`; where that can't be written it is Python's name.
+    # Set the process name for `pgrep flightmode`. If that fails, it keeps Python's name.
     with suppress(OSError):
         Path("/proc/self/comm").write_text("flightmode")
     try:
@@ -23,7 +23,7 @@ def main() -> None:
         log_as_json()
         run_steward(config, node)
     except Exception as failure:
-        # Imported here: a steward that does not fail has no use for it.
+        # Imported here, so that a healthy steward does not load the command line.
         from flightmode.cli.main import fail
 
         fail(failure, words)

@@ -13,13 +13,13 @@ from flightmode.model.printable import printable
 
 @dataclass(frozen=True, slots=True)
 class _Harmless:
-    """What is to be printed, with each character that is not printed as itself as its escape."""
+    """Wraps a renderable, and escapes the unprintable characters in its text."""
 
     inner: ConsoleRenderable
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
         for segment in console.render(self.inner, options):
-            # Colours and moves of the cursor are rich's own, and stand apart from the text.
+            # Rich keeps its own colours and cursor moves apart from the text, so they survive.
             yield (
                 segment
                 if segment.control
@@ -34,13 +34,16 @@ class _Guard(RenderHook):
 
 class _Terminal(Console):
     def print(self, *objects: Any, soft_wrap: bool | None = None, **how: Any) -> None:
-        """A message is broken by the terminal alone: a command that is copied there stays whole."""
+        """Print, and leave the wrapping of text to the terminal.
+
+        Rich would insert line breaks, which break a command that the user copies.
+        """
         words = all(isinstance(each, str | Text) for each in objects)
         super().print(*objects, soft_wrap=words if soft_wrap is None else soft_wrap, **how)
 
 
 def _console(*, stderr: bool) -> Console:
-    # A name with brackets in it is no style.
+    # Markup is off, because rich would take a name in brackets for a style.
     made = _Terminal(stderr=stderr, highlight=False, markup=False)
     made.push_render_hook(_Guard())
     return made

@@ -11,8 +11,9 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 
 
 def moment_of(at: str | None, here: ClusterDir) -> float | None:
-    """Unix time; None: the newest moment.  Says which one it is, before anything is done.
+    """Parse `--at` into Unix time, or None for the newest moment.
 
+    It prints the result, so that the user sees it before the restore starts.
     Raises MomentUnclear, RequestWrong, NodeUnreachable.
     """
     if at is None:

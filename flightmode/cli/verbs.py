@@ -29,7 +29,7 @@ class Verb:
     panel: str
 
     def load(self) -> Any:
-        """The command (a click one).  Whatever the import raises comes through."""
+        """Import the verb, and return it as a click command.  Import errors propagate."""
         with colourless() if self.panel == _STARTED else nullcontext():
             found = getattr(importlib.import_module(self.module), self.attribute)
         holder = typer.Typer()
@@ -37,15 +37,17 @@ class Verb:
             holder.add_typer(found, rich_help_panel=self.panel)
         else:
             holder.command(cls=_Command, rich_help_panel=self.panel)(found)
-        # With a callback it is a group, also of one.
+        # A callback makes typer build a group even for a single command.
         holder.callback()(_nothing)
         (command,) = typer.main.get_group(holder).commands.values()
         return command
 
 
 def _spared(options: list[Any]) -> list[Any]:
-    """Typer imports pydantic to convert options, which takes longer than the answer of `status`:
-    so it is not asked about the path that each verb has, nor about what nobody typed."""
+    """Make the options skip typer's conversion for `--config` and for values that are None.
+
+    Typer imports pydantic to convert options, and that takes longer than `status` itself.
+    """
     for option in options:
         option.process_value = partial(_value_of, option)
     return options
@@ -60,7 +62,7 @@ def _value_of(option: Any, context: Any, value: Any) -> Any:
 
 
 class _Command(TyperCommand):
-    """One verb."""
+    """A verb's command, with the faster option conversion of `_spared`."""
 
     def get_params(self, ctx: Any) -> list[Any]:
         return _spared(super().get_params(ctx))
@@ -117,11 +119,11 @@ def _verbs() -> Iterator[tuple[str, Verb]]:
 
 
 VERBS: Final[Mapping[str, Verb]] = dict(_verbs())
-"""By name, in the order of the help."""
+"""All verbs by name, in the order in which the help lists them."""
 
 
 class _Loading(Mapping[str, Any]):
-    """Name -> command; looking one up imports it, and only that one."""
+    """Maps each verb's name to its command.  A lookup imports only that verb."""
 
     def __getitem__(self, name: str) -> Any:
         return VERBS[name].load()
@@ -141,9 +143,9 @@ class Verbs(TyperGroup):
         self.commands: Any = _Loading()
 
     def get_params(self, ctx: Any) -> list[Any]:
-        """What may stand before the verb."""
+        """Return the options that come before the verb, such as `--version`."""
         return _spared(super().get_params(ctx))
 
     def list_commands(self, ctx: Any) -> list[str]:
-        """Their names; nothing is imported for it."""
+        """Return the names of the verbs without importing them."""
         return list(VERBS)

@@ -1,5 +1,4 @@
-"""The typed schema of flightmode.toml, from which the parser,
-the sample and the reference are made.
+"""The typed schema of flightmode.toml.  The parser, the sample and the reference come from it.
 
 Pure: text goes in, and a frozen `Config` comes out, or a `ConfigInvalid` that lists every mistake.
 """
@@ -24,8 +23,10 @@ __all__ = [
 ]
 
 _FROM: Final = {"Config": "schema", "parse": "parsing"}
-"""Which file has it.  Imported when it is needed: the library that checks settings takes 16 MB, and
-a process that is given settings can do without (`plain.py`)."""
+"""The module of each name that is imported on first use.
+
+Pydantic takes 16 MB, and a process that receives parsed settings does not need it (`plain.py`).
+"""
 
 
 def __getattr__(name: str) -> Any:

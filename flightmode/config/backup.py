@@ -103,7 +103,7 @@ _NEEDS: Final = {
 
 
 def wrong_in(backup: Backup) -> Iterator[tuple[str, str]]:
-    """What is wrong with it: the key, and why."""
+    """Yield the key and the error message for each mistake in [backup]."""
     if backup.kind is None:
         return
     for key in _NEEDS[backup.kind]:

@@ -22,12 +22,16 @@ OWN_ROLES: Final = frozenset({"flightmode_replication", "flightmode_rewind", "fl
 
 
 def problems_of(config: Config) -> list[Problem]:
-    """What every rule has to say."""
+    """Run all rules, and return the problems that they find."""
     return [problem for rule in RULES for problem in rule(config)]
 
 
 def three_voters(config: Config) -> Iterator[Problem]:
-    """Two nodes cannot tell a dead neighbour from a cut cable; four are no better than three."""
+    """Require two database nodes and a witness, or three database nodes.
+
+    Two nodes can't tell a dead peer from a network partition.  Four tolerate no more failures
+    than three.
+    """
     kinds = Counter(node.kind for node in config.nodes.values())
     fits = (kinds[NodeKind.DATABASE], kinds[NodeKind.WITNESS]) in ((2, 1), (3, 0))
     if not fits:
@@ -41,7 +45,7 @@ def three_voters(config: Config) -> Iterator[Problem]:
 
 
 def names_of_nodes(config: Config) -> Iterator[Problem]:
-    """A node's name becomes the name of a replication slot and of a key in etcd."""
+    """Check each node's name, which is also used for a replication slot and an etcd key."""
     for name in config.nodes:
         letters = name.isascii() and name.replace("_", "").isalnum() and name == name.lower()
         if not letters or len(name) > 40 or name.startswith("_") or name.endswith("_"):
@@ -53,7 +57,10 @@ def names_of_nodes(config: Config) -> Iterator[Problem]:
 
 
 def names_of_people_and_dependencies(config: Config) -> Iterator[Problem]:
-    """A person's name becomes that of a file, and both are typed in commands."""
+    """Check the names of people and dependencies.
+
+    Both are typed in commands, and a person's name is also used for a file.
+    """
     for table, names in (("people", config.people), ("dependencies", config.dependencies)):
         for name in names:
             if re.match(NAME, name) is None:
@@ -62,7 +69,7 @@ def names_of_people_and_dependencies(config: Config) -> Iterator[Problem]:
 
 
 def domains_end_on_a_day(config: Config) -> Iterator[Problem]:
-    """The pattern lets a 31st of February pass."""
+    """Check that each domain's expiry is a real date.  The pattern alone accepts February 31."""
     for name, each in config.dependencies.items():
         try:
             date.fromisoformat(each.domain_ends or "2000-01-01")
@@ -82,7 +89,10 @@ def tokens_end_on_a_day(config: Config) -> Iterator[Problem]:
 
 
 def nodes_are_at_addresses(config: Config) -> Iterator[Problem]:
-    """etcd 3.4 starts with no name to listen at: "expected IP in URL for binding"."""
+    """Require an IP address for each node.
+
+    etcd 3.4 does not listen on a host name: "expected IP in URL for binding".
+    """
     for name, node in config.nodes.items():
         if not is_address(node.host):
             yield Problem(
@@ -93,7 +103,7 @@ def nodes_are_at_addresses(config: Config) -> Iterator[Problem]:
 
 
 def is_address(host: str) -> bool:
-    """Whether it is an IP address as nodes have one: of one machine, without a zone."""
+    """Whether `host` is the IP address of a single machine, without an IPv6 zone."""
     try:
         address = ipaddress.ip_address(host)
     except ValueError:
@@ -102,7 +112,7 @@ def is_address(host: str) -> bool:
 
 
 def one_address_each(config: Config) -> Iterator[Problem]:
-    """No two of the things that listen share a host and a port."""
+    """Check that no two services of the nodes listen on the same host and port."""
     taken: dict[tuple[str, int], str] = {}
     for name, node in config.nodes.items():
         ports = ["api_port", "heartbeat_port", "etcd_client_port", "etcd_peer_port"]
@@ -118,7 +128,7 @@ def one_address_each(config: Config) -> Iterator[Problem]:
 
 
 def bootstrap_is_a_database(config: Config) -> Iterator[Problem]:
-    """The first database has to be made where databases are."""
+    """Check that `cluster.bootstrap` names a database node."""
     name = config.cluster.bootstrap
     databases = [n for n, each in config.nodes.items() if each.kind is NodeKind.DATABASE]
     if name is not None and name not in databases:
@@ -127,7 +137,7 @@ def bootstrap_is_a_database(config: Config) -> Iterator[Problem]:
 
 
 def renewals_fit_into_the_ttl(config: Config) -> Iterator[Problem]:
-    """One lost renewal must not cost the leader its right to write (I8)."""
+    """Require two renewals to fit into the ttl, so that losing one fences no primary (I8)."""
     timing = config.timing
     usable_s = timing.ttl_s * (1 - timing.margin)
     if usable_s <= 2 * timing.renew_every_s + 0.2:
@@ -139,7 +149,10 @@ def renewals_fit_into_the_ttl(config: Config) -> Iterator[Problem]:
 
 
 def a_silent_standby_is_left_out_in_time(config: Config) -> Iterator[Problem]:
-    """Later than the ttl, writes would wait longer for a dead standby than for a dead primary."""
+    """Require `standby_silent_s` to be less than the ttl.
+
+    Otherwise writes would wait longer for a dead standby than for a dead primary.
+    """
     timing = config.timing
     if timing.standby_silent_s >= timing.ttl_s:
         yield Problem(
@@ -149,7 +162,7 @@ def a_silent_standby_is_left_out_in_time(config: Config) -> Iterator[Problem]:
 
 
 def a_flap_waits_longer(config: Config) -> Iterator[Problem]:
-    """A standby that comes and goes must not be trusted sooner than one that is new."""
+    """Check that a flapping standby does not join the sync set sooner than a new one."""
     timing = config.timing
     if timing.stable_after_flap_s < timing.stable_for_s:
         yield Problem(
@@ -160,14 +173,17 @@ def a_flap_waits_longer(config: Config) -> Iterator[Problem]:
 
 
 def members_speak_before_they_are_stale(config: Config) -> Iterator[Problem]:
-    """A node publishes about every second; younger than that nothing could ever be."""
+    """Require `member_fresh_s` to be at least 2: a node reports only about once a second."""
     if config.timing.member_fresh_s < 2:
         found = f"{config.timing.member_fresh_s:g}"
         yield Problem("timing.member_fresh_s", f"found {found}, must be at least 2")
 
 
 def a_suspicion_takes_its_time(config: Config) -> Iterator[Problem]:
-    """A few heartbeats and a renewal may be late on a busy machine; that is no failover."""
+    """Require `suspect_after_s` to be 0, or long enough for a busy machine.
+
+    A few late heartbeats and one late renewal must not cause a failover.
+    """
     timing = config.timing
     least_s = max(1.0, timing.renew_every_s + 0.2)
     if timing.suspect_after_s > 0 and timing.suspect_after_s < least_s:
@@ -179,14 +195,14 @@ def a_suspicion_takes_its_time(config: Config) -> Iterator[Problem]:
 
 
 def a_hang_takes_its_time(config: Config) -> Iterator[Problem]:
-    """One slow commit is no hang: several probes have to fail."""
+    """Require `hang_after_s` to be 0 or to span several probes: one slow commit is not a hang."""
     found_s = config.timing.hang_after_s
     if 0 < found_s < 2:
         yield Problem("timing.hang_after_s", f"found {found_s:g}, must be 0 (never) or at least 2")
 
 
 def a_switchover_has_time_to_stop(config: Config) -> Iterator[Problem]:
-    """The wait for open transactions counts towards the patience of a switchover."""
+    """Limit `settle_s` to half of `switchover_patience_s`, because it counts towards that time."""
     timing = config.timing
     if 2 * timing.settle_s > timing.switchover_patience_s:
         yield Problem(
@@ -197,7 +213,7 @@ def a_switchover_has_time_to_stop(config: Config) -> Iterator[Problem]:
 
 
 def parameters_are_free(config: Config) -> Iterator[Problem]:
-    """What Flightmode promises rests on settings that it makes itself."""
+    """Refuse malformed parameter names, and parameters that Flightmode's guarantees depend on."""
     for name, value in config.postgres.parameters.items():
         if name.lower() in RESERVED_PARAMETERS:
             yield Problem(f"postgres.parameters.{name}", "Flightmode sets this parameter itself")
@@ -208,7 +224,7 @@ def parameters_are_free(config: Config) -> Iterator[Problem]:
 
 
 def values_are_one_line(config: Config) -> Iterator[Problem]:
-    """A line break would end the line of postgresql.conf or pg_hba.conf and begin another."""
+    """Refuse values that could inject a line into postgresql.conf or pg_hba.conf."""
     for name, value in config.postgres.parameters.items():
         if isinstance(value, str) and not value.isprintable():
             yield Problem(
@@ -230,7 +246,10 @@ _ONLY_WITH = {"peer": "local", "cert": "hostssl"}
 
 
 def rules_of_access_are_whole(config: Config) -> Iterator[Problem]:
-    """pg_hba.conf: an address belongs to every type but `local`; TLS only when it is on."""
+    """Check each rule of `postgres.hba`: its address, method and TLS must fit its type.
+
+    A rule must not name one of Flightmode's own roles.
+    """
     for index, rule in enumerate(config.postgres.hba):
         path = f"postgres.hba.{index}"
         if rule.type == "local" and rule.address is not None:
@@ -251,13 +270,16 @@ def rules_of_access_are_whole(config: Config) -> Iterator[Problem]:
 
 
 def postgres_is_not_root(config: Config) -> Iterator[Problem]:
-    """PostgreSQL refuses to run as root, and rightly so."""
+    """Refuse root as `postgres.user`, because PostgreSQL does not run as root."""
     if config.postgres.user in ("root", "0"):
         yield Problem("postgres.user", "found root; PostgreSQL never runs as root")
 
 
 def the_proxy_is_not_open(config: Config) -> Iterator[Problem]:
-    """Passwords and data do not cross a network in the clear."""
+    """Check the proxy's TLS settings and access rules.
+
+    Passwords and data must not cross a network unencrypted.
+    """
     proxy = config.proxy
     if (proxy.tls_cert is None) != (proxy.tls_key is None):
         yield Problem("proxy.tls_cert", "tls_cert and tls_key must be set together")
@@ -280,7 +302,10 @@ def the_proxy_is_not_open(config: Config) -> Iterator[Problem]:
 
 
 def rules_of_the_proxy_can_be_read(config: Config) -> Iterator[Problem]:
-    """A rule that rejects whom it can not read rejects nobody, and the next one admits."""
+    """Refuse addresses and names in `proxy.hba` that the proxy does not understand.
+
+    A `reject` rule with such a value would match no client, and a later rule could admit them.
+    """
     for index, rule in enumerate(config.proxy.hba):
         if rule.address is not None and not _is_network(rule.address):
             text = f'found "{rule.address}", must be an IP network like 10.0.0.0/8, or all'
@@ -293,13 +318,13 @@ def rules_of_the_proxy_can_be_read(config: Config) -> Iterator[Problem]:
 
 
 def _is_special(name: str) -> bool:
-    """To pg_hba.conf (manual, 20.1): a group, a file, an expression, or no database's name."""
+    """Whether pg_hba.conf reads `name` as a group, a file, a regex or a keyword (manual, 20.1)."""
     words = ("sameuser", "samerole", "samegroup", "replication")
     return name[:1] in ("+", "@", "/") or name in words
 
 
 def _is_network(text: str) -> bool:
-    """As the data path reads it: no netmask, no zone."""
+    """Whether `text` is `all`, or a network in the proxy's syntax: no netmask and no IPv6 zone."""
     _, _, bits = text.partition("/")
     try:
         ip_network(text, strict=False)
@@ -309,7 +334,7 @@ def _is_network(text: str) -> bool:
 
 
 def a_pool_keeps_no_more_than_it_has(config: Config) -> Iterator[Problem]:
-    """More than its size can not be kept open: one of both numbers is not what was meant."""
+    """Check that no pool's `min_pool_size` exceeds its `pool_size`."""
     proxy = config.proxy
     pools = {"proxy": (proxy.min_pool_size, proxy.pool_size)}
     for name, pool in proxy.databases.items():
@@ -322,7 +347,10 @@ def a_pool_keeps_no_more_than_it_has(config: Config) -> Iterator[Problem]:
 
 
 def each_shard_of_the_proxy_has_a_server(config: Config) -> Iterator[Problem]:
-    """A pool's servers are divided among the threads, and a client stays with its thread."""
+    """Require each pool to have at least one server connection for each shard.
+
+    A pool's connections are divided among the threads, and a client stays with its thread.
+    """
     proxy = config.proxy
     sizes = {"proxy.pool_size": proxy.pool_size}
     for name, pool in proxy.databases.items():
@@ -334,7 +362,10 @@ def each_shard_of_the_proxy_has_a_server(config: Config) -> Iterator[Problem]:
 
 
 def machines_are_apart(config: Config) -> Iterator[Problem]:
-    """An application's machine is none of the nodes: it would die with one."""
+    """Check that no application machine has a node's host or name, or the operator's name.
+
+    An application on a node's host would fail together with that node.
+    """
     hosts = {node.host.lower(): name for name, node in config.nodes.items()}
     for name, app in config.provision.apps.items():
         path = f"provision.apps.{name}"
@@ -347,7 +378,10 @@ def machines_are_apart(config: Config) -> Iterator[Problem]:
 
 
 def clients_are_networks(config: Config) -> Iterator[Problem]:
-    """A firewall with a word in it that it does not know lets everybody in, or nobody."""
+    """Check that `provision.clients` and `provision.api_clients` hold valid networks.
+
+    With an invalid entry, the firewall would admit every client or none.
+    """
     for key in ("clients", "api_clients"):
         for index, text in enumerate(getattr(config.provision, key)):
             try:
@@ -358,7 +392,7 @@ def clients_are_networks(config: Config) -> Iterator[Problem]:
 
 
 def backups_have_a_place(config: Config) -> Iterator[Problem]:
-    """Half a place is a backup that fails every night."""
+    """Check that [backup] is complete and consistent.  Otherwise every backup would fail."""
     for key, text in wrong_in(config.backup):
         yield Problem(f"backup.{key}", text)
     if config.backup.kind is not None and "archive_timeout" in config.postgres.parameters:

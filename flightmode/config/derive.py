@@ -1,4 +1,4 @@
-"""Values that other rooms need, derived from the settings."""
+"""Derives the values that other packages need from the settings."""
 
 from dataclasses import dataclass
 from ipaddress import ip_network
@@ -28,7 +28,7 @@ class Locations:
 
     @property
     def heartbeat_key(self) -> Path:
-        """What heartbeats are signed with."""
+        """The file with the key that signs heartbeats."""
         return self.secrets_dir / "heartbeat"
 
     @property
@@ -38,22 +38,22 @@ class Locations:
 
     @property
     def backup_dir(self) -> Path:
-        """The settings of pgBackRest, and what waits to be stored."""
+        """The directory of pgbackrest.conf and pgBackRest's locks."""
         return self.state_dir / "backup"
 
     @property
     def restored_dir(self) -> Path:
-        """What was there at an earlier moment, on the disk of what is there now."""
+        """The directory of a copy restored from the backups, next to the data directory."""
         return self.data_dir.with_name(f"{self.data_dir.name}.restored")
 
     @property
     def staging_dir(self) -> Path:
-        """A copy of the database that other programs may use."""
+        """The data directory of the staging copy."""
         return self.data_dir.with_name(f"{self.data_dir.name}.staging")
 
     @property
     def postgres_log(self) -> Path:
-        """What Postgres says; it outlives a reboot."""
+        """PostgreSQL's log file.  It survives a reboot."""
         return self.state_dir / "postgres.log"
 
 
@@ -74,7 +74,7 @@ def locations_of(config: "Config", node: str) -> Locations:
 
 
 def login_at(config: "Config", host: str) -> str:
-    """What a person types after `ssh` to be let in there."""
+    """Return the arguments that a user types after `ssh` to log in to `host`."""
     settings = config.provision
     return ssh_login(host, settings.ssh_user, settings.ssh_port, settings.ssh_key)
 
@@ -99,27 +99,27 @@ def etcd_endpoints(config: "Config") -> tuple[str, ...]:
 
 
 def record_endpoints(config: "Config") -> tuple[str, ...]:
-    """Where a proxy learns who is primary: each node's API; and etcd, as long as that lets
-    applications in, for nodes of a version whose API does not tell.
+    """Return the URLs at which a proxy asks for the primary: each node's API, then etcd.
 
-    A witness first: it is there when the primary's machine is lost, and says so at once.
+    etcd is the fallback for older nodes whose API lacks this, while it still admits applications.
+    A witness comes first: it survives the loss of the primary's machine, and reports it at once.
     """
     names = sorted(config.nodes, key=lambda name: config.nodes[name].kind is not NodeKind.WITNESS)
     return (*(api_url(config, name) for name in names), *etcd_endpoints(config))
 
 
 def api_url(config: "Config", node: str) -> str:
-    """Where the API of that node answers."""
+    """Return the URL of the node's API."""
     return contacts_of(config)[node].url
 
 
 def contacts_of(config: "Config") -> dict[str, Contact]:
-    """By the nodes' names."""
+    """Return the host and API port of each node, by name."""
     return {name: Contact(each.host, each.api_port) for name, each in config.nodes.items()}
 
 
 def policy_of(config: "Config") -> Policy:
-    """What decisions may depend on."""
+    """Return the settings that the failover decisions use."""
     return Policy(
         nodes=nodes_of(config),
         bootstrap=bootstrap_of(config),
@@ -168,7 +168,7 @@ def rules_of(config: "Config") -> tuple[Rule, ...]:
 
 
 def hba_of(config: "Config") -> tuple[str, ...]:
-    """The same as lines of pg_hba.conf."""
+    """Return the rules of `rules_of` as lines of pg_hba.conf."""
     return tuple(
         " ".join(
             part
@@ -186,7 +186,7 @@ def hba_of(config: "Config") -> tuple[str, ...]:
 
 
 def _network(host: str) -> str:
-    """An address as pg_hba.conf wants it; a host name stands as it is."""
+    """Return an IP address in CIDR form, as pg_hba.conf needs it.  A host name is unchanged."""
     try:
         return str(ip_network(host))
     except ValueError:

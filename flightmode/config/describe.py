@@ -15,7 +15,7 @@ from flightmode.config.schema import Config
 
 
 def allowed(field: FieldInfo | None) -> str:
-    """What may stand there."""
+    """Describe the values that a field accepts, like "a whole number from 1 to 64"."""
     if field is None:
         return "something else"
     kind = plain_type(field.annotation)
@@ -49,7 +49,7 @@ def _one_of(words: Sequence[str]) -> str:
 
 
 def plain_type(annotation: Any) -> Any:
-    """Without `Annotated` and `| None`."""
+    """Strip `Annotated` and `| None` from a type."""
     if get_origin(annotation) is Annotated:
         return plain_type(get_args(annotation)[0])
     if get_origin(annotation) in (Union, types.UnionType):
@@ -70,7 +70,7 @@ def _number(value: Any) -> str:
 
 
 def section_of(field: FieldInfo) -> type[BaseModel] | None:
-    """The table that a field holds, or holds many of."""
+    """Return the model of the table or tables that a field holds, or None for a plain value."""
     kind = plain_type(field.annotation)
     candidates = [kind, *(plain_type(each) for each in get_args(kind))]
     for each in candidates:
@@ -80,7 +80,7 @@ def section_of(field: FieldInfo) -> type[BaseModel] | None:
 
 
 def field_at(path: Sequence[str | int]) -> FieldInfo | None:
-    """The field that a path of flightmode.toml leads to; None: there is none."""
+    """Return the field at a path of flightmode.toml, or None if the schema has none there."""
     field = FieldInfo(annotation=Config)
     for part in path:
         kind = plain_type(field.annotation)
@@ -90,7 +90,7 @@ def field_at(path: Sequence[str | int]) -> FieldInfo | None:
                 return None
             field = known
         elif get_origin(kind) in (dict, tuple):
-            # A name of the user's own, or a place in a list.
+            # `part` is a name that the user chose, or a list index.
             inside = [each for each in get_args(kind) if each is not Ellipsis]
             field = FieldInfo.from_annotation(inside[-1])
         else:
@@ -99,14 +99,14 @@ def field_at(path: Sequence[str | int]) -> FieldInfo | None:
 
 
 def key_at(path: Sequence[str | int]) -> FieldInfo | None:
-    """What the names are in that table, where they are the user's own."""
+    """Return a field that describes the user-chosen keys of the table at `path`, or None."""
     field = field_at(path)
     kind = None if field is None else plain_type(field.annotation)
     return FieldInfo.from_annotation(get_args(kind)[0]) if get_origin(kind) is dict else None
 
 
 def keys_at(path: Sequence[str | int]) -> list[str]:
-    """The keys that are known in that table."""
+    """Return the keys that the schema defines for the table at `path`."""
     field = field_at(path)
     section = None if field is None else section_of(field)
     return [] if section is None else list(section.model_fields)

@@ -12,7 +12,7 @@ from flightmode.config.schema import NodeSettings
 
 
 def with_node_exchanged(text: str, out: str, name: str, settings: NodeSettings) -> str:
-    """The file with the node `name` in the place of `out`, which is in it."""
+    """Return the text with the existing node `out` replaced by the node `name`."""
     document = tomlkit.parse(text)
     nodes = cast(Table, document["nodes"])
     rows = list(nodes.items())
@@ -31,7 +31,7 @@ def with_node_exchanged(text: str, out: str, name: str, settings: NodeSettings) 
 
 
 def with_apps(text: str, apps: Mapping[str, App]) -> str:
-    """The file with these machines of applications besides its own."""
+    """Return the text with these application machines added."""
     document = tomlkit.parse(text)
     if "provision" not in document:
         document["provision"] = tomlkit.table()
@@ -46,7 +46,7 @@ def with_apps(text: str, apps: Mapping[str, App]) -> str:
 
 
 def with_person(text: str, key: str, person: Person) -> str:
-    """The file with that person, in the place that they had or at the end."""
+    """Return the text with that person updated in place, or added after the other people."""
     document = tomlkit.parse(text)
     if "people" not in document:
         document["people"] = tomlkit.table(is_super_table=True)
@@ -58,14 +58,14 @@ def with_person(text: str, key: str, person: Person) -> str:
 
 
 def without_person(text: str, key: str) -> str:
-    """The file without that person."""
+    """Return the text with that person removed."""
     document = tomlkit.parse(text)
     del cast(Table, document["people"])[key]
     return tomlkit.dumps(document)
 
 
 def _fill(table: Table, settings: NodeSettings) -> None:
-    """Only what differs from the defaults, and what kind it is."""
+    """Make the table hold only the node's kind and the settings that differ from the defaults."""
     said = {
         "kind": settings.kind.value,
         **settings.model_dump(mode="json", exclude_defaults=True),

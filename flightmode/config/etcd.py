@@ -12,11 +12,17 @@ from flightmode.config.schema import Config
 from flightmode.model.contact import bracketed
 
 _OF_A_NODE = "localhost"
-"""Every certificate of a node is for this name too, and that of no application or operator: so a
-member talks to nodes only.  (The same rule for clients would shut out etcd's own JSON gateway.)"""
+"""The host name that etcd requires in a peer's certificate, so that only nodes can be peers.
+
+Every node certificate has this name, and no application or operator certificate does.  The same
+rule for clients would lock out etcd's own JSON gateway.
+"""
 
 QUOTA_BYTES: Final = 512 << 20
-"""What is there takes a tenth of it; at the quota etcd refuses writes (decide/etcd_upkeep.py)."""
+"""etcd's quota, about ten times the normal use.  At the quota, etcd refuses writes.
+
+decide/etcd_upkeep.py keeps etcd below it.
+"""
 
 
 def etcd_argv(config: Config, node: str, data: Path, tls: Path) -> list[str]:
@@ -54,7 +60,7 @@ def etcd_argv(config: Config, node: str, data: Path, tls: Path) -> list[str]:
 
 
 def initial_cluster(config: Config) -> str:
-    """ETCD_INITIAL_CLUSTER: read by a member without data, and by no other."""
+    """Return the value of ETCD_INITIAL_CLUSTER.  Only a member without data reads it."""
     return ",".join(
         f"{name}=https://{bracketed(each.host)}:{each.etcd_peer_port}"
         for name, each in config.nodes.items()

@@ -35,7 +35,7 @@ def line_numbers(text: str) -> dict[Path, int]:
 
 
 def line_of(numbers: dict[Path, int], path: Path) -> int | None:
-    """The line of that setting, else of the nearest table around it."""
+    """Return the line of the setting, else that of the nearest enclosing table, else None."""
     for length in range(len(path), 0, -1):
         if path[:length] in numbers:
             return numbers[path[:length]]
@@ -43,7 +43,7 @@ def line_of(numbers: dict[Path, int], path: Path) -> int | None:
 
 
 def _path_of(fragment: str) -> Path:
-    """The keys that a fragment of TOML names, outermost first; empty: it is not TOML."""
+    """Return the keys in a TOML fragment, outermost first.  Empty if it is not valid TOML."""
     try:
         value: Any = tomllib.loads(fragment)
     except tomllib.TOMLDecodeError:

@@ -22,7 +22,10 @@ from flightmode.model.printable import printable
 
 
 def parse(text: str, *, base: FilePath | None = None, name: str = "flightmode.toml") -> Config:
-    """The settings; relative paths count from `base`.  Raises ConfigInvalid with all mistakes."""
+    """Parse and validate the settings.  Raises ConfigInvalid, which lists all mistakes.
+
+    Relative paths are resolved against `base`.
+    """
     data = _read(text, name)
     numbers = line_numbers(text)
     try:
@@ -45,7 +48,7 @@ def _read(text: str, name: str) -> Any:
     """Parse TOML text.  Raises ConfigInvalid."""
     with suppress(ValueError, RecursionError):
         return tomllib.loads(text)
-    # Slow to load, and better at saying what is wrong and where.
+    # tomlkit is slow to import, but its error messages are more precise.
     import tomlkit
     from tomlkit.exceptions import TOMLKitError
 
@@ -56,7 +59,7 @@ def _read(text: str, name: str) -> Any:
 
 
 def _as_text(value: object) -> str:
-    """Dates and times exist in TOML; no setting of ours is one."""
+    """Convert a TOML date or time to text for JSON.  No setting has a date or time type."""
     if isinstance(value, (datetime.date, datetime.time)):
         return value.isoformat()
     raise TypeError(type(value).__name__)
@@ -85,11 +88,11 @@ def _problem(detail: ErrorDetails, numbers: dict[Path, int]) -> Problem:
 
 
 _OF_A_KEY = "[key]"
-"""Where pydantic says that the name of a table is wrong, and not what is in it."""
+"""The last part of a pydantic error location if a key is invalid, rather than its value."""
 
 
 def _named_only(location: Path) -> Path:
-    """Without the names of union branches, which pydantic puts at the end for `parameters`."""
+    """Strip the union branch that pydantic appends to an error location in `parameters`."""
     if location[:2] == ("postgres", "parameters"):
         return location[:3]
     return location

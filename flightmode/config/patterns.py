@@ -17,7 +17,7 @@ _HBA_WORD: Final = (
 NAME: Final = r"^[a-z0-9]([a-z0-9_-]{0,40}[a-z0-9])?$"
 HOST: Final = r"^[A-Za-z0-9]([A-Za-z0-9._:-]*[A-Za-z0-9])?$|^::1?$"
 ADDRESS: Final = r"^[A-Za-z0-9._:-]+$"
-"""No more than its letters: a rule of check.py reads it, and says what to do about a name."""
+"""Checks only the characters.  check.py parses the address, and has a hint for host names."""
 LISTEN: Final = r"^(\*|[A-Za-z0-9:][A-Za-z0-9._:-]*(%[A-Za-z0-9._-]+)?)$"
 MACHINE: Final = r"^[^\x00-\x1f\x7f-\x9f\u2028\u2029/.][^\x00-\x1f\x7f-\x9f\u2028\u2029/]{0,63}$"
 """A machine's name, which is also used for a directory and on a certificate."""
@@ -25,7 +25,7 @@ NETWORK: Final = r"^[0-9A-Fa-f.:]+(/[0-9.]+)?$"
 SYSTEM_USER: Final = r"^[A-Za-z0-9_][A-Za-z0-9_.@-]{0,62}\$?$"
 LOGIN: Final = r"^[A-Za-z0-9_][A-Za-z0-9_.@+\\-]{0,254}\$?$"
 HBA_NAMES: Final = rf"^{_HBA_WORD}(,[ \t,]*{_HBA_WORD})*$"
-"""What PostgreSQL reads as one field (next_field_expanded of hba.c)."""
+"""Names that PostgreSQL reads as one field of pg_hba.conf (next_field_expanded, hba.c)."""
 HBA_FROM: Final = r"^\.?[A-Za-z0-9:][A-Za-z0-9._:%/-]*( +[0-9A-Fa-f.:]+)?$"
 SETTING: Final = r"^[A-Za-z_][A-Za-z0-9_.$]*$"
 URL: Final = r"^https?://[^\s/?#]+[^\s]*$"
@@ -58,7 +58,7 @@ CALLED: Final[Mapping[str, str]] = {
 }
 
 Line = Annotated[str, Field(pattern=LINE)]
-"""A name that somebody else gave, as of a database: anything but what a terminal obeys."""
+"""A name from outside Flightmode, such as a database's: any text without control characters."""
 Machine = Annotated[str, Field(pattern=MACHINE)]
 Network = Annotated[str, Field(pattern=NETWORK)]
 SettingName = Annotated[str, Field(pattern=SETTING)]

@@ -12,7 +12,7 @@ from flightmode.config.schema import Config
 
 
 def plain(config: Config) -> Config:
-    """The same to read, key by key.  It can't be changed by `model_copy`, nor checked again."""
+    """Return a copy with the same attributes, but without `model_copy` or validation."""
     return cast(Config, _plain(config))
 
 

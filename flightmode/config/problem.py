@@ -7,10 +7,10 @@ from flightmode.model.printable import printable
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Where, what was found, and what is allowed there."""
+    """A mistake: the setting's path, a message that says what is allowed, and the line number."""
 
     path: str
-    """Dotted, as in `timing.ttl_s`; empty: the whole file."""
+    """The dotted path, like `timing.ttl_s`.  Empty if the mistake concerns the whole file."""
     text: str
     line: int | None = None
 

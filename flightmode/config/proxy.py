@@ -61,7 +61,7 @@ class ProxyPool(Section):
 
 
 def _own_seconds(le: float) -> Any:
-    """A limit of time of one user."""
+    """Return the field for a timeout that one user can override."""
     words = "Overrides the `[proxy]` setting for clients of this user."
     return Field(default=None, ge=0, le=le, allow_inf_nan=False, description=words)
 

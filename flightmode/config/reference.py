@@ -26,11 +26,11 @@ _EXAMPLES: Mapping[str, str] = {
     "proxy.auth_query": '[proxy.auth_query]\nuser = "asker"\nsecret_file = "asker.secret"',
     "proxy.hba": '[[proxy.hba]]\ntype = "host"\nuser = "app"\naddress = "127.0.0.0/8"',
 }
-"""Tables that hold what a user brings along."""
+"""Examples for the tables that have no default content, by path."""
 
 
 def sample(given: Mapping[str, Any]) -> str:
-    """A whole flightmode.toml: `given` settings live, all the others as comments with defaults.
+    """Render a full flightmode.toml with the `given` settings.  All others are commented out.
 
     `given` is nested as the file is: {"cluster": {"name": "main"}, "nodes": {"ams": {…}}}.
     """
@@ -65,7 +65,7 @@ def _nodes(
 
 
 def _named(name: str, field: FieldInfo, tables: Any) -> str:
-    """Tables of which a user may have any number."""
+    """Render a section of user-named tables, or a commented-out example if there are none."""
     commented = "\n".join(f"#{line}" if line else "#" for line in _EXAMPLES[name].splitlines())
     live = tomlkit.dumps({name: tables}).replace(f"[{name}]\n", "").strip() if tables else commented
     return f"{_comment(field.description or '')}\n{live}"
@@ -123,7 +123,7 @@ def _literal(value: Any) -> str:
 
 
 def reference() -> str:
-    """docs/reference/configuration.md."""
+    """Render docs/reference/configuration.md."""
     parts = [
         "# flightmode.toml\n\n"
         "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->\n\n"

@@ -56,4 +56,4 @@ RESERVED_PARAMETERS: Final = frozenset(
         "wal_sender_timeout",
     }
 )
-"""Flightmode sets these itself: what it promises rests on them."""
+"""Flightmode sets these itself, because its guarantees depend on them."""

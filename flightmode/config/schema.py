@@ -21,7 +21,7 @@ from flightmode.model.member import NodeKind
 from flightmode.model.policy import Policy
 
 _POLICY = Policy(nodes=(), bootstrap="", pg_major=15)
-"""Its defaults are ours."""
+"""The source of the defaults of [timing] and [guards]."""
 
 Parameter = str | bool | int | float
 

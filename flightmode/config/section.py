@@ -10,9 +10,9 @@ from flightmode.config.patterns import LINE
 
 
 def _under_base(path: Path, info: ValidationInfo) -> Path:
-    """A relative path counts from the directory of flightmode.toml.
+    """Resolve a relative path against the directory of flightmode.toml.
 
-    A line break in one would begin a line of its own in the files that name it.
+    Control characters are refused: a line break would inject a line into files that name the path.
     """
     if re.search(LINE, str(path)) is None:
         raise ValueError("a path must not contain control characters")
@@ -31,5 +31,5 @@ class Section(BaseModel):
 
 
 def seconds(default: float, ge: float, le: float, description: str) -> Any:
-    """A setting in seconds, or another number that may have a fraction."""
+    """Return the field for a setting in seconds, or for another number that may have a fraction."""
     return Field(default, ge=ge, le=le, description=description, allow_inf_nan=False)

@@ -75,7 +75,10 @@ _NUMBER: Final = r"\s*[-+]?(0x[0-9a-fA-F]+|[0-9]*\.?[0-9]+([eE][-+]?[0-9]+)?|[0-
 
 
 def unreadable(name: str, value: object) -> str | None:
-    """Why PostgreSQL can't read it as this amount; None: it can, or the setting is no amount."""
+    """Return why PostgreSQL can't parse `value` as an amount of memory or time.
+
+    Returns None if it can, or if the setting `name` is not such an amount.
+    """
     for names, units in _UNITS.values():
         if name.lower() in names and isinstance(value, str):
             readable = re.fullmatch(f"{_NUMBER}({'|'.join(units)})?\\s*", value)

@@ -1,4 +1,4 @@
-"""`flightmode alerts` and `flightmode ack`: what is wrong, and who takes care of it."""
+"""`flightmode alerts` and `flightmode ack`: list alerts, and acknowledge them."""
 
 import asyncio
 from typing import Annotated, Any

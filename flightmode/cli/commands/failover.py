@@ -64,7 +64,7 @@ def failover(
 
 
 def explained(status: dict[str, Any], target: str) -> Table:
-    """What each node holds, as far as anybody knows, and what that means."""
+    """Build a table of each database node's last known WAL position, and what may be lost."""
     state = status["state"]
     table = Table(
         title=f"promoting {target}: what it may lack", title_justify="left", box=None, expand=False

@@ -101,7 +101,7 @@ def land(config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
 
 
 _PAGE: Final = 12
-"""How many lines of a kind: a report of one page is read."""
+"""The maximum number of lines in each list, so that the report fits on about one page."""
 
 
 def _report(found: Landing) -> None:
@@ -121,7 +121,7 @@ def _report(found: Landing) -> None:
 
 
 def _list(title: str, lines: Sequence[str]) -> None:
-    """The newest, and where the others are."""
+    """Print the newest `_PAGE` lines under a title, and say how to see the earlier ones."""
     if not lines:
         return
     out.print(Text(f"{title}:", style="bold"))

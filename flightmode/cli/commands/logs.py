@@ -59,5 +59,8 @@ def logs(
 
 
 def _shown(line: str) -> str:
-    """PostgreSQL logs what clients send, as it came; it puts a tab before the lines that go on."""
+    """Escape control characters in a log line, because PostgreSQL logs client input unchanged.
+
+    Tabs stay: PostgreSQL indents continuation lines with them.
+    """
     return printable(line, keep="\t")

@@ -183,7 +183,7 @@ def destroy(
 
 
 def tell_end(here: ClusterDir, left: Sequence[Wanted]) -> None:
-    """What `destroy` left, and how to take it down later."""
+    """Print what `destroy` left on the skipped machines, and how to remove it later."""
     there = " on those machines" if left else ""
     out.print(f"Flightmode no longer runs{there}; the kept directories are listed above, by host")
     for host in left:

@@ -18,7 +18,7 @@ _UNITS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600}
 
 
 def seconds(text: str) -> float:
-    """`90`, `90s`, `15m`, `2h` as seconds.  Raises typer.BadParameter."""
+    """Parse a duration like `90`, `90s`, `15m` or `2h` into seconds.  Raises typer.BadParameter."""
     match = re.fullmatch(r"\s*(\d+(?:\.\d+)?)\s*(s|m|min|h)?\s*", text)
     value = float(match[1]) * _UNITS[match[2] or "s"] if match else 0.0
     if not 0 < value <= 86400:

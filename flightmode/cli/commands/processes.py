@@ -30,7 +30,7 @@ def agent(
     PostgreSQL keeps running under the fence when the agent stops, and the next agent carries on.
     """
     need_linux("agent")
-    # Imported here: the other verbs work where etcd's or Postgres' libraries do not.
+    # Imported here, so that the other verbs work without the libraries for etcd and PostgreSQL.
     from flightmode.daemon.agent import run_agent
 
     here = place(config)

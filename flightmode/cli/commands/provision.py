@@ -86,7 +86,7 @@ def _backup(here: ClusterDir, at: str | None) -> FromBackup:
 
 
 def show_plan(plans: Sequence[Plan], *, json: bool) -> None:
-    """What would be done, host by host."""
+    """Print the steps that `provision` would run, with the hosts that they apply to."""
     if json:
         as_json({each.name: [step.title for step in each.steps] for each in plans})
         return

@@ -50,7 +50,7 @@ def proxy(
     if context.invoked_subcommand is not None:
         return
     need_binaries("proxy")
-    # Imported here: the other verbs work where the data path was not built.
+    # Imported here, so that the other verbs work without the Rust extension.
     from flightmode import _native
     from flightmode.daemon.proxy import run_proxy
 
@@ -86,7 +86,7 @@ def check(
 
 
 def _places(here: ClusterDir, tls: Path | None) -> Places:
-    """Where this host keeps the proxy's files: those of the node, if it is one."""
+    """Return the paths of the proxy's files.  On a node, the proxy uses that node's paths."""
     node = here.here()
     directory, stem = here.tls(tls, node)
     locations = here.locations(node or "proxy")

@@ -61,7 +61,7 @@ def status(
 
 
 async def _keep_looking(here: Glance, cluster: Cluster, *, json: bool) -> bool:
-    """Until interrupted; nodes that do not answer are waited for."""
+    """Refresh the status until interrupted.  If no node answers, show the error and try again."""
     picture: RenderableType
     with Live(console=out, auto_refresh=False) as live:
         while True:

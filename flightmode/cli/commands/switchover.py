@@ -57,7 +57,10 @@ def switchover(
 
 
 def _accept(costs: Sequence[str], *, yes: bool) -> None:
-    """Name each.  Raises NotConfirmed: somebody was asked, and said no.  A script is only told."""
+    """Print the side effects of the switchover, if any, and ask for confirmation.
+
+    It does not ask with `yes`, or without a terminal.  Raises NotConfirmed if the user declines.
+    """
     for cost in costs:
         err.print(cost)
     asks = costs and not yes and sys.stdin.isatty()
