@@ -1,4 +1,4 @@
-"""ams and fra, real ones and simulated ones, behind one set of verbs for the conformance tests."""
+"""Gives the conformance tests one interface to two servers, ams and fra, real or simulated."""
 
 import asyncio
 import signal
@@ -22,7 +22,7 @@ from tests.integration.postgres_server import Machine, Node
 from tests.wait import WAIT_S, until
 
 WAITS_S = 1.0
-"""A commit that is not acknowledged in this time waits, unless its server only is slow."""
+"""After this time without an answer, check whether a commit waits for a standby."""
 NODES = ("ams", "fra")
 
 Trace = list[str]
@@ -30,40 +30,40 @@ Script = Callable[["Pair"], Awaitable[Trace]]
 
 
 class Pair(Protocol):
-    """Two servers and their hands."""
+    """Two servers. `hand` returns the `Postgres` that manages one of them."""
 
     def hand(self, name: str) -> Postgres: ...
 
     async def launch(self, name: str, role: Role, following: str | None) -> None:
-        """Configure and start, and do not wait."""
+        """Configure and start a server. Don't wait until it answers."""
 
     async def end(self, name: str, *, orderly: bool) -> None:
-        """A fast shutdown or an immediate one, until nothing is left."""
+        """Stop a server, fast if `orderly` and else immediately. Wait until it is gone."""
 
     async def observe(self, name: str) -> Server: ...
 
     async def commit(self, name: str, row: int) -> str:
-        """acknowledged | broken; it may wait without end."""
+        """Insert a row, and return "acknowledged" or "broken". It may never return."""
 
     async def is_alone(self, name: str) -> bool:
-        """Whether nobody is there who could end a wait for a standby."""
+        """Whether a commit waits for a standby, and nothing is about to end that wait."""
 
     async def rows(self, name: str) -> list[int]:
-        """What a new snapshot shows."""
+        """Return the rows that a new snapshot shows."""
 
     async def empty(self, name: str) -> None:
-        """A new database there, which runs as a primary and is prepared."""
+        """Create an empty server, start it as a primary, and prepare it."""
 
 
 class Stage:
-    """What the scripts do, in both worlds."""
+    """The steps of the scripts. They work on real and on simulated servers."""
 
     def __init__(self, pair: Pair) -> None:
         self.pair = pair
         self._commits: dict[int, tuple[str, asyncio.Task[str]]] = {}
 
     async def begin(self) -> None:
-        """ams is a primary, fra streams from it."""
+        """Start ams as the primary, and fra as its standby."""
         await self.pair.empty("ams")
         await self.pair.hand("fra").clone("ams")
         await self.start("fra", Role.STANDBY, "ams")
@@ -90,12 +90,12 @@ class Stage:
         await self.until("ams", lambda seen: seen.sync_since is not None)
 
     async def add(self, row: int, to: str = "ams") -> str:
-        """Begin a commit, and what is known of it a moment later."""
+        """Begin a commit, and return its state as `told` does."""
         self._commits[row] = to, asyncio.create_task(self.pair.commit(to, row))
         return await self.told(row)
 
     async def told(self, row: int) -> str:
-        """acknowledged | broken | waits"""
+        """Return the state of a row's commit: "1 acknowledged", "1 broken" or "1 waits"."""
         at, task = self._commits[row]
         async with asyncio.timeout(WAIT_S):
             while not (await asyncio.wait({task}, timeout=WAITS_S))[0]:
@@ -148,9 +148,11 @@ class RealPair:
         return "acknowledged"
 
     async def is_alone(self, name: str) -> bool:
+        # After the setting is cleared, commits still wait until the checkpointer has reloaded.
         query = """
             SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')
                 AND NOT EXISTS (SELECT FROM pg_stat_replication)
+                AND current_setting('synchronous_standby_names') <> ''
         """
         return await self._node(name).sql(query) == [(True,)]
 
@@ -162,7 +164,7 @@ class RealPair:
 
 
 class _Quiet(World):
-    """Without the clients that write by themselves, and without agents."""
+    """A simulated world without clients and without agents."""
 
     def _clients(self, rows: "count[int]") -> None:
         return
@@ -211,8 +213,7 @@ class SimPair:
         return await told
 
     async def is_alone(self, name: str) -> bool:
-        """Always true: these servers are never slow,
-        so a client without a timely answer is waiting."""
+        """Always true: these servers are never slow, so an unanswered commit is waiting."""
         return True
 
     async def rows(self, name: str) -> list[int]:
@@ -229,7 +230,7 @@ class SimPair:
 
 
 def simulated(script: Script, seed: int, weather: Weather) -> Trace:
-    """The script's trace on the model, in virtual time."""
+    """Run the script on the simulator's model, in virtual time, and return its trace."""
 
     async def play() -> Trace:
         return await script(SimPair(seed, weather))

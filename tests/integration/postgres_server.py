@@ -1,11 +1,14 @@
-"""Real servers for a test: made, started and ended by it, through the hand that is tested.
+"""Creates, starts and stops real PostgreSQL servers for a test, through `PostgresServer`.
 
     async with Machine("15") as machine:
         ams = await machine.primary("ams")
         fra = await machine.standby("fra", of=ams)
 
-Here the test is the fence: it starts what `configure` says, as user `postgres` when we are
-root, and finds what lives of a server by its working directory, which is its data directory.
+The test does the fence's job: it runs the command that `configure` returns, as the user `postgres`
+if we are root. It finds a server's processes by their working directory, the data directory.
+
+While a `Machine` is open, the product's short timeouts are lengthened. A test that needs one of
+them to fire uses `Machine.real_timeouts`.
 """
 
 import asyncio
@@ -13,7 +16,8 @@ import os
 import shutil
 import signal
 import subprocess
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from types import TracebackType
@@ -31,9 +35,12 @@ from chaos.programs import bin_dir
 from flightmode.demo.lab.kill import kill_until_none, remove
 from flightmode.model.server import FenceView, Role, Run, Server
 from flightmode.pki import Authority, make_secrets
+from flightmode.postgres import settings
 from flightmode.postgres.port import StartCommand
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.settings import Peer, PostgresConfig
+from flightmode.postgres.sql import connection as connections
+from flightmode.postgres.system.nonblocking_writes import Writing
 from tests.failure_logs import keep_logs
 from tests.integration.fence_process import postgres_user
 from tests.wait import WAIT_S, until
@@ -45,7 +52,7 @@ SMALL = (("shared_buffers", "16MB"), ("max_connections", "30"))
 
 @dataclass(frozen=True, slots=True)
 class Flavour:
-    """A PostgreSQL that is installed here, or may be."""
+    """A version of PostgreSQL, which may not be installed, and whether tests run it with TLS."""
 
     major: int
     bin_dir: Path
@@ -65,7 +72,7 @@ def installed(flavour: str) -> bool:
 
 
 def need(flavour: str) -> None:
-    """Skip the test where that PostgreSQL is not installed; in CI it has to be."""
+    """Skip the test if that PostgreSQL is not installed. In CI, fail it instead."""
     if installed(flavour):
         return
     text = f"PostgreSQL {flavour} is not installed"
@@ -74,12 +81,42 @@ def need(flavour: str) -> None:
     pytest.skip(text)
 
 
+_SHORT_TIMEOUTS = (
+    "server._LOOK_S",
+    "server.AT_ONCE_S",
+    "roles._ACT_S",
+    "health.probe.PROBE_S",
+    "health.readiness._ASK_S",
+    "sql.login_sqlstate._ASKS_S",
+    "system.nonblocking_reads.WITHIN_S",
+)
+"""The constants of `flightmode.postgres` that a stall of two seconds can exceed.
+
+`roles._ACT_S` is longer, but must not end before a `statement_timeout` that is a second shorter.
+"""
+
+
+def _lengthen_timeouts(patch: pytest.MonkeyPatch) -> None:
+    """Set the product's short timeouts to `WAIT_S`, so that a busy machine can't make them fire.
+
+    An agent repeats an action that timed out, and observes again. A test does each only once.
+    """
+    for name in _SHORT_TIMEOUTS:
+        patch.setattr(f"flightmode.postgres.{name}", WAIT_S)
+    connect, write = connections._open, Writing.at_once
+    patch.setattr(connections, "_open", lambda config, _, name: connect(config, WAIT_S, name))
+    patch.setattr(Writing, "at_once", lambda self, what, work, *_: write(self, what, work, WAIT_S))
+    patient = {"connect_timeout": WAIT_S}
+    patch.setattr(settings, "make_conninfo", lambda **words: make_conninfo(**(words | patient)))
+
+
 class Machine:
-    """Up to three database nodes on loopback ports, in a directory that ends with it."""
+    """Up to three database nodes on loopback ports, in a temporary directory."""
 
     def __init__(self, flavour: str) -> None:
         self.flavour = FLAVOURS[flavour]
         self.base = scratch_dir("fm-pg-")
+        self._timeouts = pytest.MonkeyPatch()
         self._logs = ExitStack()
         self._logs.enter_context(keep_logs(self.base))
         self.user = postgres_user()
@@ -100,6 +137,7 @@ class Machine:
             os.chown(path, self.user.pw_uid, self.user.pw_gid)
 
     async def __aenter__(self) -> Self:
+        _lengthen_timeouts(self._timeouts)
         return self
 
     async def __aexit__(
@@ -108,10 +146,20 @@ class Machine:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
+        self._timeouts.undo()
         for node in self.nodes.values():
             await node.end()
         self._logs.close()
         remove(self.base)
+
+    @contextmanager
+    def real_timeouts(self) -> Iterator[None]:
+        """Restore the product's own timeouts, for calls that are expected to time out."""
+        self._timeouts.undo()
+        try:
+            yield
+        finally:
+            _lengthen_timeouts(self._timeouts)
 
     def config(self, name: str) -> PostgresConfig:
         home = self.base / name
@@ -137,7 +185,7 @@ class Machine:
         )
 
     def node(self, name: str, **changed: Any) -> "Node":
-        """Nothing of it runs yet.  `changed`: of its configuration."""
+        """Add a node without starting it. `changed` overrides fields of its configuration."""
         config = replace(self.config(name), **changed)
         home = config.data_dir.parent
         home.mkdir(exist_ok=True)
@@ -146,7 +194,7 @@ class Machine:
         return self.nodes[name]
 
     async def primary(self, name: str = "ams", **changed: Any) -> "Node":
-        """A new one, prepared, with a slot for each peer."""
+        """Start and prepare a new primary, with a slot for each peer."""
         node = self.node(name, **changed)
         await self.unpack(node.config.data_dir)
         await node.start(Role.PRIMARY)
@@ -154,15 +202,19 @@ class Machine:
         return node
 
     async def standby(self, name: str, of: "Node", **changed: Any) -> "Node":
-        """A copy of another, streaming from it."""
+        """Clone a server, start the clone, and wait until both report that it streams."""
         node = self.node(name, **changed)
         await node.server.clone(of.config.name)
         await node.start(Role.STANDBY, of)
         await node.until("it streams", lambda seen: bool(seen.receiver and seen.receiver.streaming))
+        # A receiver reports `streaming` once it is connected, before it has asked for any WAL.
+        await of.until(
+            f"{name} streams", lambda seen: (row := seen.replica(name)) and row.streaming
+        )
         return node
 
     async def unpack(self, into: Path) -> None:
-        """A new cluster, from one that was made once for all tests of this run."""
+        """Create a data directory by copying a template, which each process makes only once."""
         made = _MADE.get(self.flavour.major)
         if made is None:
             made = await self._make()
@@ -181,13 +233,13 @@ _MADE: dict[int, Path] = {}
 
 
 def forget_what_was_made() -> None:
-    """Remove the clusters that tests were given copies of."""
+    """Remove the templates of `Machine.unpack`."""
     while _MADE:
         shutil.rmtree(_MADE.popitem()[1].parent)
 
 
 class Node:
-    """A server, its hand, and the fence's part."""
+    """One PostgreSQL server, and the `PostgresServer` that manages it."""
 
     def __init__(self, config: PostgresConfig) -> None:
         self.config = config
@@ -202,7 +254,7 @@ class Node:
     async def launch(
         self, role: Role, following: "Node | None" = None, *, admit: bool = True
     ) -> None:
-        """Configure and start, and do not wait."""
+        """Configure and start the server. Don't wait until it answers."""
         to = following.config.name if following else None
         command = await self.server.configure(role, following=to, admit=admit)
         self.argv = command.argv
@@ -232,7 +284,7 @@ class Node:
         return await self.until(f"it is a {role.value}", lambda seen: seen.run == role.value)
 
     def living(self) -> list[psutil.Process]:
-        """Everything of this server that is left."""
+        """Return the server's processes, including those that have lost their postmaster."""
         return [each for each in psutil.process_iter() if self._is_ours(each)]
 
     def _is_ours(self, process: psutil.Process) -> bool:
@@ -247,26 +299,36 @@ class Node:
         assert self.process is not None
         return self.process.pid
 
-    def backend(self, title: str) -> psutil.Process | None:
-        """The child whose title has these words."""
+    def backends(self, title: str) -> list[psutil.Process]:
+        """Return the postmaster's children whose process title contains `title`."""
+        found = []
         for child in psutil.Process(self.pid).children():
             try:
                 if title in " ".join(child.cmdline()):
-                    return child
+                    found.append(child)
             except psutil.Error:
                 continue
-        return None
+        return found
+
+    def backend(self, title: str) -> psutil.Process | None:
+        """Return the first of `backends`, or None."""
+        return next(iter(self.backends(title)), None)
+
+    async def no_walsenders(self) -> None:
+        """Wait until no walsender is left. One outlives its client briefly, and holds its slot."""
+        query = "SELECT pid FROM pg_stat_replication"
+        await until(lambda: self.sql(query), f"{self.config.name} has no walsender", equals=[])
 
     def view(self) -> FenceView:
         running = self.process is not None and self.process.poll() is None
         return FenceView(True, running=running, tree_empty=not running and not self.living())
 
     async def look(self) -> Server:
-        """One look, as an agent takes in a turn.  A server on a busy machine may miss it."""
+        """Observe the server once, as an agent does. It may not answer."""
         return await self.server.observe(self.view())
 
     async def observe(self, hand: PostgresServer | None = None) -> Server:
-        """The first look that the server answers or refuses.  `hand`: another one than its own."""
+        """Observe until the server answers or refuses. `hand` replaces the node's own `server`."""
 
         async def answered() -> Server | None:
             seen = await (hand or self.server).observe(self.view())
@@ -309,19 +371,21 @@ class Node:
         await until(nothing_left, f"{self.config.name} is gone", within_s)
 
     async def sql(self, query: LiteralString | sql.Composed, *values: Any) -> list[tuple[Any, ...]]:
-        """As superuser, over the socket; a commit waits as a client's does."""
+        """Run a query as the superuser, in a new session. A commit waits as a client's does."""
         async with await psycopg.AsyncConnection.connect(
             host=str(self.config.socket_dir),
             port=self.config.port,
             user="postgres",
             dbname="postgres",
             autocommit=True,
+            # Some tests give the database or the role a short timeout.
+            options="-c statement_timeout=0",
         ) as connection:
             cursor = await connection.execute(query, values or None)
             return await cursor.fetchall() if cursor.description else []
 
     def client(self, role: str = "app", secret: str = "app") -> str:
-        """How a client of the cluster connects."""
+        """Return the connection string of a client. `secret` names the file with its password."""
         tls = self.config.tls_dir
         mode = {"sslmode": "verify-full", "sslrootcert": str(tls / "ca.crt")} if tls else {}
         return make_conninfo(
@@ -335,7 +399,7 @@ class Node:
         )
 
     async def end(self) -> None:
-        """Nothing of it is left afterwards, whatever state it was in."""
+        """Kill all processes of the server, whatever state it is in."""
         await self.server.close()
         if self.process is not None:
             kill_until_none(lambda: (each.pid for each in self.living()))

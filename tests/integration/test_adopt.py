@@ -1,4 +1,4 @@
-"""Taking over a data directory that others made: with the programs of a real PostgreSQL 15."""
+"""Checks a data directory for adoption, with the programs of a real PostgreSQL 15."""
 
 import os
 import pwd
@@ -25,7 +25,7 @@ pytestmark = [
 
 
 def run(program: str, *words: object) -> None:
-    """As the user of Postgres, when we are root."""
+    """Run one of PostgreSQL's programs, as the user postgres if we are root."""
     root = os.geteuid() == 0
     user = pwd.getpwnam("postgres").pw_uid if root else None
     argv = [str(BIN / program), *map(str, words)]
@@ -36,7 +36,7 @@ def run(program: str, *words: object) -> None:
 def made() -> Iterator[Path]:
     """A stopped cluster, never touched by a test.
 
-    Not below pytest's own directory: each session that begins closes that to other users.
+    It is outside pytest's temporary directory, which the user postgres can't enter.
     """
     with room("fm-adopt-") as base:
         run("initdb", "--pgdata", base / "data", "--no-sync", "--auth=trust", "--data-checksums")
@@ -45,7 +45,7 @@ def made() -> Iterator[Path]:
 
 @pytest.fixture
 def data_dir(made: Path) -> Iterator[Path]:
-    """A copy of it."""
+    """A copy of that cluster, which the test may change."""
     copy = made.parent / "copy"
     subprocess.run(["cp", "-a", str(made), str(copy)], check=True)
     yield copy
@@ -108,7 +108,7 @@ def test_a_directory_without_settings_anywhere_is_refused(data_dir: Path) -> Non
 
 
 def test_debian_is_asked_which_cluster_has_this_directory(data_dir: Path, tmp_path: Path) -> None:
-    """Whatever either is called; and before the directory itself, which may hold an old file."""
+    """The names don't matter. Debian's file wins, since the data directory's may be outdated."""
     for name, where in (("main", "/srv/other"), ("shop", data_dir)):
         home = tmp_path / "15" / name
         home.mkdir(parents=True)

@@ -1,4 +1,4 @@
-"""The simulated Postgres does what the real one does: the same scripts on both, the same trace."""
+"""Runs the same scripts on real and on simulated PostgreSQL, and expects the same trace."""
 
 from collections.abc import AsyncIterator
 
@@ -77,7 +77,7 @@ async def a_primary_that_went_too_far_is_rewound(pair: Pair) -> Trace:
 
 
 async def a_clean_stop_leaves_nothing_behind(pair: Pair) -> Trace:
-    """S7: the standby has flushed more than where the shutdown checkpoint begins."""
+    """The standby has flushed WAL beyond the start of the shutdown checkpoint (S7)."""
     stage = Stage(pair)
     await stage.begin()
     trace = [await stage.add(1)]

@@ -1,4 +1,4 @@
-"""Consumers of logical changes go on at a standby that takes over, on real servers."""
+"""Consumers of logical slots continue on a promoted standby. These tests use real servers."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -19,7 +19,7 @@ CHANGES = "SELECT data FROM pg_logical_slot_get_changes(%s, NULL, NULL) WHERE da
 
 
 async def pair(machine: Machine) -> tuple[Node, Node]:
-    """A primary with a consumer that has one row, and a standby that started after that."""
+    """Start a primary whose slot `shop` has delivered one row, and then a standby."""
     ams = await machine.primary(parameters=LOGICAL)
     await ams.sql("CREATE TABLE rows (i int)")
     await ams.sql("SELECT pg_create_logical_replication_slot('shop', 'test_decoding')")
@@ -34,14 +34,14 @@ async def replayed(ams: Node, fra: Node) -> None:
 
 
 async def kept(node: Node, leader: str = "ams") -> list[str]:
-    """The names of those that it could go on with; feedback comes once in a while."""
+    """Sync the standby's slots once, and return the names of those that survive a promotion."""
     found = await LogicalSlots(node.config).as_standby(leader)
     return [slot.name for slot in found]
 
 
 @asynccontextmanager
 async def leading(node: Node) -> AsyncIterator[None]:
-    """Its steward looks again and again: a standby that makes a slot waits for such a look."""
+    """Do the work of the leader's steward. A standby can't finish creating a slot without it."""
 
     async def look() -> None:
         while True:
@@ -95,7 +95,7 @@ async def test_the_old_primary_keeps_no_slot_that_the_new_one_lacks(machine: Mac
 
 
 async def test_a_slot_of_later_is_kept_as_soon_as_that_is_possible(machine: Machine) -> None:
-    """From PostgreSQL 16 on a standby makes it; before that it comes along at the next start."""
+    """From PostgreSQL 16 on, the standby creates the slot. Before, its next start copies it."""
     ams, fra = await pair(machine)
     await ams.sql("SELECT pg_create_logical_replication_slot('late', 'test_decoding')")
     await ams.sql("INSERT INTO rows VALUES (2)")

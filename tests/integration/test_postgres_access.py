@@ -14,7 +14,7 @@ from flightmode.postgres.settings import Peer
 from tests.integration.postgres_server import Machine, Node
 
 BAD = "hostssl all all 10.9.9.0/99 scram-sha-256"
-"""A mask that no network has: PostgreSQL passes over the whole file."""
+"""A rule with an invalid mask. It makes PostgreSQL ignore the whole file."""
 
 
 async def _enters(node: Node) -> None:
@@ -23,7 +23,7 @@ async def _enters(node: Node) -> None:
 
 
 def _with(node: Node, *rules: str) -> PostgresServer:
-    """The hand of that node, as after an edit of flightmode.toml."""
+    """Return a `PostgresServer` for the node with these rules, as after an edit of the toml."""
     return PostgresServer(replace(node.config, hba=rules))
 
 
@@ -65,7 +65,7 @@ async def test_rules_that_were_edited_while_it_was_down_are_taken_up(machine: Ma
 
 
 async def test_behind_a_rule_that_can_not_be_heeded_nobody_is_let_in(machine: Machine) -> None:
-    """It may be the one that rejects them."""
+    """The invalid rule may be meant to reject clients that a later rule admits."""
     ams = await machine.primary()
     (ams.config.data_dir / settings.HBA).write_text(settings.hba(ams.config, admit=False, taken=()))
     again = _with(ams, BAD.replace("scram-sha-256", "reject"), *ams.config.hba)
@@ -76,7 +76,7 @@ async def test_behind_a_rule_that_can_not_be_heeded_nobody_is_let_in(machine: Ma
 
 
 async def test_a_new_node_is_let_in_also_while_clients_are_not(machine: Machine) -> None:
-    """Clients wait until it holds what they were told."""
+    """Clients may be kept out until the new node has every acknowledged commit."""
     ams = await machine.primary()
     await ams.stop()
     await ams.start(Role.PRIMARY, admit=False)

@@ -1,4 +1,4 @@
-"""A server that others made, taken over and run by the hand: old rows, old roles, old settings."""
+"""`PostgresServer` runs a server that others made, with its old rows, roles and settings."""
 
 import os
 import signal
@@ -28,7 +28,7 @@ OLD = (
 
 
 def run(node: Node, program: str, *words: object) -> None:
-    """As the user of Postgres."""
+    """Run one of PostgreSQL's programs as its system user."""
     config = node.config
     argv = [str(config.bin_dir / program), *map(str, words)]
     user = config.uid if os.geteuid() == 0 else None
@@ -36,9 +36,9 @@ def run(node: Node, program: str, *words: object) -> None:
 
 
 def made_by_others(node: Node, *options: str, also: Sequence[bytes] = ()) -> None:
-    """As a person makes one by hand: no checksums, trust for the local user, a password.
+    """Create a server as a person would: without checksums, and with `trust` for local users.
 
-    `options`: of initdb.  `also`: more statements.
+    `options` go to initdb. `also` has more statements to run.
     """
     config = node.config
     data_dir, sockets = config.data_dir, config.data_dir.parent
@@ -54,10 +54,11 @@ def made_by_others(node: Node, *options: str, also: Sequence[bytes] = ()) -> Non
     given = f"-c port={config.port} -c listen_addresses='' -c unix_socket_directories={sockets}"
     run(node, "pg_ctl", "start", "-w", "-D", data_dir, "-o", given, "-l", sockets / "old.log")
     try:
-        for statement in (*map(str.encode, OLD), *also):
-            with psycopg.connect(
-                host=str(sockets), port=config.port, user="postgres", autocommit=True
-            ) as old:
+        # One session runs them all, because the new statement_timeout would apply to the next.
+        with psycopg.connect(
+            host=str(sockets), port=config.port, user="postgres", autocommit=True
+        ) as old:
+            for statement in (*map(str.encode, OLD), *also):
                 old.execute(statement)
     finally:
         run(node, "pg_ctl", "stop", "-w", "-D", data_dir)
@@ -91,7 +92,7 @@ async def test_an_adopted_server_runs_and_can_be_copied(machine: Machine) -> Non
 
 
 async def test_a_server_without_an_encoding_is_adopted_with_its_odd_names(machine: Machine) -> None:
-    """Debian makes one of SQL_ASCII on a machine without a locale: any bytes are a text there."""
+    """On a machine without a locale, Debian chooses SQL_ASCII, which accepts any bytes."""
     ams = machine.node("ams", parameters=())
     odd = (b'CREATE DATABASE "caf\xe9"', b'CREATE ROLE "andr\xe9" LOGIN')
     made_by_others(ams, "--encoding=SQL_ASCII", "--locale=C", also=odd)

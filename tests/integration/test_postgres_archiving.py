@@ -10,7 +10,7 @@ pytestmark = pytest.mark.integration
 
 
 async def held(node: Node) -> Lsn | None:
-    """From where on."""
+    """Return the position from which the slot keeps WAL, or None without the slot."""
     rows = await node.sql(
         "SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = %s", HOLD
     )

@@ -1,4 +1,4 @@
-"""What stands in the way of a server that comes back after a bad end, and what only seems to."""
+"""A server comes back after a crash or a long absence: stale pids, missing WAL, full disks."""
 
 import asyncio
 import shutil
@@ -37,11 +37,12 @@ async def test_a_number_that_somebody_else_has_by_now_is_no_postmaster(machine: 
 
 
 async def test_a_standby_whose_wal_is_gone_tells_that_it_starves(machine: Machine) -> None:
-    """Its receiver looks for moments as if it streamed: each time until it is refused."""
+    """Its receiver can't show this: it reports `streaming` at each attempt, until it is refused."""
     ams = await machine.primary(parameters=(*SMALL, ("wal_keep_size", "0")))
     fra = await machine.standby("fra", ams)
     assert not (await fra.observe()).starved
     await fra.stop()
+    await ams.no_walsenders()
     await ams.sql("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
     for _ in range(3):
         await ams.sql("SELECT pg_logical_emit_message(false, 'test', 'a segment is not empty')")
@@ -62,7 +63,7 @@ async def test_a_standby_whose_wal_is_gone_tells_that_it_starves(machine: Machin
 async def test_a_copy_that_would_not_fit_is_not_begun(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What is here is kept beside it; and a copy that ends half way is begun again and again."""
+    """The old data stays beside the copy, and a copy that fills the disk is retried endlessly."""
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     await fra.stop()
@@ -75,11 +76,12 @@ async def test_a_copy_that_would_not_fit_is_not_begun(
 
 
 async def test_a_copy_needs_no_ordinary_connection(machine: Machine) -> None:
-    """Clients may have used them up, or somebody has closed that database to others."""
+    """Clients may hold all connections, or somebody may have revoked CONNECT."""
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     await ams.sql("REVOKE CONNECT ON DATABASE postgres FROM PUBLIC")
     await fra.stop()
+    await ams.no_walsenders()
     await fra.server.clone("ams")
     await fra.start(Role.STANDBY, ams)
 
@@ -88,12 +90,9 @@ def segments_of(node: Node) -> set[str]:
     return {each.name for each in (node.config.data_dir / "pg_wal").glob("?" * 24)}
 
 
-SLOWLY = (("checkpoint_timeout", "60s"), ("checkpoint_completion_target", "0.05"))
-"""A checkpoint that nobody hurries takes three seconds, however fast the disk is."""
-
-
 async def redo_file(node: Node) -> str:
-    """Where recovery from the last checkpoint begins: some segments before its record."""
+    """Write several segments of WAL during a checkpoint. Return the segment of its redo point."""
+    # A spread checkpoint pauses for 0.1 s after each page, so these pages take over a minute.
     await node.sql("UPDATE rows SET i = i")
     checkpoint = asyncio.create_task(node.sql("SELECT pg_backup_start('slow', fast => false)"))
 
@@ -104,6 +103,9 @@ async def redo_file(node: Node) -> str:
     await until(begun, "the checkpoint has begun")
     written = "SELECT count(pg_logical_emit_message(false, 'x', repeat('x', 1000))) "
     await node.sql(f"{written} FROM generate_series(1, 20000)")
+    # Hurry it with a setting: CHECKPOINT would write a second checkpoint after this one.
+    await node.sql("ALTER SYSTEM SET checkpoint_completion_target = 0")
+    await node.sql("SELECT pg_reload_conf()")
     await checkpoint
     distance = "SELECT checkpoint_lsn - redo_lsn, redo_wal_file FROM pg_control_checkpoint()"
     ((far, name),) = await node.sql(distance)
@@ -114,10 +116,12 @@ async def redo_file(node: Node) -> str:
 async def test_a_rewound_primary_finds_the_wal_that_its_successor_has_removed(
     machine: Machine,
 ) -> None:
-    """It recovers from where the last common checkpoint began; pg_rewind removes what its source
-    has no more, and what starts then waits for it for ever."""
+    """Recovery starts at the redo point of the last common checkpoint.
+
+    pg_rewind removes the WAL that its source lacks, and the server would wait for it forever.
+    """
     parameters = (*SMALL, ("wal_keep_size", "0"))
-    ams = await machine.primary(parameters=(*parameters, *SLOWLY))
+    ams = await machine.primary(parameters=parameters)
     fra = await machine.standby("fra", ams, parameters=parameters)
     await ams.sql("CREATE TABLE rows AS SELECT i FROM generate_series(1, 100000) i")
     needed = await redo_file(ams)
@@ -128,7 +132,7 @@ async def test_a_rewound_primary_finds_the_wal_that_its_successor_has_removed(
     await fra.until("no receiver is left", lambda seen: seen.receiver is None)
     await fra.server.promote()
     await fra.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
-    # Its first checkpoint comes before there is a slot that would hold anything.
+    # This checkpoint removes the old WAL, because no slot exists yet.
     await fra.sql("CHECKPOINT")
     await fra.server.prepare(("ams",))
     await fra.sql("INSERT INTO rows VALUES (0)")
@@ -142,8 +146,10 @@ async def test_a_rewound_primary_finds_the_wal_that_its_successor_has_removed(
 
 
 async def test_a_rewind_fails_if_nobody_has_the_wal_that_leads_on(machine: Machine) -> None:
-    """An older image of a machine meets a slot that has moved on.  pg_rewind ends well, and the
-    server would wait for that WAL for ever, without letting anybody in to ask."""
+    """This happens to an old image of a machine, whose slot has advanced since.
+
+    pg_rewind succeeds, but the server would wait for that WAL forever and refuse all logins.
+    """
     parameters = (*SMALL, ("wal_keep_size", "0"))
     ams = await machine.primary(parameters=parameters)
     fra = await machine.standby("fra", ams, parameters=parameters)

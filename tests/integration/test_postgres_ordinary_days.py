@@ -1,4 +1,4 @@
-"""What a user does on an ordinary day, and what the hand then finds on the day of the failover."""
+"""Ordinary changes by users must not break `PostgresServer`, above all in a failover."""
 
 import asyncio
 import shutil
@@ -24,7 +24,7 @@ def is_primary(seen: Server) -> bool:
 
 
 async def outgrown(node: Node) -> bool:
-    """As a new agent finds it: the one before asks only now and then."""
+    """Ask a new `PostgresServer`, because the old one audits only every 30 s."""
     anew = PostgresServer(node.config)
     try:
         return (await node.observe(anew)).outgrown
@@ -39,7 +39,7 @@ async def takes_over(standby: Node) -> None:
 
 
 async def test_a_standby_answers_also_where_transactions_are_serializable(machine: Machine) -> None:
-    """PostgreSQL has none of these on a standby: "cannot use serializable mode"."""
+    """A standby refuses such transactions with "cannot use serializable mode"."""
     parameters = (*SMALL, ("default_transaction_isolation", "serializable"))
     ams = await machine.primary(parameters=parameters)
     await machine.standby("fra", ams, parameters=parameters)
@@ -71,12 +71,15 @@ async def test_who_waits_for_a_lost_standby_may_hold_every_connection(machine: M
     await until(full, "every connection is taken")
     await ams.server.set_sync_names(())
     booked = sum(await asyncio.gather(*bookings))
-    assert await ams.sql("SELECT count(*)::int FROM bookings") == [(booked,)]
+    # A backend keeps its connection slot for a moment after its client has left.
+    query = "SELECT count(*)::int FROM bookings"
+    counted = await until(lambda: ams.sql(query), "a login", not_yet=psycopg.OperationalError)
+    assert counted == [(booked,)]
     assert booked > 20
 
 
 async def test_a_reader_holds_up_no_promotion(machine: Machine) -> None:
-    """And who is not in the way goes on."""
+    """The reader that blocks recovery is disconnected. Other sessions continue."""
     ams = await machine.primary()
     # PostgreSQL itself would wait for the reader for ever.
     patient = (*SMALL, ("max_standby_streaming_delay", "-1"))
@@ -108,7 +111,7 @@ async def _told(node: Node, question: str) -> bool:
 
 
 async def test_a_standby_says_that_its_primary_has_outgrown_it(machine: Machine) -> None:
-    """It streams on and replays nothing, and promoted like that it would end."""
+    """It keeps streaming but stops replaying. If it were promoted now, it would shut down."""
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     await ams.stop()
@@ -123,7 +126,7 @@ async def test_a_standby_says_that_its_primary_has_outgrown_it(machine: Machine)
 
 
 async def test_another_time_zone_does_not_make_another_postmaster(machine: Machine) -> None:
-    """What is proven of the names is proven for one life of it, told apart by when it began."""
+    """The proof of the sync names holds for one postmaster, identified by its start time."""
     ams = await machine.primary()
     await machine.standby("fra", ams)
     await ams.observe()
@@ -133,7 +136,7 @@ async def test_another_time_zone_does_not_make_another_postmaster(machine: Machi
 
 
 async def test_an_earlier_image_of_a_machine_is_not_rewound(machine: Machine) -> None:
-    """pg_rewind sees no need, after it has written into the middle of a history that went on."""
+    """pg_rewind finds nothing to undo, although its crash recovery has written conflicting WAL."""
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     await ams.stop(signal.SIGKILL)
@@ -165,7 +168,7 @@ def _copy(source: Path, target: Path) -> None:
 
 
 async def test_a_rewind_that_is_refused_a_connection_touches_nothing(machine: Machine) -> None:
-    """A new primary may have none to spare as its clients come; and PUBLIC may not come in."""
+    """Clients may take all connections of a new primary. PUBLIC may also lack CONNECT."""
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     await ams.stop(signal.SIGKILL)
@@ -184,7 +187,7 @@ async def test_a_rewind_that_is_refused_a_connection_touches_nothing(machine: Ma
 
 
 async def test_a_client_that_reads_slowly_is_left_alone(machine: Machine) -> None:
-    """A pg_dump to a busy disk, say: after five seconds without room the kernel ended it."""
+    """pg_dump to a busy disk is one. A `tcp_user_timeout` of five seconds would disconnect it."""
     ams = await machine.primary()
     await ams.sql("CREATE ROLE reader LOGIN PASSWORD 'secret'")
     where = {"host": ams.config.host, "port": ams.config.port, "dbname": "postgres"}
@@ -196,7 +199,7 @@ async def test_a_client_that_reads_slowly_is_left_alone(machine: Machine) -> Non
 
 
 async def test_nothing_stops_when_somebody_drops_the_database_postgres(machine: Machine) -> None:
-    """Tidy people drop empty databases.  It comes back by itself, since many tools need it."""
+    """Some people drop empty databases. `prepare` recreates it, because many tools need it."""
     ams = await machine.primary()
     before = await ams.observe()
     assert before.prepared
@@ -209,7 +212,7 @@ async def test_nothing_stops_when_somebody_drops_the_database_postgres(machine: 
     await ams.server.prepare(("fra", "lhr"))
     assert (await ams.observe()).prepared
     async with connections.local(ams.config, database="postgres") as home:
-        # With one of ours in template1 this would fail.
+        # This would fail if we kept a connection to template1.
         await connections.fetch(home, "CREATE DATABASE shop", within_s=WAIT_S)
 
 
@@ -236,7 +239,7 @@ async def test_a_refused_login_is_told_by_its_code_in_every_language(machine: Ma
 
 
 async def test_a_database_that_hands_each_session_to_a_role_is_looked_at(machine: Machine) -> None:
-    """As for migrations, whose tables shall belong to one role.  That one sees no standbys."""
+    """Users do this so that one role owns all tables. That role can't see the standbys."""
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     await ams.sql("ALTER DATABASE postgres SET role TO app")
@@ -252,7 +255,7 @@ async def test_a_database_that_hands_each_session_to_a_role_is_looked_at(machine
 
 
 async def test_event_triggers_keep_no_primary_from_being_prepared(machine: Machine) -> None:
-    """One that writes down who changes what: it finds its table by the search_path of users."""
+    """This audit trigger would fail in our sessions, whose search_path lacks its table."""
     ams = await machine.primary()
     await ams.sql("CREATE TABLE changes (what text)")
     await ams.sql(
@@ -265,7 +268,7 @@ async def test_event_triggers_keep_no_primary_from_being_prepared(machine: Machi
 
 
 async def test_roles_that_somebody_has_locked_are_opened_again(machine: Machine) -> None:
-    """Guides for secure servers say so: an end for each password, and no login for postgres."""
+    """Hardening guides recommend expiry dates for passwords, and no login for postgres."""
     ams = await machine.primary()
     assert (await ams.observe()).prepared
     await ams.sql("ALTER ROLE flightmode_replication VALID UNTIL '2020-01-01'")
@@ -291,7 +294,7 @@ async def test_the_role_postgres_comes_back_when_somebody_renames_it(machine: Ma
 
 
 async def test_a_password_of_app_that_was_changed_in_sql_stays(machine: Machine) -> None:
-    """Each new primary is prepared, and so is a primary for each new agent."""
+    """`prepare` must not reset it, since it runs after each promotion and each agent restart."""
     ams = await machine.primary()
     await ams.sql("ALTER ROLE app PASSWORD 'of this month'")
     query = "SELECT rolpassword FROM pg_authid WHERE rolname = 'app'"

@@ -1,4 +1,4 @@
-"""New passwords for our own roles: a standby goes on, and comes back by them."""
+"""Our own roles get new passwords. A standby keeps streaming, and reconnects with them."""
 
 import signal
 

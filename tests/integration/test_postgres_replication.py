@@ -1,4 +1,4 @@
-"""The hand on a primary and its standbys: copies, proof of waiting, promotion, return."""
+"""`PostgresServer` on a primary and its standbys: clones, sync names, promotion and rewind."""
 
 import asyncio
 import os
@@ -13,19 +13,21 @@ import psycopg
 import pytest
 from psycopg.conninfo import make_conninfo
 
+from chaos import disks
 from flightmode.errors import PostgresCommandFailed, SourceNotReady
 from flightmode.model.lsn import NOWHERE
 from flightmode.model.server import Role, Run, Server
 from flightmode.model.timeline import Switch
 from flightmode.postgres.server import PostgresServer
+from flightmode.postgres.system import commands
 from tests.integration.postgres_server import SMALL, Machine, Node
-from tests.wait import WAIT_S, until
+from tests.wait import NEVER_S, WAIT_S, until
 
 pytestmark = pytest.mark.integration
 
 
 async def promoted(node: Node) -> Server:
-    """As the agent does it: detach, no receiver left, promote, prepare."""
+    """Promote as the agent does: detach, wait for the receiver's end, promote and prepare."""
     await detached(node)
     await node.server.promote()
     seen = await node.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
@@ -91,7 +93,7 @@ async def test_a_copy_streams_from_its_primary(machine: Machine) -> None:
 
 async def test_connections_between_the_nodes_are_encrypted(machine: Machine) -> None:
     if not machine.flavour.tls:
-        pytest.skip("this PostgreSQL was built without TLS")
+        pytest.skip("the tests run this version without TLS")
     ams = await machine.primary()
     await machine.standby("fra", ams)
     assert await ams.sql(
@@ -101,20 +103,18 @@ async def test_connections_between_the_nodes_are_encrypted(machine: Machine) -> 
 
 async def test_a_cut_off_copy_can_be_begun_again(machine: Machine) -> None:
     ams = await machine.primary()
-    fra = machine.node("fra")
+    # At this rate the copy takes over twenty seconds, so it can't finish before it is cancelled.
+    fra = machine.node("fra", copy_mb_per_s=1)
     copying = asyncio.create_task(fra.server.clone("ams"))
-    beside = fra.config.data_dir.with_name("data.clone")
-
-    async def begun() -> bool:
-        # What the server sends first.
-        return (beside / "backup_label").exists() or copying.done()
-
-    await until(begun, "the copy has begun")
+    first_file = fra.config.data_dir.with_name("data.clone") / "backup_label"
+    await until(lambda: first_file.exists() or copying.done(), "the copy has begun")
     copying.cancel()
     with pytest.raises(asyncio.CancelledError):
         await copying
     assert (await fra.observe()).run is Run.ABSENT, "half a copy is none"
     assert not [each for each in fra.living() if each.name() == "pg_basebackup"]
+    await ams.no_walsenders()
+    fra = machine.node("fra")
     await fra.server.clone("ams")
     await follows_again(fra, ams)
 
@@ -123,6 +123,7 @@ async def test_a_copy_keeps_what_stood_there(machine: Machine) -> None:
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     await fra.stop()
+    await ams.no_walsenders()
     (fra.config.data_dir / "mark").write_text("old")
     await fra.server.clone("ams")
     kept = list(fra.config.data_dir.parent.glob("data.old-*/mark"))
@@ -251,18 +252,14 @@ async def test_our_own_acts_do_not_wait_for_a_standby_that_is_gone(machine: Mach
 # ------------------------------------------------------------------------- promotion (S3)
 
 
-async def _has_no(node: Node, title: str) -> bool:
-    return node.backend(title) is None
-
-
 async def test_detach_leaves_no_receiver(machine: Machine) -> None:
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     await table(ams)
     await detached(fra)
     position = (await fra.observe()).position
-    # It says that it is gone a moment before it is.
-    await until(lambda: _has_no(fra, "walreceiver"), "its process has ended")
+    # The receiver leaves PostgreSQL's views a moment before its process ends.
+    await until(lambda: fra.backend("walreceiver") is None, "its process has ended")
     await add(ams, 1)
     assert (await ams.observe()).position > position
     await ams.until("it is gone there too", lambda seen: seen.replica("fra") is None)
@@ -280,7 +277,7 @@ async def test_a_promoted_standby_tells_its_new_timeline_at_once(machine: Machin
     await ams.stop(signal.SIGKILL)
     received = (await detached(fra)).position
     await fra.server.promote()
-    # Not one look may show a primary of the old timeline.
+    # No observation may show a primary of the old timeline.
     seen = await fra.until("it is a primary", lambda seen: seen.run is Run.PRIMARY)
     assert seen.data is not None
     assert (seen.data.timeline, seen.history and seen.history.timeline) == (2, 2)
@@ -310,7 +307,7 @@ async def test_a_third_node_follows_the_new_primary(machine: Machine) -> None:
     assert (seen.following, seen.data.timeline) == ("fra", 2)
     assert seen.history is not None
     assert seen.history.timeline == 2
-    # Its control file learns of the new timeline only at its next restartpoint.
+    # Its control file shows the new timeline only after its next restartpoint.
     alone = await detached(lhr)
     assert alone.data is not None
     assert alone.data.timeline == 2
@@ -322,7 +319,7 @@ async def test_a_third_node_follows_the_new_primary(machine: Machine) -> None:
 
 
 async def test_a_standby_starts_with_fewer_connections_than_its_primary(machine: Machine) -> None:
-    """A setting that was lowered takes force on the primary first; meanwhile the standby runs."""
+    """A lowered setting takes effect on the primary first. The standby must run meanwhile."""
     ams = await machine.primary()
     fewer = (("shared_buffers", "16MB"), ("max_connections", "20"), ("max_wal_senders", "5"))
     fra = await machine.standby("fra", ams, parameters=fewer)
@@ -391,7 +388,7 @@ async def test_a_rewind_from_a_server_that_hangs_is_given_up(machine: Machine) -
     os.kill(fra.pid, signal.SIGSTOP)
     try:
         async with asyncio.timeout(WAIT_S):
-            with pytest.raises(SourceNotReady):
+            with machine.real_timeouts(), pytest.raises(SourceNotReady):
                 await ams.server.rewind("fra")
     finally:
         os.kill(fra.pid, signal.SIGCONT)
@@ -401,8 +398,7 @@ async def test_a_rewind_from_a_server_that_hangs_is_given_up(machine: Machine) -
 
 
 async def test_a_rewind_that_was_cut_off_says_so(machine: Machine) -> None:
-    """This holds even after pg_rewind has removed the files that its source lacks,
-    and before its end."""
+    """The marker survives, although pg_rewind removes the files that its source lacks."""
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     await detached(fra)
@@ -412,15 +408,14 @@ async def test_a_rewind_that_was_cut_off_says_so(machine: Machine) -> None:
     await fra.sql("CREATE TABLE other AS SELECT repeat('y', 500) FROM generate_series(1, 100000)")
     only_here = ams.config.data_dir / "only-here"
     only_here.touch()
-    rewinding = asyncio.create_task(ams.server.rewind("fra"))
-
-    async def has_removed() -> bool:
-        return not only_here.exists()
-
-    await until(has_removed, "the rewind has removed it")
-    rewinding.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await rewinding
+    with pytest.MonkeyPatch.context() as patch:
+        # The step after pg_rewind hangs, so the rewind can't finish before it is cancelled.
+        patch.setattr(commands, "controldata", lambda _: ("sleep", str(NEVER_S)))
+        rewinding = asyncio.create_task(ams.server.rewind("fra"))
+        await until(lambda: not only_here.exists(), "the rewind has removed it")
+        rewinding.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await rewinding
     seen = await ams.observe()
     assert seen.data is not None
     assert seen.data.unfinished == "rewind"
@@ -431,9 +426,9 @@ async def test_a_rewind_that_was_cut_off_says_so(machine: Machine) -> None:
 
 
 async def test_a_planned_stop_leaves_less_than_the_standby_received(machine: Machine) -> None:
-    """What a cleanly stopped primary tells is where its shutdown checkpoint begins.
+    """The position of a cleanly stopped primary is the start of its shutdown checkpoint.
 
-    A standby that is beyond it has the whole of it: the rule of the switchover.
+    A standby beyond that position has all WAL. A switchover relies on this.
     """
     ams = await machine.primary()
     await table(ams)
@@ -528,7 +523,8 @@ def small_disk(at: Path, megabytes: int) -> Iterator[None]:
     try:
         yield
     finally:
-        subprocess.run(["umount", str(at)], check=True)
+        # A killed process can keep its files open for a moment after it seems gone.
+        disks.unmount_all(at)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small disk needs root")
@@ -555,7 +551,7 @@ async def test_a_full_disk_of_a_standby_does_not_stop_the_primary(machine: Machi
             await again.close()
             (disk / "ballast").unlink()
             target = (await ams.observe()).position
-            # A standby without room for what it replayed exits, perhaps only now.
+            # A standby exits if replay finds the disk full. That may happen only now.
             seen = await fra.until(
                 "it goes on or has ended",
                 lambda seen: seen.run is Run.STOPPED or seen.replayed >= target,
@@ -570,7 +566,7 @@ async def test_a_full_disk_of_a_standby_does_not_stop_the_primary(machine: Machi
 
 @pytest.mark.slow
 async def test_only_a_standby_is_cut_off_after_seconds_of_silence(machine: Machine) -> None:
-    """A slow logical consumer is no failure, and would start over each time."""
+    """A slow logical consumer stays connected, because it would start over each time."""
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
     where = make_conninfo(

@@ -1,4 +1,4 @@
-"""The hand on one real server: made, started, prepared, looked at, shut to strangers."""
+"""`PostgresServer` on one real server: initdb, start, roles, access rules and settings."""
 
 import asyncio
 import os
@@ -18,7 +18,7 @@ from flightmode.errors import (
 )
 from flightmode.model.lsn import NOWHERE
 from flightmode.model.server import Role, Run
-from flightmode.postgres import roles, settings
+from flightmode.postgres import settings
 from flightmode.postgres.port import QUIET_S
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.sql import connection as connections
@@ -76,7 +76,7 @@ async def test_prepare_can_be_repeated_and_drops_slots_of_former_members(machine
 async def test_prepare_does_not_wait_for_a_users_open_transaction(
     machine: Machine, limit_s: float
 ) -> None:
-    """At most one job runs at a time: this one would hold up a switchover and a restart."""
+    """Only one job runs at a time, so a blocked one would delay a switchover or a restart."""
     ams = await machine.primary()
     async with connections.local(ams.config) as user, user.transaction():
         await user.execute("ALTER ROLE flightmode_rewind CONNECTION LIMIT 9")
@@ -90,7 +90,7 @@ async def test_prepare_does_not_wait_for_a_users_open_transaction(
 
 async def test_a_planned_stop_waits_for_transactions_that_are_under_way(machine: Machine) -> None:
     ams = await machine.primary()
-    # Nobody is there to wait for.
+    # Without clients, it returns at once.
     await asyncio.wait_for(ams.server.settle(NEVER_S), WAIT_S)
     user = await psycopg.AsyncConnection.connect(ams.client())
     await user.execute("SELECT 1")
@@ -185,7 +185,7 @@ async def test_clients_wait_outside_until_they_are_admitted(machine: Machine) ->
 
 
 async def test_a_file_that_was_not_reloaded_admits_nobody(machine: Machine) -> None:
-    """`admit` wrote it and its reload failed: it has to be asked for again."""
+    """If `admit` wrote the file but its reload failed, the agent must call it again."""
     ams = await machine.primary()
     await ams.stop()
     await ams.start(Role.PRIMARY, admit=False)
@@ -197,7 +197,7 @@ async def test_a_file_that_was_not_reloaded_admits_nobody(machine: Machine) -> N
 
 
 async def test_a_clock_that_was_set_back_keeps_nobody_out(machine: Machine) -> None:
-    """The file was written before that, so by its time nothing can have read it yet."""
+    """The file's mtime is then in the future, so every reload seems older than the file."""
     ams = await machine.primary()
     path = ams.config.data_dir / settings.HBA
     ahead_s = time.time() + 7200
@@ -316,7 +316,7 @@ async def test_what_waits_for_a_restart_is_told(machine: Machine) -> None:
     assert (await ams.observe()).pending_restart == ()
     await ams.sql("ALTER SYSTEM SET max_connections = 55")
     await ams.server.apply_settings()
-    # Ours are included last of postgresql.conf; ALTER SYSTEM wins, and is told.
+    # ALTER SYSTEM overrides the value in flightmode.conf.
     await ams.until("it is told", lambda seen: seen.pending_restart == ("max_connections",))
 
 
@@ -388,7 +388,7 @@ async def test_alter_system_against_what_safety_rests_on_is_told_then_undone(
     await ams.sql("SELECT pg_reload_conf()")
 
     async def told() -> bool:
-        # A new hand: one that has looked does so again in 30 s only.
+        # A new PostgresServer audits at once. The old one would wait 30 s.
         again = PostgresServer(ams.config)
         seen = await ams.observe(again)
         await again.close()
@@ -400,7 +400,7 @@ async def test_alter_system_against_what_safety_rests_on_is_told_then_undone(
 
 
 async def test_locales_that_are_other_than_the_databases_are_told(machine: Machine) -> None:
-    """As on a standby whose machine lacks one, or is of another release."""
+    """This happens on a standby whose machine lacks a locale, or runs another OS release."""
     ams = await machine.primary()
     assert (await ams.observe()).unfit_locales == ()
     await ams.sql("CREATE DATABASE far")
@@ -409,7 +409,7 @@ async def test_locales_that_are_other_than_the_databases_are_told(machine: Machi
     if ams.config.pg_major >= 15:
         await ams.sql("UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'far'")
         expected.append("far may not find all rows here: the indexes use collation version 1.0")
-    again = PostgresServer(ams.config)  # One that has looked does so again in 30 s only.
+    again = PostgresServer(ams.config)  # The old one would audit again only after 30 s.
     told = (await ams.observe(again)).unfit_locales
     await again.close()
     assert len(told) == len(expected)
@@ -421,8 +421,9 @@ async def test_timeouts_of_a_user_do_not_end_our_connections(machine: Machine) -
     names = ["statement_timeout", "idle_session_timeout", "lock_timeout"]
     if ams.config.pg_major >= 17:
         names.append("transaction_timeout")
-    for name in names:
-        await ams.sql(sql.SQL("ALTER ROLE postgres SET {} = '300ms'").format(sql.Identifier(name)))
+    # One session sets them all, because the timeouts would apply to the test's next session.
+    change = sql.SQL("ALTER ROLE postgres SET {} = '300ms'")
+    await ams.sql(sql.SQL("; ").join(change.format(sql.Identifier(name)) for name in names))
     query: Final = "SELECT name, setting FROM pg_settings WHERE name = ANY(%s)"
     async with connections.local(ams.config) as opened:
         rows = await connections.fetch(opened, query, (names,), within_s=WAIT_S)
@@ -457,16 +458,14 @@ async def test_a_function_of_a_user_is_never_called_by_our_queries(machine: Mach
 
 
 @pytest.mark.slow
-async def test_a_reload_beside_the_setting_of_names_undoes_nothing(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Both read and rewrite flightmode.conf.  One is a job, and the other is not."""
-    # An agent reloads once at a time.  These four wait for each other's commits.
-    monkeypatch.setattr(roles, "_ACT_S", 60.0)
+async def test_a_reload_beside_the_setting_of_names_undoes_nothing(machine: Machine) -> None:
+    """Both read and rewrite flightmode.conf, and an agent can run them at the same time."""
     ams = await machine.primary()
     for names in (("fra",), (), ("lhr",), (), ("fra", "lhr"), ()) * 3:
         reloads = (ams.server.apply_settings() for _ in range(4))
         await asyncio.gather(ams.server.set_sync_names(names), *reloads)
+        # The postmaster passes a reload on to open sessions before it accepts a new one.
+        await ams.sql("SELECT 1")
         assert (await ams.observe()).sync_names == names
 
 
@@ -475,7 +474,7 @@ UNREADABLE = (("work_mem", "9XB"),)
 
 
 def with_parameters(node: Node, *more: tuple[str, str]) -> PostgresServer:
-    """The hand of an agent that was started with these besides."""
+    """Return the `PostgresServer` of an agent that was started with these extra parameters."""
     return PostgresServer(replace(node.config, parameters=(*node.config.parameters, *more)))
 
 
@@ -483,7 +482,7 @@ def with_parameters(node: Node, *more: tuple[str, str]) -> PostgresServer:
 async def test_a_setting_that_postgres_does_not_take_is_told_and_keeps_nothing_else_from_it(
     machine: Machine, wrong: tuple[tuple[str, str], ...], word: str
 ) -> None:
-    """With a name that it does not know it took up nothing more: no detach, no degrade."""
+    """One unknown name makes PostgreSQL ignore every reload, even that of a detach."""
     ams = await machine.primary()
     (before,) = await ams.sql("SHOW work_mem")
     again = with_parameters(ams, *wrong)
@@ -501,7 +500,7 @@ async def test_a_setting_that_postgres_does_not_take_is_told_and_keeps_nothing_e
 async def test_an_agent_that_has_just_been_started_writes_none_that_was_not_judged(
     machine: Machine,
 ) -> None:
-    """It may have to detach at once; what it was started with comes with a reload or a start."""
+    """It may have to detach at once. Its new parameters wait for the next reload or start."""
     ams = await machine.primary()
     again = with_parameters(ams, *MISSPELT)
     await again.set_sync_names(("fra",))

@@ -1,4 +1,4 @@
-"""The real hand beside a PostgreSQL that hangs, is stopped, or dies."""
+"""`PostgresServer` with a real PostgreSQL that hangs, is suspended, or dies."""
 
 import asyncio
 import os
@@ -11,6 +11,7 @@ from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from functools import partial
 from itertools import count
 
+import psutil
 import psycopg
 import pytest
 
@@ -21,12 +22,20 @@ from flightmode.postgres.port import AT_ONCE_S, PROBE_S
 from flightmode.postgres.server import PostgresServer
 from flightmode.postgres.sql import connection as connections
 from tests.integration.postgres_server import Machine, Node
-from tests.wait import NEVER_S, WAIT_S, also_timed
+from tests.wait import NEVER_S, WAIT_S, also_timed, until
 
 LOOK_S = 1.0
 Test = Callable[..., Awaitable[None]]
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
+
+
+async def observing_backend(node: Node) -> psutil.Process:
+    """Return the backend of the observations' session, once those of closed sessions are gone."""
+    (backend,) = await until(
+        lambda: node.backends("[local]"), "one session is left", holds=lambda all_: len(all_) == 1
+    )
+    return backend
 
 
 @also_timed(LOOK_S)
@@ -37,15 +46,16 @@ async def test_a_stopped_postmaster_does_not_hold_up_a_look(
     await ams.observe()
     os.kill(ams.pid, signal.SIGSTOP)
     try:
-        # The kept connection goes on; a new one is not accepted by anybody.
+        # The open connection still works, but nothing accepts a new one.
         other = PostgresServer(ams.config)
-        began_s = time.monotonic()
-        seen = await other.observe(ams.view())
-        assert time.monotonic() - began_s < limit_s
-        assert seen.run is Run.STARTING, "this hand never had an answer"
-        began_s = time.monotonic()
-        await ams.look()
-        assert time.monotonic() - began_s < limit_s
+        with machine.real_timeouts():
+            began_s = time.monotonic()
+            seen = await other.observe(ams.view())
+            assert time.monotonic() - began_s < limit_s
+            assert seen.run is Run.STARTING, "this PostgresServer never had an answer"
+            began_s = time.monotonic()
+            await ams.look()
+            assert time.monotonic() - began_s < limit_s
         await other.close()
     finally:
         os.kill(ams.pid, signal.SIGCONT)
@@ -63,7 +73,7 @@ async def test_a_probe_finds_a_stopped_postmaster_and_leaves_nothing_behind(
     os.kill(ams.pid, signal.SIGSTOP)
     try:
         began_s = time.monotonic()
-        with pytest.raises(ServerDeaf):
+        with machine.real_timeouts(), pytest.raises(ServerDeaf):
             await ams.server.probe()
         assert time.monotonic() - began_s < PROBE_S + limit_s
         assert (await ams.observe()).run is Run.PRIMARY, "sessions that stand go on"
@@ -86,7 +96,7 @@ async def test_a_queue_that_is_full_is_no_refusal(machine: Machine) -> None:
                 client = waiting.enter_context(socket.socket(socket.AF_UNIX))
                 client.setblocking(False)
                 full = client.connect_ex(path) != 0
-            with pytest.raises(ServerDeaf):
+            with machine.real_timeouts(), pytest.raises(ServerDeaf):
                 await ams.server.probe()
     finally:
         os.kill(ams.pid, signal.SIGCONT)
@@ -94,7 +104,7 @@ async def test_a_queue_that_is_full_is_no_refusal(machine: Machine) -> None:
 
 
 async def take_all(node: Node, into: AsyncExitStack) -> int:
-    """Every connection that it has left; how many."""
+    """Open connections until the server refuses one, and return their number."""
     for taken in count():
         try:
             other = await connections.open_local(node.config)
@@ -105,12 +115,11 @@ async def take_all(node: Node, into: AsyncExitStack) -> int:
 
 
 async def test_a_server_without_a_connection_left_is_not_one_that_starts(machine: Machine) -> None:
-    """Its clients go on: as if its recovery took too long, it would be ended and replaced."""
+    """It still serves its clients. As STARTING, it would look stuck in recovery and be replaced."""
     ams = await machine.primary()
     await ams.observe()
     async with AsyncExitStack() as taken:
-        kept = ams.backend("postgres postgres [local] idle")
-        assert kept is not None
+        kept = await observing_backend(ams)
         assert await take_all(ams, taken) > 10
         kept.terminate()
         kept.wait(WAIT_S)
@@ -121,7 +130,7 @@ async def test_a_server_without_a_connection_left_is_not_one_that_starts(machine
 
 @asynccontextmanager
 async def disk_of_its_own(machine: Machine) -> AsyncIterator[tuple[disks.Disks, Node]]:
-    """For a new primary, ams."""
+    """Start the primary ams on a file system of its own."""
     home = machine.base / "disk"
     home.mkdir()
     shutil.chown(home, machine.user.pw_uid, machine.user.pw_gid)
@@ -143,7 +152,7 @@ def on_a_disk(test: Test) -> Test:
 
 @on_a_disk
 async def test_on_a_disk_that_has_died_nothing_runs(machine: Machine) -> None:
-    """A leader that took it for a silent one would renew for ever, and nobody take over."""
+    """If the server counted as SILENT, its leader would renew forever and prevent a failover."""
     async with disk_of_its_own(machine) as (made, ams):
         await ams.observe()
         made.die("ams")
@@ -166,16 +175,18 @@ async def test_on_a_full_disk_a_primary_can_still_go_on_alone(machine: Machine) 
 
 @on_a_disk
 async def test_a_stalled_disk_is_asked_by_one_backend_at_a_time(machine: Machine) -> None:
-    """Each one more would stay as long as the disk stalls, and take a connection from clients."""
+    """Each further backend would hang until the disk answers, and use up a connection."""
     async with disk_of_its_own(machine) as (made, ams):
         await ams.server.probe()
         made.freeze("ams")
-        for _ in range(3):
-            with pytest.raises(ServerSilent) as caught:
-                await ams.server.probe()
-            assert not isinstance(caught.value, ServerDeaf)
-        writing = [each for each in ams.living() if "[local] SELECT" in " ".join(each.cmdline())]
-        assert len(writing) == 1
+        with pytest.MonkeyPatch.context() as patch:
+            # Only the write gets its real timeout. The login must not time out.
+            patch.setattr("flightmode.postgres.health.probe.PROBE_S", PROBE_S)
+            for _ in range(3):
+                with pytest.raises(ServerSilent) as caught:
+                    await ams.server.probe()
+                assert not isinstance(caught.value, ServerDeaf)
+        assert len(ams.backends("[local] SELECT")) == 1
         made.thaw("ams")
         await ams.server.probe()
         await ams.stop()
@@ -185,8 +196,7 @@ async def test_a_stalled_disk_is_asked_by_one_backend_at_a_time(machine: Machine
 async def test_a_stopped_backend_does_not_hold_up_a_look(machine: Machine, limit_s: float) -> None:
     ams = await machine.primary()
     await ams.observe()
-    backend = ams.backend("postgres postgres [local] idle")
-    assert backend is not None
+    backend = await observing_backend(ams)
     os.kill(ams.pid, signal.SIGSTOP)
     backend.suspend()
     loop_said: list[dict[str, object]] = []
@@ -194,7 +204,8 @@ async def test_a_stopped_backend_does_not_hold_up_a_look(machine: Machine, limit
     try:
         for expected in (Run.SILENT, Run.SILENT):
             began_s = time.monotonic()
-            seen = await ams.look()
+            with machine.real_timeouts():
+                seen = await ams.look()
             assert seen.run is expected
             assert time.monotonic() - began_s < limit_s
     finally:
@@ -207,7 +218,7 @@ async def test_a_stopped_backend_does_not_hold_up_a_look(machine: Machine, limit
 async def test_a_query_that_was_abandoned_is_over_before_its_connection_is_closed(
     machine: Machine,
 ) -> None:
-    """psycopg goes on with it otherwise, in memory that libpq has given back."""
+    """Otherwise psycopg continues the query in memory that libpq has freed."""
     ams = await machine.primary()
     before = asyncio.all_tasks()
     for how in ("by its own time", "by its caller's"):
@@ -216,7 +227,7 @@ async def test_a_query_that_was_abandoned_is_over_before_its_connection_is_close
         with pytest.raises((ServerSilent, TimeoutError)):
             async with asyncio.timeout(outer_s):
                 await connections.fetch(opened, "SELECT pg_sleep(600)", within_s=own_s)
-        assert asyncio.all_tasks() == before, how
+        assert not asyncio.all_tasks() - before, how
         await opened.close()
 
 
@@ -233,7 +244,7 @@ async def test_a_killed_postmaster_is_dying_then_stopped(machine: Machine) -> No
 
 
 async def test_a_crash_of_a_backend_ends_the_server(machine: Machine) -> None:
-    """After it the agent decides who goes on, and who waits outside (S8)."""
+    """After a crash the agent decides which node continues, and when clients may enter (S8)."""
     ams = await machine.primary()
     await ams.sql("SELECT 1")
     writer = ams.backend("checkpointer")
@@ -248,17 +259,17 @@ async def test_a_crash_of_a_backend_ends_the_server(machine: Machine) -> None:
 async def test_the_loop_waits_for_no_disk_to_take_its_settings(
     machine: Machine, limit_s: float
 ) -> None:
-    """It has to renew meanwhile."""
+    """The agent's loop must keep renewing its lease while the disk stalls."""
     async with disk_of_its_own(machine) as (made, ams):
         await ams.server.set_sync_names(("fra",))
         made.freeze("ams")
         for act in (partial(ams.server.set_sync_names, ()), ams.server.admit, ams.server.detach):
             began_s = time.monotonic()
-            with pytest.raises(DiskSilent):
+            with machine.real_timeouts(), pytest.raises(DiskSilent):
                 await act()
             assert time.monotonic() - began_s < AT_ONCE_S + limit_s
         made.thaw("ams")
         await ams.server.set_sync_names(("fra",))
         assert await ams.sql("SHOW synchronous_standby_names") == [('ANY 1 ("flightmode_fra")',)]
         await ams.server.admit()
-        assert (await ams.observe()).admits_clients
+        await ams.until("it has reloaded", lambda seen: seen.admits_clients)

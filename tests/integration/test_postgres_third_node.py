@@ -1,4 +1,4 @@
-"""The third database node: neither the one that is lost nor the one that takes over."""
+"""The third database node in a failover: it is neither the old primary nor the new one."""
 
 import signal
 
@@ -11,7 +11,7 @@ pytestmark = pytest.mark.integration
 
 
 async def test_a_standby_that_crashed_ahead_of_the_new_primary_is_rewound(machine: Machine) -> None:
-    """It was copied completely: pg_rewind can't recover a directory with `standby.signal`."""
+    """pg_rewind can't recover a directory with `standby.signal`, so the rewind removes it."""
     ams = await machine.primary("ams")
     await ams.sql("CREATE TABLE rows AS SELECT generate_series(1, 1000) AS i")
     fra, lhr = await machine.standby("fra", ams), await machine.standby("lhr", ams)

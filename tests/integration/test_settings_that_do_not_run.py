@@ -1,4 +1,4 @@
-"""Settings that PostgreSQL can parse and not run with, on real servers."""
+"""Settings that PostgreSQL can parse but can't run with. These tests use real servers."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -57,7 +57,7 @@ async def test_a_slot_that_is_there_keeps_what_it_needs(machine: Machine) -> Non
 
 
 def besides(node: Node, parameters: Mapping[str, str], reread: object = None) -> PostgresServer:
-    """The hand of an agent that has these configured besides."""
+    """Return the `PostgresServer` of an agent that has these extra parameters."""
     wanted = {**dict(node.config.parameters), **parameters}
     config = replace(node.config, parameters=tuple(wanted.items()))
     return PostgresServer(config, reread)  # type: ignore[arg-type]
@@ -67,7 +67,7 @@ async def test_a_server_that_does_not_come_up_gets_its_old_settings_back(machine
     ams = await machine.primary()
     await ams.stop()
     path = ams.config.data_dir / "postgresql.conf"
-    # Nobody judges this file of its owner's: it stands for whatever only a start can tell.
+    # The dry run doesn't read this file, so this is an error that only a real start shows.
     path.write_text(f"shared_preload_libraries = 'not_there'\n{path.read_text()}")
     ams.server = besides(ams, {"work_mem": "7MB"})
     await ams.launch(Role.PRIMARY)
@@ -131,7 +131,7 @@ async def test_corrected_settings_reach_a_server_that_lets_nobody_in(machine: Ma
 
 
 class Edited:
-    """flightmode.toml after an edit."""
+    """A `Reread` that returns the configuration of an edited flightmode.toml."""
 
     def __init__(self, config: PostgresConfig, *waits: str) -> None:
         self.config, self.waits = config, waits

@@ -1,4 +1,4 @@
-"""Tablespaces: copies and restored data have their own, and share none with what is there now."""
+"""Clones and restored servers get their own tablespaces, and share none with live data."""
 
 import shutil
 from pathlib import Path
@@ -20,7 +20,7 @@ __all__ = ["scene"]
 
 
 async def space(node: Node, name: str) -> Path:
-    """A tablespace of that name."""
+    """Create a tablespace, and return its directory."""
     place = node.config.data_dir.parent.parent / name
     place.mkdir()
     shutil.chown(place, node.config.user)
@@ -29,12 +29,13 @@ async def space(node: Node, name: str) -> Path:
 
 
 async def test_a_copy_has_tablespaces_of_its_own(machine: Machine) -> None:
-    """This includes a second clone beside a kept one.  Here all share one disk."""
+    """A second clone shares none with the directory that it replaces. All are on one disk."""
     ams = await machine.primary()
     await space(ams, "fast")
     await ams.sql("CREATE TABLE orders TABLESPACE fast AS SELECT generate_series(1, 100) AS id")
     fra = await machine.standby("fra", ams)
     await fra.stop()
+    await ams.no_walsenders()
     await fra.server.clone("ams")
     await follows_again(fra, ams)
     await ams.sql("INSERT INTO orders SELECT generate_series(101, 150)")

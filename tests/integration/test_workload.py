@@ -1,6 +1,6 @@
 """The workload against one real PostgreSQL that is killed, stopped and made read-only.
 
-What a client noted is held against the table itself, so that a workload that lies is found.
+The tests compare the clients' records with the table, to find a workload that records falsely.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ def as_postgres() -> list[str]:
 
 
 class Server:
-    """A PostgreSQL without a supervisor, that a test may treat as it likes."""
+    """A PostgreSQL without a fence, which a test may kill or suspend."""
 
     def __init__(self, directory: Path) -> None:
         self.data = directory / "data"
@@ -94,7 +94,7 @@ class Server:
     def end(self, number: signal.Signals) -> None:
         """Send a signal and wait for the end of the postmaster and of all its children."""
         assert self.process is not None
-        # Stopped, it has no child that is not in the list.
+        # A suspended postmaster can't fork, so the list of children is complete.
         self.process.send_signal(signal.SIGSTOP)
         children = self.children()
         self.process.send_signal(number)
@@ -120,7 +120,7 @@ def server() -> Iterator[Server]:
         try:
             yield server
         finally:
-            # Shown with a test that fails.
+            # pytest shows this if the test fails.
             print(server.log.read_text())
             if server.process is not None and server.process.poll() is None:
                 server.end(signal.SIGQUIT)
@@ -135,7 +135,14 @@ async def writing(server: Server, clients: int = 8) -> AsyncIterator[Workload]:
         async with Workload(nodes, clients=clients, pause_s=0.005) as workload:
             await workload.prepare()
             workload.start()
+            # The first clients can write hundreds of rows before the last one has logged in.
+            await until(lambda: clients_of(workload), "each client writes", equals=clients)
             yield workload
+
+
+def clients_of(workload: Workload, error: str = "") -> int:
+    """Count the clients that have ended a transaction, with `error` in its error if given."""
+    return len({one.row.client for one in workload.history if error in one.error})
 
 
 async def more_answers(workload: Workload, count: int = 100) -> None:
@@ -155,7 +162,7 @@ async def test_every_acknowledged_row_is_there_when_nothing_happens(server: Serv
     async with writing(server) as workload:
         await more_answers(workload, 300)
         assert workload.primary == "ams"
-        assert workload.acknowledged_per_s() > 0
+        assert workload.acknowledged_per_s(WAIT_S) > 0
         await workload.stop()
         verdict = check(workload.history, await workload.rows())
         assert verdict.sound
@@ -176,7 +183,10 @@ async def test_what_is_noted_is_true_after_a_kill_and_a_restart(server: Server) 
         assert verdict.sound, verdict
         assert verdict.acknowledged < verdict.attempted
         assert await workload.imbalance() == 0
-        gap = write_gap(workload.history, fault_s=down_s, until_s=now_s())
+        # Look no further than the first new commit: a later stall may outlast the restart.
+        later = ended_after(workload, down_s)
+        back_s = next(one.ended_s for one in later if one.outcome is Outcome.ACKNOWLEDGED)
+        gap = write_gap(workload.history, fault_s=down_s, until_s=back_s)
         assert gap.from_s <= down_s < gap.to_s
 
 
@@ -242,7 +252,7 @@ async def test_a_server_that_turns_read_only_rejects_and_is_no_primary(server: S
         await more_answers(workload, 20)
         server.query("ALTER SYSTEM SET default_transaction_read_only = on")
         server.query("SELECT pg_reload_conf()")
-        await until(lambda: any("read-only" in one.error for one in workload.history))
+        await until(lambda: clients_of(workload, "read-only"), "both are rejected", equals=2)
         attempts = len(workload.history)
         await asyncio.sleep(0.5)
         # Both clients wait for a primary; they do not try again and again.
