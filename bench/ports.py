@@ -6,18 +6,18 @@ from functools import cache
 from itertools import cycle
 
 _FIRST, _LANES, _LANE = 10_000, 22, 1_000
-"""All below 32768, where those begin that the kernel gives away: one of them may be anybody's
-before its server listens, and a client that had it keeps it for a minute after its end."""
+"""These ports are below 32768, where the kernel's ephemeral ports begin. Any client could take an
+ephemeral port before the server listens on it, and would block it for a minute after closing."""
 
 
 def free_port() -> int:
-    """One that nobody has now, and that no other run of tests or benchmarks is given."""
+    """Return a port that is unused now, and that no other test or benchmark process gets."""
     return next(port for port in _ours() if _is_free(port))
 
 
 @cache
 def _ours() -> Iterator[int]:
-    """A thousand for this process alone, in turn."""
+    """Reserve a thousand ports for this process, and cycle through them."""
     for lane in range(_LANES):
         lock = socket.socket(socket.AF_UNIX)
         try:
@@ -25,7 +25,7 @@ def _ours() -> Iterator[int]:
         except OSError:
             lock.close()
             continue
-        lock.detach()  # It stays as long as this process, and no longer.
+        lock.detach()  # The lock lasts until this process exits.
         begin = _FIRST + lane * _LANE
         return cycle(range(begin, begin + _LANE))
     raise RuntimeError(f"{_LANES} runs have taken all ports")

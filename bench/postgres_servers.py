@@ -36,7 +36,7 @@ wal_keep_size = '64MB'
 hot_standby = on
 log_min_messages = warning
 synchronous_commit = local
-# What a killed one leaves goes with its directory.
+# The shared memory of a killed server is then removed with its directory.
 dynamic_shared_memory_type = mmap
 """
 HBA = """
@@ -47,7 +47,7 @@ host replication all 127.0.0.1/32 trust
 
 
 def eventually(what: str, happens: Callable[[], bool], within_s: float = 30.0) -> None:
-    """Ask again and again until it happens.  Raises TimeoutError."""
+    """Poll until `happens` returns true.  Raises TimeoutError."""
     until = time.monotonic() + within_s
     while not happens():
         if time.monotonic() > until:
@@ -62,7 +62,7 @@ def server_user() -> str | None:
 
 @contextmanager
 def room(prefix: str) -> Iterator[Path]:
-    """A directory that the servers may write to; it goes when we do."""
+    """Make a temporary directory that the servers' user may write to."""
     base = scratch_dir(prefix)
     give(base)
     try:
@@ -105,14 +105,14 @@ class Server:
         self._process: subprocess.Popen[bytes] | None = None
 
     def create(self) -> None:
-        """A new, empty cluster."""
+        """Create an empty data directory."""
         subprocess.run(["cp", "-a", _template(), self.data], check=True)
         with (self.data / "postgresql.conf").open("a") as conf:
             conf.write(self._settings)
         (self.data / "pg_hba.conf").write_text(HBA.format(method=self._method))
 
     def copy(self, other: "Server") -> None:
-        """Become a standby of `other`; what was here is lost."""
+        """Replace the data directory with a copy of `other`, as its standby."""
         shutil.rmtree(self.data, ignore_errors=True)
         source = f"host={HOST} port={other.port} user=postgres"
         _run("pg_basebackup", "-D", self.data, "-d", source, "-R", "-c", "fast", "--no-sync")
@@ -154,7 +154,7 @@ class Server:
                 connection.execute(statement.encode())
 
     def promote(self) -> None:
-        """Ask for it; when it accepts writes is another matter."""
+        """Request the promotion, without waiting until the server accepts writes."""
         _run("pg_ctl", "promote", "-D", self.data, "--no-wait")
 
     @property
@@ -164,14 +164,14 @@ class Server:
         return row is None or bool(row[0])
 
     def stop(self, *, immediate: bool = False) -> None:
-        """As a planned switchover does: sessions are ended, the standby gets everything.
+        """Do a fast shutdown, as a switchover does: sessions end, and the standby gets all WAL.
 
-        `immediate`: as a fence does, which waits for nobody.
+        `immediate`: do an immediate shutdown, as the fence does.
         """
         self._end(signal.SIGQUIT if immediate else signal.SIGINT)
 
     def kill(self) -> None:
-        """The postmaster and all its children at once, as when power fails."""
+        """Kill the postmaster and all its children at once, as a power failure would."""
         self._end(signal.SIGKILL)
 
     def _end(self, how: signal.Signals) -> None:
@@ -185,8 +185,10 @@ class Server:
         self._process = None
 
     def _kill_all(self, postmaster: int) -> None:
-        """Nobody of them sees another one die, and when this returns none has a socket any more."""
+        """Kill the children while the postmaster can't react, and wait until they have exited."""
         _signal(postmaster, signal.SIGSTOP)
+        # Until it has stopped, it may fork a child that the list would miss.
+        os.waitid(os.P_PID, postmaster, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         children = _children(postmaster)
         for pid in (*children, postmaster):
             _signal(pid, signal.SIGKILL)
@@ -199,7 +201,7 @@ def _children(pid: int) -> Sequence[int]:
 
 
 def _is_over(pid: int) -> bool:
-    """Nothing is left of it but, maybe, its number."""
+    """Whether the process has exited. A zombie has."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
     except (FileNotFoundError, ProcessLookupError):
@@ -211,4 +213,4 @@ def _signal(pid: int, how: signal.Signals) -> None:
     try:
         os.kill(pid, how)
     except ProcessLookupError:
-        return  # It ended on its own: that is what was wanted.
+        return  # It has already exited.

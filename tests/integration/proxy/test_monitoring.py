@@ -1,4 +1,4 @@
-"""Monitoring that was made for PgBouncer finds at our console what it reads there."""
+"""The console has the columns and rows that monitoring tools for PgBouncer read."""
 
 from collections.abc import Iterator
 
@@ -16,7 +16,7 @@ pytestmark = [
 ]
 
 READ = ("stats", "stats_totals", "stats_averages", "pools", "databases", "lists", "config")
-"""By the exporters for Prometheus and by Datadog's check."""
+"""The SHOW commands that the Prometheus exporters and Datadog's check run."""
 
 
 @pytest.fixture(scope="module")

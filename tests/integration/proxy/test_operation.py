@@ -1,4 +1,4 @@
-"""How the proxy is run: settings read again, metrics, and an end that cuts nobody off."""
+"""Operating the proxy process: reloads, metrics, a graceful stop, and a takeover."""
 
 import asyncio
 import os
@@ -39,7 +39,7 @@ Link = psycopg.AsyncConnection[tuple[object, ...]]
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def here() -> AsyncIterator[Live]:
-    """A cluster and a proxy, on loopback, so that its ports can be asked from here."""
+    """A cluster and a proxy. They run on loopback, so that the test can reach their ports."""
     async with (
         with_logs(LoopbackLab((*NODES, APP))) as lab,
         DemoCluster(lab, BIN, timing=SLOW_DETECTION) as cluster,
@@ -105,9 +105,9 @@ async def test_metrics_tell_what_clients_did(here: Live) -> None:
 
 @asynccontextmanager
 async def changed(here: Live) -> AsyncIterator[Callable[[str, str], Awaitable[None]]]:
-    """Replaces words of the proxy's file, as it was at first, and has it read again.
+    """Yield a function that replaces a pattern in the proxy's original file, and reloads it.
 
-    At the end it is read as it was, also for the tests that come behind one that fails.
+    The original file is reloaded at the end, even if the test fails.
     """
     toml = here.cluster.directory / "app.toml"
     before = toml.read_text()
@@ -125,7 +125,7 @@ async def changed(here: Live) -> AsyncIterator[Callable[[str, str], Awaitable[No
 
 
 def times_read(here: Live) -> int:
-    """With those that were of no use."""
+    """Count the reloads, including those that failed."""
     return len(re.findall("the settings were (?:not )?reloaded", here.log(APP, "proxy")))
 
 
@@ -155,10 +155,10 @@ async def test_settings_that_are_read_again_drop_no_client(here: Live) -> None:
 
 
 async def test_the_way_to_the_store_is_read_again_too(here: Live) -> None:
-    """Else a proxy would go on asking nodes that were replaced since."""
+    """Otherwise a proxy would keep asking nodes that have been replaced."""
 
     def is_answered() -> bool:
-        """By what it said last: the store may have been silent for a moment before."""
+        """Only the latest log line counts: the store may have been briefly silent before."""
         log = here.log(APP, "proxy")
         return log.rfind("the store answers") > log.rfind("the store does not answer")
 
@@ -184,8 +184,7 @@ async def is_shut(here: Live) -> bool:
 
 @asynccontextmanager
 async def followed(here: Live) -> AsyncIterator[None]:
-    """At the end a proxy that the next test knows runs in the place of any other, or of none; also
-    when this test has failed."""
+    """Start a new proxy for the next test when the block ends, even if this test fails."""
     try:
         yield
     finally:
@@ -217,7 +216,7 @@ async def test_a_proxy_that_is_told_to_end_cuts_no_transaction_off(here: Live) -
 
 
 async def keeps_writing(here: Live, told: asyncio.Event) -> int:
-    """One client that writes all the time: how often it did."""
+    """Write on one connection until `told` is set. Return the number of rows."""
     count = 0
     async with await connect(here) as link:
         while not told.is_set():
@@ -227,14 +226,14 @@ async def keeps_writing(here: Live, told: asyncio.Event) -> int:
 
 
 async def handed(link: Link) -> int:
-    """How much has been written."""
+    """Count the rows that have been written."""
     row = await (await link.execute("SELECT count(*) FROM handed")).fetchone()
     assert row is not None
     return int(str(row[0]))
 
 
 async def keeps_coming(here: Live, told: asyncio.Event) -> int:
-    """Clients that come, write and go."""
+    """Write each row on a new connection until `told` is set. Return the number of rows."""
     count = 0
     while not told.is_set():
         async with await connect(here) as link:
@@ -255,9 +254,12 @@ def heirs_pid(here: Live) -> int:
 
 
 async def hand_over(here: Live, how: str, busy: Link) -> int:
-    """With others at work, and `busy` in a transaction until the end.  How much they wrote."""
+    """Replace the proxy while clients write, and `busy` is in a transaction.
+
+    Return the number of rows that the other clients wrote.
+    """
     old, told = here.cluster.process(APP, "proxy"), asyncio.Event()
-    # Number 0 would be all of us.
+    # A proxy that has just started does not offer a takeover yet.
     await until(lambda: heirs_pid(here) == old.pid, "the proxy to be ready for an heir")
     async with asyncio.TaskGroup() as tasks:
         writers = [tasks.create_task(keeps_writing(here, told)) for _ in range(4)]

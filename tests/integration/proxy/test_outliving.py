@@ -1,4 +1,4 @@
-"""All nodes are lost, and a new cluster begins at their addresses: who was its client before?"""
+"""A running proxy finds a new cluster that was created at the addresses of its lost one."""
 
 import asyncio
 import shutil
@@ -17,7 +17,7 @@ from flightmode.store.port import Put, Store
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
 from tests.unit.proxy.test_cluster_watch import CLUSTER, Listener
 from tests.unit.views import POLICY, STATE, member
-from tests.wait import until
+from tests.wait import WAIT_S, until
 
 pytestmark = [
     pytest.mark.integration,
@@ -26,7 +26,7 @@ pytestmark = [
 
 
 async def leads(store: Store, name: str, term: int) -> None:
-    """That node renews its lead for as long as this runs, and takes writes."""
+    """Write the records of a leader that accepts writes and renews its lease, until cancelled."""
     renewal = 0
     while True:
         renewal += 1
@@ -49,7 +49,7 @@ async def test_a_proxy_hears_of_the_cluster_that_took_the_place_of_its_own() -> 
         watcher = Watcher(connect, CLUSTER, POLICY, lambda: time.monotonic() + slept_s, heard)
         watching = asyncio.create_task(watcher.run())
         for name, term in (("fra", 7), ("ams", 1)):
-            store = connect()
+            store = connect(deadline_s=WAIT_S)
             leading = asyncio.create_task(leads(store, name, term))
             await until(partial(is_told_of, name), f"the proxy goes to {name}")
             leading.cancel()

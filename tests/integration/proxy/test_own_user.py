@@ -1,9 +1,10 @@
-"""A database with a user of its own at the server, and what single users may have."""
+"""Databases with a fixed server user, and the limits of single users."""
 
 import hashlib
 import hmac
 import threading
 from base64 import b64encode
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -13,13 +14,16 @@ import pytest
 from postgres_servers import give
 from psycopg import errors
 
-from tests.integration.proxy.stage import Stage, reloaded, staged
+from tests.integration.proxy.stage import PATIENT, Stage, reloaded, staged
 from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration
 
 SCRAM = {"type": "host", "method": "scram-sha-256"}
 SERVERS = "SELECT count(*) FROM pg_stat_activity WHERE client_port <> -1 AND usename = '{}'"
+ASLEEP = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+SLOW_LOGINS = PATIENT | {"server_connect_s": WAIT_S}
+"""A server login that times out fails a replication client, and leaves a backend for a moment."""
 
 
 def private(path: Path, text: str) -> str:
@@ -35,7 +39,7 @@ def users(base: Path) -> dict[str, Any]:
 
 
 def by_password(stage: Stage) -> None:
-    """From here on the server lets nobody in by TCP without the right password."""
+    """Create the roles, and make the server require passwords over TCP."""
     stage.server.sql("CREATE ROLE shared LOGIN PASSWORD 'of-the-file'", "CREATE ROLE ada LOGIN")
     hba = stage.server.data / "pg_hba.conf"
     hba.write_text(hba.read_text().replace("127.0.0.1/32 trust", "127.0.0.1/32 scram-sha-256"))
@@ -115,9 +119,8 @@ def test_a_new_secret_of_a_database_is_used_after_a_reload():
 
 
 def test_who_replicates_does_so_as_the_databases_own_user():
-    with staged(
-        settings="wal_level = logical\n", databases={"postgres": {"user": "shared"}}
-    ) as stage:
+    databases = {"postgres": {"user": "shared"}}
+    with staged(settings="wal_level = logical\n", databases=databases, times=SLOW_LOGINS) as stage:
         stage.server.sql("CREATE ROLE shared LOGIN REPLICATION", "CREATE ROLE ada LOGIN")
         with stage.connect(user="ada", replication="database") as replica:
             assert replica.execute("SELECT current_user").fetchone() == ("shared",)
@@ -130,7 +133,10 @@ def test_servers_of_a_databases_own_user_are_there_before_any_client():
 
 
 def test_a_user_has_no_more_servers_than_it_may_in_all_databases():
-    with staged(users={"app": {"max_servers": 2}}) as stage, ExitStack() as stack:
+    with (
+        staged(users={"app": {"max_servers": 2}}, times=SLOW_LOGINS) as stage,
+        ExitStack() as stack,
+    ):
         stage.server.sql("CREATE ROLE app LOGIN")
         first, second = (stack.enter_context(stage.connect(user="app")) for _ in range(2))
         first.execute("BEGIN")
@@ -156,7 +162,7 @@ def test_a_user_has_no_more_servers_than_it_may_in_all_databases():
 
 
 def test_a_user_has_a_pool_of_its_own_size():
-    with staged(users={"app": {"pool_size": 1}}) as stage, ExitStack() as stack:
+    with staged(users={"app": {"pool_size": 1}}, times=SLOW_LOGINS) as stage, ExitStack() as stack:
         stage.server.sql("CREATE ROLE app LOGIN")
         clients = [stack.enter_context(stage.connect(user="app")) for _ in range(2)]
         clients[0].execute("BEGIN")
@@ -188,7 +194,7 @@ def test_where_it_says_md5_a_secret_of_scram_is_asked_for_by_scram():
 
 
 def scram_secret(password: str) -> str:
-    """As Postgres keeps it."""
+    """Return the SCRAM secret of a password, as PostgreSQL stores it."""
 
     def base64(data: bytes) -> str:
         return b64encode(data).decode()
@@ -213,13 +219,19 @@ def test_the_console_lists_who_is_at_it():
 
 
 def test_a_user_has_limits_of_time_of_its_own_and_the_log_tells_whom_they_end():
-    own = {"query_s": 1.0, "idle_in_transaction_s": 0.3}
-    with staged(users={"app": own}, times={"query_s": NEVER_S}) as stage:
+    own = {"app": {"idle_in_transaction_s": 0.3}}
+    with ThreadPoolExecutor(1) as beside, staged(users=own, times={"query_s": NEVER_S}) as stage:
         stage.server.sql("CREATE ROLE app LOGIN")
         with stage.connect() as other, stage.connect(user="app") as client:
             other.execute("BEGIN")
-            with pytest.raises(errors.QueryCanceled):
-                client.execute("SELECT pg_sleep(600)")
+            sleeping = beside.submit(client.execute, "SELECT pg_sleep(600)")
+            # PostgreSQL ignores a cancel request for a statement that it has not read yet.
+            until_blocking(lambda: stage.sql(ASLEEP), "it runs", equals=1)
+            with (
+                reloaded(stage.proxy, users={"app": {"query_s": 0.2}}),
+                pytest.raises(errors.QueryCanceled),
+            ):
+                sleeping.result(WAIT_S)
             until_blocking(lambda: "longer than query_s" in stage.proxy.log_tail(), "it is told")
             client.execute("BEGIN")
             ended = "idle in a transaction for idle_in_transaction_s"

@@ -1,4 +1,4 @@
-"""A password is changed while clients are in: it reaches the servers that are opened for them."""
+"""A password changes while clients are connected. New server logins must use the new one."""
 
 import socket
 import threading
@@ -15,17 +15,19 @@ from postgres_servers import HOST
 from tests.integration.proxy.frames import startup
 from tests.integration.proxy.stage import Console, Stage, staged
 from tests.integration.proxy.test_limits import asked, asking_stage
-from tests.integration.proxy.test_own_user import SCRAM, private, scram_secret
-from tests.wait import WAIT_S, until_blocking
+from tests.integration.proxy.test_own_user import ASLEEP, SCRAM, private, scram_secret
+from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration
 
 REFUSED = 'authentication failed for user "ada"'
+LOOKUP_WITHIN_S = 2
+"""After this time the proxy uses a known user's cached secret (`auth_query.rs`)."""
 
 
 @contextmanager
 def listing(secret: str) -> Iterator[tuple[Stage, Console]]:
-    """A server and a proxy, both of which let ada in by `secret` only."""
+    """Start a server and a proxy that both have `secret` as the password of ada."""
 
     def auth(base: Path) -> dict[str, Any]:
         return {"rules": [SCRAM], "users_file": write(base, secret)}
@@ -44,7 +46,7 @@ def write(base: Path, secret: str) -> str:
 
 
 def change(stage: Stage, secret: str, *, in_list: bool = True) -> None:
-    """At the server, and in the list of the proxy."""
+    """Change the password at the server. With `in_list`, change the proxy's user list too."""
     stage.server.sql(f"ALTER ROLE ada PASSWORD '{secret}'")
     if in_list:
         write(stage.base, secret)
@@ -92,7 +94,7 @@ def test_nobody_is_sent_away_for_an_old_password_while_a_server_is_left():
         told: list[Any] = []
         asks = threading.Thread(target=lambda: told.extend(waits.execute("SELECT 7").fetchall()))
         asks.start()
-        # There are ten in a second.
+        # The proxy tries ten logins a second, and would send the client away after one second.
         until_blocking(lambda: refusals(stage) >= 25, "it was refused for long")
         busy.execute("COMMIT")
         asks.join(timeout=WAIT_S)
@@ -100,27 +102,40 @@ def test_nobody_is_sent_away_for_an_old_password_while_a_server_is_left():
 
 
 def test_a_crowd_of_made_up_names_lets_nobody_in_by_an_old_password():
-    """While it waited for its turn, the last answer was believed, however old."""
+    """The lookup of a known user must not queue behind the lookups of unknown names."""
 
     def slowly(base: Path) -> dict[str, object]:
         told = asked(base)
-        query = cast("dict[str, object]", told["query"])
-        query["sql"] = f"{query['sql']} AND pg_sleep(0.05) IS NOT NULL"
+        cast("dict[str, object]", told["query"])["sql"] = (
+            "SELECT (SELECT rolpassword FROM pg_authid WHERE rolname = $1)"
+            " FROM pg_sleep(CASE WHEN $1 = 'bob' THEN 0 ELSE 1 END)"
+        )
         return told
 
-    with asking_stage(auth=slowly) as stage, ExitStack() as crowd:
+    with asking_stage(auth=slowly, limits={"preauth_s": NEVER_S}) as stage, ExitStack() as stack:
         stage.connect(user="bob", password="first").close()
         here: dict[str, Any] = {"host": str(stage.base), "port": stage.server.port}
-        with psycopg.connect(**here, user="postgres", autocommit=True) as direct:
-            direct.execute("ALTER ROLE bob PASSWORD 'second'")
+        direct = stack.enter_context(psycopg.connect(**here, user="postgres", autocommit=True))
+        direct.execute("ALTER ROLE bob PASSWORD 'second'")
         with pytest.raises(psycopg.OperationalError):
-            # From now on the answer is doubted, and asked for again soon.
+            # After a failed login, the cached secret expires when it is one second old.
             stage.connect(user="bob", password="wrong")
         time.sleep(1.1)
-        for number in range(60):
+        # Each lookup takes a second, so the crowd outlasts the wait for bob's refusal.
+        for number in range(2 * WAIT_S):
             address = (HOST, stage.proxy.port)
-            raw = crowd.enter_context(socket.create_connection(address, timeout=WAIT_S))
+            raw = stack.enter_context(socket.create_connection(address, timeout=WAIT_S))
             raw.sendall(startup(user=f"nobody{number}"))
-        with pytest.raises(psycopg.OperationalError):
-            stage.connect(user="bob", password="first")
+        until_blocking(lambda: direct.execute(ASLEEP).fetchone(), "a lookup runs", equals=(1,))
+
+        def is_refused() -> bool:
+            began_s = time.monotonic()
+            try:
+                stage.connect(user="bob", password="first").close()
+            except psycopg.OperationalError:
+                return True
+            assert time.monotonic() - began_s >= LOOKUP_WITHIN_S, "it did not wait for the lookup"
+            return False
+
+        until_blocking(is_refused, "the old password is refused")
         stage.connect(user="bob", password="second").close()

@@ -1,4 +1,4 @@
-"""The field's mistakes by their numbers (docs/reference/proxy-pitfalls.md), at a real server."""
+"""Known mistakes of poolers, numbered as in docs/reference/proxy-pitfalls.md, on a real server."""
 
 import os
 import signal
@@ -45,7 +45,7 @@ pytestmark = [
 
 @dataclass
 class Stage:
-    """A server, and a proxy whose clients all share its one session there."""
+    """A server, and a proxy whose clients all share one server connection."""
 
     server: Server
     proxy: Flightmode
@@ -73,7 +73,7 @@ def stage() -> Iterator[Stage]:
         server.start()
         server.sql("CREATE ROLE limited", "CREATE TABLE t (n int)", "CREATE TABLE shape (n int)")
         front = Front(base, {"ams": server.port}, "ams", pool_size=1, secrets={"postgres": ""})
-        proxy = Flightmode(front, times=PATIENT)
+        proxy = Flightmode(front, times=PATIENT | {"server_connect_s": WAIT_S})
         stack.callback(proxy.stop)
         proxy.start()
         yield Stage(server, proxy)
@@ -116,7 +116,7 @@ def test_pitfall_04_what_one_client_sets_never_reaches_the_next(stage: Stage):
 def test_pitfall_04_a_statement_never_runs_without_the_role_that_its_client_has_taken(
     stage: Stage,
 ):
-    """The role is gone when it is to be taken again: what comes behind it must not run."""
+    """The role is dropped before the proxy sets it again. The next statement must not run."""
     stage.server.sql("CREATE ROLE passing", "GRANT ALL ON t TO passing")
     with client(stage.port) as wire, driver(stage) as other:
         assert wire.ask(query("SET ROLE passing")) == ["SET", "I"]
@@ -149,7 +149,7 @@ def test_pitfall_05_a_transaction_that_the_server_gave_up_leaves_the_connection(
 
 
 def test_pitfall_07_who_listens_hears_and_nobody_else_does(stage: Stage):
-    """All of them share one server, and the first has it no longer than for its LISTEN."""
+    """Both clients share one server, so LISTEN must not pin it."""
     with client(stage.port) as wire, client(stage.port) as other:
         assert wire.ask(query("LISTEN news")) == ["LISTEN", "I"]
         assert other.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
@@ -276,8 +276,7 @@ def test_pitfall_17_a_close_that_an_error_has_dropped_leaves_its_name(stage: Sta
 
 
 def test_pitfall_17_every_close_has_its_turn(stage: Stage):
-    """A portal and the unnamed statement are closed at the server,
-    a named statement in the proxy."""
+    """The server closes a portal and the unnamed statement. The proxy closes a named statement."""
     portal, unnamed, named = (frame(b"C", body) for body in (b"P\0", b"S\0", b"Ss\0"))
     with client(stage.port) as wire:
         group = parse("SELECT 'mine'", "s") + bind("s") + portal + unnamed
@@ -317,7 +316,7 @@ def test_pitfall_23_a_cancel_that_comes_late_strikes_nobody(stage: Stage):
 
 @contextmanager
 def another(stage: Stage, files: int = 0, **changed: object) -> Iterator[Stage]:
-    """The same server behind a proxy of its own; `files`: as many descriptors as it may have."""
+    """Start a second proxy for the same server. `files` is its limit of file descriptors."""
     with room("fm-pitfall-") as base, ExitStack() as undo:
         front = Front(base, {"ams": stage.server.port}, "ams", secrets={"postgres": ""})
         proxy = Flightmode(front, **changed)
@@ -382,17 +381,19 @@ def test_pitfall_41_what_a_lost_client_ran_is_stopped(stage: Stage):
 
 
 def test_pitfall_41_what_a_client_says_before_it_leaves_is_carried_out(stage: Stage):
-    stage.server.sql("CREATE TABLE last_words (said text)")
+    """The proxy may cancel such a statement, but only after one second."""
+    stage.server.sql("CREATE TABLE last_words (said int)")
     goodbye = frame(b"X")
     for number in range(20):
         with client(stage.port) as wire:
             # Get a server first: a client that leaves while it waits for one has sent nothing.
             assert wire.ask(query("SELECT 1"))[1] == "1"
-            said = query(f"INSERT INTO last_words VALUES ({number})")
+            said, sent_s = query(f"INSERT INTO last_words VALUES ({number})"), time.monotonic()
             wire.send(said + goodbye if number % 2 else said)
-    until_blocking(
-        lambda: stage.value("SELECT count(*) FROM last_words"), "all is there", equals=20
-    )
+        # This client gets the pool's only server after the INSERT has ended.
+        with client(stage.port) as wire:
+            found = wire.ask(query(f"SELECT count(*) FROM last_words WHERE said = {number}"))[1]
+        assert found == "1" or time.monotonic() - sent_s >= 1, number
 
 
 @also_timed(6)
@@ -437,13 +438,13 @@ def test_pitfall_11_a_statement_means_what_its_own_clients_settings_make_of_it(s
         assert run(wire, instant) == str(zones["Asia/Tokyo"])
         wire.ask(query("COMMIT"))
         assert run(wire, instant, "t") == str(zones["UTC"])
-        # Its own statement is what it was when it was parsed, as it is without a proxy.
+        # A prepared statement keeps the meaning that it had when parsed, as without a proxy.
         wire.ask(query("SET timezone TO 'Asia/Tokyo'"))
         assert wire.ask(bind("t"), execute(), SYNC)[1] == str(zones["UTC"])
         # Another server must parse it again, with the meaning that its client's settings give it.
         pid = wire.ask(query("SELECT pg_backend_pid()"))[1]
         stage.value("SELECT pg_terminate_backend(%s::int)", pid)
-        # A statement that meets a server in its last moment ends with it, as without a proxy.
+        # A statement that reaches a terminating backend would fail, as without a proxy.
         there = "SELECT count(*) FROM pg_stat_activity WHERE pid = %s::int"
         until_blocking(lambda: int(stage.value(there, pid)), "that server has ended", equals=0)
         assert wire.ask(bind("t"), execute(), SYNC)[1] == str(zones["Asia/Tokyo"])
@@ -461,7 +462,7 @@ def test_pitfall_43_a_copy_that_fails_is_answered_as_by_postgres(stage: Stage):
             assert [wire.next()[0] for _ in range(3)] == ["1", "2", "G"]
             wire.send(frame(b"d", b"bad\n"))
             assert wire.next()[0] == "E"
-            # What a driver sends that has not looked yet: the rows' end, and what ends its group.
+            # A driver that has not read the error yet sends CopyDone and Sync.
             wire.send(frame(b"c"), SYNC)
             answered = words(wire.until_ready())
             return [answered, wire.ask(query("SELECT 42"))]
@@ -579,7 +580,7 @@ def test_pitfall_56_who_waits_and_gets_nothing_hears_why_and_stays(stage: Stage)
 def test_a_statement_prepared_by_a_flush_is_run_by_another_server_when_its_own_dies(
     stage: Stage, name: str
 ) -> None:
-    """As asyncpg does with each new statement; an error unasked would end its connection."""
+    """asyncpg prepares each new statement this way. An unexpected error ends its connection."""
     ours = "query = 'SELECT 7 AS n'"
     with client(stage.port) as wire:
         wire.send(parse("SELECT 7 AS n", name), describe(name), FLUSH)

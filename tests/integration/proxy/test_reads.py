@@ -1,4 +1,4 @@
-"""What the proxy takes for harmless, held against the catalogue of a real server."""
+"""Checks the proxy's list of read-only functions against the catalog of a real server."""
 
 from pathlib import Path
 
@@ -25,7 +25,7 @@ ONLY_TELL = {
     "pg_total_relation_size",
     "random",
 }
-"""Volatile, because they say something else each time; they change nothing."""
+"""These functions are volatile because their result varies, but they change nothing."""
 
 
 def test_each_function_that_is_called_harmless_is_one_of_postgres_and_changes_nothing():

@@ -1,4 +1,4 @@
-"""What a server refuses for good, and what somebody has ended, is told once and at once."""
+"""A permanent refusal or a terminated session reaches the client at once, and is not retried."""
 
 import threading
 from collections.abc import Callable, Iterator
@@ -9,7 +9,7 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from tests.integration.proxy.stage import Stage, reloaded, staged
+from tests.integration.proxy.stage import PATIENT, Stage, reloaded, staged
 from tests.wait import WAIT_S, until_blocking
 
 pytestmark = pytest.mark.integration
@@ -17,12 +17,14 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture(scope="module")
 def stage() -> Iterator[Stage]:
-    with staged(databases={"*": {"pool_size": 2}}) as made:
+    # The proxy tells a terminated session from a shutdown by a login, which must not time out.
+    times = PATIENT | {"server_connect_s": WAIT_S}
+    with staged(databases={"*": {"pool_size": 2}}, times=times) as made:
         yield made
 
 
 def told(happens: Callable[[], object]) -> type[BaseException]:
-    """The error that it raises. The proxy would hold a client for longer than a test waits."""
+    """Return the type of the error that the call raises. A held client would time the test out."""
     with pytest.raises(psycopg.Error) as raised:
         happens()
     return raised.type
@@ -42,7 +44,7 @@ def test_a_role_without_login_is_told_so_and_served_again_when_it_has_one(stage:
 
 
 def test_a_server_that_lets_nobody_in_yet_is_waited_for(stage: Stage):
-    """A primary that has just started does so until it may lead (S8)."""
+    """A primary that has just started refuses all clients until it may lead (S8)."""
     stage.server.sql("CREATE ROLE early LOGIN")
     hba = stage.server.data / "pg_hba.conf"
     opened = hba.read_text()
@@ -71,7 +73,10 @@ def test_a_database_that_was_dropped_is_not_waited_for(stage: Stage):
 
 
 def running(stage: Stage, mark: str) -> Any:
-    """For longer than the moment in which nobody can have ended a statement for what it does."""
+    """Count the statements with this mark that have run for 0.1 s.
+
+    If a statement has only just arrived, the proxy takes its terminated session for an idle one.
+    """
     found = f"SELECT count(*) FROM pg_stat_activity WHERE state <> 'idle' AND query LIKE '%{mark}'"
     since = "clock_timestamp() - query_start > '0.1 s'"
     return stage.sql(f"{found} AND {since} AND pid <> pg_backend_pid()")
@@ -99,7 +104,7 @@ def test_a_query_that_somebody_has_ended_is_ended_once(stage: Stage, begins: boo
         thread.join(WAIT_S)
         assert [type(error) for error in raised] == [errors.AdminShutdown]
         assert client.closed
-    # A backend says farewell before it cleans up.  A second run of the query would never end.
+    # A backend sends its error before it exits.  A second run of the query would never end.
     until_blocking(lambda: running(stage, mark), "it runs no more", equals=0)
 
 
@@ -119,9 +124,9 @@ def test_who_idles_in_a_transaction_for_too_long_is_not_told_of_a_failover(stage
 
 
 def test_a_server_that_is_restarted_is_a_lost_server_as_before(stage: Stage):
-    """It says farewell in the same words."""
+    """A shutdown sends the same error as `pg_terminate_backend`."""
     stage.server.sql("CREATE TABLE gate AS SELECT 1 AS one")
-    with stage.connect() as reader, stage.connect() as writer:
+    with stage.connect() as reader, stage.connect() as writer, stage.console() as console:
         writer.execute("BEGIN")
         # The read can't end before the restart has taken this lock away.
         writer.execute("LOCK TABLE gate")
@@ -131,6 +136,11 @@ def test_a_server_that_is_restarted_is_a_lost_server_as_before(stage: Stage):
         thread.start()
         until_blocking(lambda: running(stage, "restarted"), "it runs", equals=1)
         stage.server.stop()
+        # A proxy that finds the server running again concludes that only the session was ended.
+        until_blocking(
+            lambda: any(row["cl_waiting"] for row in console("SHOW POOLS")) or rows,
+            "the proxy holds the reader",
+        )
         stage.server.start()
         thread.join(WAIT_S)
         assert rows == [(5_000_000,)]

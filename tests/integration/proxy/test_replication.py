@@ -9,16 +9,22 @@ import psycopg
 import pytest
 
 from tests.integration.proxy.stage import Console, Stage, staged
-from tests.wait import WAIT_S, until_blocking
+from tests.wait import NEVER_S, WAIT_S, until_blocking
+
+pytestmark = pytest.mark.integration
 
 
 @contextmanager
-def without_primary(*, hold_for_s: float = 30.0) -> Iterator[tuple[Stage, Console]]:
-    with staged(settings="wal_level = logical\n", times={"hold_for_s": hold_for_s}) as stage:
+def without_primary(*, hold_for_s: float = NEVER_S) -> Iterator[tuple[Stage, Console]]:
+    times = {"hold_for_s": hold_for_s, "server_connect_s": WAIT_S}
+    with staged(settings="wal_level = logical\n", times=times) as stage:
         stage.proxy.no_primary()
         with stage.console() as console:
+            # The role would not show it: there is no primary before the first update either.
             until_blocking(
-                lambda: console.one("SHOW TOPOLOGY", node="ams")["role"] != "primary", "it knows"
+                lambda: console.one("SHOW TOPOLOGY", node="ams")["revision"],
+                "the proxy has the update",
+                equals=stage.proxy.revision,
             )
             yield stage, console
 

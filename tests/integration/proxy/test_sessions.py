@@ -1,4 +1,4 @@
-"""What a session has by right: its settings, its plans, its turn, and that a cancel is over."""
+"""A pooled session behaves like a direct one: its settings, plans, cancel requests and waits."""
 
 import struct
 import threading
@@ -60,7 +60,7 @@ def front_of(server: Server, mode: str, size: int, **changed: object) -> Iterato
 
 @pytest.mark.parametrize("mode", ["transaction", "session"])
 def test_pitfall_02_a_reset_goes_back_to_what_the_client_came_with(server: Server, mode: str):
-    """A driver's pool says so between two users of a connection; a server knows nothing of it."""
+    """A driver's pool resets its connections. The server does not know the startup settings."""
     resets = ("RESET ALL", "DISCARD ALL", "RESET work_mem", "SET work_mem TO DEFAULT")
     with ExitStack() as stack:
         made = stack.enter_context(front_of(server, mode, 1 if mode == "transaction" else 2))
@@ -81,7 +81,7 @@ def test_pitfall_02_a_reset_goes_back_to_what_the_client_came_with(server: Serve
             one.execute("RESET work_mem")
             one.execute(end)
             assert has(one) == ("7MB",), end
-        # What is sent ahead, and a ROLLBACK of that.
+        # A ROLLBACK that is pipelined behind the reset must not lose the startup setting.
         with client(made.port, work_mem="7MB") as wire:
             wire.send(query("RESET ALL"), query("BEGIN"), query("ROLLBACK"))
             assert [wire.ask()[-1] for _ in range(3)] == ["I", "T", "I"]
@@ -91,7 +91,7 @@ def test_pitfall_02_a_reset_goes_back_to_what_the_client_came_with(server: Serve
 
 
 def test_pitfall_02_a_tenant_of_one_transaction_costs_no_server(server: Server):
-    """How rows are shown to their tenant alone (`current_setting` in a policy)."""
+    """Row-level security policies read such a setting with `current_setting`."""
     tenant = "SELECT coalesce(nullif(current_setting('app.tenant', true), ''), 'nobody')"
     with ExitStack() as stack:
         made = stack.enter_context(front_of(server, "transaction", 1))
@@ -124,7 +124,7 @@ def test_pitfall_06_what_a_sequence_gave_is_told_to_nobody_else(server: Server):
 
 
 def test_pitfall_12_a_text_that_is_parsed_again_has_a_new_plan_at_every_server(server: Server):
-    """Each session has a server of its own, so only what is said at the other one tells."""
+    """Each session has its own server, so only the first server has reported the stale plan."""
     with ExitStack() as stack:
         made = stack.enter_context(front_of(server, "session", 5))
         one, two = (stack.enter_context(client(made.port)) for _ in range(2))
@@ -144,8 +144,10 @@ def test_pitfall_12_a_text_that_is_parsed_again_has_a_new_plan_at_every_server(s
 
 @pytest.mark.parametrize("mode", ["transaction", "session"])
 def test_pitfall_23_who_cancels_hears_of_its_end_when_the_server_has_struck(mode: str):
-    """A driver takes the end of the connection for that, and sends its next statement: Postgres
-    signals a session twice, and the second signal would strike that one."""
+    """A driver sends its next statement when the cancel request's connection closes.
+
+    PostgreSQL signals a session twice, so an early close would let it cancel that statement too.
+    """
     asked = threading.Event()
 
     def works(wire: Wire, server: Sham) -> None:
@@ -176,7 +178,7 @@ def test_pitfall_23_who_cancels_hears_of_its_end_when_the_server_has_struck(mode
 
 
 def test_who_asks_by_a_flush_is_answered_by_the_server_after_the_one_that_was_lost():
-    """As a driver prepares; it says nothing more until it has its answer."""
+    """A driver prepares a statement this way, and sends nothing more until it has the answer."""
 
     def describes(wire: Wire, server: Sham) -> None:
         while True:
@@ -192,7 +194,7 @@ def test_who_asks_by_a_flush_is_answered_by_the_server_after_the_one_that_was_lo
 
 
 def test_answers_that_wait_for_their_turn_do_not_pile_up():
-    """They are in no buffer, but a client that goes on asking for them is read no more."""
+    """The proxy's own replies use memory too, so it stops reading from such a client."""
     ends = threading.Event()
 
     def busy(wire: Wire, server: Sham) -> None:
@@ -211,7 +213,7 @@ def test_answers_that_wait_for_their_turn_do_not_pile_up():
 
 
 def test_many_answers_that_wait_come_all_the_same(server: Server):
-    """More than are let wait at once, behind one that the server keeps until it is told."""
+    """More replies than the proxy queues wait behind one that the server sends only on a Flush."""
     count = 10_000
     with front_of(server, "transaction", 1) as made, client(made.port) as wire:
         wire.send(parse("SELECT 1", "s"))

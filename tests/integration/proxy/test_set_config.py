@@ -95,7 +95,7 @@ def latin1(sql: str) -> bytes:
 
 
 def answer(wire: Wire, request: bytes) -> list[bytes | str]:
-    """The rows as bytes, and the error codes as text."""
+    """Send the request. Return its rows as bytes, and its error codes as text."""
     wire.send(request)
     replies = wire.until_ready()
     return [body if tag == "D" else fields(body)["C"] for tag, body in replies if tag in "DE"]

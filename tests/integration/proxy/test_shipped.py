@@ -41,7 +41,7 @@ Link = psycopg.AsyncConnection[tuple[object, ...]]
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """A cluster, an application's host, and a proxy on that and on each database node."""
+    """A cluster and an application's host. That host and each database node can run a proxy."""
 
     live: Live
 
@@ -64,7 +64,7 @@ class Site:
         await until(comes_in, f"the proxy on {host}", 60)
 
     async def check(self, host: str) -> Ran:
-        """`flightmode proxy check`, there."""
+        """Run `flightmode proxy check` on that host."""
         argv = [
             *self.live.lab.prefix(host),
             *self._as_owner(),
@@ -79,7 +79,10 @@ class Site:
         return [sys.executable, "-m", "flightmode.cli.main", verb, *words, *config]
 
     def _as_owner(self) -> list[str]:
-        """As the user of the node's files; a checkout may be root's own."""
+        """Return the prefix that runs a command as the files' owner, who may then read any file.
+
+        The checkout may be readable only by root.
+        """
         owner = self.live.home(APP).stat()
         argv = ["setpriv", f"--reuid={owner.st_uid}", f"--regid={owner.st_gid}", "--clear-groups"]
         return [*argv, "--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
@@ -90,7 +93,7 @@ class Site:
         return {name: str(told[name]) for name in ("user", "password")}
 
     async def connect(self, host: str, **who: str) -> Link:
-        """By the proxy on that host, through its socket file."""
+        """Connect to the Unix socket of the proxy on that host."""
         where = {"host": str(self.live.home(host) / "run"), "port": "6432", "dbname": "ledger"}
         return await psycopg.AsyncConnection.connect(
             make_conninfo(**who, **where), autocommit=True, connect_timeout=10
@@ -104,7 +107,7 @@ class Site:
         return True
 
     async def as_superuser(self, *statements: str) -> None:
-        """At the primary, as a person would: locally."""
+        """Run the statements with psql, through the primary's Unix socket."""
         picture = await self.live.whole()
         where = locations_of(self.cluster.config, picture.state.leader).socket_dir
         psql = [str(BIN / "psql"), f"--host={where}", "--no-psqlrc", "--username=postgres"]
@@ -222,7 +225,7 @@ async def test_a_proxy_on_each_node_leads_to_the_primary_and_holds_through_its_l
     await site.live.lab.power_loss(lost)
 
     async def asks(link: Link) -> None:
-        # Nobody knows of the loss yet: a write that is sent there at once would be in doubt.
+        # Read first: a write sent before the proxy notices the loss would have an unknown outcome.
         await value(link, "SELECT count(*) FROM beside")
         await link.execute("INSERT INTO beside VALUES ('held')")
 

@@ -1,4 +1,4 @@
-"""A socket that somebody else holds, as systemd does: its port is open while the proxy is not."""
+"""Socket activation: systemd holds the listening socket, so the port stays open in a restart."""
 
 import contextlib
 import os
@@ -21,12 +21,14 @@ from tests.wait import WAIT_S, until_blocking
 pytestmark = [pytest.mark.integration]
 
 SSL_REQUEST = bytes.fromhex("0000000804d2162f")
-"""Answered by one byte, also when nobody is primary."""
+"""The proxy answers it with one byte, even without a primary."""
 
 
 @pytest.fixture
-def toml(tmp_path: Path) -> Path:
+def toml(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return an application host's flightmode.toml, with all of its files in that directory."""
+    # Below `tmp_path`, the console's socket could exceed the 107 bytes of a Unix socket's path.
+    tmp_path = tmp_path_factory.mktemp("sockets")
     argv = [sys.executable, "-m", "flightmode.cli.main", "init", str(tmp_path / "cluster")]
     subprocess.run(argv, check=True, capture_output=True)
     path = tmp_path / "cluster" / "flightmode.toml"
@@ -46,7 +48,7 @@ def listening_at(toml: Path, port: int) -> None:
 
 @contextlib.contextmanager
 def proxy(toml: Path, passed: socket.socket) -> Iterator[subprocess.Popen[bytes]]:
-    """Started as systemd starts it: its number in LISTEN_PID, the socket as descriptor 3."""
+    """Start the proxy as systemd does: its pid in LISTEN_PID, and the socket as descriptor 3."""
     words = [sys.executable, "-m", "flightmode.cli.main", "proxy", "--config", str(toml)]
     number = passed.fileno()
     script = f'exec env LISTEN_PID=$$ LISTEN_FDS=1 "$@" 3<&{number}'
@@ -59,15 +61,15 @@ def proxy(toml: Path, passed: socket.socket) -> Iterator[subprocess.Popen[bytes]
 
 
 def knock(port: int) -> socket.socket:
-    """A connection that has asked its first question.  Raises ConnectionRefusedError."""
+    """Connect, and send a request for TLS.  Raises ConnectionRefusedError."""
     link = socket.create_connection(("127.0.0.1", port), timeout=WAIT_S)
     link.sendall(SSL_REQUEST)
     return link
 
 
 def test_who_comes_while_the_proxy_restarts_waits_and_is_served(toml: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0), backlog=64) as held:
-        port = held.getsockname()[1]
+    port = free_port()
+    with socket.create_server(("127.0.0.1", port), backlog=64) as held:
         listening_at(toml, port)
         with proxy(toml, held) as first, knock(port) as before:
             assert before.recv(1) in (b"N", b"S")
@@ -89,7 +91,7 @@ def test_who_comes_while_the_proxy_restarts_waits_and_is_served(toml: Path) -> N
 
 
 def test_sockets_that_were_meant_for_another_process_are_left_alone(toml: Path) -> None:
-    """LISTEN_PID comes down to children; a proxy that is one of those opens its own."""
+    """Children inherit LISTEN_PID. A proxy with another pid opens its own socket."""
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = free_port()
         listening_at(toml, port)

@@ -1,5 +1,6 @@
-"""Reads from standbys, as docs/how-to/read-from-standbys.md says: two real servers, and news of
-them that the test makes.
+"""Reads from standbys, as docs/how-to/read-from-standbys.md describes them.
+
+The two servers are real. The tests write the topology updates.
 """
 
 import json
@@ -15,7 +16,7 @@ from postgres_servers import HOST, Server
 from proxy_peers import Flightmode, Front
 from psycopg import errors
 
-from tests.integration.proxy.stage import PATIENT, reloaded
+from tests.integration.proxy.stage import PATIENT, Console, reloaded
 from tests.integration.server_dirs import room
 from tests.wait import WAIT_S, until_blocking
 
@@ -24,7 +25,7 @@ pytestmark = pytest.mark.integration
 
 @dataclass
 class Pair:
-    """`ams` is the primary and `fra` its standby; the proxy hears of them what the test says."""
+    """The primary `ams`, its standby `fra`, and a proxy."""
 
     proxy: Flightmode
     ams: Server
@@ -43,7 +44,7 @@ class Pair:
         )
 
     def news(self, primary: str | None, **lag_s: float) -> None:
-        """`lag_s`: of each standby that there is."""
+        """Send a topology update with the lag of each standby, and wait until the proxy has it."""
         self.proxy.revision += 1
         standbys = [
             {"node": node, "lag_bytes": 0, "lag_s": lag, "replayed": "0/0"}
@@ -54,6 +55,13 @@ class Pair:
         assert self.proxy.process.stdin is not None
         self.proxy.process.stdin.write(json.dumps(news | {"standbys": standbys}).encode() + b"\n")
         self.proxy.process.stdin.flush()
+        until_blocking(self._revision, "the proxy has the update", equals=self.proxy.revision)
+
+    def _revision(self) -> object:
+        with psycopg.connect(
+            host=HOST, port=self.proxy.port, user="admin", dbname="flightmode", autocommit=True
+        ) as connection:
+            return Console(connection).one("SHOW TOPOLOGY", node="ams")["revision"]
 
 
 @pytest.fixture(scope="module")
@@ -68,7 +76,8 @@ def made() -> Iterator[Pair]:
         fra.copy(ams)
         fra.start()
         front = Front(base, {"ams": ams.port, "fra": fra.port}, "ams", secrets={"postgres": "any"})
-        proxy = Flightmode(front, times=PATIENT)
+        # After a login to the standby has timed out, readers would go to the primary.
+        proxy = Flightmode(front, times=PATIENT | {"server_connect_s": WAIT_S})
         stack.callback(proxy.stop)
         proxy.start()
         yield Pair(proxy, ams, fra)
@@ -91,17 +100,12 @@ def is_at_standby(client: psycopg.Connection[tuple[Any, ...]]) -> bool:
 
 
 def has_lock(server: Server, granted: bool) -> bool:
-    """Whether somebody there has locked the table for himself alone, or else waits to read it."""
+    """Whether a session holds a lock on the table, or waits for one if `granted` is false."""
     with server.connect() as client:
         found = client.execute(
             "SELECT FROM pg_locks WHERE relation = 'told'::regclass AND granted = %s", (granted,)
         )
         return found.rowcount > 0
-
-
-def read_until_refused(client: psycopg.Connection[tuple[Any, ...]]) -> None:
-    """Until the news are there it is still answered."""
-    until_blocking(lambda: not is_at_standby(client), "it is at the primary, which nobody is")
 
 
 def test_who_asks_for_a_standby_reads_there_and_everybody_else_at_the_primary(pair: Pair):
@@ -132,7 +136,7 @@ def test_without_a_standby_the_primary_serves(pair: Pair):
 
 
 def test_a_standby_that_only_this_machine_does_not_reach_is_done_without(pair: Pair):
-    """By the news it serves all the while."""
+    """The topology lists the standby as healthy all the time."""
     with pair.connect("target=standby") as reader:
         assert is_at_standby(reader)
         pair.fra.kill()
@@ -154,7 +158,7 @@ def test_what_a_standby_that_leaves_has_not_answered_is_answered_by_the_primary(
     ):
         with other.transaction():
             other.execute("LOCK TABLE told IN ACCESS EXCLUSIVE MODE")
-            # Nothing else writes out the record of a lock, where nobody commits.
+            # Without a commit, nothing else would flush the lock's WAL record.
             pair.ams.sql("SELECT pg_switch_wal()")
             until_blocking(lambda: has_lock(pair.fra, granted=True), "the standby has the lock too")
             answer = aside.submit(reader.execute, read)
@@ -176,7 +180,7 @@ def test_old_data_are_given_without_a_primary_to_who_takes_them_and_are_named(pa
             reloaded(pair.proxy, times={"hold_for_s": 1.0}),
             pytest.raises(errors.CannotConnectNow),
         ):
-            read_until_refused(other)
+            is_at_standby(other)
         assert is_at_standby(takes)
         assert said == ["there is no primary: the data are 42.0 s old"]
         pair.news("ams", fra=0.0)

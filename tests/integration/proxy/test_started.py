@@ -1,4 +1,4 @@
-"""What a client came with is told to it at its login, before its first statement."""
+"""The proxy reports a client's startup settings at its login, before its first statement."""
 
 from collections.abc import Iterator
 
@@ -33,7 +33,7 @@ def test_a_driver_knows_its_own_settings_before_its_first_statement(stage: Stage
     for _ in range(2):  # The first makes the pool, the second finds it.
         with stage.connect(**CAME_WITH) as client:
             assert {name: client.info.parameter_status(name) for name in TOLD} == TOLD
-            # The very first text is in the encoding that the server takes it for.
+            # The driver and the server agree on the encoding of the very first statement.
             row = client.execute("SELECT 'é', length('é'), current_setting('client_encoding')")
             assert row.fetchone() == ("é", 1, "LATIN1")
             assert {name: client.info.parameter_status(name) for name in TOLD} == TOLD

@@ -1,4 +1,4 @@
-"""A session's state is its own, as PostgreSQL defines it, and costs no server without need."""
+"""Each client has its own session state, and is pinned to a server only while it needs one."""
 
 import time
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ def stage() -> Iterator[Stage]:
 
 
 def both(stage: Stage, stack: ExitStack) -> tuple[Connection, Connection]:
-    """A client of the proxy, and one of the server itself."""
+    """Return a connection through the proxy, and a direct one."""
     direct = psycopg.connect(host=HOST, port=stage.server.port, user="postgres", autocommit=True)
     return stack.enter_context(stage.connect()), stack.enter_context(direct)
 
@@ -37,7 +37,7 @@ def both(stage: Stage, stack: ExitStack) -> tuple[Connection, Connection]:
 
 
 def parameter(port: int, name: str, **options: str) -> str:
-    """What a client is told as it comes in, before it has asked for anything."""
+    """Return the value of a parameter that a client gets at its login."""
     told = {"host": HOST, "port": str(port), "user": "postgres"} | options
     made = PGconn.connect(" ".join(f"{key}='{value}'" for key, value in told.items()).encode())
     try:
@@ -132,7 +132,7 @@ def test_what_is_altered_for_a_role_reaches_servers_that_were_there(stage: Stage
 
 
 def test_nobody_runs_as_the_tenant_of_another(stage: Stage):
-    """`SET SESSION AUTHORIZATION` has no role left: Npgsql says it between two users."""
+    """`SET SESSION AUTHORIZATION` also resets the role. Npgsql sends it to reuse a connection."""
     who = "SELECT session_user::text, current_user::text, current_setting('role')"
     steps = (
         "SET ROLE tenant_a",
@@ -238,7 +238,7 @@ def test_what_is_not_over_binds_its_client(stage: Stage):
 
 @pytest.mark.parametrize("is_seen", [True, False], ids=["here", "elsewhere"])
 def test_who_prepares_after_a_migration_has_a_plan_from_after_it(stage: Stage, is_seen: bool):
-    """While somebody is connected who has prepared the same before: a rolling deployment."""
+    """As in a rolling deployment, a client that prepared the same SQL before stays connected."""
     text, blind = "SELECT * FROM moved", bind("s") + execute() + SYNC
     with ExitStack() as stack:
         old = stack.enter_context(client(stage.proxy.port))
@@ -248,12 +248,12 @@ def test_who_prepares_after_a_migration_has_a_plan_from_after_it(stage: Stage, i
         assert old.ask(parse(text, "s"), SYNC) == ["1", "I"]
         assert old.ask(blind)[-1] == "I"
         migration.execute("ALTER TABLE moved ALTER n TYPE text")
-        # What a session has done to tables is counted when it ends, or a second later.
+        # The statistics show a session's changes to tables when it ends, or a second later.
         pid = migration.info.backend_pid
         migration.close()
         there = f"SELECT count(*) FROM pg_stat_activity WHERE pid = {pid}"
         until_blocking(lambda: stage.sql(there), "its session has ended", equals=0)
-        # The program of after the migration connects after it, as a deployment has it.
+        # The new version of the application connects after the migration.
         new = stack.enter_context(client(stage.proxy.port))
         assert new.ask(query("BEGIN")) == ["BEGIN", "T"]
         assert new.ask(parse(text, "s") + describe("s") + SYNC)[-1] == "T"

@@ -1,7 +1,7 @@
-"""One proxy takes the place of another, with clients at work: what they notice of it is nothing.
+"""A new proxy takes over from an old one, and the clients notice nothing.
 
-Both data paths are in this process, with the real messages of `flightmode.proxy.takeover` between
-them; `test_operation` does the same with processes.
+Both data paths run in this process, and exchange the real messages of `flightmode.proxy.takeover`.
+`test_operation` tests the same with separate processes.
 """
 
 import json
@@ -35,7 +35,7 @@ pytestmark = [
 
 @dataclass
 class Hall:
-    """A server, and proxies before it; all of them with the same settings."""
+    """A server, and proxies in front of it that all have the same settings."""
 
     server: Server
     base: Path
@@ -74,7 +74,7 @@ def hall(shards: int = 1, pool_mode: str = "transaction") -> Iterator[Hall]:
         stack.callback(server.kill)
         server.start()
         front = Front(base, {"ams": server.port}, "ams", secrets={"postgres": "any"})
-        # Only for what it writes: what runs is in this process.
+        # This object only builds the settings. The proxies run in this process.
         tls = certificate(base, "proxy")
         model = Flightmode(front, program=Path("none"), shards=shards, client_tls=tls)
         model.changed["databases"] = {"*": {"pool_mode": pool_mode, "pool_size": 5}}
@@ -85,7 +85,7 @@ def hall(shards: int = 1, pool_mode: str = "transaction") -> Iterator[Hall]:
 
 @dataclass
 class Handing:
-    """An old proxy that gives, and a new one that takes, each in its thread."""
+    """A takeover in progress, with one thread for the old proxy and one for the new."""
 
     new: _native.Proxy
     giver: Giver
@@ -97,7 +97,7 @@ class Handing:
 
 
 def hand_over(here: Hall, old: _native.Proxy, before: Handing | None = None) -> Handing:
-    """`before`: how `old` itself came to its place."""
+    """Start a takeover from `old`. `before` is the takeover in which `old` was the new proxy."""
     to_heir, to_old = here.links()
     inherits = (lambda: False) if before is None else before.threads[1].is_alive
     giver = Giver(to_heir, old, inherits=inherits)
@@ -117,8 +117,10 @@ def hand_over(here: Hall, old: _native.Proxy, before: Handing | None = None) -> 
 
 
 def test_who_stays_at_the_oldest_goes_over_through_the_one_between():
-    """It ended with its last client, and the oldest took that for its heir's death: new clients
-    came to the oldest code again."""
+    """The middle proxy must stay until the oldest is done.
+
+    Otherwise the oldest would think that its successor has died, and accept clients again.
+    """
     with hall(shards=2) as here:
         oldest = here.proxy()
         stays, goes = here.connect(), here.connect()
@@ -131,7 +133,7 @@ def test_who_stays_at_the_oldest_goes_over_through_the_one_between():
         assert not second.done()
         stays.execute("COMMIT")
         until_blocking(lambda: first.done() and second.done(), "both are done")
-        assert (clients_of(oldest), clients_of(first.new), clients_of(second.new)) == (0, 0, 2)
+        until_clients({oldest: 0, first.new: 0, second.new: 2})
         assert [each.execute("SELECT 1").fetchone() for each in (stays, goes)] == [(1,), (1,)]
 
 
@@ -139,6 +141,11 @@ def clients_of(proxy: _native.Proxy) -> int:
     pools = json.loads(proxy.stats())["pools"]
     states = ("clients_active", "clients_idle", "clients_waiting")
     return sum(pool[state] for pool in pools for state in states)
+
+
+def until_clients(counts: dict[_native.Proxy, int]) -> None:
+    """Wait for these numbers of clients. The statistics leave out a shard that answers late."""
+    until_blocking(lambda: {each: clients_of(each) for each in counts}, "they moved", equals=counts)
 
 
 def servers_of(proxy: _native.Proxy) -> int:
@@ -156,7 +163,7 @@ def test_clients_go_over_with_all_that_they_have(shards: int):
                 client.execute("SELECT %s::int + 1", (number,), prepare=True)
         handing = hand_over(here, old)
         until_blocking(handing.done, "it is done")
-        assert (clients_of(old), clients_of(handing.new)) == (0, 30)
+        until_clients({old: 0, handing.new: 30})
         old.stop()
         for number, client in enumerate(idle):
             assert client.execute("SHOW application_name").fetchone() == (f"n{number}",)
@@ -181,7 +188,7 @@ def test_who_is_in_a_transaction_ends_it_where_it_began_and_follows():
         busy.execute("COMMIT")
         until_blocking(handing.done, "it is done")
         assert busy.execute("SELECT count(*) FROM kept").fetchone() == (2,)
-        assert clients_of(handing.new) == 2
+        until_clients({handing.new: 2})
 
 
 def test_a_statement_can_be_cancelled_on_both_sides_of_it():
@@ -236,7 +243,7 @@ def test_a_client_of_tls_keeps_its_connection_through_the_process_that_has_it():
 
 
 def test_a_stop_of_both_lets_a_client_of_tls_end_its_transaction():
-    """As systemd stops them: its bytes go through the old one, which has no client any more."""
+    """systemd stops both proxies. The old one has no client left, but relays this one's bytes."""
     with hall() as here:
         old = here.proxy()
         client = here.connect(sslmode="require")
@@ -289,7 +296,7 @@ def test_a_heir_that_dies_leaves_every_client_where_it_was():
         _, sockets, _, _ = socket.recv_fds(to_old, 16, 64)
         heir = Heir(to_old, list(sockets))
         heir.begin()
-        # It takes one, and is gone before it says so.
+        # The new proxy receives one client, and dies before it answers.
         _, numbers, _, _ = socket.recv_fds(to_old, 65536, 1)
         for number in (*numbers, *sockets):
             os.close(number)

@@ -71,7 +71,8 @@ def stage(request: pytest.FixtureRequest) -> Iterator[Stage]:
         server.sql(ROWS)
         front = Front(base, {"ams": server.port}, "ams", secrets={"postgres": "any"})
         mode = {"pool_mode": pool_mode, "pool_size": 20}
-        proxy = Flightmode(front, databases={"*": mode})
+        # The proxy does not retry the server login of a replication client.
+        proxy = Flightmode(front, databases={"*": mode}, times={"server_connect_s": WAIT_S})
         stack.callback(proxy.stop)
         proxy.start()
         yield Stage(server, proxy, base, FLAVOURS[tools].bin_dir)
@@ -120,7 +121,7 @@ def test_pg_dump_gives_the_same_as_direct(stage: Stage):
 
 
 def dumped(text: str) -> list[str]:
-    """Without the lines that hold a key of its own in each dump."""
+    """Return the lines of a dump, except those with its random key."""
     return [
         line for line in text.splitlines() if not line.startswith((r"\restrict", r"\unrestrict"))
     ]
@@ -140,7 +141,7 @@ def test_pg_restore_makes_it_again(stage: Stage):
 
 
 def test_logical_replication_runs_through_it(stage: Stage):
-    """A subscriber that knows the proxy's address and no other."""
+    """The subscriber knows only the proxy's address."""
     with ExitStack() as stack:
         target = Server(stage.base, "lhr")
         target.create()
