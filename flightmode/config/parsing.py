@@ -36,12 +36,17 @@ def parse(text: str, *, base: FilePath | None = None, name: str = "flightmode.to
         details = wrong.errors(include_url=False)
         raise _invalid(name, [_problem(each, numbers) for each in details]) from None
     problems = [
-        Problem(each.path, each.text, line_of(numbers, tuple(each.path.split("."))))
+        Problem(each.path, each.text, line_of(numbers, _undotted(each.path)))
         for each in problems_of(config)
     ]
     if problems:
         raise _invalid(name, problems)
     return config
+
+
+def _undotted(dotted: str) -> Path:
+    """Split the path of a setting.  A number in it is the index of a rule."""
+    return tuple(int(part) if part.isdecimal() else part for part in dotted.split("."))
 
 
 def _read(text: str, name: str) -> Any:

@@ -330,6 +330,12 @@ def test_lines_are_found_in_tables_lists_and_dotted_keys() -> None:
     assert numbers[("e", "f", 1, "g")] == 9
 
 
+def test_a_mistake_in_a_rule_is_reported_at_its_own_line() -> None:
+    rules = '[[postgres.hba]]\naddress = "all"\n[[postgres.hba]]\ntype = "local"\naddress = "all"\n'
+    (found,) = problems(GOOD + rules)
+    assert found.startswith("postgres.hba.1.address (line 16)")
+
+
 @given(st.text())
 def test_lines_of_any_text_can_be_asked_for(text: str) -> None:
     assert all(number >= 1 for number in line_numbers(text).values())
