@@ -4,6 +4,7 @@ import shlex
 import sys
 import traceback
 from collections.abc import Sequence
+from itertools import zip_longest
 from typing import Annotated, Any, NoReturn
 
 import typer
@@ -69,15 +70,26 @@ def fail(failure: Exception, words: Sequence[str]) -> NoReturn:
 
 def _of_the_same(hint: str, words: Sequence[str]) -> str:
     """Add the user's `--config` to a hinted command that takes it, so both use the same cluster."""
-    named = next((at for at, word in enumerate(words) if word in ("--config", "-c")), len(words))
+    path = _config_in(words)
     is_ours = hint.startswith("flightmode ") and "--config" not in hint and "--help" not in hint
-    if named + 1 >= len(words) or not is_ours:
+    if not path or not is_ours:
         return hint
     command: Any = typer.main.get_command(app)
     for word in hint.split()[1:]:
         command = getattr(command, "commands", {}).get(word, command)
     takes_it = any("--config" in each.opts for each in command.params)
-    return f"{hint} --config {shlex.quote(words[named + 1])}" if takes_it else hint
+    return f"{hint} --config {shlex.quote(path)}" if takes_it else hint
+
+
+def _config_in(words: Sequence[str]) -> str:
+    """Return the last value of `--config` in any of its spellings, or the empty string."""
+    path = ""
+    for word, following in zip_longest(words, words[1:], fillvalue=""):
+        if word in ("--config", "-c"):
+            path = following
+        elif word.startswith(("--config=", "-c")):
+            path = word.removeprefix("--config=").removeprefix("-c")
+    return path
 
 
 def _indented(message: str) -> str:

@@ -248,9 +248,12 @@ def test_what_needs_a_user_of_the_system_says_that_there_is_none(made: Path, ver
     assert "hint: adduser --system --group nobody_of_that_name" in ran.stderr
 
 
-def test_a_hint_is_about_the_cluster_that_was_named(made: Path, capsys: Capsys) -> None:
+@pytest.mark.parametrize("option", ["--config {}", "--config={}", "-c {}", "-c{}"])
+def test_a_hint_is_about_the_cluster_that_was_named(
+    made: Path, capsys: Capsys, option: str
+) -> None:
     path = made / "flightmode.toml"
-    ran = flightmode(capsys, "logs", "--config", path)
+    ran = flightmode(capsys, "logs", *(word.format(path) for word in option.split()))
     assert "can't tell which node this machine is" in ran.err
     assert f"hint: flightmode status --config {path}" in ran.err
 
