@@ -1,4 +1,4 @@
-"""Three servers and an application's machine, as a founder has them: bare, and then a cluster."""
+"""Helpers for the stories: three servers, an application's machine, and their operator."""
 
 import asyncio
 import json
@@ -51,12 +51,12 @@ class Ran:
 
 @dataclass(frozen=True)
 class Founder:
-    """Somebody with a directory, an ssh key, and the command `flightmode`."""
+    """The cluster's operator, who has a cluster directory, an ssh key and `flightmode`."""
 
     hosts: Hosts
     home: Path
     environment: Mapping[str, str] | None = None
-    """What `flightmode` runs with, which decides the release; None: this process's variables."""
+    """The environment of `flightmode`, which selects the release.  None: inherit ours."""
     program: tuple[str, ...] = FLIGHTMODE
 
     @property
@@ -66,10 +66,10 @@ class Founder:
     def types(
         self, *words: str, within_s: float = 480.0, environment: Mapping[str, str] | None = None
     ) -> Ran:
-        """`flightmode …`; the output is also printed, for who reads the test's.
+        """Run `flightmode …`, and print its output into the test's log.
 
-        In a session of its own, as a person's is.  The kernel shares processors by sessions, and
-        beside all other tests in ours it would miss its own deadlines.
+        It gets its own session, as a person's command does.  The kernel shares the CPU by session,
+        so in ours it would compete with all other tests and miss its deadlines.
         """
         began_s = time.monotonic()
         argv = [*self.program, *words]
@@ -101,14 +101,14 @@ class Founder:
         return ran
 
     def does_in(self, environment: Mapping[str, str], *words: str, within_s: float) -> Ran:
-        """Like `does`, with another version installed."""
+        """Like `does`, but in the given environment, which selects another release."""
         where = ("--config", str(self.toml))
         ran = self.types(*words, *where, within_s=within_s, environment=environment)
         assert ran.status == 0, ran.out
         return ran
 
     def begins(self, *more: str) -> str:
-        """`flightmode init`, and the few lines that a founder adds; what the first printed."""
+        """Run `flightmode init` and add the application's machine.  Return the output of `init`."""
         address = {name: machine.address for name, machine in self.hosts.machines.items()}
         words = ["init", str(self.home), "--ssh-key", str(self.hosts.key), *more]
         for name in ("ams", "fra"):
@@ -120,13 +120,13 @@ class Founder:
         return made.out
 
     def edits(self, old: str, new: str) -> None:
-        """A change of flightmode.toml."""
+        """Replace text in flightmode.toml."""
         text = self.toml.read_text()
         assert old in text
         self.toml.write_text(text.replace(old, new))
 
     def status(self) -> dict[str, Any] | None:
-        """What `flightmode status --json` prints; None: it fails, and the reason is printed.
+        """Return what `flightmode status --json` would print, or None after printing the error.
 
         This process asks the API itself, because a new Python for each poll keeps a core busy.
         """
@@ -145,7 +145,10 @@ class Founder:
                 return None
 
     def asks(self, *words: str) -> dict[str, Any] | None:
-        """`flightmode … --json`, in a session of its own; None: it failed, and why is printed."""
+        """Run `flightmode … --json` in its own session, and return the parsed output.
+
+        If there is none, print the error and return None.
+        """
         done = subprocess.run(
             [*self.program, *words, "--json", "--config", str(self.toml)],
             capture_output=True,
@@ -160,14 +163,13 @@ class Founder:
         return json.loads(done.stdout)
 
     def until(self, holds: Callable[[dict[str, Any]], bool], what: str, within_s: float) -> float:
-        """Wait until the status is so; how long that took."""
+        """Wait until `holds` accepts the status, and return how long that took."""
         began_s = time.monotonic()
         until_blocking(self.status, what, within_s, holds=lambda status: status and holds(status))
         return time.monotonic() - began_s
 
     def until_whole(self, within_s: float = 90.0) -> float:
-        """Wait until the cluster is healthy and every unit on every machine runs,
-        etcd and proxy too."""
+        """Wait until the cluster is healthy and all units run, including etcd and the proxy."""
         took_s = self.until(is_whole, "the cluster to be whole", within_s)
         status = self.status()
         assert status is not None
@@ -176,7 +178,7 @@ class Founder:
         return took_s
 
     def until_another_leads(self, lost: str) -> None:
-        """By what status says: the node that answers may hear of it later than the clients did."""
+        """Wait until `status` names another primary.  It may learn of that after the clients."""
         self.until(lambda status: status["writes"] not in (None, lost), "another primary", 30.0)
 
     @property
@@ -187,7 +189,7 @@ class Founder:
         return str(status["writes"])
 
     def make_database(self) -> None:
-        """As a person would, on the primary, as the superuser."""
+        """Create the database `ledger` with psql, as the superuser on the primary."""
         psql = "runuser -u postgres -- psql -h /run/flightmode/postgres -qc"
         self.hosts.ssh(self.primary, f"{psql} 'CREATE DATABASE ledger OWNER app'")
 
@@ -196,7 +198,7 @@ class Founder:
 
     @contextmanager
     def tunnel(self) -> Iterator[str]:
-        """The way to the proxy on the application's machine; its conninfo here."""
+        """Open an SSH tunnel to the application's proxy, and yield the conninfo for it."""
         socket = self.hosts.scratch / ".s.PGSQL.6432"
         argv = ["ssh", "-N", "-i", str(self.hosts.key), "-o", "StrictHostKeyChecking=no"]
         argv += ["-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR"]
@@ -215,8 +217,11 @@ class Founder:
 
 
 def is_whole(status: dict[str, Any]) -> bool:
-    """A primary, and every other database node a standby of it, one of them a synchronous one; all
-    heard of, the witness too; and etcd answers."""
+    """Return whether the cluster is healthy.
+
+    It has a primary, and all other database nodes stream, at least one of them synchronously.
+    Every node reports, including the witness, and etcd answers.
+    """
     nodes = status["nodes"]
     standbys = [n for n in nodes if n["kind"] != "witness" and n["name"] != status["writes"]]
     return (
@@ -236,10 +241,10 @@ def founder(
     bare: Collection[str] = (),
     release: bool = True,
 ) -> Iterator[Founder]:
-    """Booted hosts on which the slow installations are already done, and a ready release.
+    """Boot hosts that already have the slow installations, and yield their operator.
 
-    `more`: hosts beside those that the cluster begins with.  `bare`: the hosts that start from the
-    bare image all the same.  `release`: whether the others have this release in /opt/flightmode.
+    `more`: extra hosts beyond the initial cluster.  `bare`: hosts that start from the bare image
+    anyway.  `release`: whether the other hosts have this release in /opt/flightmode.
     """
     installed, layers = installation(), (image_with_packages(suite=suite),)
     if release and suite == SUITE:
@@ -254,14 +259,14 @@ def founder(
 
 @contextmanager
 def bare_founder() -> Iterator[Founder]:
-    """Bare hosts, and `flightmode` from the checkout: `provision` builds and installs it all."""
+    """Boot bare hosts, and use the checkout's `flightmode`.  `provision` must build everything."""
     with booted(dict.fromkeys(MACHINES, Disk((image(),)))) as hosts:
         yield Founder(hosts, hosts.scratch / "cluster")
 
 
 @contextmanager
 def booted(disks: Mapping[str, Disk]) -> Iterator[Hosts]:
-    """Running hosts with these disks.  A failure keeps their logs, and its message says where."""
+    """Boot hosts with these disks.  A failure keeps their logs, and its message says where."""
     with Hosts(tuple(disks), disks) as hosts:
         try:
             hosts.boot()
@@ -273,7 +278,7 @@ def booted(disks: Mapping[str, Disk]) -> Iterator[Hosts]:
 
 @asynccontextmanager
 async def writing(conninfo: str, writers: int = 8) -> AsyncIterator[Application]:
-    """An application's clients, all the while."""
+    """Run an application whose clients write until the block ends."""
     async with Application(conninfo, writers=writers, idle=4, newcomers=1) as application:
         await application.prepare()
         application.start()
@@ -281,7 +286,7 @@ async def writing(conninfo: str, writers: int = 8) -> AsyncIterator[Application]
 
 
 async def acknowledged(application: Application, count: int, within_s: float = 60.0) -> float:
-    """Wait for so many more commits that were acknowledged; how long that took."""
+    """Wait for `count` more acknowledged commits, and return how long that took."""
     began_s, before = time.monotonic(), commits(application)
     await until(
         lambda: commits(application) - before,
@@ -293,20 +298,20 @@ async def acknowledged(application: Application, count: int, within_s: float = 6
 
 
 def commits(application: Application) -> int:
-    """How many were acknowledged; what was rejected, or got no answer, is no commit."""
+    """Count the acknowledged commits.  Rejected and unanswered transactions don't count."""
     return sum(each.outcome is Outcome.ACKNOWLEDGED for each in application.history)
 
 
 @dataclass(frozen=True)
 class Told:
-    """What all clients were told in the end, held against what the database has."""
+    """The answers that the clients got, compared with the rows in the database."""
 
     verdict: Verdict
     errors: Seen
     pause: Gap
-    """The longest stretch without an acknowledgement to anybody."""
+    """The longest time in which no client got an acknowledgement."""
     faults: tuple[str, ...] = ()
-    """What clients were told, and when: to be found in the journals of the hosts."""
+    """The clients' errors with their times, for a search in the hosts' journals."""
 
     def __str__(self) -> str:
         lost = f"{self.verdict.acknowledged} acknowledged, {len(self.verdict.lost)} lost"
@@ -314,12 +319,12 @@ class Told:
         return "; ".join((lost, str(self.errors), pause, *self.faults))
 
     def as_promised(self) -> None:
-        """Nothing acknowledged is missing, and clients were told what guarantees.md says."""
+        """Assert that no acknowledged commit is lost, and that all errors match guarantees.md."""
         assert self.verdict.sound, self.verdict
         assert self.errors.as_promised, self.errors
 
     def undisturbed(self, pause_s: float) -> None:
-        """No client saw an error, not even one that may be tried again; writes paused so long."""
+        """Assert that no client saw even a retryable error, and no pause exceeded `pause_s`."""
         assert self.verdict.sound, self.verdict
         assert self.errors == Seen(0, 0, 0, ()), self.errors
         assert self.verdict.rejected == self.verdict.unknown == 0, self.verdict
@@ -327,7 +332,7 @@ class Told:
 
 
 async def told(application: Application) -> Told:
-    """Stop it, and look."""
+    """Stop the application, and check its history against the database."""
     await application.stop()
     rows, imbalance = await application.rows(), await application.imbalance()
     verdict = check(application.history, rows, imbalance=imbalance)
@@ -338,7 +343,7 @@ async def told(application: Application) -> Told:
 
 
 def utc(boottime_s: float) -> str:
-    """As the journals have it."""
+    """Format a CLOCK_BOOTTIME value as a UTC time of day, as the journals show it."""
     at_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME) + boottime_s
     return f"{time.strftime('%H:%M:%S', time.gmtime(at_s))}.{int(at_s % 1 * 1000):03}"
 
@@ -351,9 +356,9 @@ def missing(
     ci: bool = os.environ.get("CI") == "true",
     path: str | None = None,
 ) -> str | None:
-    """Why this machine can't have hosts; None when it can.
+    """Return why this machine can't run test hosts, or None if it can.
 
-    In CI nobody reads why a test was left out.  Raises HostsFailed there: a tool is missing.
+    In CI a missing tool raises HostsFailed, because a skipped test would go unnoticed there.
     """
     if not root:
         return "hosts need root"

@@ -19,7 +19,7 @@ RELEASED = sorted(path.stem for path in (ROOT / "tests" / "house" / "released").
 
 
 def environment_of(commit: str) -> dict[str, str]:
-    """The environment in which `python -m flightmode.cli.main` runs that release.
+    """Return the environment in which `python -m flightmode.cli.main` runs that release.
 
     The release gets the versions of its dependencies that it was tested with.
     """
@@ -40,7 +40,7 @@ def _build(commit: str, into: Path) -> None:
         source = Path(directory)
         archive = source / "source.tar"
         _run("git", "-C", str(ROOT), "archive", "--output", str(archive), commit)
-        # With the commit's file times, Cargo would take another commit's objects for fresh.
+        # With the commit's file times, Cargo would reuse objects built from another commit.
         _run("tar", "--extract", "--touch", "--file", str(archive), "--directory", directory)
         _pip(
             *("wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", str(into), directory),

@@ -36,7 +36,7 @@ def install(home: Path, environment: dict[str, str]) -> str:
 
 
 def trust_this_machine_s_authorities(me: Founder) -> None:
-    """Hosts reach Rust's registry through this machine's network, which may have its own CA."""
+    """Install this machine's CAs on the hosts, which reach Rust's registry through its network."""
     local = "usr/local/share/ca-certificates"
     for machine in me.hosts.machines.values():
         for each in Path("/", local).glob("*.crt"):

@@ -1,4 +1,4 @@
-"""Whose cluster it is: a second `init` takes nothing, and who lost the directory comes back in."""
+"""A second `init` can't take over a cluster, and an owner who lost the directory can regain it."""
 
 import asyncio
 import base64
@@ -27,12 +27,12 @@ AUTHORITY = "/etc/flightmode/tls/ca.crt"
 
 
 def trusted(me: Founder, name: str) -> frozenset[bytes]:
-    """Whose certificates that machine trusts."""
+    """Return the public keys of the certificate authorities that the machine trusts."""
     return keys_of(me.hosts.ssh(name, f"cat {AUTHORITY}").encode())
 
 
 async def trusted_by_each(me: Founder) -> dict[str, frozenset[bytes]]:
-    """In a thread: the application's clients share this event loop, and their pauses count."""
+    """Run `trusted` for each machine, in a thread so that the application's clients don't pause."""
     return {name: await asyncio.to_thread(trusted, me, name) for name in (*NODES, APP)}
 
 
@@ -49,7 +49,7 @@ async def another_laptop_takes_nothing(me: Founder, application: Application) ->
 
 
 def regains(me: Founder, node: str) -> None:
-    """The directory is gone, and that node makes another one."""
+    """Delete the cluster directory, and rebuild it with `flightmode regain` on that node."""
     shutil.rmtree(me.home)
     made = me.hosts.ssh(node, "cd && flightmode regain cluster >&2 && tar -c cluster | base64")
     with tarfile.open(fileobj=io.BytesIO(base64.b64decode(made))) as archive:
@@ -57,7 +57,7 @@ def regains(me: Founder, node: str) -> None:
 
 
 async def who_lost_the_directory_comes_back_in(me: Founder, application: Application) -> None:
-    """As docs/how-to/lost-directory.md has it."""
+    """Follow docs/how-to/lost-directory.md."""
     first = await asyncio.to_thread(lambda: me.primary)
     lost = await asyncio.to_thread(trusted, me, "ams")
     await asyncio.to_thread(regains, me, "ams")
@@ -126,7 +126,7 @@ async def test_the_directory_is_lost_with_a_node(lost: str, comes: str) -> None:
 
 
 def until_lost(me: Founder, name: str) -> None:
-    """Until the others go on without that node."""
+    """Wait until the node is silent, and the rest of the cluster is healthy without it."""
 
     def is_so(status: dict[str, Any]) -> bool:
         heard = {node["name"] for node in status["nodes"] if node["heard"]}
@@ -136,7 +136,7 @@ def until_lost(me: Founder, name: str) -> None:
 
 
 def replaces(me: Founder, lost: str, comes: str) -> str:
-    """What `node replace` printed."""
+    """Replace the lost node, and return the output of `node replace`."""
     if comes != lost:
         by = f"{comes}={me.hosts.machines[comes].address}"
         return me.does("node", "replace", lost, "--by", by).out
@@ -146,7 +146,7 @@ def replaces(me: Founder, lost: str, comes: str) -> str:
 
 
 async def test_a_node_that_was_left_out_comes_back_after_all() -> None:
-    """It trusts only the lost authority, and the operator has a certificate of the new one."""
+    """The node trusts only the lost CA, and the operator's certificate is from the new CA."""
     with founder() as me:
         me.begins()
         me.does("provision")

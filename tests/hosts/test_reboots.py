@@ -1,4 +1,4 @@
-"""Any two nodes reboot at once, and the application's machine does: nobody types anything."""
+"""The cluster recovers by itself when any two nodes, or the application's machine, reboot."""
 
 import asyncio
 from collections.abc import Sequence
@@ -21,8 +21,7 @@ PORT_IS_HELD = "systemctl is-active flightmode-proxy.socket && ss -Hltn 'sport =
 
 
 async def reboot(me: Founder, *names: str) -> float:
-    """Reboot these machines cleanly and at once,
-    and return how long until the cluster is healthy."""
+    """Reboot these machines cleanly and together.  Return the seconds from boot until healthy."""
     machines = [me.hosts.machines[name] for name in names]
     await asyncio.gather(*(asyncio.to_thread(machine.shut_down) for machine in machines))
     await asyncio.to_thread(me.hosts.boot, *names)
@@ -36,7 +35,7 @@ async def two_reboot(me: Founder, pair: Sequence[str], application: Application)
 
 
 async def the_applications_machine_reboots(me: Founder) -> str:
-    """Its proxy serves again by itself, and its port is held by systemd from the boot on."""
+    """Check that after a reboot systemd holds the proxy's port, and the proxy serves again."""
     with me.tunnel() as conninfo, psycopg.connect(conninfo, autocommit=True) as link:
         link.execute("CREATE TABLE kept (at timestamptz DEFAULT now())")
         link.execute("INSERT INTO kept DEFAULT VALUES")

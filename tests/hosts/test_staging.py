@@ -1,4 +1,4 @@
-"""A copy for staging is ordered from a machine that is no node: by SSH, on real hosts."""
+"""A machine outside the cluster creates a staging copy over SSH, on real hosts."""
 
 import time
 

@@ -1,4 +1,4 @@
-"""How systemd starts and ends what stands in for an agent: the real units, around two scripts."""
+"""Tests how systemd starts and stops the stand-in, with the real units around two scripts."""
 
 import re
 import shlex
@@ -40,7 +40,7 @@ while :; do sleep 0.05; done
 
 
 def around(unit: str, name: str) -> str:
-    """The unit as a host gets it, with another program and without a firewall or etcd."""
+    """Return the real unit, changed to run the script `name` and to need no firewall or etcd."""
     unit = re.sub(r"^(ExecStartPre|After|Wants)=.*\n", "", unit, flags=re.MULTILINE)
     program = f"ExecStart=/usr/local/bin/{name}\nNotifyAccess=all"
     return re.sub(r"^ExecStart=.*$", program, unit, flags=re.MULTILINE)
@@ -61,7 +61,7 @@ def hosts() -> Iterator[Hosts]:
 
 
 def stood_in(hosts: Hosts) -> int:
-    """How often something has, and has ended."""
+    """Count how often a stand-in has run and exited successfully."""
     said = hosts.ssh(HOST, f"journalctl -q --no-pager -u {STAND_IN}")
     return said.count("Deactivated successfully")
 

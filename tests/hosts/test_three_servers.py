@@ -1,7 +1,7 @@
-"""From three bare servers to a cluster that gets over the death of each, in the order of a life.
+"""Three bare servers become a cluster, survive the loss of each node, and are taken down.
 
-One story, told once: each chapter begins with what the one before has left.  The commands are those
-of docs/tutorial/three-servers.md, all of them (`Page`).
+This is one long test: each step starts from the state that the previous step left.  It runs every
+command of docs/tutorial/three-servers.md (`Page`).
 """
 
 import asyncio
@@ -37,7 +37,7 @@ nft list table inet flightmode_firewall 2>/dev/null
 pgrep -a 'postgres|etcd|flightmode'
 true
 """
-"""What Flightmode could leave on a host; of which nothing is to be left."""
+"""A script that lists the traces of Flightmode on a host.  On a clean host it prints nothing."""
 
 
 def they_become_a_cluster(me: Founder, page: Page, storage: ObjectStorage, ntfy: str) -> str:
@@ -128,7 +128,7 @@ async def somebody_reboots_the_primary(me: Founder, application: Application) ->
 async def the_standby_burns_down(
     me: Founder, page: Page, application: Application, storage: ObjectStorage
 ) -> str:
-    """A bare machine takes its place, at its address, and all get new certificates with it."""
+    """Replace the standby with a bare machine at the same address, and renew all certificates."""
     lost = standby(me)
     alive = await asyncio.to_thread(me.types, "node", "replace", lost, "--config", str(me.toml))
     assert alive.status == 64, alive.out
@@ -151,7 +151,10 @@ async def the_standby_burns_down(
 
 
 async def it_comes_back_with_an_old_disk(me: Founder, application: Application) -> None:
-    """It was struck off while it was away, and what its etcd has is of no use any more."""
+    """Bring back a standby that was removed from etcd while it was down.
+
+    Its old etcd data is useless, and `node replace --force` moves it aside.
+    """
     lost = standby(me)
     await asyncio.to_thread(me.hosts.machines[lost].kill)
     await silence_of(me, lost)
@@ -178,7 +181,7 @@ async def silence_of(me: Founder, lost: str) -> None:
 
 
 async def all_lose_their_power_at_once(me: Founder, application: Application) -> str:
-    """Nobody types anything."""
+    """Cut the power of all nodes, boot them, and wait until the cluster recovers by itself."""
     for name in NODES:
         await asyncio.to_thread(me.hosts.machines[name].kill)
     await asyncio.to_thread(me.hosts.boot, *NODES)
@@ -188,7 +191,7 @@ async def all_lose_their_power_at_once(me: Founder, application: Application) ->
 
 
 def it_is_taken_down(me: Founder, page: Page) -> None:
-    """Everywhere; and of the data, also of older copies, everything is still there and is named."""
+    """Destroy the cluster.  All data directories, old ones too, must remain and be listed."""
     assert (
         page.answers("flightmode destroy --config cluster/flightmode.toml", "another").status == 1
     )
@@ -200,7 +203,7 @@ def it_is_taken_down(me: Founder, page: Page) -> None:
     for name in (*NODES, APP):
         assert me.hosts.ssh(name, LEFT) == "", name
     for name in ("ams", "fra"):
-        # A replaced host's member of etcd is put aside too.
+        # A replaced host also keeps its old etcd data.
         listing = "ls -d /var/lib/flightmode/* /var/lib/flightmode-* 2>/dev/null || true"
         kept = me.hosts.ssh(name, listing).split()
         assert older in kept

@@ -41,7 +41,7 @@ pytestmark = [
 PAUSE_S = 5.0
 """The longest pause of writes.  A switchover takes about a second on an idle machine."""
 FIRST, SECOND = "eba9a44", "67b7881a"
-"""The second one's `upgrade` leaves the first one's proxy running."""
+"""The `upgrade` of SECOND leaves the proxy of FIRST running."""
 NODE = {"agent", "api", "steward"}
 PROGRAMS = {"ams": {*NODE, "fence"}, "fra": {*NODE, "fence"}, "wit": NODE, APP: {"proxy"}}
 MAPPED = r"""
@@ -50,7 +50,7 @@ for pid in $(grep -l ' /opt/flightmode/' /proc/[0-9]*/maps 2>/dev/null | cut -d/
     echo "$homes $(tr '\0' ' ' < /proc/$pid/cmdline)"
 done
 """
-"""Prints the release whose files each process has mapped.  The product looks in another way."""
+"""Prints the release whose files each process has mapped.  The product uses another method."""
 
 
 def releases_on(me: Founder, name: str) -> set[tuple[str, str]]:
@@ -82,7 +82,7 @@ def everything_runs_the_new_release(me: Founder, old: str) -> None:
 
 @contextmanager
 def cluster_of(commit: str) -> Iterator[Founder]:
-    """A cluster that this release has set up.  Its owner has installed the checkout since."""
+    """Provision a cluster with that release, and yield an operator who uses the checkout."""
     environment = environment_of(commit)
     with founder(release=False) as me:
         then = replace(me, environment=environment)
@@ -94,7 +94,10 @@ def cluster_of(commit: str) -> Iterator[Founder]:
 
 
 def a_new_proxy_that_dies_takes_nobody_along(me: Founder, conninfo: str) -> None:
-    """Whom it had not taken yet stays with the one before it, which listens again."""
+    """Kill a new proxy while it takes over.
+
+    Clients that it has not taken yet must stay with the old proxy, which listens again.
+    """
 
     def main() -> str:
         return me.hosts.ssh(APP, "systemctl show -p MainPID --value flightmode-proxy").strip()
@@ -125,7 +128,7 @@ def a_new_proxy_that_dies_takes_nobody_along(me: Founder, conninfo: str) -> None
 
 
 def upgrades(me: Founder) -> None:
-    """Read the plan, upgrade, and look at every process."""
+    """Check the plan, upgrade, and check that every process runs the new release."""
     old, primary = installed_on(me, APP), me.primary
     standby = "fra" if primary == "ams" else "ams"
     plan = re.findall(r"^ +\d+\. (\w+): (.*)", me.does("upgrade", "--plan").out, re.MULTILINE)
@@ -145,7 +148,7 @@ def a_plan_for_the_application_has_no_switchover(me: Founder) -> None:
 
 
 def begins_backups(me: Founder, storage: ObjectStorage) -> None:
-    """The first release's proxy does not start with this section in flightmode.toml."""
+    """Configure backups and make one.  The first release's proxy can't start with `[backup]`."""
     knows_storage(me, storage)
     for name, words in SECRETS.items():
         write_private(me.home / "secrets" / name, words)
@@ -206,7 +209,7 @@ async def test_an_upgrade_disconnects_nobody(commit: str) -> None:
 
 
 def strands_the_proxy(me: Founder) -> None:
-    """The second release's upgrade, which also closes etcd to the proxy that it left behind."""
+    """Upgrade with SECOND, which leaves the old proxy running and revokes its access to etcd."""
     then = replace(me, environment=environment_of(SECOND))
     ran = then.types("upgrade", "--config", str(me.toml), within_s=900.0)
     if "can still write to etcd" in ran.out:

@@ -1,4 +1,4 @@
-"""What several files of this directory need."""
+"""Fixtures that several files of this directory use."""
 
 from collections.abc import AsyncIterator, Generator, Iterator
 
@@ -24,8 +24,7 @@ def pytest_runtest_makereport(
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def here(shared: Shared, request: pytest.FixtureRequest) -> AsyncIterator[Live]:
-    """One cluster for all tests of a file, whose `shared` it is: each finds it whole, and leaves it
-    whole."""
+    """Lend the file's `shared` cluster to a test, which must leave it healthy for the next one."""
     async with shared.lent_to(request.node) as cluster:
         yield cluster
 
@@ -34,7 +33,7 @@ async def here(shared: Shared, request: pytest.FixtureRequest) -> AsyncIterator[
     params=[pytest.param(each, marks=[] if each == "15" else pytest.mark.slow) for each in FLAVOURS]
 )
 async def machine(request: pytest.FixtureRequest) -> AsyncIterator[Machine]:
-    """Room for PostgreSQL servers of each version that is installed."""
+    """Yield a `Machine` for PostgreSQL servers, once for each installed version."""
     need(request.param)
     async with Machine(request.param) as made:
         yield made
@@ -42,8 +41,9 @@ async def machine(request: pytest.FixtureRequest) -> AsyncIterator[Machine]:
 
 @pytest.fixture(scope="module", autouse=True)
 def _clusters_are_in_memory(request: pytest.FixtureRequest) -> Iterator[None]:
-    """On the machine's disk, other programs would delay etcd, and nodes would warn of low space.
+    """Keep the test clusters in memory, if there is enough of it.
 
+    On the machine's disk, other programs would delay etcd, and nodes would warn of low space.
     Chaos and the demo keep the disk, because they run as their users run them.
     """
     with pytest.MonkeyPatch.context() as patch:

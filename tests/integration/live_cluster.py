@@ -1,6 +1,6 @@
-"""A whole cluster for the tests of one file, and what people and clients do to it.
+"""A running cluster for the tests of one file, with helpers to act as operator and as client.
 
-Real etcd, PostgreSQL, fences and agents, exactly as the demo starts them.
+It has real etcd, PostgreSQL, fences and agents, exactly as the demo starts them.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ from tests.wait import until
 BIN = Path("/usr/lib/postgresql/15/bin")
 CLIENTS = 8
 TIMING = MappingProxyType({"stable_after_flap_s": 1.0})
-"""The demo's, but a standby that comes back is trusted again sooner: tests take turns on it."""
+"""The demo's timing, but a returning standby is trusted sooner, because tests share the cluster."""
 
 SLOW_DETECTION = MappingProxyType(
     {
@@ -57,7 +57,7 @@ SLOW_DETECTION = MappingProxyType(
 """For tests that are not about failure detection: a starved node does not look like a dead one."""
 
 FORGETFUL = MappingProxyType({"wal_keep_size": "0", "min_wal_size": "8MB"})
-"""Servers that remove WAL as soon as they may: only what holds it keeps it."""
+"""Settings that make PostgreSQL remove WAL early, unless something such as a slot retains it."""
 
 needs_servers = pytest.mark.skipif(
     not (BIN / "postgres").exists() or shutil.which("etcd") is None,
@@ -66,14 +66,14 @@ needs_servers = pytest.mark.skipif(
 
 _TABLES = "DROP TABLE IF EXISTS ledger, account"
 _COMMAND_S = 240.0
-"""A command may wait for a whole copy of a node."""
+"""A command may have to wait for a full clone of a node."""
 _WHOLE_S = 120.0
 """A node may have to be rewound and then copied, while other clusters use the processors."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ran:
-    """How a command ended."""
+    """The exit status and output of a command."""
 
     status: int
     out: str
@@ -86,7 +86,7 @@ class Ran:
 
 @dataclass(frozen=True, slots=True)
 class Answered:
-    """What a node's API said."""
+    """The HTTP status and body of an answer from a node's API."""
 
     status: int
     text: str
@@ -98,7 +98,7 @@ class Answered:
 
 @dataclass(frozen=True, slots=True)
 class Live:
-    """A cluster that runs, and a person with the operator's certificate and a shell."""
+    """A running cluster, with the operator's certificate and command line."""
 
     cluster: DemoCluster
     lab: Lab
@@ -169,7 +169,10 @@ class Live:
         exits: int | None,
         *words: str,
     ) -> Ran:
-        """Run the command: usually once, but it may believe a node that is one look behind."""
+        """Run `flightmode status` until `holds` and `exits` accept the result.
+
+        Once is usually enough, but the command may ask a node whose view is one iteration old.
+        """
         words += () if node is None else ("--node", node)
         return await until(
             lambda: self.types("status", *words),
@@ -205,7 +208,7 @@ class Live:
         headers: Mapping[str, str] = MappingProxyType({}),
         certificate: bool = True,
     ) -> Answered:
-        """One request to a node's API; without `certificate` as anybody on the network."""
+        """Send one request to a node's API.  Without `certificate`, the client is anonymous."""
         operator = self.cluster.directory / "operator"
         tls = client_context(operator, "client")
         if not certificate:
@@ -222,7 +225,7 @@ class Live:
             return Answered(answer.status, await answer.text())
 
     async def sql(self, node: str, query: str) -> list[tuple[Any, ...]]:
-        """Over TLS, as the application's user."""
+        """Run a query on that node, over TLS and as the application's user.  Return its rows."""
         async with await psycopg.AsyncConnection.connect(
             self.cluster.conninfo(node), autocommit=True, connect_timeout=5
         ) as link:
@@ -233,14 +236,14 @@ class Live:
 
     @asynccontextmanager
     async def writers(self) -> AsyncIterator[Workload]:
-        """Clients that write all the while, in a new ledger."""
+        """Run clients that write to a new ledger until the block ends."""
         leader = (await self.whole()).state.leader
         await self.sql(leader, _TABLES)
         nodes = {name: self.cluster.conninfo(name) for name in self.cluster.policy.databases}
         async with Workload(nodes, clients=CLIENTS) as workload:
             await workload.prepare()
             workload.start()
-            # A few write already while the others still log in.
+            # Some clients already write while the others are still logging in.
             await until(lambda: len(writing(workload)) == CLIENTS, "every client to write")
             yield workload
 
@@ -272,13 +275,13 @@ def _one_line(text: str) -> str:
 
 
 FAILED = pytest.StashKey[bool]()
-"""Whether a test has, when its fixtures end."""
+"""Set on a test that has failed, so that its fixtures can see that during teardown."""
 
 
 class Shared:
     """One cluster for the tests of a file.
 
-    A test that failed may have left anything: the next one gets a new cluster.
+    A failed test may leave the cluster in any state, so the next test gets a new one.
     """
 
     def __init__(
@@ -296,7 +299,7 @@ class Shared:
 
     @asynccontextmanager
     async def lent_to(self, test: pytest.Item) -> AsyncIterator[Live]:
-        """Each test finds it whole, and leaves it whole."""
+        """Yield the cluster, and start it if needed.  A test that passes must leave it healthy."""
         if self._live is None:
             self._live = await self._open.enter_async_context(
                 live(self._make_lab, backups=self._backups, timing=self._timing)
@@ -311,13 +314,13 @@ class Shared:
 
 
 async def verdict_of(workload: Workload) -> Verdict:
-    """What the clients were told, held against what the database has now."""
+    """Compare the answers that the clients got with the rows that the database has now."""
     rows, imbalance = await workload.rows(), await workload.imbalance()
     return check(workload.history, rows, imbalance=imbalance)
 
 
 async def acknowledged(workload: Workload, count: int = CLIENTS, within_s: float = 60.0) -> None:
-    """Wait until so many more commits were acknowledged."""
+    """Wait until `count` more commits are acknowledged."""
     seen = len(workload.history)
 
     def news() -> int:
@@ -327,12 +330,12 @@ async def acknowledged(workload: Workload, count: int = CLIENTS, within_s: float
 
 
 def writing(workload: Workload) -> set[int]:
-    """The clients that were told at least once that it is done."""
+    """Return the clients that have had at least one commit acknowledged."""
     return {each.row.client for each in workload.history if each.outcome is Outcome.ACKNOWLEDGED}
 
 
 def errors_since(workload: Workload, number: int) -> list[str]:
-    """What clients were told other than "done", from the `number`th transaction on."""
+    """Return the errors of the unacknowledged transactions, from index `number` on."""
     news = workload.history[number:]
     return [each.error for each in news if each.outcome is not Outcome.ACKNOWLEDGED]
 
@@ -370,7 +373,7 @@ async def unborn(
     backups: bool | str = False,
     timing: Mapping[str, float] = TIMING,
 ) -> AsyncIterator[Live]:
-    """Three nodes with their files, and nothing started; everything is removed at the end."""
+    """Create the files of three nodes, and start nothing.  Everything is removed at the end."""
     async with (
         with_logs(make_lab(NODES)) as lab,
         DemoCluster(

@@ -1,7 +1,7 @@
-"""A real S3 on loopback, for a test: SeaweedFS, with TLS, a key, and one bucket.
+"""A real S3 server for tests: SeaweedFS, with TLS, a key, and one bucket.
 
 async with ObjectStorage() as storage:
-    storage.section()      # what flightmode.toml says of it
+    storage.section()      # its [backup] section for flightmode.toml
 """
 
 import shutil
@@ -26,10 +26,10 @@ _SERVES_S: Final = 60.0
 
 
 class ObjectStorage:
-    """The process, its files, and what it may be asked to do badly."""
+    """A SeaweedFS process with its files.  A test can freeze it to simulate an outage."""
 
     def __init__(self, address: str = "127.0.0.1", name: str = "localhost") -> None:
-        """`name`: by which its clients know that address."""
+        """Prepare the server's files.  `name` is the host name that clients use for `address`."""
         self._address, self._name = address, name
         self.home = Path(tempfile.mkdtemp(prefix="fm-s3-", dir="/tmp"))
         self.home.chmod(0o755)
@@ -45,7 +45,7 @@ class ObjectStorage:
         self._process: subprocess.Popen[bytes] | None = None
 
     def section(self, path: str = "/flightmode") -> Backup:
-        """Where backups go, as flightmode.toml says it."""
+        """Return the `[backup]` section that points to this storage."""
         return Backup(
             kind=Kind.S3,
             path=path,
@@ -88,7 +88,7 @@ class ObjectStorage:
         assert "versioning set to" in done.stdout, done
 
     def freeze(self) -> None:
-        """It takes connections, and never answers."""
+        """Stop the process with SIGSTOP, so that connections succeed but get no answer."""
         assert self._process is not None
         self._process.send_signal(signal.SIGSTOP)
 

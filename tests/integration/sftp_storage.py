@@ -1,6 +1,6 @@
-"""A real SFTP server on loopback, for a test: OpenSSH's, with keys and settings of its own.
+"""A real SFTP server on loopback for tests: OpenSSH, with its own keys and settings.
 
-It runs as the user that PostgreSQL runs as, and lets nobody else in.
+It runs as PostgreSQL's user, and accepts only that user.
 """
 
 import base64
@@ -29,20 +29,20 @@ _BIN: Final = f"{os.environ['PATH']}:/usr/sbin"
 
 @cache
 def knows_sftp() -> bool:
-    """Whether this machine's pgBackRest does: that of Debian 13, not that of Debian 12."""
+    """Whether the installed pgBackRest supports SFTP.  Debian 13's does, Debian 12's doesn't."""
     argv = ["pgbackrest", "help", "info", "repo-sftp-host"]
     return subprocess.run(argv, capture_output=True, check=False).returncode == 0
 
 
 def missing_for_sftp() -> str | None:
-    """Why there can't be one."""
+    """Return why this machine can't run SFTP tests, or None if it can."""
     if shutil.which("sshd", path=_BIN) is None:
         return "openssh-server is needed"
     return None if knows_sftp() else "this pgBackRest knows no SFTP: Debian 13's does"
 
 
 class SftpServer:
-    """The process and its files."""
+    """An sshd process with its keys and files."""
 
     def __init__(self) -> None:
         uid = pwd.getpwnam("postgres").pw_uid if os.geteuid() == 0 else os.geteuid()
@@ -72,7 +72,7 @@ class SftpServer:
         self._process: subprocess.Popen[bytes] | None = None
 
     def section(self, path: str) -> Backup:
-        """Where backups go, as flightmode.toml says it."""
+        """Return the `[backup]` section that points to this server."""
         public = (self.home / "host.pub").read_text().split()[1]
         return Backup(
             kind=Kind.SFTP,
@@ -84,7 +84,7 @@ class SftpServer:
         )
 
     def let_in(self, secrets_dir: Path) -> Path:
-        """Put the private key where a node has it; the file."""
+        """Copy the client's private key into a node's secrets directory, and return its path."""
         return Path(shutil.copy(self.home / "client", secrets_dir / SSH_KEY))
 
     def __enter__(self) -> Self:

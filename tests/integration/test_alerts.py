@@ -1,4 +1,4 @@
-"""Alerts of a real cluster, on phones that speak a provider's protocol."""
+"""Alerts of a real cluster, delivered to a local server that speaks ntfy's protocol."""
 
 import time
 from collections.abc import AsyncIterator
@@ -38,7 +38,7 @@ class Bed:
 
 @pytest_asyncio.fixture
 async def bed() -> AsyncIterator[Bed]:
-    """Two people: the deputy is called thirty seconds after the owner."""
+    """Start a cluster that alerts the owner, and the deputy thirty seconds later."""
     phones = NtfyServer()
     async with phones.serve() as url:
         server = url.replace("http://", "ntfy://")
@@ -56,7 +56,7 @@ async def bed() -> AsyncIterator[Bed]:
 async def test_the_witness_calls_for_help_when_both_database_hosts_lose_their_power(
     bed: Bed,
 ) -> None:
-    """The owner sleeps, the deputy answers, a host comes back, and the alarm is over."""
+    """The owner doesn't react, the deputy acknowledges, the hosts return, and the alarm clears."""
     live = bed.live
     ran = await live.types("alerts", "--json")
     assert (ran.status, bed.phones.messages) == (0, [])

@@ -1,7 +1,7 @@
-"""Backups of a cluster that runs: real etcd, PostgreSQL, fences, agents and stewards.
+"""Backups of a running cluster, with real etcd, PostgreSQL, fences, agents and stewards.
 
-The repository is a directory that the hosts share; that a storage far away behaves the same is
-shown by tests/contract/test_repository.py.
+The repository is a directory that the hosts share.  tests/contract/test_repository.py shows that
+remote storage behaves the same.
 """
 
 import asyncio
@@ -51,7 +51,7 @@ async def shared() -> AsyncIterator[Shared]:
 
 
 async def backed_up(live: Live) -> Any:
-    """The backups, of which there is one at least."""
+    """Wait until there is at least one backup, and return the listing."""
     return await listed(live, lambda found: found["newest_wall_s"] is not None, "a first backup")
 
 
@@ -65,7 +65,7 @@ def set_writable(live: Live, writable: bool) -> None:
 
 
 async def listed(live: Live, holds: Any, what: str, within_s: float = 90.0) -> Any:
-    """What `flightmode backup list` shows, once it is as wanted."""
+    """Wait until `holds` accepts the output of `flightmode backup list --json`, and return it."""
     here = place(live.toml)
 
     async def asked() -> Any:
@@ -82,7 +82,7 @@ async def listed(live: Live, holds: Any, what: str, within_s: float = 90.0) -> A
 
 
 async def by_superuser(live: Live, node: str, *queries: str) -> None:
-    """As a person on that machine."""
+    """Run the queries as the superuser, over the node's Unix socket."""
     where = locations_of(live.cluster.config, node).socket_dir
     port = live.cluster.config.nodes[node].postgres_port
     async with await psycopg.AsyncConnection.connect(
@@ -101,8 +101,10 @@ async def restored(live: Live, node: str, *words: str) -> Ran:
 async def test_what_the_old_primary_had_not_stored_is_stored_after_a_failover(
     here: Live,
 ) -> None:
-    """Else a restore opens normally, and lacks every row of these segments.  Without the slot that
-    holds them both servers would have removed them."""
+    """Otherwise a restore would succeed, but lack every row of the unarchived WAL segments.
+
+    Without the slot that retains these segments, both servers would have removed them.
+    """
     await backed_up(here)
     whole = await here.whole()
     old, standby = whole.state.leader, whole.standby
@@ -173,7 +175,7 @@ async def test_a_standby_proves_the_backups_when_a_person_asks(here: Live) -> No
 
 
 async def test_a_standby_restores_a_moment_after_which_no_commit_is_stored(here: Live) -> None:
-    """The steward stands still until it is asked: else it might store a commit of the probe."""
+    """The steward is stopped until the restore asks it, or it might archive a probe's commit."""
     await backed_up(here)
     whole = await here.whole()
     steward, key = here.cluster.process(whole.state.leader, "steward"), keys.wish("demo", "archive")
@@ -199,7 +201,7 @@ async def test_a_standby_restores_a_moment_after_which_no_commit_is_stored(here:
 
 
 async def test_a_restored_copy_takes_nothing_from_the_cluster_that_goes_on(here: Live) -> None:
-    """It is promoted, as the next leader will be: both to the same timeline."""
+    """The copy and the next leader are both promoted to the same timeline number."""
     await backed_up(here)
     leader = (await here.whole()).state.leader
     ran = await restored(here, leader)
@@ -237,7 +239,8 @@ async def test_a_standby_whose_wal_is_gone_is_copied_only_if_the_storage_is_away
     await here.sql(leader, "CREATE TABLE sold (id int)")
 
     async def is_of_this_timeline() -> bool:
-        # Until then its data count as those before the last failover, and would be copied.
+        # Until a restartpoint, the standby's data seems to predate the last failover, and would be
+        # cloned.
         await by_superuser(here, standby, "CHECKPOINT")
         timeline = "SELECT timeline_id FROM pg_control_checkpoint()"
         return await here.sql(standby, timeline) == await here.sql(leader, timeline)
@@ -250,7 +253,7 @@ async def test_a_standby_whose_wal_is_gone_is_copied_only_if_the_storage_is_away
         await by_superuser(here, leader, "SELECT pg_switch_wal()")
     await lose_slot(here, leader, standby)
     repository = here.cluster.directory / "repository"
-    # Agents of tests may read all files, whatever their rights: it has to be gone.
+    # Test agents can read every file whatever its mode, so move the repository away.
     elsewhere = repository.rename(repository.with_name("elsewhere")) if away else repository
     try:
         await here.cluster.power_on(standby)
@@ -263,7 +266,7 @@ async def test_a_standby_whose_wal_is_gone_is_copied_only_if_the_storage_is_away
 
 
 async def lose_slot(here: Live, leader: str, standby: str) -> None:
-    """Wait until the WAL that the standby lacks is stored, and take it away from the leader."""
+    """Wait until the WAL that the standby lacks is archived, then invalidate the standby's slot."""
     slots = "SELECT 1 FROM pg_replication_slots WHERE "
     held = f"{slots} slot_name = 'archive_hold' AND pg_current_wal_lsn() - restart_lsn < 8000000"
     lost = f"{slots} slot_name = '{name_of(standby)}' AND wal_status = 'lost'"
@@ -272,7 +275,7 @@ async def lose_slot(here: Live, leader: str, standby: str) -> None:
     await by_superuser(here, leader, limit, "SELECT pg_reload_conf()")
 
     async def is_lost() -> bool:
-        # The checkpointer may not have read the limit before its last one.
+        # The checkpointer may not have read the new limit before its last checkpoint.
         await by_superuser(here, leader, "CHECKPOINT")
         return await shows(here, leader, lost)
 
@@ -286,8 +289,7 @@ async def shows(here: Live, node: str, query: str) -> bool:
 
 
 async def test_a_new_cluster_begins_from_the_repository_alone() -> None:
-    """All machines are lost, and with them etcd; what is left is flightmode.toml, the secrets and
-    the backups."""
+    """All machines are lost, etcd too.  Only flightmode.toml, secrets and backups remain."""
     async with live(LoopbackLab, backups=True, timing=SLOW_DETECTION) as old:
         await backed_up(old)
         leader = (await old.whole()).state.leader

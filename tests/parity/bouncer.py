@@ -1,11 +1,11 @@
-"""Stands where PgBouncer's tests expect `pgbouncer`: our proxy behind its command line.
+"""Replaces the `pgbouncer` command for PgBouncer's tests, and runs our proxy instead.
 
     bouncer.py [--quiet] test.ini
     bouncer.py --version | --help
 
-It reads the ini, runs our data path with what that says in our words, and keeps the console
-of PgBouncer's Unix socket: SET and RELOAD change the translated configuration, SHUTDOWN and the
-signals end us, everything else goes to our own console.  FLIGHTMODE_SERVE names our program.
+It translates the ini, starts the program that FLIGHTMODE_SERVE names, and serves the console on
+PgBouncer's Unix socket.  SET, RELOAD and SIGHUP change the translated configuration.  SHUTDOWN,
+SIGTERM, SIGINT and SIGQUIT end the run.  All other commands go to our proxy's own console.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ SET = re.compile(rb"\s*set\s+(\w+)\s*(?:=|\s+to\s+)\s*(.*?)\s*;?\s*$", re.IGNORE
 
 
 class Bouncer:
-    """One run: our process, and the gateway in front of its sockets."""
+    """Runs our proxy, and a gateway on PgBouncer's Unix socket in front of it."""
 
     def __init__(self, ini_path: Path) -> None:
         self.ini_path = ini_path
@@ -59,7 +59,7 @@ class Bouncer:
             print("no word for:", "; ".join(translation.unknown), file=sys.stderr)
         users = translation.config["auth"].get("users_file")
         if users is not None and Path(users).exists():
-            Path(users).chmod(0o600)  # Ours is refused otherwise.
+            Path(users).chmod(0o600)  # Our proxy refuses a file that others can read.
         return json.dumps(translation.config)
 
     async def run(self) -> int:
@@ -103,7 +103,7 @@ class Bouncer:
         await self.process.stdin.drain()
 
     async def tell_on(self, log: int) -> None:
-        """What our process says goes to the log; that it has taken settings is waited for."""
+        """Copy the proxy's output to the log, and set `reloaded` when it reports on a reload."""
         assert self.process is not None
         assert self.process.stdout is not None
         with os.fdopen(log, "ab", buffering=0) as out:
@@ -115,7 +115,7 @@ class Bouncer:
                     self.reloaded.set()
 
     async def push(self) -> bool:
-        """The configuration as it is now: whether it is in use, or was refused."""
+        """Send the current configuration to the proxy, and return whether it was accepted."""
         self.reloaded.clear()
         await self.tell({"config": json.loads(self.config())})
         async with asyncio.timeout(5):
@@ -166,12 +166,12 @@ class Bouncer:
             await back
 
     async def own(self, text: bytes) -> bytes | None:
-        """Carry it out if it is ours; what is answered."""
+        """Run SET, RELOAD or SHUTDOWN, and return the reply.  Return None for other commands."""
         if found := SET.match(text):
             name, value = found[1].decode().lower(), found[2].decode()
             self.overlay[name] = value.strip("'")
-            # A key that does not fit its certificate does so with the next SET: until then, as
-            # there, the old ones are in use.
+            # A new key doesn't match its certificate until the next SET.  Until then the old pair
+            # stays in use, as in PgBouncer.
             done = await self.push() or "_tls_" in name
             return complete(b"SET") if done else refuse(b"SET failed")
         verb = text.strip().rstrip(b";").upper()
@@ -199,13 +199,13 @@ def complete(tag: bytes) -> bytes:
 
 
 def refuse(words: bytes) -> bytes:
-    """With their code for settings that are none."""
+    """Build an error reply with SQLSTATE F0000, which PgBouncer uses for invalid settings."""
     fields = b"SERROR\0CF0000\0M" + words + b"\0\0"
     return b"E" + struct.pack("!i", len(fields) + 4) + fields + b"Z\0\0\0\x05I"
 
 
 def as_they_say(line: bytes) -> bytes:
-    """An event of ours as a line of their log, if they have one for it."""
+    """Translate one of our log events into PgBouncer's log line.  Return b"" if there is none."""
     if not line.startswith(b"{"):
         return b""
     event = json.loads(line)

@@ -1,11 +1,11 @@
-"""The test suites of psycopg and asyncpg, direct and through the proxy: what differs.
+"""Runs the test suite of psycopg or asyncpg directly and through the proxy, and compares them.
 
     .venv/bin/python tests/parity/drivers.py psycopg CHECKOUT --python VENV/bin/python
     .venv/bin/python tests/parity/drivers.py asyncpg CHECKOUT --python VENV/bin/python
 
-CHECKOUT is a clone of the driver; VENV has that driver, pytest and pytest-timeout (psycopg's
-suite also wants anyio, dnspython and pproxy, asyncpg's uvloop).  None of their code is ours to
-keep.  Prints each test whose outcome through the proxy is not its outcome direct.
+CHECKOUT is a clone of the driver, whose code is not kept in this repository.  VENV has that driver,
+pytest and pytest-timeout.  psycopg's suite also needs anyio, dnspython and pproxy, and asyncpg's
+needs uvloop.  Prints each test whose outcome differs through the proxy.
 """
 
 import os
@@ -34,9 +34,9 @@ Outcomes = dict[str, str]
 
 @dataclass(frozen=True)
 class Suite:
-    """How a driver's suite is told where the server is, and what of it we run.
+    """The arguments and environment that point a driver's test suite at a server.
 
-    `apart`: its tests run in a copy, for beside them lies a package that was not built.
+    `apart`: run the tests in a copy, because the checkout has an unbuilt package beside them.
     """
 
     arguments: Callable[[int], Sequence[str]]
@@ -114,7 +114,7 @@ class _Run:
     keep: Path | None
 
     def outcomes(self, way: str, port: int) -> Outcomes:
-        """Run the suite, and return each test's outcome: passed, failed, error or skipped."""
+        """Run the suite, and return each test's outcome: passed, failure, error or skipped."""
         with tempfile.TemporaryDirectory() as scratch:
             report = Path(scratch) / "report.xml"
             where = self.checkout

@@ -1,7 +1,7 @@
-"""A plugin of pytest: where PgBouncer's tests want its words, ours will do (words.toml).
+"""A pytest plugin that lets PgBouncer's tests accept our wording of a message (words.toml).
 
-What happens has to be the same: that an error comes, of which class, and when.  A test that was
-given words of ours says so in its report, by a property `words`.
+The behaviour must still be the same: whether an error comes, its class, and when it comes.  A test
+whose expectation was widened has the property `words` in its report.
 """
 
 import functools
@@ -23,9 +23,12 @@ _runs: list[pytest.Item] = []
 
 
 def widened(expected: str) -> tuple[str, str | None]:
-    """An expression that ours fits too, and whose words it was given."""
+    """Widen a regular expression to match our wording too.
+
+    Return the result, and PgBouncer's phrase that was widened, or None if there was none.
+    """
     for pair in TABLE:
-        # Theirs are regular expressions, in which a quote or a blank stands for itself.
+        # PgBouncer's patterns are regular expressions, in which quotes and spaces are literal.
         fits = expected == pair["theirs"] if pair.get("whole") else pair["theirs"] in expected
         if fits:
             there = expected.replace(pair["theirs"], f"(?:{pair['theirs']}|{pair['ours']})")
@@ -51,7 +54,7 @@ def _raises(real: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _log_contains(real: Callable[..., Any]) -> Callable[..., Any]:
-    """Our log hears of a refusal after the client: it is waited for."""
+    """Wrap `log_contains` to wait for the line: the proxy logs a refusal after it has sent it."""
 
     @contextmanager
     def log_contains(self: Any, re_string: str, times: int | None = None) -> Iterator[None]:
@@ -63,7 +66,7 @@ def _log_contains(real: Callable[..., Any]) -> Callable[..., Any]:
                 said, until_s = log.read(), time.monotonic() + LATE_S
                 while len(re.findall(wide, said)) < (1 if times is None else times):
                     if time.monotonic() > until_s:
-                        break  # They say what is missing.
+                        break  # Their own check reports the missing line.
                     time.sleep(0.02)
                     said += log.read()
 

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Stands where PgBouncer's tests expect `openssl`: a site's certificate is of version 3, with the
-# site's name where TLS libraries look for it today.  The version of Debian 12 makes those of
-# version 1 when nobody says anything, and rustls takes these from nobody.
+# Replaces `openssl` for PgBouncer's tests, so that a site's certificate is X.509 version 3 and has
+# the site's name in subjectAltName.  By default Debian 12's openssl makes version 1 certificates,
+# which rustls refuses.
 real=/usr/bin/openssl
 request=
 previous=

@@ -1,4 +1,4 @@
-"""docs/reference/pgbouncer-parity.md from outcomes of `suite.py --save` and reasons.toml.
+"""Generates docs/reference/pgbouncer-parity.md from `suite.py --save` and reasons.toml.
 
 .venv/bin/python tests/parity/page.py OURS.json THEIRS.json > docs/reference/pgbouncer-parity.md
 """
@@ -15,7 +15,7 @@ import typer
 Outcomes = dict[str, list[str]]
 REASONS = Path(__file__).with_name("reasons.toml")
 WITH_WORDS = "words of ours for: "
-"""As `suite.py` notes it of a test that passed."""
+"""The prefix with which `suite.py` marks a test that passed with our wording."""
 HEAD = """# PgBouncer's tests against Flightmode
 
 PgBouncer's own test suite, run against our proxy. A stand-in (`tests/parity/bouncer.py`) replaces
@@ -67,7 +67,7 @@ def _counts(found: Outcomes, reference: Outcomes) -> str:
 
 
 def _by_reason(found: Outcomes, reference: Outcomes, reasons: list[dict[str, str]]) -> str:
-    """Each test that PgBouncer passes here and we do not, under the first reason that fits."""
+    """List the tests that pass only with PgBouncer, each under the first reason that matches."""
     groups: dict[str, list[str]] = defaultdict(list)
     for name, (outcome, _) in reference.items():
         if outcome != "passed" or found.get(name, ["not run"])[0] == "passed":
@@ -81,7 +81,7 @@ def _by_reason(found: Outcomes, reference: Outcomes, reasons: list[dict[str, str
 
 
 def _named(names: list[str]) -> str:
-    """By their files, each with how many cases it has; tests of our own are named in quotes."""
+    """Format test names as one line, grouped by file, with a count for repeated cases."""
     cases = Counter(name.partition("[")[0] for name in names)
     files: dict[str, list[str]] = defaultdict(list)
     for name, count in cases.items():

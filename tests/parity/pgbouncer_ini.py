@@ -1,6 +1,6 @@
-"""PgBouncer's configuration as ours: pure, for running its own tests against us.
+"""Translates PgBouncer's configuration into ours, so that its tests can run against our proxy.
 
-What we have no word for is named, never silently dropped: `Translation.unknown`.
+A setting without an equivalent is never dropped silently: `Translation.unknown` lists it.
 """
 
 import re
@@ -57,12 +57,12 @@ THEIR_OWN = {
     "client_login_timeout": "60",
     "server_connect_timeout": "15",
 }
-"""What they do when nothing is said, where we do something else."""
+"""PgBouncer's defaults, where they differ from ours."""
 AUTH_QUERY = (
     "SELECT rolname, CASE WHEN rolvaliduntil < pg_catalog.now() THEN NULL ELSE rolpassword END "
     "FROM pg_authid WHERE rolname = $1 AND rolcanlogin"
 )
-"""Theirs, when nothing is said."""
+"""PgBouncer's default `auth_query`."""
 DEFAULTS = {
     "default_pool_size": "pool_size",
     "min_pool_size": "min_pool_size",
@@ -114,16 +114,16 @@ class Ini:
 
 @dataclass
 class Translation:
-    """Config as JSON will say it, and what of the original has no word in it."""
+    """Our configuration as JSON data, and the PgBouncer settings that have no equivalent in it."""
 
     config: dict[str, Any]
     unknown: list[str]
     files: dict[Path, str] = field(default_factory=dict)
-    """To be written, with mode 0600, before it is used: what a secret is read from."""
+    """Secret files that the caller must write, with mode 0600, before it uses the configuration."""
 
 
 def read(text: str) -> Ini:
-    """Later lines win, as they do there."""
+    """Parse a pgbouncer.ini.  Later lines win, as in PgBouncer."""
     ini = Ini()
     section = ""
     for raw in text.splitlines():
@@ -145,7 +145,7 @@ def read(text: str) -> Ini:
 
 
 def connection_words(text: str) -> Words:
-    """`a=b c='it''s'` as libpq and PgBouncer write it."""
+    """Parse a connection string such as `a=b c='it''s'`."""
     found = re.finditer(r"(\w+)\s*=\s*(?:'((?:[^']|'')*)'|(\S+))", text)
     return {m[1].lower(): (m[2] or "").replace("''", "'") if m[3] is None else m[3] for m in found}
 
@@ -164,8 +164,10 @@ def translate(
     clients: Path | None = None,
     users: Words | None = None,
 ) -> Translation:
-    """`sockets` is its unix_socket_dir, `admin` and `clients` are sockets of ours, `users` what its
-    auth_file says.
+    """Translate PgBouncer's configuration into ours.
+
+    `sockets` is PgBouncer's unix_socket_dir, and `users` is the content of its auth_file.  `admin`
+    and `clients` are our proxy's Unix sockets.
     """
     unknown: list[str] = []
     files: dict[Path, str] = {}
@@ -206,7 +208,7 @@ def translate(
 
 
 def _seconds(text: str) -> float | str:
-    """What is no number is for the proxy to refuse."""
+    """Parse a number of seconds.  Pass any other text on, so that the proxy refuses it."""
     return float(text) if re.fullmatch(r"[0-9.]+", text) else text
 
 
@@ -221,7 +223,7 @@ def _number(name: str, value: str) -> Any:
 def _databases(
     ini: Ini, settings: Words, sockets: Path, files: dict[Path, str], unknown: list[str]
 ) -> tuple[dict[str, Any], dict[str, Any]]:
-    """We have one cluster: its primary is the address that most lines name."""
+    """Return our nodes and databases.  We have one cluster, at the address that most lines name."""
     defaults = {
         ours: _number(ours, settings[its]) for its, ours in DEFAULTS.items() if its in settings
     }
@@ -288,7 +290,7 @@ def _server_tls(settings: Words) -> dict[str, Any]:
 
 
 def _asking(ini: Ini) -> list[str]:
-    """The databases for which users that the auth_file lacks are asked for."""
+    """Return the databases that use auth_query for users who are not in the auth_file."""
     if "auth_user" in ini.settings:
         return ["all"]
     return [name for name, words in ini.databases.items() if "auth_user" in words]
@@ -302,7 +304,10 @@ def _auth_query(
     files: dict[Path, str],
     unknown: list[str],
 ) -> dict[str, Any] | None:
-    """They ask in the client's own database, or in `auth_dbname`; we ask in one for all."""
+    """Return our single auth_query, with the most frequent user and database, or None.
+
+    PgBouncer runs the query in the client's own database, or in `auth_dbname`.
+    """
     found: Counter[tuple[str, str]] = Counter()
     for name, words in ini.databases.items():
         user = words.get("auth_user", settings.get("auth_user"))
@@ -333,7 +338,7 @@ def _auth(settings: Words, users: Words, asking: list[str], unknown: list[str]) 
             text = Path(settings["auth_hba_file"]).read_text()
             auth["rules"] = list(hba_rules(text.splitlines(), unknown))
         case "trust" if users:
-            # Whom they do not know they do not trust.
+            # PgBouncer trusts only the users that it knows.
             known = ("all", ",".join(users))
             pairs = [known, (",".join(asking), "all")] if asking else [known]
             auth["rules"] = [rule(how, *pair, kind) for how in ("local", "host") for pair in pairs]
@@ -353,7 +358,7 @@ def rule(how: str, database: str, user: str, method: str, address: str = "0.0.0.
 
 
 def hba_rules(lines: Iterable[str], unknown: list[str]) -> Iterable[Words]:
-    """Those of one word each; maps and lists have none of ours."""
+    """Translate the hba lines without options.  Add the others to `unknown`."""
     for line in lines:
         words = line.split("#")[0].split()
         if not words:

@@ -1,16 +1,17 @@
-"""PgBouncer's own tests, against it and against us.
+"""Runs PgBouncer's own tests against our proxy, or against PgBouncer.
 
     .venv/bin/python tests/parity/suite.py CHECKOUT --python VENV/bin/python [-k WORD] [--theirs]
 
-CHECKOUT is a clone of pgbouncer that was configured and built, by make or by meson in `build` (its
-tests read what was configured); VENV has psycopg, pytest, pytest-asyncio, pytest-timeout,
-pytest-xdist and filelock, and is of a Python that user postgres may run.  The tests run as that
-user in a copy.  `--theirs` runs them against its own binary: what fails there does so because of
-this machine.  Prints each test that does not pass; `--save` keeps the outcomes of earlier runs of
-other tests.
+CHECKOUT is a clone of PgBouncer, built by make or by meson in `build`.  Its tests read the build's
+configuration.  VENV has psycopg, pytest, pytest-asyncio, pytest-timeout, pytest-xdist and filelock.
+The tests run in a copy as user postgres, who must be allowed to run VENV's Python.
 
-Two things stand in for others, beside `bouncer.py`: certificates are made by `openssl.sh`, and a
-test may read words of ours where it wants PgBouncer's (`expected_words.py`).
+`--theirs` runs the tests against PgBouncer's binary, which shows the failures that this machine
+causes.  Prints each test that does not pass.  `--save` merges the outcomes with those of earlier
+runs.
+
+`bouncer.py` replaces `pgbouncer`, and `openssl.sh` replaces `openssl`.  `expected_words.py` lets a
+test accept our wording where it expects PgBouncer's.
 """
 
 import json
@@ -48,7 +49,7 @@ def main(
         base = Path(folder)
         _copy(checkout, base, python)
         outcomes: dict[str, tuple[str, str]] = {}
-        # One by one: a worker that a test takes down with it takes no other file's tests along.
+        # Run one file at a time, so that a crashed worker can't take other files' tests with it.
         for name in files.split(",") if files else sorted(_files(base)):
             outcomes |= _run(base, python, select, theirs, keep, name)
             _end_what_is_left(base)
@@ -67,7 +68,7 @@ def _files(base: Path) -> set[str]:
 
 
 def _copy(checkout: Path, base: Path, python: Path) -> None:
-    """What the tests read, and what we need of ours, where user postgres may read it."""
+    """Copy PgBouncer's tests and our stand-ins to a directory that user postgres can read."""
     for part in ("test", "include"):
         shutil.copytree(checkout / part, base / part)
     shutil.copy2(checkout / "pyproject.toml", base)
@@ -91,7 +92,7 @@ def _copy(checkout: Path, base: Path, python: Path) -> None:
 
 
 def _built(checkout: Path, *names: str) -> Path:
-    """The first of them, of either build."""
+    """Return the first of these files that a make or meson build has produced."""
     places = (folder / name for folder in (checkout, checkout / "build") for name in names)
     found = next((place for place in places if place.is_file()), None)
     if found is None:
@@ -104,13 +105,13 @@ def _run(
 ) -> dict[str, tuple[str, str]]:
     report = base / "report.xml"
     report.unlink(missing_ok=True)
-    # They change their directory: a worker would not find a relative path.
+    # The tests change the working directory, so a worker would not find a relative path.
     chosen = str(base / "test" / file)
-    # Not their --tb=short: Python 3.11.2 may lose the worker when it reads sources meanwhile.
+    # Override their --tb=short: Python 3.11.2 may lose a worker while it reads the sources.
     argv = [str(python), "-m", "pytest", "-q", "--tb=native", f"--junitxml={report}", chosen]
     argv += ["-p", "no:cacheprovider", "-o", "asyncio_default_fixture_loop_scope=function"]
     argv += ["-n", "2", f"--basetemp={base}/t", *(["-k", select] if select else [])]
-    # Theirs of 30 s is for a machine that does nothing else.
+    # Their timeout of 30 s assumes an idle machine.
     argv += ["-o", "timeout=120", *([] if theirs else ["-p", "tests.parity.expected_words"])]
     ours = {} if theirs else {"BOUNCER_EXE": str(base / "bouncer"), "PYTHONPATH": f"{base}/ours"}
     environment = (
@@ -136,13 +137,13 @@ def _run(
 
 
 def _end_what_is_left(base: Path) -> None:
-    """A test that was cut off leaves its processes: those that have our own directory's name."""
+    """Kill the leftovers of aborted tests: the processes with `base` in their command line."""
     for place in Path("/proc").glob("[0-9]*/cmdline"):
         try:
             if f"{base}/".encode() in place.read_bytes():
                 os.kill(int(place.parent.name), signal.SIGKILL)
         except (FileNotFoundError, ProcessLookupError):
-            continue  # It has gone meanwhile.
+            continue  # The process has exited meanwhile.
 
 
 def _read(report: Path) -> dict[str, tuple[str, str]]:

@@ -1,4 +1,4 @@
-"""PgBouncer's words for ours."""
+"""Tests the translation of PgBouncer's settings and messages into ours."""
 
 import re
 from pathlib import Path

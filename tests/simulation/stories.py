@@ -1,6 +1,6 @@
-"""Stories with a name: what happens to one cluster, and how to ask what came of it.
+"""Helpers that run given faults on one simulated cluster, and query the result.
 
-ams leads from the beginning, fra is its standby and in the sync set after a few seconds.
+ams leads from the beginning.  fra is its standby, and is in the sync set after a few seconds.
 """
 
 from itertools import pairwise
@@ -22,7 +22,7 @@ def play(
     three: bool = False,
     backups: bool = False,
 ) -> Result:
-    """The cluster comes up, the faults happen, nothing that was promised is broken."""
+    """Run a cluster with these faults, and assert that no invariant is violated."""
     kind = weather or fair()
     result = run(Plan(7, kind, faults, lasts_s, fast=fast, three=three, backups=backups))
     assert result.violations == [], story(result)
@@ -35,7 +35,7 @@ def story(result: Result) -> str:
 
 
 def states(result: Result) -> list[tuple[float, ClusterState]]:
-    """Each state that says something new, and since when."""
+    """Return each change of term, leader, mode, handover or pause: its time and the new state."""
     found: list[tuple[float, ClusterState]] = []
     for fact in result.history.of(StateChanged):
         assert fact.new is not None
@@ -58,7 +58,7 @@ def began_s(result: Result, term: int) -> float:
 
 
 def gap_s(result: Result, after_s: float) -> float:
-    """The longest time without an acknowledged row, of those that begin after that moment."""
+    """Return the longest gap between acknowledged commits, from just before `after_s` on."""
     times = [fact.at_s for fact in result.history.of(Acknowledged) if fact.at_s > after_s - 0.5]
     return max(late - early for early, late in pairwise(times))
 
@@ -68,5 +68,5 @@ def rules(result: Result, node: str) -> list[str]:
 
 
 def fenced(result: Result) -> list[PermissionEnded]:
-    """Where the end of a permission stopped a primary."""
+    """Return the events in which a fence stopped a primary because its permission ended."""
     return [each for each in result.history.of(PermissionEnded) if each.primary]

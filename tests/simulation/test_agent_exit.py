@@ -1,4 +1,4 @@
-"""An agent that is told to end leaves the next one as long as there is, whenever it is told."""
+"""An agent that is told to exit renews first, so that the next agent finds a fresh permission."""
 
 import pytest
 

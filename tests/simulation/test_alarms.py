@@ -1,4 +1,4 @@
-"""The shipped alert rules over what happens in the simulator."""
+"""Runs the shipped alert rules on simulated clusters."""
 
 import pytest
 
@@ -8,7 +8,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_whoever_changes_the_primary_themselves_is_told_nothing() -> None:
-    """Nor by a restart of PostgreSQL, wherever it runs."""
+    """A requested restart of PostgreSQL causes no alert either, on the primary or the standby."""
     assert calm(1, 0.25) == []
 
 

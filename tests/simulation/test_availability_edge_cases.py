@@ -1,4 +1,4 @@
-"""What reviewers have found.  Nothing was lost in any of these, but nobody could write."""
+"""Regression tests for edge cases that lost no data, but stopped all writes."""
 
 from dataclasses import replace
 
@@ -16,7 +16,7 @@ from tests.simulation.stories import AT_S, fenced, gap_s, leaders, play
 
 
 def is_slow(client: store.SimStore) -> bool:
-    """For 25 s etcd is; whatever it is asked it carries out."""
+    """Whether etcd is slow now.  That lasts 25 s, in which it still executes every request."""
     return AT_S <= client._etcd.loop.time() < AT_S + 25.0
 
 
@@ -24,7 +24,7 @@ def is_slow(client: store.SimStore) -> bool:
 def test_a_store_that_answers_late_and_always_fences_nobody(
     monkeypatch: pytest.MonkeyPatch, takes_s: float
 ) -> None:
-    """A confirmed renewal reached the fence with the next look, behind that one's own renewal."""
+    """The fence must get a confirmed renewal's deadline before the next slow renewal is sent."""
 
     def travels_s(self: store.SimStore) -> float:
         return takes_s / 2 if is_slow(self) else 0.001
@@ -38,7 +38,7 @@ def test_a_store_that_answers_late_and_always_fences_nobody(
 def test_a_store_that_answers_no_commit_in_time_and_carries_each_out_fences_nobody(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """What is read back is as good as an answer."""
+    """Reading the write back from etcd confirms it as well as the lost reply would have."""
     as_before = store.SimStore._commit
 
     async def answers_late(
@@ -100,7 +100,10 @@ def test_a_disk_that_stalls_in_a_restart_leaves_the_lead_to_the_standby(later_s:
 
 
 def test_who_is_forced_to_lead_and_would_lose_nothing_does_so_at_once() -> None:
-    """The old leader recovers for long and hands over: that is no loss, and no silence either."""
+    """The old leader's recovery is slow, so it hands over.
+
+    That loses no data, so the forced failover need not wait for the leader to fall silent.
+    """
     dark = [Fault(AT_S, "power", name, 3.0) for name in ("ams", "fra", "wit")]
     result = play(
         *dark,
@@ -138,7 +141,10 @@ def test_no_switchover_begins_to_a_node_whose_agent_is_dead(harm: str) -> None:
 def test_a_leader_that_stands_still_again_and_again_renews_and_is_not_fenced(
     lasts_s: float, apart_s: float
 ) -> None:
-    """Its fence adds up what each look of the agent forgets, and refuses what was sent before."""
+    """The fence adds up short suspensions, and then refuses deadlines computed before them.
+
+    The agent must still renew, although no single suspension is long enough for it to notice.
+    """
     stands = [Fault(AT_S + n * apart_s, "suspend", "ams", lasts_s) for n in range(3)]
     result = play(*stands, lasts_s=50.0)
     assert (leaders(result), fenced(result)) == (["ams"], [])
@@ -147,7 +153,7 @@ def test_a_leader_that_stands_still_again_and_again_renews_and_is_not_fenced(
 def test_a_term_is_taken_back_although_etcd_does_not_answer_at_first(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Nobody but its giver can change the state then: waiting for an answer was for ever."""
+    """Only the old leader can change the state now, so it must retry instead of waiting."""
     as_before = store.SimStore._commit
     lost = []
 
@@ -174,7 +180,7 @@ def test_a_term_is_taken_back_although_etcd_does_not_answer_at_first(
 def test_a_restart_whose_end_etcd_did_not_take_is_not_made_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The request is still there, but PostgreSQL has been restarted."""
+    """The request is still in etcd, although PostgreSQL has already been restarted."""
     as_before = store.SimStore._commit
     lost = []
 

@@ -1,4 +1,4 @@
-"""What the checkers are there to find, planted by hand into a history: each is found."""
+"""Each checker finds the violation that a test plants into a history."""
 
 import asyncio
 from dataclasses import replace
@@ -145,7 +145,7 @@ def directory(*rows: int) -> Data:
 
 
 class Forgetful(list[Data]):
-    """Where old directories are kept, of a clone that deletes them."""
+    """A list of old data directories that stays empty, to simulate a clone that deletes them."""
 
     def append(self, each: Data) -> None:
         pass

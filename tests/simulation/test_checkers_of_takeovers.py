@@ -1,4 +1,4 @@
-"""Each breach of the rules for takeovers, and for what the old leader may still do, is found."""
+"""The checkers find each violation of the rules for takeovers and for the old leader."""
 
 from dataclasses import replace
 

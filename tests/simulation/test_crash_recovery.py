@@ -1,4 +1,4 @@
-"""S8: what a crash recovery brings back is shown to clients only when a standby holds it too."""
+"""S8: clients see the commits that crash recovery replays only once a standby has them too."""
 
 import pytest
 
@@ -10,9 +10,9 @@ from tests.simulation.stories import AT_S, story
 
 @pytest.mark.parametrize("seed", [3, 4, 5, 6])
 def test_what_only_a_restarted_primary_has_is_shown_to_nobody(seed: int) -> None:
-    """The third crash is answered by a restart in place, and the line to the standby is slow.
+    """After the third crash the primary restarts in place, while the link to the standby is slow.
 
-    Its client reads as soon as it may, and then the primary is cut off.
+    A client reads as soon as it may, and then the primary is cut off.
     """
     result = run(
         Plan(

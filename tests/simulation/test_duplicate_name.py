@@ -1,4 +1,4 @@
-"""A second machine under a node's name, as after an edit of its address: it harms nobody (R45)."""
+"""A second machine with a node's name, as after an edit of its address, does no harm."""
 
 import pytest
 

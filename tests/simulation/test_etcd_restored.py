@@ -1,4 +1,4 @@
-"""etcd from a backup: what serves goes on to serve, until a person has brought the newest state."""
+"""etcd is restored from a backup.  The primary keeps serving until the newest state is back."""
 
 import pytest
 

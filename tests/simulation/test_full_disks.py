@@ -1,11 +1,11 @@
-"""A primary on whose disk no table can grow, and a standby that may have room."""
+"""The primary's disk is full, and the standby's disk may have free space."""
 
 from simulator.fault import Fault
 from tests.simulation.stories import AT_S, gap_s, leaders, play, states
 
 
 def test_a_primary_without_room_hands_over_to_a_standby_with_some() -> None:
-    """PostgreSQL lives on and refuses every row: by itself that ends only with the fault."""
+    """PostgreSQL keeps running and refuses every write, so without a handover the outage lasts."""
     result = play(Fault(AT_S, "cramp disk", "ams", 30.0), lasts_s=60.0)
     assert leaders(result) == ["ams", "fra"]
     reasons = [state.reason for _, state in states(result) if state.leader == "fra"]

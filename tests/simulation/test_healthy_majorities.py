@@ -22,7 +22,7 @@ def test_an_etcd_that_reads_and_refuses_writes_costs_no_commit(later_s: float) -
 def test_a_restart_ends_although_its_agent_dies_in_the_middle(
     later_s: float, paused: tuple[Fault, ...]
 ) -> None:
-    """Only the request still tells that Postgres is to come up again."""
+    """Only the request in etcd tells the next agent that PostgreSQL must start again."""
     result = play(
         *paused,
         Fault(AT_S, "ask", "leader", other="restart"),
@@ -35,7 +35,10 @@ def test_a_restart_ends_although_its_agent_dies_in_the_middle(
 
 @pytest.mark.parametrize("later_s", [0.005, 0.02, 0.1])
 def test_who_was_fenced_in_a_pause_starts_again_although_its_agent_dies(later_s: float) -> None:
-    """A clock that is set back ends the long permission of a pause; the fence remembers that."""
+    """Setting the clock back ends the long permission of a pause.
+
+    The fence remembers that it stopped PostgreSQL, so the next agent knows it too.
+    """
     result = play(
         PAUSE,
         Fault(AT_S, "jump", "ams", 35.0, amount=-60.0),
@@ -48,7 +51,7 @@ def test_who_was_fenced_in_a_pause_starts_again_although_its_agent_dies(later_s:
 
 @pytest.mark.parametrize("later_s", [0.005, 0.01, 0.02])
 def test_a_term_goes_back_when_the_fence_of_its_new_leader_stays_away(later_s: float) -> None:
-    """The target took it up and was not promoted yet; the old primary is healthy."""
+    """The target has accepted the term but is not promoted yet.  The old primary is healthy."""
     result = play(
         Fault(AT_S, "strike target", "", 30.0, "kill fence", later_s),
         Fault(AT_S + 0.1, "ask", other="switchover"),

@@ -1,4 +1,4 @@
-"""S10: after some crashes a hung primary is ended and started in place, once."""
+"""S10: a hung primary is killed, and then replaced or restarted in place."""
 
 from dataclasses import replace
 
@@ -28,7 +28,7 @@ def test_a_postmaster_that_hangs_after_two_crashes_is_restarted_in_place() -> No
 def test_a_primary_that_hangs_and_has_lost_its_standby_is_restarted_in_place(
     after_s: float,
 ) -> None:
-    """Its commits wait for that standby: a deaf postmaster can't hear that it is given up."""
+    """Commits keep waiting for the lost standby: a hung postmaster can't reload its settings."""
     result = play(
         Fault(AT_S, "hang postmaster", "leader", 90.0),
         Fault(AT_S + after_s, "kill postgres", "standby"),
@@ -39,7 +39,7 @@ def test_a_primary_that_hangs_and_has_lost_its_standby_is_restarted_in_place(
 
 
 def test_a_new_agent_finds_that_the_primary_hangs() -> None:
-    """It has no session that stands, and so can't tell a hung postmaster from one that starts."""
+    """The agent has no open session, so it can't tell a hung postmaster from a starting one."""
     result = play(
         Fault(AT_S, "hang postmaster", "leader", 90.0),
         Fault(AT_S + 0.2, "kill postgres", "standby"),
@@ -52,7 +52,7 @@ def test_a_new_agent_finds_that_the_primary_hangs() -> None:
 
 @pytest.mark.parametrize("seed", range(4))
 def test_a_postmaster_that_its_disk_keeps_from_dying_is_replaced_all_the_same(seed: int) -> None:
-    """It has logged something, say: what was killed is gone only when the disk answers."""
+    """A process blocked in a write, to its log for example, dies only when the disk responds."""
     weather = replace(fair(), held=1.0)
     stall = Fault(AT_S + seed, "stall disk", "ams", 30.0)
     result = play(stall, lasts_s=70.0, weather=weather)
@@ -77,7 +77,7 @@ def test_a_recovery_that_takes_long_is_not_cut_short_for_nothing() -> None:
 
 
 def test_whose_disk_stalls_does_not_record_that_it_is_alone() -> None:
-    """Its standby is cut off from it alone, and could serve: found by `./dev chaos`."""
+    """The standby is cut off only from the primary and could serve, so it must stay promotable."""
     result = play(
         Fault(AT_S, "stall disk", "ams", 40.0),
         Fault(AT_S + 0.3, "cut", "ams", 40.0, other="fra"),

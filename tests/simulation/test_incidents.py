@@ -1,4 +1,4 @@
-"""What has gone wrong elsewhere, played here: one row of docs/incidents.md after the other."""
+"""Replays known failures of other clusters, by the rows of docs/incidents.md."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from tests.simulation.stories import AT_S, began_s, fenced, gap_s, leaders, play
 
 @pytest.mark.parametrize("member", ["wit", "fra"])
 def test_row_01_a_leader_of_etcd_whose_disk_stalls_holds_up_no_primary(member: str) -> None:
-    """etcd's leader does not lead on by answering: another one renews the primary's term."""
+    """A stalled etcd member does not stay etcd's leader, so the primary's renewals continue."""
     result = play(Fault(AT_S, "stall disk", member, 12.0), lasts_s=60.0)
     assert leaders(result) == ["ams"]
     assert fenced(result) == []
@@ -29,7 +29,7 @@ def test_row_02_an_election_of_etcd_gives_a_lost_leader_no_more_time() -> None:
 
 
 def test_row_03_news_of_etcd_that_are_forgotten_delay_no_failover() -> None:
-    """A watch only wakes: what is decided rests on reads and on heartbeats."""
+    """A watch only wakes the agent.  Decisions depend on reads and heartbeats."""
     result = play(
         Fault(AT_S - 0.1, "forget changes"),
         Fault(AT_S, "power", "ams", 15.0),
@@ -47,7 +47,7 @@ def test_row_04_a_slow_etcd_demotes_no_healthy_primary() -> None:
 
 
 def test_row_08_a_pause_outlasts_an_outage_of_etcd() -> None:
-    """Without its standby no promise extends its permission: only the pause does."""
+    """The standby is cut off, so only the pause, and no promise, extends the permission."""
     result = play(
         Fault(AT_S, "ask", other="pause", amount=40.0),
         Fault(AT_S + 3.0, "etcd all", lasts_s=20.0),
@@ -60,7 +60,7 @@ def test_row_08_a_pause_outlasts_an_outage_of_etcd() -> None:
 
 
 def test_row_17_who_lacks_the_last_of_the_wal_is_not_given_the_term() -> None:
-    """Postgres stops cleanly and could not send everything: it starts again where it was."""
+    """PostgreSQL stops cleanly but can't send all its WAL, so it restarts on the old leader."""
     result = play(
         Fault(AT_S - 0.5, "slow link", "fra", 3.0, amount=0.3),
         Fault(AT_S, "ask", other="switchover"),
@@ -81,7 +81,7 @@ def test_row_20_writes_do_not_wait_for_the_primary_that_was_lost() -> None:
 
 
 def test_row_25_a_primary_whose_disk_is_full_hands_over() -> None:
-    """And does not crash and start for as long as it is full."""
+    """It must not crash and restart for as long as the disk is full."""
     result = play(Fault(AT_S, "fill disk", "ams", 30.0), lasts_s=80.0)
     assert leaders(result) == ["ams", "fra"]
     assert gap_s(result, AT_S) < 4.0
@@ -90,7 +90,7 @@ def test_row_25_a_primary_whose_disk_is_full_hands_over() -> None:
 
 
 def test_row_28_a_long_recovery_is_waited_for() -> None:
-    """Nobody else could lead, so nothing is gained by starting it over."""
+    """No other node could lead, so restarting the recovery would gain nothing."""
     result = play(
         Fault(AT_S + 10, "power", "fra", 40.0),
         Fault(AT_S + 20, "kill postgres", "ams"),

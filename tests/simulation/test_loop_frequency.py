@@ -1,4 +1,4 @@
-"""How often an agent looks: each look asks etcd, the fence and Postgres, on a small server."""
+"""Limits how often the agent's loop runs: each iteration queries etcd, the fence and PostgreSQL."""
 
 from collections import Counter
 
@@ -9,7 +9,8 @@ from flightmode.model.decision import Decision
 from flightmode.model.view import View
 from tests.simulation.stories import play
 
-# Twice a second by itself; for each renewal of the leader, and the leader for its own.
+# An agent wakes twice a second on its timer, and when it sees a renewal.  The leader also wakes to
+# send each renewal.
 MOST_PER_S = 4.0
 
 

@@ -1,4 +1,4 @@
-"""One answer is lost: what that may cost, and what it may not."""
+"""One reply to an agent is lost.  That may delay the cluster, but must break no invariant."""
 
 import pytest
 
@@ -11,7 +11,7 @@ def lost(node: str, act: str, later_s: float = 0.0) -> Fault:
 
 
 def test_a_primary_renews_while_its_postgres_does_not_answer_an_act() -> None:
-    """The loop waited for it as long as the permission lasts."""
+    """If the loop waited for that reply, the permission would end first."""
     result = play(lost("ams", "admit"), Fault(AT_S, "ask", "ams", other="restart"))
     assert leaders(result) == ["ams"]
     assert fenced(result) == []
@@ -20,7 +20,7 @@ def test_a_primary_renews_while_its_postgres_does_not_answer_an_act() -> None:
 @pytest.mark.parametrize("later_s", [0.0, 3.0, -1.0])
 @pytest.mark.parametrize("act", ["detach", "role", "lift", "promote"])
 def test_a_failover_outlives_a_lost_answer(act: str, later_s: float) -> None:
-    """Whether it was done, is done late, or never is."""
+    """The action may have run, may run late, or may never run."""
     result = play(lost("fra", act, later_s), Fault(AT_S, "power", "ams", 12.0))
     assert leaders(result) == ["ams", "fra"]
     assert gap_s(result, AT_S) < 7.0
@@ -47,7 +47,7 @@ def test_no_standby_is_added_before_the_fence_has_a_deadline() -> None:
 
 
 def test_nobody_is_promoted_under_a_fence_that_does_not_know_of_it() -> None:
-    """The fence would not stop the new primary when that is cut off in its turn (S4, I8)."""
+    """The fence would not stop the new primary if that node were cut off later (S4, I8)."""
     again_s = AT_S + 40.0
     result = play(
         lost("fra", "role", -1.0),
@@ -64,10 +64,10 @@ def test_nobody_is_promoted_under_a_fence_that_does_not_know_of_it() -> None:
 def test_a_new_agent_that_lost_to_the_one_before_does_not_believe_that_it_is_alone(
     later_s: float,
 ) -> None:
-    """It has read mode solo, and the previous agent's swap adds the standby after that.
+    """The new agent reads mode solo, and then the previous agent's swap adds the standby.
 
-    It learns that its own renewal came too late, and is cut off before it can read why.  An agent
-    that lets commits through then loses them (S1, I2).
+    The new agent learns that its own renewal came too late, and is cut off before it can read why.
+    If it stopped waiting for the standby now, it would lose commits (S1, I2).
     """
     result = play(
         Fault(AT_S, "cut", "fra", 2.5, other="ams"),

@@ -1,12 +1,15 @@
-"""Somebody else sets what safety rests on, and something breaks beside it."""
+"""A person overrides a setting that safety depends on, and another fault happens meanwhile."""
 
 from simulator.fault import Fault
 from tests.simulation.stories import AT_S, leaders, play
 
 
 def test_a_standby_that_commits_did_not_wait_for_is_not_promoted() -> None:
-    """Somebody let them through while its link was down.  That they wait again brings nothing back:
-    what counts is that it was recorded (S2)."""
+    """A person cleared synchronous_standby_names while the standby's link was down.
+
+    Setting it again doesn't give the standby the missed commits, so the leader must record its
+    removal from the sync set (S2).
+    """
     result = play(
         Fault(AT_S, "cut", "fra", 12.0, other="ams"),
         Fault(AT_S + 0.03, "override names", "ams", 10.0, ""),

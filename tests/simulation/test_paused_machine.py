@@ -1,4 +1,4 @@
-"""S1: a virtual machine that is paused misses the time in which the others count its silence."""
+"""S1: a suspended virtual machine's clock stops, while the other nodes keep timing its silence."""
 
 from itertools import pairwise
 
@@ -8,19 +8,19 @@ from simulator.fault import Fault
 from simulator.history import Extended, PermissionEnded, Stood
 from tests.simulation.stories import AT_S, leaders, play
 
-# The others may take over from who is silent for less than its permission lasts; not here.
+# Turns off the fast path, which may replace a silent leader before its permission ends.
 PATIENT = {"fast": False}
 
 
 def deadlines(fault: Fault) -> list[Extended]:
-    """What the fence of ams was told, from then on."""
+    """Run the fault, and return the deadlines that the fence of ams got from then on."""
     told = play(fault, **PATIENT).history.of(Extended)
     return [each for each in told if each.node == "ams" and each.at_s >= fault.at_s]
 
 
 @pytest.mark.parametrize("kind", ["suspend", "jump"])
 def test_a_moment_is_no_reason_to_stop_a_primary(kind: str) -> None:
-    """Machines stand still that long for a migration or a snapshot.
+    """A live migration or a snapshot suspends a machine for about two seconds.
 
     A late correction of the clock looks the same.
     """
@@ -31,7 +31,7 @@ def test_a_moment_is_no_reason_to_stop_a_primary(kind: str) -> None:
 
 @pytest.mark.parametrize("later_s", [0.4, 0.5, 0.6, 0.7])
 def test_a_new_permission_is_asked_for_at_once(later_s: float) -> None:
-    """Whatever is left of the old one, the next renewal may be due too late for it."""
+    """The rest of the old permission may end before the next regular renewal is due."""
     result = play(Fault(AT_S + later_s, "suspend", "ams", 3.5), **PATIENT)
     assert not [each for each in result.history.of(PermissionEnded) if each.primary]
 
@@ -44,7 +44,7 @@ def test_a_permission_ends_as_if_the_machine_had_not_stood_still() -> None:
 
 
 def test_a_deadline_that_was_on_its_way_meanwhile_is_not_taken() -> None:
-    """The agent has looked at its clocks, and the fence has not heard of it yet."""
+    """The machine is suspended after the agent computes a deadline and before the fence gets it."""
     heard = deadlines(Fault(AT_S, "suspend as told", "ams", 3.0))
     woke, renewed = next(
         (one, other) for one, other in pairwise(heard) if other.at_s - one.at_s < 0.5

@@ -1,4 +1,4 @@
-"""Stories with a name: one thing goes wrong (or two), and this is what has to come of it."""
+"""Named scenarios: one or two faults each, and the outcome that they must have."""
 
 from dataclasses import replace
 from itertools import pairwise
@@ -50,7 +50,7 @@ def test_a_primary_stops_only_after_a_slow_etcd_has_the_news_for_the_proxies() -
 def test_who_leads_since_a_moment_is_not_restarted_for_the_standby_that_it_was(
     later_s: float,
 ) -> None:
-    """A deputy presses both buttons: the standby is to take over, and the standby is to restart."""
+    """A deputy asks to restart the standby just as a switchover makes it the leader."""
     result = play(
         Fault(AT_S, "ask", other="switchover"),
         Fault(AT_S + later_s, "ask as deputy", "fra", other="restart"),
@@ -61,7 +61,7 @@ def test_who_leads_since_a_moment_is_not_restarted_for_the_standby_that_it_was(
 
 
 def test_writes_go_on_until_the_target_of_a_switchover_has_nearly_caught_up() -> None:
-    """183 MB behind a line of 25 MB a second: nothing of that is waited for with writes stopped."""
+    """The target lags by 183 MB on a link of 25 MB/s.  Writes continue while it catches up."""
     behind = Fault(AT_S - 1.0, "narrow link", "fra", 30.0, amount=25.0)
     much = Fault(AT_S, "write much", "ams", amount=183.0)
     result = play(behind, much, Fault(AT_S + 0.1, "ask", other="switchover", amount=30.0))
@@ -82,7 +82,7 @@ def test_a_target_that_does_not_catch_up_costs_no_writes() -> None:
 
 
 def test_the_last_of_the_wal_may_take_longer_than_the_patience_with_others() -> None:
-    """What sessions write until they end: 80 MB over a line of 20 a second."""
+    """The sessions write 80 MB while PostgreSQL stops, and the link carries 20 MB/s."""
     result = play(
         Fault(AT_S - 1.0, "narrow link", "fra", 30.0, amount=20.0),
         Fault(AT_S - 1.0, "write at the end", "ams", 30.0, amount=80.0),
@@ -115,7 +115,7 @@ def test_a_killed_postmaster_is_handed_over_at_once() -> None:
 
 @pytest.mark.parametrize("seed", range(1, 11))
 def test_a_standby_takes_over_beside_the_last_processes_of_the_dead_primary(seed: int) -> None:
-    """What they were at is acknowledged until the standby detaches, and not after that (I3)."""
+    """Their commits in progress may be acknowledged until the standby detaches, not later (I3)."""
     weather = replace(fair(), orphans=1.0)
     fault = Fault(AT_S, "kill postgres", "ams")
     result = run(Plan(seed, weather, (fault,), lasts_s=AT_S + 8.0))
@@ -129,9 +129,10 @@ def test_a_standby_takes_over_beside_the_last_processes_of_the_dead_primary(seed
 def test_a_postmaster_that_dies_under_a_look_is_handed_over_too(
     seed: int, etcd_slow_s: float
 ) -> None:
-    """Its walsenders were gone and the session of the look was not: that is no lost standby.
+    """The walsenders die before the agent's session does.  The standby must not count as lost.
 
-    Nor is it one when etcd takes its time just then: two looks in a row are no further apart.
+    This holds even if etcd is slow just then: waiting for etcd doesn't count as time between two
+    observations.
     """
     at_s = AT_S + 0.137 * seed
     fault = Fault(at_s, "kill postgres in a look", "ams", amount=etcd_slow_s)
@@ -144,7 +145,7 @@ def test_a_postmaster_that_dies_under_a_look_is_handed_over_too(
 @pytest.mark.parametrize("lives_s", [0.01, 0.03, 0.06, 0.5])
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_standby_that_comes_and_goes_and_takes_nothing_is_lost(seed: int, lives_s: float) -> None:
-    """No receiver of it lives to write anything: that it connects is no sign of life."""
+    """Each WAL receiver dies before it writes anything.  Connecting alone is no sign of life."""
     fault = Fault(AT_S, "fail receivers", "fra", 15.0, amount=lives_s)
     result = run(Plan(seed, fair(), (fault,), lasts_s=AT_S + 40.0))
     assert not result.violations
@@ -177,7 +178,7 @@ def test_a_standby_that_its_primary_has_outgrown_starts_anew_and_can_take_over()
 
 @pytest.mark.parametrize("later_s", [0.0, 0.2, 0.4, 0.6, 0.8])
 def test_a_lost_standby_costs_a_moment_and_no_change_of_leader(later_s: float) -> None:
-    """Whenever the primary last asked whether it is well itself: by then it has asked again."""
+    """The primary probes itself before it drops the standby.  That must never add a delay."""
     result = play(Fault(AT_S + later_s, "power", "fra", 15.0))
     assert leaders(result) == ["ams"]
     assert gap_s(result, AT_S) < 1.0
@@ -202,7 +203,7 @@ def test_a_leader_alone_outlives_an_outage_of_the_store() -> None:
 
 
 def test_an_added_standby_is_waited_for_while_the_swap_is_in_doubt() -> None:
-    """The swap that adds it is sent, the leader is cut off, and etcd carries it out later."""
+    """The leader sends the swap that adds the standby and is cut off.  etcd applies it later."""
     result = play(Fault(0.5, "hold swap", "ams", 14.0, other="sync", amount=4.0))
     assert leaders(result) == ["ams", "fra"]
     (ended,) = (each for each in result.history.of(PermissionEnded) if each.primary)
@@ -283,7 +284,7 @@ def test_a_leader_whose_fence_stays_away_lets_the_standby_lead() -> None:
 
 
 def test_what_a_leader_acknowledged_alone_survives_a_forced_failover_beside_the_copy() -> None:
-    """It was rewound: what it had acknowledged while it was cut off was nowhere any more."""
+    """The old leader must be cloned: a rewind would destroy commits that exist nowhere else."""
     result = play(
         Fault(AT_S, "cut", "fra", 4.0, other="ams"),
         Fault(AT_S + 3.0, "cut", "ams", 20.0),
@@ -295,7 +296,7 @@ def test_what_a_leader_acknowledged_alone_survives_a_forced_failover_beside_the_
 
 
 def test_a_person_can_bring_back_a_primary_whose_successor_is_lost() -> None:
-    """It was a primary, so it waits for the new one to compare histories: in vain."""
+    """An old primary waits to compare histories with the new one, but that one is lost."""
     result = play(
         Fault(AT_S, "power", "ams", 5.0),
         Fault(AT_S + 4.0, "power", "fra", 45.0),
@@ -311,13 +312,13 @@ def test_a_machine_that_stood_still_does_not_lead_on() -> None:
 
 
 def test_a_starved_leader_acknowledges_nothing_after_the_claim() -> None:
-    """Neither its agent nor its fence runs, its Postgres does: only the detach holds it."""
+    """PostgreSQL runs, but its agent and fence don't.  Only the detach stops acknowledgements."""
     result = play(Fault(AT_S, "starve", "ams", 12.0), weather=Weather(linger_s=0.6))
     assert leaders(result) == ["ams", "fra"]
 
 
 def test_a_lost_slot_is_made_again_also_in_the_term_of_the_first_copy() -> None:
-    """A node that had been cloned in a term restarted without end when it lost its slot in it."""
+    """A node that loses its slot in the term of its clone must not restart endlessly."""
     result = play(Fault(AT_S, "lose slot", "fra"))
     assert leaders(result) == ["ams"]
     assert states(result)[-1][1].sync == ("fra",)
@@ -337,7 +338,7 @@ def test_a_standby_that_only_lacks_wal_is_copied_only_without_the_backups(away: 
 
 
 def test_a_failed_rewind_is_followed_by_one_copy() -> None:
-    """A node whose rewind had failed cloned again and again, although the first clone was good."""
+    """After a failed rewind, a node must not clone again once a clone has succeeded."""
     result = play(
         Fault(AT_S, "kill postgres", "ams"),
         Fault(AT_S + 0.6, "cut", "ams", 3.0, other="fra"),
@@ -361,13 +362,13 @@ def test_a_lost_host_is_replaced_as_soon_as_two_nodes_miss_it() -> None:
 
 @pytest.mark.parametrize("later_s", [0.0, 0.18, 0.36, 0.54, 0.72, 0.9])
 def test_a_last_renewal_is_not_taken_for_a_later_one(later_s: float) -> None:
-    """A witness that reads it half a second late would miss the host half a second later."""
+    """If the witness read the last renewal 0.5 s late, it would report the loss 0.5 s late."""
     result = play(Fault(AT_S + later_s, "power", "ams", 15.0))
     assert began_s(result, 2) - AT_S - later_s < 1.62
 
 
 def test_a_primary_that_is_cut_off_acknowledges_nothing_while_it_is_replaced() -> None:
-    """Its Postgres runs on for seconds after the claim, with a client beside it."""
+    """The old primary runs for seconds after the claim, and a local client keeps writing to it."""
     result = play(Fault(AT_S, "cut", "ams", 15.0))
     claimed_s = began_s(result, 2)
     (ended,) = (each for each in result.history.of(PermissionEnded) if each.primary)
@@ -377,14 +378,14 @@ def test_a_primary_that_is_cut_off_acknowledges_nothing_while_it_is_replaced() -
 
 
 def test_one_observer_is_not_enough() -> None:
-    """Nothing of ams gets to fra, all of it to wit: commits go on alone, nobody takes over."""
+    """Packets from ams reach wit but not fra.  ams continues in mode solo, with no failover."""
     result = play(Fault(AT_S, "one way", "ams", 12.0, other="fra"))
     assert leaders(result) == ["ams"]
     assert Mode.SOLO in [state.mode for at_s, state in states(result) if at_s > AT_S]
 
 
 def test_the_death_of_agent_and_witness_link_is_no_loss_of_the_host() -> None:
-    """wit misses every sign of life; fra hears the fence: only the ttl counts."""
+    """wit gets no sign of life, but fra still hears the fence.  So fra must wait for the ttl."""
     result = play(
         Fault(AT_S, "hang agent", "ams", 20.0), Fault(AT_S, "cut", "ams", 20.0, other="wit")
     )
@@ -393,7 +394,7 @@ def test_the_death_of_agent_and_witness_link_is_no_loss_of_the_host() -> None:
 
 
 def test_streaming_wal_is_a_sign_of_life() -> None:
-    """Heartbeats and etcd are gone for everybody, WAL flows on."""
+    """The leader's heartbeats and all of etcd are gone, but WAL still streams."""
     result = play(
         Fault(AT_S, "mute", "ams", 4.0), Fault(AT_S, "etcd all", lasts_s=3.0), lasts_s=40.0
     )
@@ -423,7 +424,7 @@ def test_an_outage_of_all_of_etcd_costs_no_commit_while_the_database_nodes_talk(
 
 
 def test_without_etcd_and_without_its_standby_a_primary_stops() -> None:
-    """It can't record that it is alone, and the standby may have been seen by others."""
+    """The leader can't record mode solo, and can't rule out that the standby takes over."""
     result = play(
         Fault(AT_S, "etcd all", lasts_s=20.0), Fault(AT_S + 5.0, "cut", "fra", 15.0), lasts_s=60.0
     )
@@ -432,7 +433,7 @@ def test_without_etcd_and_without_its_standby_a_primary_stops() -> None:
 
 
 def test_who_has_promised_waits_until_the_promise_is_over() -> None:
-    """etcd comes back for fra in the moment in which ams is lost."""
+    """etcd comes back for fra just when ams is lost."""
     result = play(Fault(AT_S, "etcd all", lasts_s=10.0), Fault(AT_S + 9.9, "power", "ams", 20.0))
     assert leaders(result) == ["ams", "fra"]
     assert 4.5 < began_s(result, 2) - (AT_S + 9.9) < 7.5
@@ -468,7 +469,7 @@ def test_a_hung_postmaster_without_a_standby_is_left_alone() -> None:
 
 
 def test_a_pause_keeps_nobody_beside_a_leader_that_was_forced() -> None:
-    """ams was alone, so it has no deadline: only what it hears ends what it acknowledges."""
+    """ams was in mode solo and has no deadline.  It stops only when it learns of the new leader."""
     result = play(
         Fault(AT_S, "power", "fra", 8.0),
         Fault(AT_S + 7, "cut", "ams", 40.0),
@@ -487,7 +488,7 @@ def test_a_pause_keeps_nobody_beside_a_leader_that_was_forced() -> None:
 
 
 def test_a_standby_that_is_to_go_is_relieved_by_another_one() -> None:
-    """flightmode.toml does not have it any more; it streams on until its machine is taken off."""
+    """The standby is removed from flightmode.toml, but streams until its machine is taken away."""
     exchange = Fault(AT_S, "exchange", "standby", 25.0)
     result = run(Plan(7, fair(), (exchange,), 50.0, three=True))
     assert result.violations == [], story(result)

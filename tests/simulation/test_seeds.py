@@ -1,4 +1,4 @@
-"""A bounded number of seeds: whatever goes wrong, no promise is broken and it recovers."""
+"""Runs fault plans from a few seeds.  No invariant may break, and the cluster must recover."""
 
 import subprocess
 import sys
@@ -15,7 +15,7 @@ from tests.tiers import rotation
 CORE_SEEDS = range(1, 11)
 _FIRST_OTHER = 11 + 30 * rotation.number()
 OTHER_SEEDS = range(_FIRST_OTHER, _FIRST_OTHER + 30)
-"""Each slice has its own."""
+"""Each CI slice runs different seeds."""
 
 
 @pytest.mark.parametrize(
@@ -40,7 +40,7 @@ def test_the_same_seed_tells_the_same_story() -> None:
 
 
 def test_the_command_line_tells_the_same_story(capsys: pytest.CaptureFixture[str]) -> None:
-    """There values are thawed, for speed; here nobody can write in them."""
+    """The command line unfreezes the dataclasses for speed.  In this process they stay frozen."""
     tell(run(plan_of(64)))
     argv = [sys.executable, "-m", "simulator", "--seed", "64", "--trace"]
     told = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
@@ -54,7 +54,7 @@ def test_other_seeds_tell_other_stories() -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_planted_bugs_that_were_found_once_are_found_again() -> None:
-    """A sixth of them; the slice chooses which."""
+    """Runs a sixth of the planted bugs.  The CI slice chooses which."""
     assert mutants.main(known=True, every=6, first=rotation.number() % 6) == 0
 
 
@@ -81,7 +81,7 @@ def test_nothing_goes_wrong_once_everything_is_healed() -> None:
 
 
 def test_the_same_plan_gives_the_same_story_whatever_ran_before() -> None:
-    """Healing makes the weather fair: of the run, and not of the plan that others are made from."""
+    """Healing resets the run's `Weather`.  It must not change the plan, which other runs reuse."""
     plan = plan_of(5)
     first = run(plan)
     run(plan_of(6))

@@ -39,7 +39,7 @@ def test_the_new_term_has_the_same_leader_alone():
 
 
 def test_a_standby_with_the_history_of_before_never_takes_over():
-    """The leader is silent for ever: it was cut off in the middle, say."""
+    """The leader stays silent, for example because it was cut off during the restore."""
     for server in (STANDBY, DETACHED):
         view = silent_leader(server=server, store=store(SERVES, state_changed_s=0.0))
         assert "SwapState" not in verbs(decide(replace(view, memory=memory(SERVES.term))))

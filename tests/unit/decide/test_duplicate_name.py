@@ -1,4 +1,4 @@
-"""R45: two machines with one name.  The leader continues, and a newcomer touches nothing."""
+"""Two machines have the same node name.  The leader continues, and the newcomer changes nothing."""
 
 from dataclasses import replace
 
@@ -46,7 +46,7 @@ JUST_NOW_S = NOW_S - 0.5
 
 
 def by_another(name: str, *, ago_s: float = 0.3) -> tuple[MemberSeen, ...]:
-    """The record of that node was written by another machine."""
+    """Return the member records, with that node's record written by another machine."""
     return tuple(
         seen(replace(each.member, machine=OTHER), ago_s=ago_s) if each.member.name == name else each
         for each in ALL_WELL
@@ -54,7 +54,7 @@ def by_another(name: str, *, ago_s: float = 0.3) -> tuple[MemberSeen, ...]:
 
 
 def newcomer(name: str, *, ago_s: float = 1e9, first_read_s: float = JUST_NOW_S) -> View:
-    """Another machine's agent has just been started under that name."""
+    """Return the view of an agent that has just started on a second machine with that name."""
     me = {"ams": AMS, "fra": FRA, "wit": WIT}[name]
     there = store(members=by_another(name, ago_s=ago_s), first_read_s=first_read_s)
     fresh = memory(watched=(), published_s=-1e9)
@@ -68,7 +68,7 @@ def says_so(decision: Decision) -> bool:
 @pytest.mark.parametrize("name", ["ams", "fra"])
 @pytest.mark.parametrize("ago_s", [0.3, 1e9])
 def test_a_newcomer_begins_nothing_and_writes_nothing_over(name: str, ago_s: float) -> None:
-    """Its first look shows a record of another machine, fresh or of unknown age."""
+    """The newcomer's first read shows another machine's record, either fresh or of unknown age."""
     decision = decide(newcomer(name, ago_s=ago_s))
     assert decision.actions == ()
     assert says_so(decision)
@@ -81,7 +81,7 @@ def test_a_witness_that_comes_new_writes_nothing_over_either() -> None:
 
 
 def test_a_new_machine_of_a_dead_standby_begins_when_that_has_long_been_silent() -> None:
-    """`node replace` without --by."""
+    """This happens in `node replace` without `--by`."""
     decision = decide(newcomer("fra", first_read_s=NOW_S - 3.1))
     assert decision.problem is None
     assert [told.member.machine for told in done(decision, Publish)] == ["machine of fra"]
@@ -95,7 +95,7 @@ def test_the_machine_of_a_leader_waits_longer_so_that_the_promotable_one_claims_
 
 
 def test_while_etcd_is_silent_nobody_s_silence_counts() -> None:
-    """The old leader may continue on a promise (S6), and can't write either."""
+    """The old leader may still serve on a promise (S6), and can't update its record in etcd."""
     first = newcomer("ams")
     known = decide(first).memory
     for after_s in (4.0, 8.0, 12.0):
@@ -109,7 +109,7 @@ def test_while_etcd_is_silent_nobody_s_silence_counts() -> None:
 
 
 def test_a_leader_goes_on_beside_an_impostor_and_says_so() -> None:
-    """One of an older version, that writes over its record."""
+    """The second machine runs an older version, which overwrites the leader's record."""
     calm = decide(leader())
     beside = decide(leader(store=store(members=by_another("ams"))))
     assert verbs(beside) == verbs(calm)
@@ -142,7 +142,7 @@ def test_what_was_seen_once_is_remembered_while_each_writes_over_the_other() -> 
 
 
 def test_a_standby_with_an_impostor_goes_on_and_does_not_claim() -> None:
-    """I2: what was acknowledged in its name may be on the other machine."""
+    """I2: the commits that were acknowledged under this name may be on the other machine."""
     assert verbs(decide(silent_leader())) == ["Detach"]
     quiet = store(state_changed_s=NOW_S - 5.1, members=by_another("fra"))
     decision = decide(follower(store=quiet))
@@ -174,7 +174,7 @@ def test_no_cluster_is_made_by_two_machines_of_one_name() -> None:
 
 
 def test_a_primary_whose_name_leads_a_later_term_elsewhere_is_ended() -> None:
-    """I1."""
+    """I1: only the holder of the term may run a primary."""
     later = store(replace(SOLO, term=5), members=by_another("ams"))
     decision = decide(view(AMS, store=later, fence=LIFTED, renewed=None, memory=memory(5)))
     assert done(decision, FencePostgres)

@@ -44,7 +44,7 @@ def test_a_silent_leader_is_replaced_only_after_a_whole_ttl():
 
 
 def test_the_leaders_own_ttl_counts_where_it_is_the_longer_one():
-    """While another `timing.ttl_s` is rolled out, node by node."""
+    """The values differ while a new `timing.ttl_s` is rolled out node by node."""
     patient = replace(SYNC, ttl_s=8.0)
     early = silent_leader(store=store(patient, state_changed_s=NOW_S - 7.9))
     assert "Detach" not in verbs(decide(early))
@@ -149,7 +149,7 @@ def test_a_standby_that_lost_the_race_follows_again():
 
 
 class TestTheHumanEscapeHatch:
-    """`failover --accept-data-loss`."""
+    """Tests of `failover --accept-data-loss`."""
 
     forced = request(RequestKind.FAILOVER, "fra")
 
@@ -170,7 +170,7 @@ class TestTheHumanEscapeHatch:
         assert claim.state.passed_over == ("ams",)
 
     def test_a_third_node_is_passed_over_too(self):
-        """It may hold more of what the leader acknowledged, and must not be rewound (I10)."""
+        """It may have more of the acknowledged commits, so it must not be rewound (I10)."""
         third = replace(POLICY, nodes=(AMS, FRA, Node("ber", NodeKind.DATABASE, "10.0.0.4")))
         late = store(SOLO, state_changed_s=NOW_S - 5.1, requests=(self.forced,))
         claim = decide(follower(store=late, server=DETACHED, policy=third)).actions[0]
@@ -179,7 +179,7 @@ class TestTheHumanEscapeHatch:
 
     @pytest.mark.parametrize("ago_s", [0.3, 1e9])
     def test_a_node_that_is_not_in_flightmode_toml_is_passed_over_too(self, ago_s):
-        """It makes room for another machine, or has only just come, and holds data (I10)."""
+        """The node is being replaced or has just been added, and it holds data (I10)."""
         assert "ber" not in POLICY.databases
         ber = member(Node("ber", NodeKind.DATABASE, "10.0.0.4"), STANDBY)
         members = (*ALL_WELL, seen(ber, ago_s=ago_s))

@@ -1,4 +1,4 @@
-"""Where etcd's leader belongs."""
+"""Which node should host etcd's leader."""
 
 from dataclasses import replace
 

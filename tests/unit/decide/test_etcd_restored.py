@@ -1,4 +1,4 @@
-"""etcd that came from a backup: nobody goes by a term that is over (I1, I2, I10)."""
+"""After etcd is restored from a backup, no node acts on an outdated term (I1, I2, I10)."""
 
 from dataclasses import replace
 
@@ -45,7 +45,7 @@ ON_4 = History(4, (*ON_3.ancestors,))
 
 
 def beside(**changes: object) -> tuple[object, ...]:
-    """ams and wit are well, and fra says of itself what differs."""
+    """Return the records of a healthy cluster, with these changes to fra's record."""
     fra = member(FRA, STANDBY, **changes)
     return (ALL_WELL[0], seen(fra), ALL_WELL[2])
 
@@ -73,7 +73,7 @@ class TestItsOwnFenceKnowsBetter:
 
 
 class TestAnotherNodeKnowsBetter:
-    """The host of this one was rebooted, and its fence remembers nothing."""
+    """This node's host was rebooted, so its own fence remembers no term."""
 
     @pytest.mark.parametrize("server", [CRASHED, STOPPED])
     def test_a_leader_does_not_start(self, server):

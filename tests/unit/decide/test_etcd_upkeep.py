@@ -1,4 +1,4 @@
-"""When room is made in etcd, and in which member."""
+"""When etcd is compacted or defragmented, and which member goes first."""
 
 from dataclasses import replace
 
@@ -13,7 +13,7 @@ QUOTA = 512 * MB
 
 
 def room(**gaps_mb: int) -> StoreRoom:
-    """Led by the witness's member; each file holds 20 MB and its gaps."""
+    """Return an etcd that wit leads.  Each member's file has 20 MB of data plus the given gaps."""
     sizes = {"ams": 0, "fra": 0, "wit": 0} | gaps_mb
     members = (MemberRoom(name, (20 + gaps) * MB, gaps * MB) for name, gaps in sizes.items())
     return StoreRoom(QUOTA, "wit", tuple(members))
@@ -48,7 +48,7 @@ def test_while_anything_is_suspect_nobody_closes_gaps() -> None:
 
 
 def test_a_full_etcd_forgets_closes_gaps_and_is_opened_again() -> None:
-    """Nothing can be renewed meanwhile, so that the last swap is in doubt."""
+    """A full etcd refuses renewals, so the last swap is in doubt."""
     refused = leader(store=store(reachable=False, in_doubt=90))
     full = replace(room(), full=True)
     history = replace(full, members=tuple(replace(each, size=QUOTA) for each in full.members))
@@ -59,7 +59,7 @@ def test_a_full_etcd_forgets_closes_gaps_and_is_opened_again() -> None:
 
 
 def test_a_full_etcd_that_has_forgotten_closes_gaps_that_it_has_not_counted() -> None:
-    """It counts them at its next writes, and accepts none."""
+    """etcd counts freed space only at its next writes, and a full etcd accepts none."""
     refused = leader(store=store(reachable=False, in_doubt=90))
     ams, fra, wit = room().members
     full = replace(room(), full=True)
@@ -74,7 +74,7 @@ def test_a_full_etcd_that_has_forgotten_closes_gaps_that_it_has_not_counted() ->
 
 
 def test_a_full_etcd_waits_for_nobody_who_is_away() -> None:
-    """Without its leader nobody would lead before a person had come."""
+    """If it waited for the absent leader, no node could lead until a person stepped in."""
     refused = store(reachable=False, in_doubt=90)
     full = replace(room(fra=80), full=True)
     without = replace(full, members=full.members[1:])

@@ -1,4 +1,4 @@
-"""I7: a primary that its fence ended in a pause starts again; one that somebody ended does not."""
+"""I7: in a pause, a primary restarts if its fence stopped it, but not if something else did."""
 
 from dataclasses import replace
 

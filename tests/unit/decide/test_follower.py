@@ -1,4 +1,4 @@
-"""What a node does that does not lead, and how it comes back (S9)."""
+"""Decisions of a node that is not the leader, including how it rejoins (S9)."""
 
 from dataclasses import replace
 
@@ -50,11 +50,11 @@ from tests.unit.decide.views import (
 )
 
 PROMOTED = History(4, (*ON_3.ancestors, Switch(3, Lsn(0x4800000))))
-"""The leader went from timeline 3 to 4 before the position where this node stands."""
+"""The leader's timeline 4 forks from timeline 3 before this node's position."""
 
 
 def led_by(history, *, state=SOLO, fresh: bool = True, **changes):
-    """A store whose leader tells this history, and serves alone unless said otherwise."""
+    """Return a store whose leader publishes this history.  By default it is in mode solo."""
     ams, fra, wit = ALL_WELL
     told = replace(ams.member, history=history, **changes)
     return store(state, members=(seen(told, ago_s=0.3 if fresh else 30), fra, wit))
@@ -84,14 +84,14 @@ class TestOnlyTheLeaderRunsAPrimary:
         assert decision.problem.startswith("FM609")
 
     def test_beside_a_leader_that_was_forced_also_while_paused(self):
-        """One that was alone has no deadline: nothing else would end what it acknowledges."""
+        """A primary that was in mode solo has no deadline, so only this stops its commits."""
         forced = replace(SYNC, pause=Pause(WALL_S + 60, "ada"), passed_over=("fra",))
         decision = decide(follower(server=PRIMARY, fence=ARMED, store=store(forced)))
         assert isinstance(decision.actions[0], FencePostgres)
 
 
 class TestPassedOver:
-    """By a forced failover: ams may have begun a namesake of the timeline that fra is on (I2)."""
+    """After a forced failover, ams's new timeline may have the same number as fra's (I2)."""
 
     forced = replace(SOLO, passed_over=("fra", "wit"))
     elsewhere = replace(STANDBY, following="wit", receiver=None)
@@ -155,7 +155,7 @@ class TestStreaming:
         decision = decide(follower(store=gone, server=starved))
         assert verbs(decision) == ["StopPostgres"]
         assert decision.memory.task_stage == "clone"
-        # It first replays what it has, however long a reader holds that up.
+        # The standby first replays the WAL that it has, however long a reader delays that.
         assert verbs(decide(follower(store=gone, server=replace(STANDBY, receiver=None)))) == []
         pause = replace(SOLO, pause=Pause(WALL_S + 60, "ada"))
         paused = led_by(ON_3, state=pause, oldest_wal=Lsn(STANDBY.position + 1))
@@ -189,7 +189,7 @@ class TestStreaming:
 
 class TestComingBack:
     def down(self, server, **changes):
-        """It is down, and the leader has recorded that it serves alone."""
+        """Return the view of fra with PostgreSQL down, while the leader is in mode solo."""
         alone = store(SOLO)
         return follower(**{"server": server, "fence": IDLE, "store": alone, **changes})
 
@@ -209,7 +209,7 @@ class TestComingBack:
         assert Rewind(3, "ams") in decide(self.down(CRASHED, store=led_by(PROMOTED))).actions
 
     def test_a_leader_that_was_passed_over_is_copied_and_never_rewound(self):
-        """A forced failover left it alone with what it had acknowledged (I10)."""
+        """After a forced failover it may have the only copy of acknowledged commits (I10)."""
         forced = led_by(PROMOTED, state=replace(SOLO, passed_over=("fra",)))
         assert Clone(3, "ams") in decide(self.down(CRASHED, store=forced)).actions
 
@@ -225,11 +225,11 @@ class TestComingBack:
         assert Rewind(3, "ams") in decide(self.down(at_fork, store=led_by(PROMOTED))).actions
 
     def test_a_primary_on_the_leader_s_own_timeline_is_cloned(self):
-        """pg_rewind would see one number and do nothing."""
+        """pg_rewind would see the same timeline number on both sides, and do nothing."""
         assert Clone(3, "ams") in decide(self.down(STOPPED)).actions
 
     def test_a_namesake_of_the_leader_s_timeline_is_cloned(self):
-        """Both were promoted to timeline 4, apart from each other."""
+        """Both nodes were promoted to timeline 4 independently."""
         assert STOPPED_STANDBY.data is not None
         forked_elsewhere = History(4, (*ON_3.ancestors, Switch(3, Lsn(0x4900000))))
         data = replace(STOPPED_STANDBY.data, timeline=4, position=Lsn(0x4A00000))
@@ -352,7 +352,7 @@ class TestRequests:
         assert verbs(decide(follower(server=stuck, store=asked))) == ["StopPostgres"]
 
     def test_a_running_standby_is_not_stopped_for_a_copy_of_nobody(self):
-        """I9: it may be the one that is needed."""
+        """I9: with the leader gone, the cluster may need this standby."""
         nobody = led_by(ON_3, fresh=False)
         asked = replace(nobody, requests=(request(RequestKind.REINIT, "fra"),))
         assert "StopPostgres" not in verbs(decide(follower(store=asked)))
@@ -429,7 +429,7 @@ def test_a_detached_standby_without_a_reason_follows_again():
 
 
 def test_a_new_agent_does_not_attach_again_before_a_renewal():
-    """I3: an earlier claim may yet arrive, and this node confirm the old leader's commits."""
+    """I3: an earlier claim may still arrive, while this node confirms the old leader's commits."""
     detached = replace(STANDBY, following=None, receiver=None)
     unseen = store(saw_change=False)
     assert "Follow" not in verbs(decide(follower(server=detached, store=unseen)))
@@ -452,7 +452,7 @@ class TestForcedToLead:
 
     @pytest.mark.parametrize("server", [CRASHED, STOPPED, STOPPED_STANDBY])
     def test_it_is_started_to_be_promoted_whatever_it_was(self, server):
-        """Nobody is left whose history it could be compared with (I9)."""
+        """No primary is left to compare histories with (I9)."""
         decision = decide(follower(server=server, store=self.quiet))
         (start,) = done(decision, StartPostgres)
         assert start == StartPostgres(Role.STANDBY, 3, None, None)
@@ -472,7 +472,7 @@ class TestForcedToLead:
 
 
 def test_a_node_that_boots_ends_no_leftovers_before_its_fence_is_up() -> None:
-    """Each try failed, and was a line in the journal, thirty times a second."""
+    """Each attempt would fail, and add a line to the journal, thirty times a second."""
     dying = replace(STOPPED, run=Run.DYING)
     booting = follower(server=dying, fence=FenceView(reachable=False))
     decision = decide(booting)

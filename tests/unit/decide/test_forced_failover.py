@@ -1,4 +1,4 @@
-"""The escape hatch when the leader's agent lives and its Postgres cannot (M1 of the review)."""
+"""A forced failover while the leader's agent is alive, but its PostgreSQL can't serve."""
 
 from dataclasses import replace
 
@@ -34,7 +34,7 @@ OVERDUE = Renewed(3, NOW_S - 1.4, solo=True)
 
 
 def asked_for(node: str = "fra", **changes: object):
-    """A leader that is due to renew, while a person asks for another one."""
+    """Return view fields for a leader whose renewal is due, with a failover to `node` requested."""
     wish = request(RequestKind.FAILOVER, node, **changes)
     return {"store": store(SOLO, requests=(wish,)), "renewed": OVERDUE, "fence": IDLE}
 
@@ -106,7 +106,7 @@ def test_not_for_ever():
 
 
 def test_after_that_nothing_is_started_before_a_renewal_is_confirmed():
-    """Its target may be about to claim: one of the two swaps wins, and then Postgres starts."""
+    """The target may be about to claim.  Only one swap wins, and PostgreSQL starts after that."""
     view = solo_leader(server=CRASHED, fence=IDLE, store=store(SOLO), renewed=Renewed(3, 0.0, True))
     assert verbs(decide(view))[:1] == ["renew"]
 
@@ -122,7 +122,7 @@ def test_only_for_another_database_node(node):
     ids=["well", "silent", "without data"],
 )
 def test_only_for_who_may_claim(server, ago_s, waits):
-    """Else nobody would lead until the request is over."""
+    """Otherwise no node would lead until the request expires."""
     there = (seen(member(FRA, server), ago_s=ago_s),)
     asked = asked_for() | {
         "store": store(SOLO, requests=(request(RequestKind.FAILOVER, "fra"),), members=there)

@@ -1,4 +1,4 @@
-"""S3.1, the fast path: what counts as a loss of the leader's host, and what as a sign of life."""
+"""S3.1, the fast path: when the leader's host counts as lost, and what counts as a sign of life."""
 
 from dataclasses import replace
 
@@ -48,7 +48,7 @@ HEARD_WAL = memory(watched=(), wal_heard_s=GONE_S, wal_seen=HERE)
 
 
 def lost(**changes: object) -> View:
-    """fra and wit have heard nothing of ams for 1.6 s."""
+    """Return fra's view after it and wit have had no sign of life from ams for 1.6 s."""
     base = {
         "store": QUIET,
         "server": QUIET_STANDBY,
@@ -92,7 +92,7 @@ def test_anything_from_the_leaders_postgres_is_a_sign_of_life() -> None:
 
 
 def test_wal_that_came_while_nobody_looked_is_a_sign_of_life() -> None:
-    """The receiver ended since the last look, and had received more before it did."""
+    """Since the last observation, the WAL receiver got more WAL and then exited."""
     before = replace(HEARD_WAL, wal_seen=type(HERE)(HERE - 8))
     assert verbs(decide(lost(server=DETACHED, memory=before))) == ["Follow"]
 
@@ -209,7 +209,7 @@ def test_the_leader_itself_warns_of_nothing() -> None:
 
 
 def test_a_standby_that_hears_its_living_leader_no_more_says_so() -> None:
-    """As behind a firewall that came later: then no promise reaches the leader either (S6)."""
+    """A new firewall rule can cause this, and then no promise reaches the leader either (S6)."""
     silent = heard(agent_udp_s=NOW_S - 11, agent_tcp_s=NOW_S - 11, fence_s=NOW_S - 11)
     behind = follower(memory=memory(watched=(), published_s=-1e9), listening=silent)
     (warning,) = published(decide(behind)).warnings

@@ -1,4 +1,4 @@
-"""S10: a primary that hangs is ended where somebody else could serve, and nowhere else."""
+"""S10: a hung primary is killed soon if a standby can take over, and otherwise only much later."""
 
 from dataclasses import replace
 
@@ -65,8 +65,11 @@ def deaf(since_s: float, failed_s: float = NOW_S) -> Probe:
 
 @pytest.mark.parametrize("run", [Run.PRIMARY, Run.SILENT, Run.STARTING])
 def test_who_is_alone_is_killed_once_it_has_long_been_deaf(run: Run) -> None:
-    """A new agent sees it as STARTING, for it has no session that stands; and one that does start
-    may have many temporary files to remove before it takes anybody."""
+    """A new agent has no open session, so it sees a hung server as STARTING.
+
+    That state has a longer limit: a starting server may have many temporary files to remove before
+    it accepts connections.
+    """
     server = replace(PRIMARY, run=run)
     since_s, limit_s = NOW_S - 90.0, 20.0
     up = memory(primary_since_s=since_s)
@@ -78,21 +81,21 @@ def test_who_is_alone_is_killed_once_it_has_long_been_deaf(run: Run) -> None:
 
 
 def test_who_is_alone_is_killed_only_for_what_a_probe_has_seen() -> None:
-    """It may answer again since the last one, and the next one will tell."""
+    """The server may have recovered since the last probe.  Only the next probe can show that."""
     late = solo_leader(probe=deaf(NOW_S - 20.5, NOW_S - 0.6))
     assert "KillRemnants" not in verbs(decide(late))
     assert "KillRemnants" in verbs(decide(solo_leader(probe=deaf(NOW_S - 20.5, NOW_S - 0.1))))
 
 
 def test_who_is_alone_is_not_killed_for_its_disk() -> None:
-    """A slow one serves slowly, and one that stalls may answer at any moment."""
+    """A slow disk still serves, and a stalled disk may respond at any moment."""
     stalls = Probe(NOW_S - 300.0, "a small write", None, NOW_S)
     assert "KillRemnants" not in verbs(decide(solo_leader(probe=stalls)))
 
 
 def test_what_a_new_postgres_did_not_cure_is_given_more_time() -> None:
     for ended_ago_s, hangs_s, is_killed in (
-        (0.1, 20.0, True),  # That one is being ended.
+        (0.1, 20.0, True),  # The kill is still in progress.
         (100.0, 20.0, False),
         (400.0, 299.0, False),
         (400.0, 300.0, True),
@@ -116,7 +119,7 @@ def test_a_job_that_hangs_with_its_postgres_does_not_keep_it_alive(kind: str) ->
 
 @pytest.mark.parametrize("kind", NEEDS_POSTGRES)
 def test_without_a_successor_it_is_waited_for_before_a_start(kind: str) -> None:
-    """At most one job runs at a time, and this one is about to hear that its server is gone."""
+    """Only one job runs at a time, and this job will soon notice that its server is gone."""
     alone = store(members=(seen(member(WIT, ABSENT)),))
     crashed = memory(crashed=True)
     dead = leader(server=CRASHED, fence=IDLE, job=Job(kind, 3, NOW_S), memory=crashed, store=alone)

@@ -112,7 +112,7 @@ class TestAfterACrash:
         assert verbs(decide(leader(server=dying, job=stopping, memory=DEAD))) == ["KillRemnants"]
 
     def test_without_a_fence_nothing_can_be_ended_or_started_so_it_hands_over(self):
-        """A fence that stayed away kept its leader renewing a term without a Postgres."""
+        """Otherwise a leader without a fence would keep renewing a term that has no primary."""
         gone = replace(IDLE, reachable=False)
         dead = leader(server=replace(CRASHED, run=Run.DYING), fence=gone, memory=DEAD)
         assert "hand over" in verbs(decide(dead))
@@ -129,7 +129,7 @@ class TestAfterACrash:
         assert "withdraw" not in verbs(decision)
 
     def test_nor_does_it_when_it_was_being_stopped_for_a_switchover(self):
-        """That it did not stop cleanly would have started it again, beside the offer."""
+        """Undoing the switchover for the unclean stop would start PostgreSQL despite the offer."""
         asked = request(RequestKind.SWITCHOVER, "fra")
         offered = store(replace(SYNC, handover=Handover("fra", "x")), requests=(asked,))
         waiting = replace(DEAD, offered_since_s=NOW_S - 1, task=asked.id, task_stage="stop")
@@ -153,14 +153,14 @@ class TestAfterACrash:
         assert "hand over" in verbs(decision)
 
     def test_a_third_crash_counts_although_the_server_refused_before_it_was_gone(self):
-        """One that ends looks like one that starts, and only what did not come up is no loop."""
+        """A dying server looks like a starting one, but only a failed start is no crash loop."""
         looping = store(replace(SYNC, crashes_wall_s=(WALL_S - 500, WALL_S - 60)))
         refused = memory(primary_since_s=NOW_S - 60, starting_since_s=NOW_S - 0.1)
         decision = decide(leader(server=CRASHED, fence=IDLE, store=looping, memory=refused))
         assert "StartPostgres" in verbs(decision)
 
     def test_after_two_crashes_a_start_that_does_not_end_is_handed_over_all_the_same(self):
-        """A disk that stalls kept a healthy standby waiting for as long as it stalled."""
+        """Otherwise a stalled disk would keep a healthy standby waiting until the stall ends."""
         looping = store(replace(SYNC, crashes_wall_s=(WALL_S - 500, WALL_S - 60)))
         stopped = memory(crashed=True, starting_since_s=NOW_S - 11, watched=())
         decision = decide(leader(server=CRASHED, fence=IDLE, store=looping, memory=stopped))
@@ -190,7 +190,7 @@ class TestAfterACrash:
         assert start.deadline_s is None
 
     def test_a_server_that_is_being_stopped_is_not_slow_in_starting(self):
-        """The ten seconds of a stop that hung were taken off the start that came after it."""
+        """The time that a hung stop takes must not count against the start that follows it."""
         refusing = replace(CRASHED, run=Run.STARTING)
         stopping = leader(server=refusing, job=Job(JobKind.STOP, 3, NOW_S - 8))
         assert decide(stopping).memory.starting_since_s is None
@@ -234,7 +234,7 @@ class TestUnusableData:
         ids=["gone", "unreadable", "another cluster's"],
     )
     def test_who_holds_every_commit_gets_the_lead(self, server):
-        """I9: a leader that only renews would keep the one who has the data from leading."""
+        """I9: if the leader only renewed, the standby that has the data could never lead."""
         decision = decide(leader(server=server, fence=IDLE, memory=memory(watched=())))
         (swap,) = done(decision, SwapState)
         assert isinstance(swap, SwapState)
@@ -256,7 +256,7 @@ class TestUnusableData:
 
 
 class TestCutOffPromotion:
-    """The signal is gone, the end of recovery is not written: still a standby (S3.5)."""
+    """standby.signal is gone, but recovery has not ended: the data is still a standby's (S3.5)."""
 
     def test_it_starts_as_a_standby_and_is_promoted_again(self):
         assert CRASHED.data is not None
@@ -341,7 +341,7 @@ class TestTakingOver:
 
 
 class TestAdmittingClients:
-    """S8."""
+    """S8: when a restarted primary may accept clients."""
 
     closed = replace(PRIMARY, admits_clients=False)
     back = memory(primary_since_s=NOW_S - 1, admit_from=Lsn(0x5000000))
@@ -356,7 +356,7 @@ class TestAdmittingClients:
         assert "Admit" not in verbs(decide(leader(server=careless, memory=self.back)))
 
     def test_they_wait_until_commits_are_proven_to_wait_in_this_life_of_postgres(self):
-        """The names are in the file at the start; the checkpointer takes them up later."""
+        """synchronous_standby_names is set at the start, but the checkpointer applies it later."""
         started = leader(server=replace(self.closed, sync_since=None), memory=self.back)
         assert "SetSyncNames" in verbs(decide(started))
         proving = replace(started, job=Job(JobKind.SYNC_NAMES, 3, NOW_S))
@@ -370,7 +370,7 @@ class TestAdmittingClients:
 
 
 class TestPause:
-    """I7."""
+    """I7: during a pause, no role changes and nothing is fenced."""
 
     paused = replace(SYNC, pause=Pause(WALL_S + 600, "ada"))
 
@@ -385,7 +385,7 @@ class TestPause:
         assert decision.problem is not None
 
     def test_its_long_permission_ends_before_the_pause_does(self):
-        """I8: after the swap others may claim, and this agent may be dead."""
+        """I8: after the swap a standby may claim, and by then this agent may be dead."""
         over = store(replace(SYNC, pause=Pause(WALL_S - 1, "ada")))
         long = replace(ARMED, deadline_s=NOW_S + 600)
         decision = decide(leader(store=over, fence=long))

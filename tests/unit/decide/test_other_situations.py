@@ -1,4 +1,4 @@
-"""Bootstrap, isolation, witness, publishing, pauses, and the net of invariants."""
+"""Bootstrap, etcd outages, the witness, publishing, pauses, and the invariant check."""
 
 from dataclasses import replace
 
@@ -93,7 +93,7 @@ class TestBootstrap:
 
     @pytest.mark.parametrize("run", [Run.STARTING, Run.SILENT, Run.DYING, Run.STOPPED])
     def test_who_does_not_know_yet_what_it_has_is_not_taken_for_empty(self, run):
-        """Its first look at Postgres takes a while, or its control file can't be read."""
+        """The node's first query of PostgreSQL is slow, or its control file can't be read."""
         slow = store(None, members=(seen(member(FRA, Server(run))), EMPTY_WIT))
         decision = decide(view(server=STOPPED, store=slow, **NEW))
         assert verbs(decision) == []
@@ -115,7 +115,10 @@ class TestIsolation:
 
     @pytest.mark.parametrize(("for_s", "wake_s"), [(3.0, 0.1), (60.0, 0.5)])
     def test_a_store_that_was_only_silent_is_looked_at_again_soon(self, for_s, wake_s):
-        """Its revision stood still too, and a leader may wait to record that it is alone."""
+        """After a short silence etcd seems to refuse writes, because its revision stood still.
+
+        Meanwhile a leader may be waiting to record mode solo.
+        """
         refuses = store(reachable=False, refuses_since_s=NOW_S - for_s)
         decision = decide(leader(store=refuses))
         assert (decision.rule, decision.wake_s) == ("isolation: refused", wake_s)
@@ -127,7 +130,7 @@ class TestIsolation:
         assert decision.rule == "isolation: wait"
 
     def test_what_was_agreed_before_is_told_again_when_its_answer_was_lost(self):
-        """A leader that is alone has no deadline, and its commits wait for nobody (I6)."""
+        """A leader in mode solo has no deadline, and its commits wait for no standby (I6)."""
         alone = store(SOLO, reachable=False, read_s=NOW_S - 7)
         unheard = solo_leader(store=alone, fence=leader().fence)
         assert verbs(decide(unheard)) == ["LiftFence", "SetSyncNames"]
@@ -156,7 +159,7 @@ class TestPublishing:
         assert done(decide(follower(memory=published)), Publish)
 
     def test_who_takes_over_says_so_afterwards(self):
-        """Each word is a transaction of etcd, and nobody can write meanwhile."""
+        """Each publication is an etcd transaction, and would prolong the outage."""
         claiming = silent_leader(server=DETACHED)
         assert verbs(decide(claiming)) == ["claim"]
         assert not done(decide(claiming), Publish)
@@ -206,7 +209,7 @@ class TestPublishing:
         assert warning.endswith(" ALTER SYSTEM RESET fsync")
 
     def test_what_others_judge_is_in_the_record(self):
-        """The end of the certificates, what is kept beside the data, and what was found out."""
+        """The record has the certificate's expiry, the old data directories and the survey."""
         aside, ready = ("postgres.old-20260102T030405",), Readiness(missing_libraries=("ip4r (a)",))
         about = leader(
             server=replace(PRIMARY, replaced=aside),
@@ -236,7 +239,7 @@ class TestPausing:
         assert done(decision, ExtendFence)[-1] == ExtendFence(3, NOW_S + 600)
 
     def test_a_shorter_one_first_ends_the_longer_one_and_its_deadline(self):
-        """I8: else the others claim after the shorter one, and this one's Postgres still runs."""
+        """I8: otherwise a standby could claim after the shorter pause, while this primary runs."""
         asked = request(RequestKind.PAUSE, until_wall_s=WALL_S + 60)
         recorded = replace(SYNC, pause=Pause(WALL_S + 600, "ada"))
         long = replace(ARMED, deadline_s=NOW_S + 600)
@@ -270,7 +273,7 @@ class TestRefusals:
 
 
 class TestTheNet:
-    """A second statement of the order in S2 and S3: it catches wrong decisions."""
+    """`check` states the order of S2 and S3 a second time, to catch wrong decisions."""
 
     def wrong(self, moment, *actions):
         with pytest.raises(AssertionError):

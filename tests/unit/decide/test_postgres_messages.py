@@ -1,4 +1,4 @@
-"""What PostgreSQL itself says of a server that does not serve reaches who asks for the status."""
+"""When PostgreSQL does not serve, its own error message appears in the status."""
 
 from dataclasses import replace
 

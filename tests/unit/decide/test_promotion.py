@@ -1,4 +1,4 @@
-"""S7: a term that was given is taken up by a swap, or taken back by one; one of the two wins."""
+"""S7: the target accepts a given term, or the old leader takes it back.  Only one swap wins."""
 
 from dataclasses import replace
 
@@ -69,7 +69,7 @@ def swapped(view_: View) -> SwapState:
 
 
 def given_away(*, knows: bool) -> SwapState:
-    """ams has stopped for a switchover to fra, which has everything."""
+    """Return the swap of ams, which has stopped for a switchover to a caught-up fra."""
     there = member(FRA, STANDBY, position=Lsn(HERE + 120), takes_up=knows)
     asked = (request(RequestKind.SWITCHOVER, "fra"),)
     told = store(requests=asked, members=(ALL_WELL[0], seen(there), ALL_WELL[2]))
@@ -78,7 +78,7 @@ def given_away(*, knows: bool) -> SwapState:
 
 
 def test_a_term_is_given_only_to_who_takes_it_up() -> None:
-    """An older version promotes at once: from that nobody could take the term back."""
+    """An older version promotes at once, so the term could not be taken back from it."""
     assert given_away(knows=True).state.given
     assert not given_away(knows=False).state.given
 
@@ -114,7 +114,7 @@ def test_who_gave_it_takes_it_back_when_it_is_not_taken_up() -> None:
 
 
 def test_a_swap_that_takes_it_back_and_was_not_answered_is_sent_again() -> None:
-    """Both compare with one revision, and nobody else would ever change the state."""
+    """Both attempts compare with the same revision, and no other node would change the state."""
     swap = swapped(giver(store=store(GIVEN, in_doubt=90, **SILENT)))
     assert (swap.purpose, swap.expected_revision) == ("take back", 90)
 
@@ -183,6 +183,6 @@ def test_an_older_version_clears_it_with_whatever_it_writes() -> None:
 
 
 def test_a_lift_of_its_fence_alone_takes_nothing_up() -> None:
-    """When the fence fails, the actions after it are left out: the term can be taken back."""
+    """If LiftFence fails, the later actions are skipped, so the term can still be taken back."""
     first, *_ = decide(target()).actions
     assert isinstance(first, LiftFence)

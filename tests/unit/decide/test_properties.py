@@ -1,4 +1,4 @@
-"""Whatever a node sees: what `decide` must never do."""
+"""Property tests: what `decide` must never do, for any view."""
 
 from dataclasses import replace
 
@@ -104,7 +104,7 @@ def states(draw):
 
 @st.composite
 def views(draw) -> View:
-    """Any moment, likely or not."""
+    """Draw any view, likely or not."""
     state = draw(st.one_of(st.none(), states()))
     kinds = draw(st.lists(st.sampled_from(list(RequestKind)), max_size=2, unique=True))
     told = store(
@@ -151,13 +151,13 @@ def views(draw) -> View:
 
 
 def check(moment: View) -> None:
-    """Every rule that holds for whatever moment."""
+    """Assert the rules that must hold for every view."""
     decision = decide(moment)
     state, me = moment.store.state, moment.me.name
     swaps = [a for a in decision.actions if isinstance(a, SwapState)]
     assert decision.wake_s > 0
     if not moment.store.reachable:
-        # Nothing new: only what the state as last known allows its leader.
+        # Without etcd, the leader does only what the last known state allows.
         assert {type(a) for a in decision.actions} <= {LiftFence, ExtendFence, SetSyncNames}
         if decision.actions:
             assert state is not None
@@ -182,7 +182,7 @@ def check(moment: View) -> None:
     if state is not None and moment.store.in_doubt is not None:
         settling = {SwapState} if state.leader == me else kinds
         if LiftFence in kinds:
-            # It is carried out only when the swap before it has ended the doubt.
+            # LiftFence runs only after the preceding swap has resolved the doubt.
             order = [type(action) for action in decision.actions]
             assert state.mode is Mode.SOLO
             assert order.index(SwapState) < order.index(LiftFence)
@@ -200,7 +200,7 @@ def check(moment: View) -> None:
     else:
         assert not kinds & {Clone, Refill, Rewind, Initdb}
     if state is not None and me in state.sync:
-        # I5: what is being changed is never promotable.
+        # I5: a node whose data is being changed is never promotable.
         assert not kinds & {Clone, Refill, Rewind}
     if state is not None:
         assert Initdb not in kinds

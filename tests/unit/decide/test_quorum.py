@@ -51,7 +51,7 @@ def test_all_well_means_nothing_to_do():
 
 
 class TestSomebodyElsesNames:
-    """ALTER SYSTEM SET synchronous_standby_names = '…': it is read after our own file (I2)."""
+    """`ALTER SYSTEM SET synchronous_standby_names` overrides Flightmode's own setting (I2)."""
 
     OVERRULED = replace(PRIMARY, sync_names=(), sync_since=None)
 
@@ -65,7 +65,7 @@ class TestSomebodyElsesNames:
         assert dict(decision.memory.removed) == {"fra": NOW_S}
 
     def test_that_it_was_taken_out_is_remembered_also_when_nobody_heard_of_it(self):
-        """It may be recorded, and a standby that flaps has to wait (S2)."""
+        """The unanswered swap may have succeeded, and a flapping standby must wait longer (S2)."""
         before = leader(server=self.OVERRULED)
         decision = decide(before)
         swap = next(action for action in decision.actions if isinstance(action, SwapState))
@@ -102,7 +102,7 @@ class TestSomebodyElsesNames:
         assert SetSyncNames(3, ("fra",)) in again.actions
 
     def test_who_is_alone_waits_for_nobody_whatever_others_have_set(self):
-        """'*' would have every commit wait once no standby streams."""
+        """'*' would block every commit when no standby streams."""
         foreign = replace(PRIMARY, sync_names=("?",), sync_since=None, replicas=())
         told = memory(primary_since_s=NOW_S - 60, admit_from=Lsn(1), overruled=True)
         decision = decide(solo_leader(server=foreign, memory=told))
@@ -132,7 +132,7 @@ class TestGrowing:
         assert "add" not in verbs(decide(solo_leader(server=late)))
 
     def test_not_while_the_fence_cannot_be_given_its_deadline(self):
-        """The leader goes on to renew and to publish all the while."""
+        """The leader keeps renewing and publishing meanwhile."""
         moment = solo_leader(fence=FenceView(False), renewed=Renewed(3, NOW_S - 1.2, solo=True))
         assert verbs(decide(moment)) == ["renew"]
 
@@ -141,7 +141,7 @@ class TestGrowing:
         assert "add" not in verbs(decide(solo_leader(server=replace(PRIMARY, replicas=(row,)))))
 
     def test_not_while_the_store_has_confirmed_nothing_lately(self):
-        """The deadline that it begins could be over before the swap's outcome is known (I6)."""
+        """The fence's new deadline could pass before the swap's outcome is known (I6)."""
         old = Renewed(3, NOW_S - 1.6, solo=True)
         assert "add" not in verbs(decide(solo_leader(renewed=old)))
 
@@ -216,7 +216,7 @@ class TestShrinking:
         assert [(each.since_s, each.gone_s) for each in decision.memory.watched] == [(NOW_S, None)]
 
     def test_that_it_connects_again_is_no_sign_of_life(self):
-        """One that comes and goes, and takes nothing, would never count as lost."""
+        """Otherwise a standby that keeps reconnecting and receives no WAL would never be lost."""
         back = replace(PRIMARY, replicas=(replace(STREAMING, pid=71, reply_marker="12:00:09"),))
         old = watched(spoke_s=NOW_S - 1.9, gone_s=NOW_S - 0.05)
         (now,) = decide(leader(server=back, memory=memory(**OLD, watched=(old,)))).memory.watched
@@ -296,7 +296,7 @@ def test_names_that_drifted_are_set_again_before_clients_come_in():
 
 
 def test_names_that_are_still_being_proven_are_cleared_when_the_candidate_is_gone():
-    """Else every write hangs for the length of a CHECKPOINT."""
+    """Otherwise every write would hang for the length of a CHECKPOINT."""
     proving = Job(JobKind.SYNC_NAMES, 3, NOW_S - 0.3)
     waiting = replace(LONELY, sync_since=None)
     decision = decide(solo_leader(server=waiting, job=proving))
@@ -327,7 +327,7 @@ def test_a_standby_that_is_added_was_passed_over_no_longer():
 
 
 class TestALostHost:
-    """Without replies and without heartbeats less silence is enough."""
+    """A standby counts as lost sooner if both its replies and its heartbeats stop."""
 
     @staticmethod
     def listening(silent_s: float, **changes: float | None) -> Listening:
@@ -369,7 +369,7 @@ class TestALostHost:
 
 
 class TestWhoIsToGo:
-    """flightmode.toml does not have fra any more, and its machine is still there."""
+    """fra is no longer in flightmode.toml, but its machine still runs."""
 
     BER = Node("ber", NodeKind.DATABASE, "10.0.0.4")
     without = replace(POLICY, nodes=(AMS, BER, WIT))

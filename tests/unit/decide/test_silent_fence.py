@@ -46,7 +46,7 @@ MINE = replace(SOLO, leader="fra", previous="ams")
 
 
 def unguarded(since_s: float | None = NOW_S - 5.0, **changes: object) -> View:
-    """fra has term 3 of ams, whose Postgres is down; its own fence does not answer."""
+    """fra got term 3 from ams, whose PostgreSQL is down.  fra's own fence does not answer."""
     down = (seen(member(AMS, STOPPED)), seen(member(FRA, STANDBY)), seen(member(WIT, ABSENT)))
     base = {
         "server": DETACHED,
@@ -108,7 +108,7 @@ def test_who_gets_the_term_back_is_passed_over_no_longer() -> None:
         unguarded(NOW_S - 4.9),
         unguarded(memory=memory(unguarded_since_s=NOW_S - 9, promote_asked=True)),
         replace(
-            # A new agent that has renewed: else it would do that before anything else.
+            # This new agent has renewed already.  Otherwise it would renew first.
             unguarded(renewed=Renewed(3, NOW_S - 0.4, solo=True)),
             store=replace(unguarded().store, saw_term_begin=False),
         ),
@@ -157,7 +157,7 @@ def test_that_postgres_was_asked_to_promote_is_never_forgotten(failed: str) -> N
 
 
 def test_nor_is_it_when_the_first_look_of_a_term_asked() -> None:
-    """What was remembered before belongs to the term before, and is cleared at the next look."""
+    """The older memory belongs to the previous term, so the next iteration would clear it."""
     before = unguarded(fence=IDLE, memory=replace(memory(watched=()), term=2))
     decision = decide(before)
     (promote,) = done(decision, Promote)

@@ -1,4 +1,4 @@
-"""S7: checkpoint, stop, prove, give away; any step that fails goes back."""
+"""S7: checkpoint, stop, prove that the target has all WAL, give the term.  A failure undoes it."""
 
 from dataclasses import replace
 
@@ -38,7 +38,7 @@ STOPPING = memory(**OLD, task="r1", task_stage="stop", task_since_s=NOW_S - 0.3)
 
 
 def told(position: int, **changes):
-    """A store in which fra says that it has flushed so far."""
+    """Return a store with a switchover request, in which fra has flushed up to `position`."""
     ams, fra, wit = ALL_WELL
     there = replace(fra.member, position=Lsn(position), **changes)
     return store(requests=(ASKED,), members=(ams, seen(there), wit))
@@ -69,7 +69,7 @@ def test_then_postgres_is_stopped():
 
 
 def test_writes_go_on_while_the_target_lacks_much():
-    """The row of pg_stat_replication tells; a second later it has shown its pace."""
+    """The leader reads the target's lag from pg_stat_replication, and measures its speed later."""
     checkpointed = memory(**OLD, task="r1", task_stage="checkpoint", task_since_s=NOW_S - 1)
     far = replace(PRIMARY, position=Lsn(HERE + (183 << 20)))
     behind = leader(

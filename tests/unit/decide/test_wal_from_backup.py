@@ -37,7 +37,7 @@ from tests.unit.decide.views import (
 DOWN = replace(STOPPED_STANDBY, history=ON_3)
 LOST = (Slot("fra", False, "lost"),)
 AGAIN = (Slot("fra", False, "reserved"),)
-"""The slot that a try has made: it does not show that WAL is missing."""
+"""The new slot that a refill attempt has created.  It does not show that WAL is missing."""
 FAILED = "FM901: the storage does not answer"
 WITH_BACKUPS = replace(POLICY, backups=True)
 
@@ -54,7 +54,7 @@ def lacking(**changes: object) -> View:
 
 
 def with_new_slot(*results: JobResult, leader_ago_s: float = 0.3) -> View:
-    """After these jobs.  `leader_ago_s`: how old the leader's record is."""
+    """Return the view after these jobs.  `leader_ago_s` is the age of the leader's record."""
     told = seen(leader(slots=AGAIN), ago_s=leader_ago_s)
     return lacking(results=results, store=store(SOLO, members=(told, *ALL_WELL[1:])))
 
@@ -87,8 +87,7 @@ def test_while_the_leader_counts_on_it_nothing_is_done() -> None:
 
 @pytest.mark.parametrize("who", ["fra", "wit"])
 def test_after_a_forced_failover_it_is_copied(who: str) -> None:
-    """This holds even if another node was passed over:
-    two timelines may share one name in the storage."""
+    """This holds even if another node was passed over: archived timelines may share a number."""
     forced = replace(SOLO, passed_over=(who,))
     there = store(forced, members=(seen(leader()), *ALL_WELL[1:]))
     assert copies(decide(lacking(store=there)))
@@ -114,7 +113,7 @@ def test_one_whose_own_history_is_not_known_is_copied() -> None:
 def test_a_directory_that_is_not_certainly_a_sound_standby_s_is_copied() -> None:
     assert copies(decide(in_data(unfinished="rewind")))
     assert copies(decide(in_data(control_state="in production")))
-    # Its promotion was cut in two.
+    # Its promotion was interrupted.
     assert copies(decide(in_data(standby_signal=False)))
     assert copies(decide(lacking(server=ABSENT)))
     assert copies(decide(lacking(server=replace(CRASHED, history=ON_3))))
@@ -133,14 +132,13 @@ def test_a_node_gets_a_new_copy_if_a_person_asks_for_one() -> None:
 
 
 def test_one_whose_wal_is_gone_all_the_same_is_copied() -> None:
-    """It had got WAL from the backups, and starved all the same."""
+    """The standby got WAL from the backups, and still lacks some."""
     told = memory(watched=(), task_stage="clone", task_since_s=0.0)
     assert copies(decide(lacking(memory=told)))
 
 
 def test_a_failure_is_followed_by_a_copy_at_once() -> None:
-    """This holds even if the leader shows a slot that retains WAL,
-    which the failed attempt created."""
+    """This holds even if the leader shows the healthy slot that the failed attempt created."""
     failed = result(JobKind.REFILL, error=FAILED)
     assert copies(decide(lacking(results=(failed,))))
     decision = decide(with_new_slot(failed))
@@ -151,20 +149,20 @@ def test_a_failure_is_followed_by_a_copy_at_once() -> None:
 
 
 def test_after_a_failure_it_starts_while_its_leader_is_away() -> None:
-    """It can't be copied, and its data are as good as before: it answers reads."""
+    """It can't be cloned now, and its data is undamaged, so it can serve reads."""
     failed = result(JobKind.REFILL, error=FAILED)
     assert verbs(decide(with_new_slot(failed, leader_ago_s=60.0))) == ["StartPostgres"]
 
 
 def test_a_standby_that_has_run_since_is_not_copied_for_an_old_failure() -> None:
-    """Else the next restart of it would begin a copy that nobody needs."""
+    """Otherwise its next restart would begin an unnecessary clone."""
     failed = result(JobKind.REFILL, error=FAILED, ago_s=900.0)
     ran = result(JobKind.START, ago_s=800.0)
     assert verbs(decide(with_new_slot(failed, ran))) == ["StartPostgres"]
 
 
 def test_a_standby_that_ends_at_its_start_with_such_wal_is_copied() -> None:
-    """Its WAL may create a tablespace whose directory is not here: a copy knows a way."""
+    """The fetched WAL may create a tablespace whose directory is missing.  A clone handles that."""
     helped = result(JobKind.REFILL, ago_s=3.0)
     died = result(JobKind.START, ago_s=1.0)
     assert copies(decide(with_new_slot(helped, died)))
@@ -177,7 +175,7 @@ def test_a_standby_that_ends_at_its_start_with_such_wal_is_copied() -> None:
 
 
 def test_the_backups_are_tried_again_while_no_copy_succeeds() -> None:
-    """The disk may have no room for one."""
+    """The disk may have no room for a clone."""
     copy = result(JobKind.CLONE, error="FM214: no room", ago_s=6.0)
     assert copies(decide(with_new_slot(result(JobKind.REFILL, error=FAILED, ago_s=600.0), copy)))
     later = decide(with_new_slot(result(JobKind.REFILL, error=FAILED, ago_s=4000.0), copy))

@@ -1,4 +1,4 @@
-"""Views for the tests of decide: a healthy cluster of ams, fra, wit, and what differs from it."""
+"""Builds views for the tests of `decide`: a healthy cluster of ams, fra and wit, with changes."""
 
 from dataclasses import replace
 
@@ -76,7 +76,7 @@ IDLE = FenceView(True, term=3)
 
 
 def member(node: Node, server: Server, **changes: object) -> Member:
-    """What a node in that state publishes."""
+    """Return the member record that a node with this server publishes."""
     data = server.data
     told = Member(
         name=node.name,
@@ -103,7 +103,7 @@ def member(node: Node, server: Server, **changes: object) -> Member:
 
 
 def seen(told: Member, *, ago_s: float = 0.3) -> MemberSeen:
-    """A record that changed so long ago."""
+    """Return the record as seen in etcd, last changed `ago_s` ago."""
     return MemberSeen(told, 7, NOW_S - ago_s)
 
 
@@ -120,19 +120,19 @@ def store(state: ClusterState | None = SYNC, **changes: object) -> StoreView:
 
 
 def watched(name: str = "fra", **changes: object) -> Watched:
-    """A standby that has streamed for a minute and spoke a moment ago."""
+    """Return a standby that has streamed for a minute, and replied a moment ago."""
     base = Watched(name, NOW_S - 60, NOW_S - 0.2, "12:00:00", HERE, 70)
     return replace(base, **changes)  # type: ignore[arg-type]
 
 
 def memory(term: int = 3, **changes: object) -> Memory:
-    """Has watched fra stream for a minute, and published a moment ago."""
+    """Return the memory of an agent that has seen fra stream for a minute and just published."""
     base = Memory(term=term, watched=(watched(),), published_s=NOW_S - 0.1)
     return replace(base, **changes)  # type: ignore[arg-type]
 
 
 def view(me: Node = AMS, **changes: object) -> View:
-    """A moment of a node."""
+    """Return the view of node `me`.  The defaults describe a healthy leader."""
     base = View(
         now_s=NOW_S,
         wall_s=WALL_S,
@@ -196,7 +196,7 @@ def done(decision: Decision, kind: type) -> list[object]:
 
 
 def verbs(decision: Decision) -> list[str]:
-    """The names of the actions in order, without the publication; swaps by their purpose."""
+    """Return the actions' names in order, without Publish.  A swap is named by its purpose."""
     return [
         getattr(action, "purpose", type(action).__name__)
         for action in decision.actions
