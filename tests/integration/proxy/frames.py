@@ -162,7 +162,8 @@ class Sham:
         self._listener = socket.create_server((HOST, 0))
         self.port = int(self._listener.getsockname()[1])
         self._open: list[socket.socket] = []
-        threading.Thread(target=self._accept, daemon=True).start()
+        self._accepting = threading.Thread(target=self._accept, daemon=True)
+        self._accepting.start()
 
     def _accept(self) -> None:
         while True:
@@ -193,9 +194,17 @@ class Sham:
             self.script(wire, self)
 
     def close(self) -> None:
-        self._listener.close()
+        """Stop serving. No socket is closed while a thread may still use its descriptor.
+
+        The next test could get the same number, and that thread would then take its connections.
+        """
+        with self._listener:
+            self._listener.shutdown(socket.SHUT_RDWR)
+            self._accepting.join(WAIT_S)
         for connection in self._open:
-            connection.close()
+            # Its own thread closes it, and may have done so already.
+            with suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
 
 
 @contextmanager

@@ -19,6 +19,11 @@ from tests.wait import NEVER_S, WAIT_S, until_blocking
 Rows = list[dict[str, Any]]
 PATIENT = {"hold_for_s": NEVER_S, "query_wait_s": NEVER_S}
 """A proxy with these times gives up on nobody: an answer shows that the client was not held."""
+PATIENT_LOGINS = PATIENT | {"server_connect_s": WAIT_S}
+"""Like `PATIENT`, and a login to a server may take longer than the default of one second.
+
+A held client waits at least `server_connect_s`, so a test that shortens `hold_for_s` can't use it.
+"""
 
 
 @dataclass

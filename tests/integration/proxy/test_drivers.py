@@ -72,7 +72,7 @@ def is_installed(driver: str) -> bool:
 @pytest.mark.parametrize("driver", DRIVERS)
 def test_twenty_clients_of_a_driver_share_two_servers(stage: Stage, driver: str):
     if driver in NEEDED and not is_installed(driver):
-        pytest.skip("it is not installed; ./dev test does that")
+        pytest.skip("it is not installed; ./dev test --extended installs it")
     running = subprocess.Popen(
         [*DRIVERS[driver], str(HERE / driver), str(stage.proxy.port)],
         env=os.environ | {"NODE_PATH": NODE_PATH},

@@ -40,8 +40,13 @@ TABLES = (
     "CREATE TABLE big AS SELECT n FROM generate_series(1, 8000) AS s(n)",
     "ANALYZE big",
 )
-# Seconds of work by their text alone: a function like pg_sleep would count as a write.
-LONG_READ = "SELECT count(*) FROM big a, big b WHERE a.n <> b.n"
+SLOW_VIEW = (
+    "CREATE VIEW slow AS SELECT n FROM big,"
+    " pg_sleep(CASE inet_server_port() WHEN {port} THEN {sleep_s} ELSE 0 END)"
+)
+"""A view that hangs on the server with this port, and answers at once on the other one."""
+# The view hides pg_sleep, which would make the proxy take this statement for a write.
+LONG_READ = "SELECT count(*) FROM slow WHERE n > 0"
 LONG_WRITE = (
     "INSERT INTO told SELECT 'write' FROM"
     " (SELECT count(*) FROM big a, big b, big c WHERE a.n <> b.n) AS s"
@@ -56,7 +61,6 @@ class Stage:
 
     servers: dict[str, Server]
     proxy: Flightmode
-    frozen: list[int] = field(default_factory=list)
 
     async def connect(self) -> Connection:
         return await psycopg.AsyncConnection.connect(
@@ -77,13 +81,14 @@ class Stage:
     def vanish(self) -> None:
         """Its kernel still takes what is sent, and nobody ever answers."""
         data = self.servers["ams"].data
-        while new := [pid for pid in _pids_of(data) if pid not in self.frozen]:
+        frozen: list[int] = []
+        while new := [pid for pid in _pids_of(data) if pid not in frozen]:
             for pid in new:
                 # A process that has exited meanwhile is silent too.
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGSTOP)
-                    self.frozen.append(pid)
-        assert self.frozen
+                    frozen.append(pid)
+        assert frozen
 
     def asked(self, console: str) -> list[dict[str, object]]:
         """What the proxy says of itself."""
@@ -117,10 +122,6 @@ class Stage:
         self.servers["fra"].promote()
         until_blocking(lambda: not self.servers["fra"].in_recovery, "it takes writes")
         self.proxy.primary("fra")
-
-    def thaw(self) -> None:
-        for pid in self.frozen:
-            os.kill(pid, signal.SIGKILL)
 
     def counted(self, who: str) -> int:
         with self.servers["fra"].connect() as connection:
@@ -160,19 +161,20 @@ def _data_of(pid: int) -> Path | None:
         if (Path("/proc") / str(pid) / "comm").read_text().strip() != "postgres":
             return None
         return Path(os.readlink(f"/proc/{pid}/cwd"))
-    except (FileNotFoundError, ProcessLookupError):
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        # readlink fails with EACCES if the process goes away during the call.
         return None
 
 
 @contextmanager
-def stage(*, hold_for_s: float = NEVER_S) -> Iterator[Stage]:
+def stage(**times: float) -> Iterator[Stage]:
     with room("fm-hold-") as base, ExitStack() as stack:
         servers = {name: Server(base, name) for name in ("ams", "fra")}
         for server in servers.values():
             stack.callback(server.kill)
         servers["ams"].create()
         servers["ams"].start()
-        servers["ams"].sql(*TABLES)
+        servers["ams"].sql(*TABLES, SLOW_VIEW.format(port=servers["ams"].port, sleep_s=NEVER_S))
         # A COMMIT that asks for it waits for a standby that never comes.
         servers["ams"].sql(
             "ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()"
@@ -181,13 +183,11 @@ def stage(*, hold_for_s: float = NEVER_S) -> Iterator[Stage]:
         servers["fra"].start()
         ports = {name: server.port for name, server in servers.items()}
         front = Front(base, ports, "ams", pool_size=POOL, secrets={"postgres": ""})
-        proxy = Flightmode(front, times={"hold_for_s": hold_for_s, "query_wait_s": 0})
+        proxy = Flightmode(front, times={"hold_for_s": NEVER_S, "query_wait_s": 0, **times})
         proxy.changed["admin"] = {"unix": str(proxy.base / ".s.PGSQL.1"), "users": ["ops"]}
         stack.callback(proxy.stop)
         proxy.start()
-        made = Stage(servers, proxy)
-        stack.callback(made.thaw)
-        yield made
+        yield Stage(servers, proxy)
 
 
 @dataclass
@@ -273,7 +273,7 @@ async def write_in_flight(scene: Scene, connection: Connection) -> None:
 async def read_in_flight(scene: Scene, connection: Connection) -> None:
     """Run again, and right; its server takes writes behind it."""
     scene.ready += 1
-    assert await value(connection, LONG_READ) == 8000 * 7999
+    assert await value(connection, LONG_READ) == 8000
     await connection.execute("INSERT INTO told VALUES ('behind the read')")
 
 
@@ -375,14 +375,14 @@ async def test_a_read_in_flight_runs_again_when_its_server_says_goodbye(how: str
         async with await made.connect() as simple, await made.connect() as extended:
             reads = [
                 asyncio.create_task(value(simple, LONG_READ)),
-                asyncio.create_task(value(extended, LONG_READ + " AND a.n > %s", (0,))),
+                asyncio.create_task(value(extended, LONG_READ + " AND n > %s", (0,))),
             ]
             await asyncio.to_thread(
                 until_blocking, lambda: made.running(LONG_READ), "both", equals=2
             )
             await asyncio.to_thread(made.servers["ams"].stop, immediate=how == "immediate")
             await asyncio.to_thread(made.promote)
-            assert await asyncio.gather(*reads) == [8000 * 7999] * 2
+            assert await asyncio.gather(*reads) == [8000] * 2
 
 
 async def test_what_only_looks_like_a_read_does_not_write_twice():

@@ -35,7 +35,7 @@ from tests.integration.proxy.frames import (
     words,
 )
 from tests.integration.proxy.stage import (
-    PATIENT,
+    PATIENT_LOGINS,
     certificate,
     most_resident_kb,
     reloaded,
@@ -58,8 +58,7 @@ HASTY = {"hold_for_s": 1, "query_wait_s": 0, "server_connect_s": 0.5}
 @contextmanager
 def proxy(base: Path, port: int, **changed: object) -> Iterator[Flightmode]:
     front = Front(base, {"ams": port}, "ams", pool_size=2, secrets={"postgres": ""})
-    times = PATIENT | {"server_connect_s": WAIT_S}
-    defaults = {"times": times, "limits": {"preauth_s": NEVER_S, "max_clients": 5000}}
+    defaults = {"times": PATIENT_LOGINS, "limits": {"preauth_s": NEVER_S, "max_clients": 5000}}
     made = Flightmode(front, **(defaults | changed))
     with ExitStack() as stack:
         stack.callback(made.stop)
@@ -132,12 +131,12 @@ def test_pitfall_34_whoever_does_not_log_in_is_closed_in_time(
 
 
 def test_pitfall_34_a_login_byte_by_byte_is_closed_by_its_deadline(real: Flightmode):
-    """Each byte is in time; all of them take twice as long as a login may."""
-    told = b"nothing"
+    """Each byte comes in time, but the whole packet would take a minute."""
+    told, pause_s = b"nothing", 0.05
     with reloaded(real, limits={"preauth_s": 1}), raw(real, b"").socket as connection:
-        connection.settimeout(0.05)
+        connection.settimeout(pause_s)
         with suppress(ConnectionError):
-            for byte in startup():
+            for byte in startup(application_name="x" * int(WAIT_S / pause_s)):
                 connection.sendall(bytes([byte]))
                 with suppress(TimeoutError):
                     told = connection.recv(100)
@@ -308,8 +307,9 @@ def test_garbage_in_place_of_a_handshake_is_closed_in_time():
         for garbage in (b"", b"\x16", b"\x16\x03\x01\xff\xff" + bytes(100), startup(), bytes(3000)):
             with reloaded(made, limits={"preauth_s": 1}):
                 wire = raw(made, SSL_REQUEST)
-                assert wire.socket.recv(1) == b"S"
                 with wire.socket, suppress(ConnectionError):
+                    # If this process stalls, the deadline passes before the request is sent.
+                    assert wire.socket.recv(1) in (b"S", b"")
                     wire.send(garbage)
                     assert wire.is_closed()
         wire = raw(made, SSL_REQUEST)
@@ -431,9 +431,11 @@ def test_pitfall_38_a_server_that_sends_for_ever_without_being_asked_is_left():
         before_kb = resident_kb(made)
         wire = raw(made, startup())
         with wire.socket:
-            assert wire.next()[0] in "RE", "it may get in between two of them"
-            wire.send(query("SELECT 1"))
-            told = words(wire.until_ready() + wire.until_ready())
+            told = words([wire.next()])
+            # On a busy machine, the login itself may get no server in time.
+            if told == ["R"]:
+                wire.until_ready()
+                told = wire.ask(query("SELECT 1"))
             assert {"57P03", "08006", "40001"} & set(told), told
         assert resident_kb(made) - before_kb < 10_000
 

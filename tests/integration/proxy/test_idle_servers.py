@@ -85,6 +85,9 @@ def test_a_role_at_its_limit_gets_the_place_of_its_own_idle_server():
             stage.server.sql(f"CREATE DATABASE d{each}")
             with stage.connect(dbname=f"d{each}", user="two", connect_timeout=WAIT_S) as client:
                 assert client.execute("SELECT 1").fetchone() == (1,)
-        assert sessions(stage.server, "d0") == 0, "the longest idle has not come back"
+        with stage.console() as console:
+            kept = {row["database"] for row in console("SHOW SERVERS")}
+        assert "d0" not in kept, "the longest idle has not come back"
+        until_blocking(lambda: sessions(stage.server, "d0"), "its backend has exited", equals=0)
         with pytest.raises(psycopg.OperationalError, match="does not exist"):
             stage.connect(dbname="none", user="two")

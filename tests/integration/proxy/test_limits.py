@@ -15,8 +15,8 @@ import pytest
 from postgres_servers import HOST, give
 from psycopg import errors
 
-from tests.integration.proxy.frames import client, extended, fields, query, startup
-from tests.integration.proxy.stage import Stage, certificate, reloaded, staged
+from tests.integration.proxy.frames import Wire, client, extended, fields, query, startup
+from tests.integration.proxy.stage import PATIENT_LOGINS, Stage, certificate, reloaded, staged
 from tests.wait import WAIT_S, also_timed, until_blocking
 
 pytestmark = pytest.mark.integration
@@ -44,9 +44,7 @@ def test_what_follows_a_begin_that_was_refused_at_once_is_not_carried_out(mode: 
         if mode == "transaction":
             other.ask(query("BEGIN"))
         with reloaded(stage.proxy, times={"query_wait_s": 0.1}):
-            one.send(query("BEGIN"))
-            tag, body = one.next()
-        assert (tag, fields(body)["S"]) == ("E", "FATAL")
+            until_blocking(lambda: begin_is_fatal(one), "a BEGIN is refused at once")
         if mode == "transaction":
             other.ask(query("ROLLBACK"))
         with suppress(OSError):
@@ -54,6 +52,22 @@ def test_what_follows_a_begin_that_was_refused_at_once_is_not_carried_out(mode: 
             one.send(query("COMMIT"))
         assert one.is_closed()
         assert stage.sql("SELECT count(*) FROM t") == 0
+
+
+def begin_is_fatal(wire: Wire) -> bool:
+    """Send a BEGIN that is refused, and return whether that ends the connection.
+
+    A stalled proxy refuses it late. After half a second, the client counts as waiting, and stays.
+    """
+    began_s = time.monotonic()
+    wire.send(query("BEGIN"))
+    tag, body = wire.next()
+    assert tag == "E"
+    if fields(body)["S"] == "FATAL":
+        return True
+    assert time.monotonic() - began_s >= 0.5
+    assert wire.next() == ("Z", b"I")
+    return False
 
 
 def test_who_has_waited_for_the_answer_to_its_begin_stays():
@@ -114,9 +128,8 @@ def test_a_full_pool_is_waited_for_longer_than_a_primary_that_is_not_there():
         other.execute("BEGIN")
         told: list[Any] = []
         asks = threading.Thread(target=lambda: told.extend(first.execute("SELECT 7").fetchall()))
-        stack.enter_context(reloaded(stage.proxy, times={"hold_for_s": 0.5}))
-        asks.start()
-        with stage.console() as console:
+        with reloaded(stage.proxy, times={"hold_for_s": 0.5}), stage.console() as console:
+            asks.start()
             until_blocking(lambda: console("SHOW POOLS")[0]["cl_waiting"], "it waits", equals=1)
             other.execute("SELECT pg_sleep(1.5)")
             assert console("SHOW POOLS")[0]["cl_waiting"] == 1
@@ -152,6 +165,15 @@ def test_a_message_that_memory_has_no_room_for_ends_its_client_alone():
             until_blocking(lambda: kept(console) < 100_000, "nothing is kept")
 
 
+def refusal(stage: Stage, **options: str) -> str:
+    """Log in, and return the error message, or "" if the login succeeds."""
+    try:
+        stage.connect(**options).close()
+    except psycopg.OperationalError as error:
+        return str(error)
+    return ""
+
+
 def kept(console: Any) -> int:
     return int(console.one("SHOW MEM", name="kept for clients")["memtotal"])
 
@@ -168,8 +190,8 @@ def test_nobody_comes_in_while_there_is_no_memory_and_those_who_are_in_go_on():
             for client in clients:
                 client.pgconn.send_query(slow)
             until_blocking(lambda: kept(console) > 1 << 20, "it is full")
-            with pytest.raises(psycopg.OperationalError, match="memory_mb is 1"):
-                stage.connect()
+            # It can fall below the cap again, until the kernel's buffers are full too.
+            until_blocking(lambda: "memory_mb is 1" in refusal(stage), "a login is refused")
             assert other.execute("SELECT 1").fetchone() == (1,)
             for client in clients:
                 client.close()
@@ -221,9 +243,11 @@ def test_who_has_a_server_keeps_it_when_nobody_waits_for_another():
         def the_same_two_stay() -> bool:
             seen = set()
             until_s = time.monotonic() + 2.5
-            while time.monotonic() < until_s:
-                seen.add(str(stage.sql(ours)))
-                time.sleep(0.05)
+            # With a connection for each look, the previous look's backend could be counted.
+            with stage.server.connect() as direct:
+                while time.monotonic() < until_s:
+                    seen.add(str(direct.execute(ours.encode()).fetchall()[0][0]))
+                    time.sleep(0.05)
             return len(seen) == 1 and len(seen.pop().split()) == 2
 
         # An evicted server or an abandoned login may not have ended yet.
@@ -283,7 +307,7 @@ def asking() -> Iterator[Stage]:
 @contextmanager
 def asking_stage(**changed: object) -> Iterator[Stage]:
     """Where secrets are asked of the database."""
-    with staged(**({"auth": asked} | changed)) as stage:
+    with staged(**({"auth": asked, "times": PATIENT_LOGINS} | changed)) as stage:
         stage.server.sql(
             "CREATE ROLE asker LOGIN SUPERUSER PASSWORD 'asks'",
             "CREATE ROLE bob LOGIN PASSWORD 'first'",
@@ -314,11 +338,7 @@ def test_a_changed_password_is_known_soon(asking: Stage, limit_s: float):
     user = f"carl{limit_s}"
 
     def comes_in(word: str) -> bool:
-        try:
-            asking.connect(user=user, password=word).close()
-        except psycopg.OperationalError:
-            return False
-        return True
+        return not refusal(asking, user=user, password=word)
 
     with psycopg.connect(
         host=str(asking.base), port=asking.server.port, user="postgres", autocommit=True
@@ -365,7 +385,10 @@ def test_a_secret_that_the_server_refuses_is_asked_for_again_at_once():
 
 def test_who_replicates_is_counted_listed_cancelled_and_sent_away():
     with staged(
-        settings="wal_level = logical\n", limits={"per_user": 1}, databases={"postgres": {}}
+        settings="wal_level = logical\n",
+        limits={"per_user": 1},
+        databases={"postgres": {}},
+        times=PATIENT_LOGINS,
     ) as stage:
         with pytest.raises(psycopg.OperationalError, match="is not served here"):
             stage.connect(dbname="template1", replication="database")
@@ -457,9 +480,14 @@ def test_a_cancel_finds_its_client_in_another_shard():
 def test_limits_are_those_of_the_whole_proxy_however_many_threads_it_has(shards: int):
     of_all = {"*": {"pool_mode": "transaction", "pool_size": 4}}
     limits = {"max_clients": 12, "per_user": 10}
-    with ExitStack() as stack:
-        stage = stack.enter_context(staged(shards=shards, databases=of_all, limits=limits))
+    servers = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'postgres'"
+    mine = f"{servers} AND backend_type = 'client backend' AND query !~ 'pg_stat_activity'"
+    with (
+        staged(shards=shards, databases=of_all, limits=limits, times=PATIENT_LOGINS) as stage,
+        ExitStack() as stack,
+    ):
         stage.server.sql("CREATE ROLE app LOGIN")
+        until_blocking(lambda: stage.sql(mine), "the sessions of the setup have ended", equals=0)
         clients = [stack.enter_context(stage.connect()) for _ in range(10)]
         with pytest.raises(psycopg.OperationalError, match="limit of 10 connections"):
             stage.connect()
@@ -468,8 +496,6 @@ def test_limits_are_those_of_the_whole_proxy_however_many_threads_it_has(shards:
             stage.connect(user="app")
         for client in clients:
             client.pgconn.send_query(b"SELECT pg_sleep(0.3)")
-        servers = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'postgres'"
-        mine = f"{servers} AND backend_type = 'client backend' AND query !~ 'pg_stat_activity'"
         most, all_are_over = 0, False
         while not all_are_over:
             all_are_over = all(is_over(client) for client in clients)
@@ -480,20 +506,12 @@ def test_limits_are_those_of_the_whole_proxy_however_many_threads_it_has(shards:
         # Threads have their parts, and not each has a client.
         assert 2 <= most <= 4
         others[0].close()
-        until_blocking(lambda: comes_in(stage, "app"), "there is room again")
+        until_blocking(lambda: refusal(stage, user="app"), "there is room again", equals="")
 
 
 def is_over(client: psycopg.Connection[Any]) -> bool:
     client.pgconn.consume_input()
     return not client.pgconn.is_busy()
-
-
-def comes_in(stage: Stage, user: str) -> bool:
-    try:
-        stage.connect(user=user).close()
-    except psycopg.OperationalError:
-        return False
-    return True
 
 
 def test_a_reload_takes_a_renewed_certificate_and_old_sessions_stay():
@@ -533,12 +551,4 @@ def test_a_login_that_the_server_refuses_for_good_hears_the_servers_own_words():
             stage.connect(user="app", connect_timeout=WAIT_S)
         assert other.execute("SELECT 1").fetchone() == (1,)
         stage.server.sql("CREATE DATABASE nowhere")
-        until_blocking(lambda: is_there(stage, "nowhere"), "it is there")
-
-
-def is_there(stage: Stage, database: str) -> bool:
-    try:
-        stage.connect(dbname=database).close()
-    except psycopg.OperationalError:
-        return False
-    return True
+        until_blocking(lambda: refusal(stage, dbname="nowhere"), "it is there", equals="")

@@ -14,6 +14,7 @@ from postgres_servers import HOST
 from tests.integration.live_cluster import needs_servers
 from tests.integration.proxy.frames import (
     SYNC,
+    Message,
     Wire,
     bind,
     client,
@@ -24,7 +25,7 @@ from tests.integration.proxy.frames import (
     query,
     words,
 )
-from tests.integration.proxy.stage import Stage, staged
+from tests.integration.proxy.stage import PATIENT_LOGINS, Stage, staged
 from tests.integration.proxy.test_hold import Stage as Failover
 from tests.integration.proxy.test_hold import stage as failover
 from tests.integration.proxy.test_takeover import hall, hand_over
@@ -43,7 +44,9 @@ LISTENERS = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'fli
 
 @pytest.fixture(scope="module")
 def stage() -> Iterator[Stage]:
-    with staged(databases={"*": {"pool_mode": "transaction", "pool_size": POOL}}) as made:
+    """If the listener's login timed out, each client would listen on a server of its own."""
+    pool = {"pool_mode": "transaction", "pool_size": POOL}
+    with staged(databases={"*": pool}, times=PATIENT_LOGINS) as made:
         yield made
 
 
@@ -85,6 +88,11 @@ def heard(wire: Wire) -> tuple[str, str]:
     return channel.decode(), payload.decode()
 
 
+def is_warning(message: Message) -> bool:
+    tag, body = message
+    return tag == "N" and fields(body)["S"] == "WARNING"
+
+
 def listener(stage: Stage) -> object:
     """The process that listens now, when that of the test before has ended."""
     until_blocking(lambda: stage.sql(LISTENERS), "one listens", equals=1)
@@ -112,7 +120,8 @@ def test_two_hundred_clients_of_two_servers_hear_everything_once_and_in_order(st
             assert [heard(wire)[1] for _ in payloads] == payloads
             assert says(wire, "SELECT 1")[1:] == ["1", "SELECT 1", "I"]
         assert stage.sql(LISTENERS) == 1
-        assert stage.sql("SELECT count(*) FROM pg_stat_activity WHERE datname IS NOT NULL") <= 5
+        sessions = "SELECT count(*) FROM pg_stat_activity WHERE datname IS NOT NULL"
+        until_blocking(lambda: stage.sql(sessions), "few sessions", holds=lambda count: count <= 5)
     until_blocking(lambda: stage.sql(LISTENERS), "nobody listens any more", equals=0)
 
 
@@ -343,8 +352,9 @@ def test_what_the_proxy_cannot_follow_keeps_its_server(stage: Stage, sql: str):
         active = [row for row in console("SHOW SERVERS") if row["state"] == "active"]
         assert len(active) == 1
         assert says(wire, "UNLISTEN *") == ["UNLISTEN", "I"]
-        active = [row for row in console("SHOW SERVERS") if row["state"] == "active"]
-        assert not active
+        until_blocking(
+            lambda: all(row["state"] != "active" for row in console("SHOW SERVERS")), "it is free"
+        )
 
 
 @pytest.mark.parametrize("others", [0, 1], ids=["alone", "beside one who listens"])
@@ -414,13 +424,12 @@ def test_asyncpg_hears_and_gives_its_connection_back_clean(stage: Stage):
 def test_a_client_that_does_not_read_is_ended_and_holds_up_nobody(stage: Stage):
     with listening(stage, "flood") as slow, listening(stage, "flood") as quick:
         slow.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
-        sender = threading.Thread(
-            target=notify, args=(stage, "flood", *(f"{n} {'x' * 7000}" for n in range(1200)))
-        )
-        sender.start()
-        for number in range(1200):
-            assert heard(quick)[1].startswith(f"{number} ")
-        sender.join()
+        # A batch fits into a client's queue, so `quick` survives however late it reads.
+        for first in range(0, 1200, 100):
+            batch = [f"{number} {'x' * 7000}" for number in range(first, first + 100)]
+            notify(stage, "flood", *batch)
+            for payload in batch:
+                assert heard(quick)[1] == payload
         told = []
         with suppress(ConnectionResetError):
             while True:
@@ -472,8 +481,7 @@ def test_a_lost_listener_is_told_by_the_end_of_the_connection_or_by_a_warning(st
         stage.sql(f"SELECT pg_terminate_backend({listener(stage)})")
         assert fields(ended.next()[1])["C"] == "57P01"
         assert ended.is_closed()
-        tag, body = told.next()
-        assert (tag, fields(body)["S"]) == ("N", "WARNING")
+        assert is_warning(told.next())
         notify(stage, "gap", "after")
         assert heard(told) == ("gap", "after")
 
@@ -503,7 +511,7 @@ def test_with_session_pooling_nothing_is_shared():
 @pytest.mark.parametrize("how", ["kill", "hand_over"])
 def test_a_change_of_the_primary_is_told_and_no_later_notification_is_lost(how: str):
     with (
-        failover() as two,
+        failover(**PATIENT_LOGINS) as two,
         listening(two, "news") as ended,
         listening(two, "news", **WARNS) as kept,
     ):
@@ -520,13 +528,12 @@ def test_a_change_of_the_primary_is_told_and_no_later_notification_is_lost(how: 
             assert words(again.until_ready()) == ["LISTEN", "I"]
             notify(two, "news", "after", node="fra")
             assert heard(again) == ("news", "after")
-        tag, body = kept.next()
-        assert (tag, fields(body)["S"]) == ("N", "WARNING")
+        assert is_warning(kept.next())
         assert heard(kept) == ("news", "after")
 
 
 def test_a_transaction_that_a_failover_ends_hears_of_the_gap_behind_it():
-    with failover() as two, listening(two, "news") as wire:
+    with failover(**PATIENT_LOGINS) as two, listening(two, "news") as wire:
         assert says(wire, "BEGIN")[-1] == "T"
         assert says(wire, "SELECT 1")[-1] == "T"
         two.kill()
@@ -536,15 +543,16 @@ def test_a_transaction_that_a_failover_ends_hears_of_the_gap_behind_it():
 
 
 def test_who_waits_for_a_primary_goes_on_listening_when_there_is_one():
-    with failover() as two, listening(two, "news", **WARNS) as wire:
+    with failover(**PATIENT_LOGINS) as two, listening(two, "news", **WARNS) as wire:
         two.kill()
         wire.send(query("SELECT 1"))
         until_blocking(two.waiting, "it waits", equals=1)
         two.promote()
         told = wire.until_ready()
         assert words(told) == ["T", "1", "SELECT 1", "I"]
-        if "N" not in [tag for tag, _ in told]:
-            assert wire.next()[0] == "N"
+        # A client that has waited for five seconds also gets a notice, which is not the warning.
+        if not any(map(is_warning, told)):
+            assert is_warning(wire.next())
         notify(two, "news", "after", node="fra")
         assert heard(wire) == ("news", "after")
 
@@ -569,7 +577,7 @@ def test_who_listens_stays_with_its_proxy_until_it_listens_no_more():
 
 def test_each_shard_has_a_listener_of_its_own():
     databases = {"*": {"pool_mode": "statement", "pool_size": 4}}
-    with staged(shards=2, databases=databases) as two, ExitStack() as stack:
+    with staged(shards=2, databases=databases, times=PATIENT_LOGINS) as two, ExitStack() as stack:
         wires = [stack.enter_context(listening(two, "news")) for _ in range(16)]
         notify(two, "news", "x")
         assert [heard(wire) for wire in wires] == [("news", "x")] * 16

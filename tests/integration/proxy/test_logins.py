@@ -150,7 +150,8 @@ def test_who_comes_before_the_first_news_waits_for_them():
 
 
 def test_who_has_waited_in_vain_for_somebody_to_ask_is_told_so():
-    with asking(preauth_s=1.0) as here:
+    # The deadline counts from the connect. The startup packet must be in time despite a stall.
+    with asking(preauth_s=4.0) as here:
         here.ams.hangs.set()
         with here.comes("bob") as client:
             assert client.is_asked() == CAN_NOT
