@@ -1,4 +1,4 @@
-"""Raw frames of the protocol: what no driver would say, and servers that no one would run."""
+"""Raw protocol messages and scripted servers, for cases that real drivers and servers avoid."""
 
 import socket
 import struct
@@ -32,7 +32,7 @@ def parse(sql: str, name: str = "") -> bytes:
 
 
 def bind(name: str = "", portal: str = "", values: bytes = bytes(6)) -> bytes:
-    """`values`: with their number and formats, and the formats of the rows; none, in text."""
+    """Build a Bind. `values` has the parameters and all formats; the default has none."""
     return frame(b"B", f"{portal}\0{name}\0".encode() + values)
 
 
@@ -90,26 +90,30 @@ class Wire:
         return self._exactly(length - 4)
 
     def until_ready(self) -> list[Message]:
-        """All messages up to `ReadyForQuery`, with it."""
+        """Read all messages up to and including `ReadyForQuery`."""
         told = [self.next()]
         while told[-1][0] != "Z":
             told.append(self.next())
         return told
 
     def ask(self, *messages: bytes) -> list[str]:
-        """Send, and what came: tags, codes of errors, the text of rows, the state at the end."""
+        """Send the messages, and return the answer as `words` summarizes it."""
         self.send(*messages)
         return words(self.until_ready())
 
     def is_closed(self) -> bool:
-        """Whatever is still said, the end comes.  Raises TimeoutError if it does not."""
+        """Read until the peer closes the connection. Raises TimeoutError if it does not."""
         with suppress(ConnectionResetError):
             while self.socket.recv(65536):
-                """It goes nowhere."""
+                """Discard the data."""
         return True
 
 
 def words(told: list[Message]) -> list[str]:
+    """Summarize messages as SQLSTATEs, rows, command tags, transaction states or type bytes.
+
+    Parameters, notices and notifications are left out.
+    """
     found = []
     for tag, body in told:
         if tag == "E":
@@ -136,7 +140,7 @@ def _row(body: bytes) -> str:
 
 @contextmanager
 def client(port: int, **parameters: str) -> Iterator[Wire]:
-    """Logged in by trust."""
+    """Connect, and log in without a password."""
     with socket.create_connection((HOST, port), timeout=WAIT_S) as connection:
         wire = Wire(connection)
         wire.send(startup(**parameters))
@@ -148,7 +152,7 @@ Script = Callable[[Wire, "Sham"], None]
 
 
 class Sham:
-    """A server that lets anybody in and then does as its script says."""
+    """A fake server that accepts every login, and then runs its script for that session."""
 
     def __init__(self, script: Script) -> None:
         self.script = script
@@ -158,7 +162,7 @@ class Sham:
         self.cancels_end.set()
         self.sessions = 0
         self.hesitates_s = 0.0
-        """Before it answers who comes in."""
+        """The delay before it answers a login."""
         self._listener = socket.create_server((HOST, 0))
         self.port = int(self._listener.getsockname()[1])
         self._open: list[socket.socket] = []
@@ -170,12 +174,12 @@ class Sham:
             try:
                 connection, _ = self._listener.accept()
             except OSError:
-                return  # It is closed.
+                return  # The listener was shut down.
             self._open.append(connection)
             threading.Thread(target=self._serve, args=(connection,), daemon=True).start()
 
     def _serve(self, connection: socket.socket) -> None:
-        # That the proxy leaves it is what most scripts are about.
+        # Most scripts end with an error, because the proxy closes the connection.
         with connection, suppress(OSError):
             wire = Wire(connection)
             opening = wire.opening()

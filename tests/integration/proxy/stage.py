@@ -1,4 +1,4 @@
-"""A server with the proxy in front of it, and what the tests of the proxy ask of both."""
+"""Starts a server with the proxy in front of it, and has helpers to query and control both."""
 
 import json
 import subprocess
@@ -18,7 +18,7 @@ from tests.wait import NEVER_S, WAIT_S, until_blocking
 
 Rows = list[dict[str, Any]]
 PATIENT = {"hold_for_s": NEVER_S, "query_wait_s": NEVER_S}
-"""A proxy with these times gives up on nobody: an answer shows that the client was not held."""
+"""A proxy with these times never gives up on a client. So an answer shows that it was not held."""
 PATIENT_LOGINS = PATIENT | {"server_connect_s": WAIT_S}
 """Like `PATIENT`, and a login to a server may take longer than the default of one second.
 
@@ -39,7 +39,7 @@ class Stage:
 
     @contextmanager
     def console(self, **options: Any) -> Iterator["Console"]:
-        """By the file of the console, unless `options` say otherwise."""
+        """Connect to the admin console: through its Unix socket, unless `options` differ."""
         by_file: dict[str, Any] = {
             "host": str(self.proxy.base),
             "user": "anybody",
@@ -50,11 +50,11 @@ class Stage:
             yield Console(connection)
 
     def tell(self, line: dict[str, object]) -> None:
-        """As the launcher would: a command, or other settings."""
+        """Send the proxy a command or new settings, as the launcher would. It does not wait."""
         _tell(self.proxy, line)
 
     def sql(self, text: str) -> object:
-        """The first value that the server itself says."""
+        """Run a query directly on the server, and return its first value."""
         with self.server.connect() as connection:
             row = connection.execute(text.encode()).fetchone()
         assert row is not None
@@ -71,7 +71,7 @@ class Console:
             return cursor.fetchall() if cursor.description else []
 
     def one(self, text: str, **where: object) -> dict[str, Any]:
-        """The one row of which this is true."""
+        """Return the only row that has the values in `where`."""
         found = [row for row in self(text) if where.items() <= row.items()]
         assert len(found) == 1, found
         return found[0]
@@ -118,14 +118,14 @@ def most_resident_kb(made: Flightmode) -> int:
 
 
 def _memory_kb(made: Flightmode, kind: str) -> int:
-    """See proc(5), `/proc/PID/status`."""
+    """Read one of the proxy's memory figures from `/proc/PID/status`."""
     assert made.process is not None
     status = Path(f"/proc/{made.process.pid}/status").read_text()
     return int(status.split(f"{kind}:")[1].split()[0])
 
 
 def certificate(base: Path, name: str = "flightmode") -> dict[str, object]:
-    """`server.crt` and `server.key` in there; what a proxy is told to show them to clients."""
+    """Write `server.crt` and `server.key` into `base`. Return the `client_tls` settings."""
     cert, key = base / "server.crt", base / "server.key"
     ask = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-sha256"]
     place = ["-subj", f"/CN={name}", "-keyout", str(key), "-out", str(cert)]
@@ -139,8 +139,10 @@ def certificate(base: Path, name: str = "flightmode") -> dict[str, object]:
 def staged(
     *, shards: int = 1, settings: str = "", method: str = "trust", **changed: object
 ) -> Iterator[Stage]:
-    """`changed` are sections of the proxy's settings, or make them of a directory for files; the
-    console has the file of port 1.
+    """Start a server and a proxy. The console listens on the Unix socket for port 1.
+
+    Each of `changed` is a section of the proxy's settings, or a function that returns one. Such a
+    function gets a directory for its files.
     """
     with room("fm-proxy-") as base, ExitStack() as stack:
         server = Server(base, "ams", settings=settings, method=method)

@@ -1,4 +1,4 @@
-"""The console, operated as users of PgBouncer know it; and what it commands."""
+"""The admin console accepts PgBouncer's commands, and the proxy carries them out."""
 
 import threading
 from collections.abc import Iterator
@@ -26,7 +26,7 @@ def made() -> Iterator[Stage]:
 
 @pytest.fixture
 def stage(made: Stage) -> Iterator[Stage]:
-    """What a test has paused goes on behind it, also when it has failed."""
+    """Resume all databases after each test, even after a failed one."""
     yield made
     with made.console() as console:
         console("RESUME")
@@ -84,7 +84,7 @@ def test_stats_count_transactions_queries_and_bytes(stage: Stage):
         with client.transaction():
             client.execute("SELECT repeat('x', 10000)")
             client.execute("SELECT pg_sleep(0.05)")
-        # Without what clients have left in the middle before, whose transactions never counted.
+        # Compare differences, because the totals include the clients of earlier tests.
         more = {name: total - before[name] for name, total in totals().items()}
     assert more["total_xact_count"] == 1
     assert more["total_query_count"] == 4
@@ -170,7 +170,7 @@ def test_paused_clients_wait_and_go_on_when_resumed(stage: Stage):
 
 
 def test_who_waits_in_vain_for_a_paused_database_hears_what_to_say():
-    """Not that the pool is too small: somebody has forgotten the RESUME."""
+    """The error must name the missing RESUME, and not blame the pool's size."""
     times = {"hold_for_s": 0.5, "query_wait_s": 0.5}
     with staged() as stage, stage.console() as console, stage.connect() as client:
         client.execute("SELECT 1")
@@ -331,7 +331,7 @@ def test_one_client_is_sent_away_by_its_number():
 
 @pytest.mark.timing
 def test_what_a_client_runs_that_is_sent_away_has_no_time_to_end():
-    """A client that leaves by itself would get a second."""
+    """The statement of a client that disconnects by itself would get one second to finish."""
     with staged() as stage, stage.console() as console, stage.server.connect() as direct:
         direct.execute("CREATE TABLE written (n int)")
         with client(stage.proxy.port, application_name="sent") as wire:

@@ -22,7 +22,7 @@ from tests.integration.proxy.stage import Stage, staged
 pytestmark = pytest.mark.integration
 
 CLOSE = frame(b"C", b"S\0")
-"""The statement without a name."""
+"""Closes the unnamed statement."""
 
 
 @pytest.fixture(scope="module")
@@ -73,7 +73,7 @@ def test_a_name_leads_where_the_answers_before_it_leave_it(stage: Stage, ahead: 
 
 
 def test_the_statement_without_a_name_is_closed_also_where_there_is_no_server(stage: Stage):
-    """As Postgrex does between two transactions."""
+    """Postgrex closes it between two transactions."""
     for port in (stage.server.port, stage.proxy.port):
         with client(port) as wire:
             assert wire.ask(parse("SELECT 1"), *asked(""))[-1] == "I"

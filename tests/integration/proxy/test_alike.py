@@ -1,6 +1,6 @@
 """The proxy answers as PostgreSQL does, whatever a client sends and in whatever order.
 
-`python -m tests.integration.proxy.alike` plays as many sessions as one likes.
+`python -m tests.integration.proxy.alike` runs any number of such sessions.
 """
 
 from collections.abc import Iterator
@@ -33,7 +33,7 @@ def test_random_sessions_are_answered_as_by_postgres(made: Scene):
 
 
 def test_what_differs_is_found_and_made_small(made: Scene):
-    """Here by what can't be the same: the number of a process."""
+    """The planted difference is the backend's pid, which is never the same."""
 
     def differs(session: Session) -> bool:
         return made.play(session) is not None

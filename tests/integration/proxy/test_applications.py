@@ -1,4 +1,4 @@
-"""The programs of docs/how-to, run as they stand there while the database fails over."""
+"""Runs the example programs of docs/how-to, unchanged, while the database fails over."""
 
 import asyncio
 import os
@@ -64,7 +64,7 @@ async def tables(here: Live) -> set[str]:
 
 
 async def test_an_application_notices_nothing_of_a_failover(here: Live, tmp_path: Path) -> None:
-    """All four at once; what each counted as placed is in the database, once, and nothing else."""
+    """All four run at once. The database has exactly the orders that each program counted."""
     url = here.cluster.proxied_url()
     running: dict[str, asyncio.subprocess.Process] = {}
     try:
@@ -118,7 +118,7 @@ async def test_an_application_notices_nothing_of_a_failover(here: Live, tmp_path
 
 
 async def test_the_nodes_hear_of_a_client_that_gets_no_server(here: Live) -> None:
-    """Others keep every server of their pool in transactions: the cluster itself is well."""
+    """Other clients hold all servers of the pool in transactions. The cluster is healthy."""
     url, size = here.cluster.proxied(), here.cluster.config.proxy.pool_size
     async with AsyncExitStack() as others:
         for _ in range(size):

@@ -1,6 +1,6 @@
-"""What an error in a pipeline leaves behind is what PostgreSQL leaves, also for the next client.
+"""An error in a pipeline leaves the same state as in PostgreSQL, and harms no other client.
 
-Random sessions have found these (`alike`).
+The random sessions of `alike` found these cases.
 """
 
 from collections.abc import Iterator
@@ -40,7 +40,7 @@ def stage() -> Iterator[Stage]:
 
 
 def answers(wire: Wire, *groups: bytes) -> list[list[str]]:
-    """To what is sent at once."""
+    """Send all groups at once, and return the answer to each."""
     wire.send(*groups)
     return [words(wire.until_ready()) for _ in groups]
 
@@ -51,7 +51,7 @@ def is_served(stage: Stage) -> bool:
 
 
 def test_pitfall_06_what_never_ran_keeps_no_server(stage: Stage):
-    """Nobody knows what a statement does that there is none of; but it does nothing."""
+    """A statement that is unknown, skipped or refused has no effect, so it pins no client."""
     unknown = bind("s") + execute() + execute() + SYNC
     with client(stage.proxy.port) as wire:
         assert answers(wire, unknown, unknown) == [["26000", "I"]] * 2
@@ -66,7 +66,7 @@ def test_pitfall_06_what_never_ran_keeps_no_server(stage: Stage):
 
 
 def test_pitfall_43_a_copy_with_a_sync_before_its_rows_frees_its_server(stage: Stage):
-    """As libpq sends it, when it is all sent at once."""
+    """libpq sends a Sync before the rows. Here all messages arrive at once."""
     copy = parse("COPY t FROM STDIN") + bind() + execute() + SYNC
     with client(stage.proxy.port) as wire:
         assert wire.ask(copy, NO_ROWS, SYNC) == ["1", "2", "G", "57014", "I"]
@@ -161,7 +161,7 @@ def test_pitfall_10_a_deallocate_sent_behind_a_rollback_finds_its_statement(stag
 def test_pitfall_03_a_two_phase_commit_of_no_transaction_takes_back_no_setting(
     stage: Stage, behind: bytes
 ):
-    """Its tag is ROLLBACK all the same."""
+    """PREPARE TRANSACTION outside a block has the tag ROLLBACK, but undoes nothing."""
     texts = ("SET statement_timeout = '7s'", "PREPARE TRANSACTION 'none'")
     both = b"".join(parse(text) + bind() + execute() for text in texts)
     with client(stage.proxy.port) as wire, client(stage.proxy.port) as other:

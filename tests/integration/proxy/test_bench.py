@@ -1,4 +1,4 @@
-"""The benches work: their smallest runs end well and print what they are for."""
+"""The smallest run of each benchmark succeeds and prints its results."""
 
 import os
 import shutil
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-# Until the data path is built, the benches measure the others.
+# Without the proxy's source, the benchmarks measure only the other poolers.
 OURS = (ROOT / "rust/proxy/Cargo.toml").exists()
 pytestmark = [
     pytest.mark.integration,
@@ -42,7 +42,7 @@ def bench(name: str, *arguments: str, **environment: str) -> str:
     try:
         printed, wrong = process.communicate(timeout=WITHIN_S)
     except BaseException:
-        # Its servers are in sessions of their own: it has to end them itself.
+        # Its servers run in their own sessions, so the benchmark must stop them itself.
         process.send_signal(signal.SIGINT)
         process.communicate(timeout=30)
         raise

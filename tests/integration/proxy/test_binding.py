@@ -94,7 +94,7 @@ def test_we_bind_to_a_servers_certificate_of_any_hash(signed: str):
 
 
 def test_a_login_over_tls_pays_for_nothing_that_no_client_uses():
-    """Like PostgreSQL it gives out no tickets; and a hash that processors have instructions for."""
+    """The proxy issues no session tickets, and prefers SHA-256, which processors accelerate."""
     with (
         staged(client_tls=lambda base: certificate(base / "door.crt", RSA)) as stage,
         load.connect(stage.proxy.port, trusting()) as client,

@@ -1,8 +1,8 @@
 """Drivers at their defaults: twenty clients of each share two servers.
 
-Each connects, prepares, ends transactions, uses an own type, a cursor and COPY, meets an error
-and goes on.  It looks itself whether it meets another's state; here is looked whether one keeps a
-server when all of them are idle.
+Each client prepares statements, runs transactions, uses a custom type, a cursor and COPY, and
+recovers from an error. The driver's program checks that no client sees another's state. This file
+checks that no idle client keeps a server.
 """
 
 import os

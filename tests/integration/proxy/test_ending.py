@@ -1,4 +1,4 @@
-"""A proxy is told to end while clients need it: what becomes of them in its last seconds."""
+"""What happens to waiting and busy clients when the proxy is stopped."""
 
 import json
 import socket
@@ -40,7 +40,7 @@ def waiting(proxy: _native.Proxy) -> int:
 
 
 def in_thread(client: psycopg.Connection[Any], sql: str) -> tuple[threading.Thread, list[object]]:
-    """What the client is told, once it is told something."""
+    """Run a query in a thread. The returned list gets its first row or its error."""
     told: list[object] = []
 
     def ask() -> None:
@@ -55,7 +55,7 @@ def in_thread(client: psycopg.Connection[Any], sql: str) -> tuple[threading.Thre
 
 
 def test_who_waits_for_a_primary_gets_one_that_comes_before_the_end():
-    """Somebody restarts the proxy because the application hangs, and it hangs for a failover."""
+    """An operator restarts the proxy because the application hangs during a failover."""
     with hall() as here:
         proxy, client = here.proxy(), here.connect()
         proxy.topology(json.dumps({"term": 1, "revision": 2, "primary": None}))

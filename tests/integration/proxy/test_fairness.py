@@ -20,7 +20,7 @@ def stage() -> Iterator[Stage]:
 
 
 def test_pitfall_55_who_waits_is_served_in_turn(stage: Stage):
-    """One server, eight clients that always want it: nobody gets much more than another."""
+    """Eight busy clients share one server, and each gets about the same number of turns."""
     counts = [0] * 8
     all_are_in = threading.Barrier(len(counts), timeout=WAIT_S)
 

@@ -1,7 +1,7 @@
-"""What each client sees of a failover, held against the table in docs/design of the proxy.
+"""Each client sees a failover as the table in rust/pooler/src/hold.rs says.
 
-Two real servers; the primary is killed, vanishes, or is handed over; the test promotes the
-standby and tells the proxy, as the node's agent would.
+There are two real servers. The primary is killed, goes silent, or is shut down. The test then
+promotes the standby and tells the proxy, as the node's agent would.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ LONG_WRITE = (
     " (SELECT count(*) FROM big a, big b, big c WHERE a.n <> b.n) AS s"
 )
 POOL = 5
-"""As many as there are clients in flight, so that one more has to wait."""
+"""The number of clients in `IN_FLIGHT`, so that one more client has to wait."""
 
 
 @dataclass
@@ -79,7 +79,7 @@ class Stage:
         self.servers["ams"].kill()
 
     def vanish(self) -> None:
-        """Its kernel still takes what is sent, and nobody ever answers."""
+        """Freeze the primary. Its kernel still acknowledges data, but no process answers."""
         data = self.servers["ams"].data
         frozen: list[int] = []
         while new := [pid for pid in _pids_of(data) if pid not in frozen]:
@@ -91,7 +91,7 @@ class Stage:
         assert frozen
 
     def asked(self, console: str) -> list[dict[str, object]]:
-        """What the proxy says of itself."""
+        """Run a command at the proxy's console, and return its rows."""
         with psycopg.connect(
             host=str(self.proxy.base),
             port=1,
@@ -109,7 +109,7 @@ class Stage:
         return sum(server["node"] == node for server in self.asked("SHOW SERVERS"))
 
     def hand_over(self) -> None:
-        """As a planned switchover: the news first, then the end of the old primary."""
+        """Tell the proxy first, and then stop the primary, as a planned switchover does."""
         self.proxy.no_primary()
         self.servers["ams"].stop()
 
@@ -118,7 +118,7 @@ class Stage:
         self.proxy.primary("fra")
 
     def promote_whole(self) -> None:
-        """For clients with less patience than a promotion may take on a busy machine."""
+        """Tell the proxy only after the promotion, which may outlast a short `hold_for_s`."""
         self.servers["fra"].promote()
         until_blocking(lambda: not self.servers["fra"].in_recovery, "it takes writes")
         self.proxy.primary("fra")
@@ -140,7 +140,7 @@ class Stage:
         return int(str(row[0]))
 
     def unconfirmed(self) -> int:
-        """Commits at `ams` that wait for the standby."""
+        """Count the commits on `ams` that wait for the standby."""
         with self.servers["ams"].connect() as connection:
             row = connection.execute(
                 "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
@@ -150,13 +150,13 @@ class Stage:
 
 
 def _pids_of(data: Path) -> list[int]:
-    """The postmaster, which is the oldest, comes first: it makes no more of them then."""
+    """List a server's processes by pid. The postmaster is usually first, so it stops forking."""
     pids = sorted(int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdigit())
     return [pid for pid in pids if _data_of(pid) == data]
 
 
 def _data_of(pid: int) -> Path | None:
-    """Every process of a server works in its data directory."""
+    """Return the working directory of a PostgreSQL process, which is its data directory."""
     try:
         if (Path("/proc") / str(pid) / "comm").read_text().strip() != "postgres":
             return None
@@ -175,7 +175,7 @@ def stage(**times: float) -> Iterator[Stage]:
         servers["ams"].create()
         servers["ams"].start()
         servers["ams"].sql(*TABLES, SLOW_VIEW.format(port=servers["ams"].port, sleep_s=NEVER_S))
-        # A COMMIT that asks for it waits for a standby that never comes.
+        # A commit with synchronous_commit = on waits for a standby that never comes.
         servers["ams"].sql(
             "ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()"
         )
@@ -192,7 +192,7 @@ def stage(**times: float) -> Iterator[Stage]:
 
 @dataclass
 class Scene:
-    """What the clients of one fault share."""
+    """The state that the clients of one failover share."""
 
     stage: Stage
     ready: int = 0
@@ -200,7 +200,7 @@ class Scene:
     promoted: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def in_state(self) -> None:
-        """This client is where it has to be; returns when the fault has happened."""
+        """Report that this client is ready, and wait for the fault."""
         self.ready += 1
         await self.struck.wait()
 
@@ -228,20 +228,20 @@ def status(connection: Connection) -> str:
 
 
 async def idle(scene: Scene, connection: Connection) -> None:
-    """Held, and answered by the new primary."""
+    """An idle client is held, and then answered by the new primary."""
     await scene.in_state()
     await connection.execute("INSERT INTO told VALUES ('idle')")
 
 
 async def new(scene: Scene, _: Connection) -> None:
-    """Its login is answered at once, its statement by the new primary."""
+    """A new client logs in at once. The new primary answers its statement."""
     await scene.in_state()
     async with await scene.stage.connect() as connection:
         await connection.execute("INSERT INTO told VALUES ('new')")
 
 
 async def in_transaction(scene: Scene, connection: Connection) -> None:
-    """40001 once, failed until its end, and usable then."""
+    """An open transaction gets 40001 once, and stays failed until its ROLLBACK."""
     await connection.execute("BEGIN")
     await connection.execute("INSERT INTO told VALUES ('transaction')")
     await scene.in_state()
@@ -255,7 +255,7 @@ async def in_transaction(scene: Scene, connection: Connection) -> None:
 
 
 async def commit_afterwards(scene: Scene, connection: Connection) -> None:
-    """Its COMMIT comes after the fault, and is no success."""
+    """A COMMIT that is sent after the fault fails."""
     await connection.execute("BEGIN")
     await connection.execute("INSERT INTO told VALUES ('afterwards')")
     await scene.in_state()
@@ -271,7 +271,7 @@ async def write_in_flight(scene: Scene, connection: Connection) -> None:
 
 
 async def read_in_flight(scene: Scene, connection: Connection) -> None:
-    """Run again, and right; its server takes writes behind it."""
+    """A read in flight is rerun and gives the right result. The client can write afterwards."""
     scene.ready += 1
     assert await value(connection, LONG_READ) == 8000
     await connection.execute("INSERT INTO told VALUES ('behind the read')")
@@ -287,7 +287,7 @@ async def commit_in_flight(scene: Scene, connection: Connection) -> None:
 
 
 async def waiting(scene: Scene, connection: Connection) -> None:
-    """In the queue for a server when the fault comes."""
+    """This client is waiting for a server when the fault happens."""
     scene.ready += 1
     await connection.execute("INSERT INTO told VALUES ('waiting')")
 
@@ -298,7 +298,7 @@ CLIENTS: tuple[Act, ...] = (idle, new, *IN_FLIGHT, waiting)
 
 
 async def client(scene: Scene, act: Act) -> None:
-    """In its state, and after that a connection like any other, with its own settings."""
+    """Run one client's part. Afterwards its connection must work, and have its settings."""
     async with await scene.stage.connect() as connection:
         await act(scene, connection)
         await scene.promoted.wait()
@@ -308,7 +308,7 @@ async def client(scene: Scene, act: Act) -> None:
 
 @asynccontextmanager
 async def clients(scene: Scene) -> AsyncIterator[None]:
-    """All of them in their states; at the end each has seen what it must."""
+    """Bring all clients into their states. On exit, wait for them to pass their checks."""
     async with asyncio.timeout(60), asyncio.TaskGroup() as group:
         for count, act in enumerate(CLIENTS, 1):
             group.create_task(client(scene, act), name=act.__name__)
@@ -368,8 +368,9 @@ async def test_a_failover_is_as_the_table_says_for_every_client(fault: str):
 
 @pytest.mark.parametrize("how", ["fast", "immediate"])
 async def test_a_read_in_flight_runs_again_when_its_server_says_goodbye(how: str):
-    """Nobody has told the proxy: a server that is stopped sends what it had kept for the client,
-    which is what the rows look like, and its farewell behind that.
+    """The proxy is not told of the shutdown.
+
+    A server that stops sends its buffered row description, and then its last error or warning.
     """
     with stage() as made:
         async with await made.connect() as simple, await made.connect() as extended:
@@ -386,7 +387,7 @@ async def test_a_read_in_flight_runs_again_when_its_server_says_goodbye(how: str
 
 
 async def test_what_only_looks_like_a_read_does_not_write_twice():
-    """It is committed, and its answer is lost; the text shows nothing of what the view does."""
+    """A SELECT writes through a view. The write commits, and its answer is lost."""
     with stage() as made:
         made.servers["ams"].sql(
             "CREATE FUNCTION noted() RETURNS text LANGUAGE sql"
@@ -410,7 +411,7 @@ async def test_what_only_looks_like_a_read_does_not_write_twice():
 
 
 async def test_what_is_sent_behind_a_read_that_runs_again_may_write():
-    """The read runs without the right to write, and what comes behind it waits for its end."""
+    """The rerun is read-only, so a pipelined write must wait until it has finished."""
     with stage() as made:
         async with await made.connect() as connection:
             wire = connection.pgconn
@@ -510,7 +511,7 @@ async def test_a_statement_that_is_held_can_be_cancelled():
 
 
 async def test_a_write_that_meets_a_standby_under_promotion_waits_for_its_end():
-    """News of the primary may come before it has left recovery: nobody hears 25006."""
+    """The proxy may learn of a primary that is still in recovery. No client gets 25006."""
     with stage() as made:
         async with await made.connect() as connection:
             await connection.execute("SELECT 1")
@@ -525,7 +526,7 @@ async def test_a_write_that_meets_a_standby_under_promotion_waits_for_its_end():
 
 
 async def test_a_write_at_a_promoted_session_is_never_run_twice():
-    """Its server was a standby when it last spoke: that does not make a write a read."""
+    """The session last reported being a standby, but the write may still have committed."""
     with stage() as made:
         async with await made.connect() as connection:
             await connection.execute("SELECT 1")
@@ -540,14 +541,14 @@ async def test_a_write_at_a_promoted_session_is_never_run_twice():
 
 
 async def test_a_commit_whose_wait_for_its_standby_is_cancelled_is_no_success():
-    """By a simple query, by the extended protocol, and inside a transaction; and only that."""
+    """This holds for the simple and the extended protocol. Later statements succeed."""
     with stage() as made:
         async with await made.connect() as connection:
             for params, name in ((None, "simple"), (("extended",), "extended")):
                 insert = "INSERT INTO told VALUES " + ("(%s)" if params else f"('{name}')")
                 await connection.execute("SET synchronous_commit = on")
                 task = asyncio.create_task(connection.execute(insert.encode(), params))
-                # One that only runs would be undone by the cancel.
+                # Before the commit, a cancel would roll the statement back.
                 await asyncio.to_thread(until_blocking, made.unconfirmed, "it waits", equals=1)
                 connection.cancel()
                 with pytest.raises(psycopg.Error) as caught:

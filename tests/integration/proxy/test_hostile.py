@@ -1,4 +1,4 @@
-"""Clients and servers that are slow, half open, or talk nonsense: deadlines hold, memory too."""
+"""The proxy keeps its limits of time and memory with slow, half-open or broken peers."""
 
 import resource
 import select
@@ -68,7 +68,7 @@ def proxy(base: Path, port: int, **changed: object) -> Iterator[Flightmode]:
 
 @contextmanager
 def before(script: Script, **changed: object) -> Iterator[tuple[Flightmode, Sham]]:
-    """A proxy in front of a server of that kind."""
+    """Start a proxy in front of a fake server that runs `script`."""
     with (
         room("fm-hostile-") as base,
         sham(script) as server,
@@ -191,7 +191,7 @@ def test_pitfall_39_a_client_that_does_not_read_costs_no_memory(real: Flightmode
 
 @pytest.mark.slow
 def test_pitfall_39_answers_of_our_own_that_nobody_reads_cost_no_memory(real: Flightmode):
-    """Without a server there is nobody but us who could slow it down."""
+    """The proxy answers a Sync itself, so no server slows this client down."""
     before_kb = resident_kb(real)
     with client(real.port) as wire:
         wire.socket.settimeout(1)
@@ -209,7 +209,7 @@ def test_pitfall_39_answers_of_our_own_that_nobody_reads_cost_no_memory(real: Fl
 
 
 def test_pitfall_40_both_sides_full_is_no_deadlock(real: Flightmode):
-    """It sends megabytes before it reads any of the megabytes that come back."""
+    """The client sends megabytes before it reads any of the megabytes of answers."""
     count = 3000
     with client(real.port) as wire:
         wire.socket.settimeout(WAIT_S)
@@ -329,7 +329,7 @@ def test_garbage_in_place_of_a_handshake_is_closed_in_time():
 
 
 def _after_a_query(answer: bytes, *, then_close: bool = False) -> Script:
-    """Everything is answered by this."""
+    """Return a script that sends `answer` after each Query or Sync."""
 
     def script(wire: Wire, _: Sham) -> None:
         while True:
@@ -374,7 +374,7 @@ def test_pitfall_38_nonsense_of_a_server_is_its_loss_and_told_as_that(answer: st
 def test_pitfall_47_a_server_whose_message_has_no_end_is_given_up(tag: str):
     def endless(wire: Wire, _: Sham) -> None:
         while wire.next()[0] != "Q":
-            """It waits for its turn."""
+            """Skip everything before the first query."""
         wire.send(tag.encode() + struct.pack("!I", 0x3FFFFF00))
         while True:
             wire.send(bytes(65536))
@@ -449,7 +449,7 @@ def test_a_read_that_kills_every_server_is_not_run_for_ever():
             if said[0] == "Q":
                 wire.send(frame(b"C", b"SELECT 1\0"), READY_IDLE)
             said = wire.next()
-        runs.append(said)  # It dies of the client's.
+        runs.append(said)  # The client's query ends the session.
 
     with before(fragile) as (made, _), client(made.port) as wire:
         for _each in range(2):
@@ -464,7 +464,7 @@ def test_a_read_that_kills_every_server_is_not_run_for_ever():
 def test_a_server_that_dies_of_its_clients_settings_is_not_asked_without_end():
     def fragile(wire: Wire, _: Sham) -> None:
         while wire.next()[0] != "Q":
-            """It dies of any query, so also of the first of ours."""
+            """Any query ends the session, even the proxy's own that applies the settings."""
 
     with before(fragile) as (made, server), client(made.port, application_name="a") as wire:
         sessions = server.sessions
@@ -510,7 +510,7 @@ def test_pitfall_42_a_server_that_says_goodbye_while_idle_is_not_handed_out():
 
 
 def refusing(wire: Wire, server: Sham) -> None:
-    """As a standby before Postgres 14, and from its second session on as a primary."""
+    """Refuse writes in the first session, as a standby does. Accept them in later sessions."""
     refusal = frame(b"E", b"SERROR\0C25006\0Mcannot execute INSERT in a read-only transaction\0\0")
     state = b"I"
     number = server.sessions
@@ -553,7 +553,7 @@ def test_pitfall_52_a_primary_that_refuses_a_write_is_none_of_our_affair():
 
 
 def test_pitfall_23_a_server_is_not_reused_until_the_cancel_for_it_has_come_through():
-    """The cancel's connection stays open: it may strike yet, so the server serves nobody."""
+    """While the cancel's connection is open, it could still hit the next client's statement."""
     asked = threading.Event()
 
     def slow(wire: Wire, server: Sham) -> None:

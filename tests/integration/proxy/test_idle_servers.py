@@ -1,4 +1,4 @@
-"""Servers that nobody needs end, and stand in nobody's way."""
+"""The proxy closes idle servers, so that they block no statement and no login."""
 
 from contextlib import ExitStack
 
@@ -58,7 +58,7 @@ def test_a_statement_that_wants_a_database_for_itself_gets_it():
 
 
 def test_tenants_are_served_who_are_more_than_the_server_takes():
-    """Each has a database of its own, and the proxy a server for each that was there."""
+    """Each tenant has its own database, and the proxy keeps an idle server for each."""
     tenants = 20
     with staged(settings="max_connections = 16\n") as stage:
         stage.server.sql(

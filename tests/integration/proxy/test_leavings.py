@@ -1,7 +1,4 @@
-"""What one client leaves at its server, and the next one must neither see nor suffer from.
-
-Each was found by a review that wrote the nastiest client it could think of.
-"""
+"""State that one client leaves on a server must not reach or harm the next client."""
 
 import struct
 import threading
@@ -38,14 +35,14 @@ def stage() -> Iterator[Stage]:
 
 
 def call(oid: int, *texts: str) -> bytes:
-    """A function by its number, with arguments in text."""
+    """Build a FunctionCall message for this OID, with arguments in text format."""
     values = b"".join(struct.pack("!I", len(text)) + text.encode() for text in texts)
     head = struct.pack("!IHH", oid, 0, len(texts))
     return frame(b"F", head + values + struct.pack("!H", 0))
 
 
 def test_nobody_is_told_the_settings_of_the_client_before(stage: Stage):
-    """The JDBC driver closes a connection that speaks another encoding for a moment."""
+    """The JDBC driver closes a connection whose encoding changes, even briefly."""
     with (
         client(stage.proxy.port, client_encoding="UTF8", DateStyle="ISO") as second,
         client(stage.proxy.port) as first,
@@ -55,7 +52,7 @@ def test_nobody_is_told_the_settings_of_the_client_before(stage: Stage):
         first.ask(query("SET DateStyle = 'SQL'"))
         second.send(query("SELECT 2"))
         assert [body for tag, body in second.until_ready() if tag == "S"] == []
-        # What has changed for itself it still hears.
+        # The client is still told about its own changes.
         second.send(query("SET DateStyle = 'German'"))
         assert [tag for tag, _ in second.until_ready()].count("S") == 1
 
@@ -90,7 +87,7 @@ def test_who_creates_in_the_temporary_schema_keeps_its_server(stage: Stage):
 
 
 def test_a_statement_without_a_name_is_what_it_was_when_the_next_was_lost(stage: Stage):
-    """Else the proxy and its client would take it for different texts."""
+    """Otherwise the proxy and the client would disagree about the unnamed statement's SQL."""
     lasts = parse("DO 'BEGIN PERFORM pg_sleep(60); END'", "k") + bind("k", "x")
     with client(stage.proxy.port) as first, client(stage.proxy.port) as second:
         first.ask(parse("SELECT 1"), bind(), execute(), SYNC)
@@ -184,7 +181,7 @@ def test_a_read_that_has_written_by_a_view_is_not_called_rolled_back() -> None:
 
 
 def test_a_pool_of_a_driver_leaves_what_a_failover_has_ended(stage: Stage):
-    """asyncpg says all of it in one text."""
+    """asyncpg sends its whole reset as one query."""
     reset = "ROLLBACK;\nSELECT pg_advisory_unlock_all();\nCLOSE ALL;\nUNLISTEN *;\nRESET ALL;"
     with client(stage.proxy.port) as wire:
         wire.ask(query("BEGIN"))

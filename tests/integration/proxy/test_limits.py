@@ -1,4 +1,4 @@
-"""The limits for clients and their errors, and clients' identity by query and by header."""
+"""The proxy's limits and their errors, `auth_query`, and the PROXY protocol."""
 
 import socket
 import struct
@@ -157,7 +157,7 @@ def test_a_pool_for_a_database_that_is_not_there_goes_with_its_last_client():
 def test_a_message_that_memory_has_no_room_for_ends_its_client_alone():
     with staged(limits={"memory_mb": 1}) as stage, stage.connect() as other:
         ended = pytest.raises(psycopg.OperationalError, match=r"memory_mb|closed|broken|reset")
-        # Outside: a connection that is left without an error commits, which this one cannot.
+        # `ended` comes first. Otherwise psycopg would try to commit on the broken connection.
         with ended, stage.connect() as client:
             client.execute(f"SELECT length('{'x' * 4_000_000}')".encode())
         assert other.execute("SELECT length(%s)", ("x" * 100_000,)).fetchone() == (100_000,)
@@ -230,7 +230,7 @@ def test_a_database_has_no_more_servers_than_it_may_whoever_its_users_are():
 
 
 def test_who_has_a_server_keeps_it_when_nobody_waits_for_another():
-    """Each pool is to keep one open, and here are more pools than servers."""
+    """Each pool wants to keep one server open, and there are more pools than servers."""
     users = ("postgres", "app", "other", "last")
     with staged(databases={"*": {"max_db_connections": 2}}) as stage:
         for user in users[1:]:
@@ -279,7 +279,7 @@ def test_servers_are_replaced_when_they_are_old():
         until_blocking(lambda: client.execute(ask).fetchone() != first, "it is another one")
 
 
-# ---------------------------------------------------------------------- who they are
+# ---------------------------------------------------------------------- authentication
 
 
 def asked(base: Path) -> dict[str, object]:
@@ -306,7 +306,7 @@ def asking() -> Iterator[Stage]:
 
 @contextmanager
 def asking_stage(**changed: object) -> Iterator[Stage]:
-    """Where secrets are asked of the database."""
+    """Start a stage whose proxy looks up secrets with `auth_query`."""
     with staged(**({"auth": asked, "times": PATIENT_LOGINS} | changed)) as stage:
         stage.server.sql(
             "CREATE ROLE asker LOGIN SUPERUSER PASSWORD 'asks'",
@@ -421,7 +421,7 @@ def test_the_sessions_that_ask_are_few_and_outlive_their_end(asking: Stage):
     ) as direct:
         mine = "FROM pg_stat_activity WHERE application_name = 'flightmode auth_query'"
         asking.connect(user="bob", password="first").close()
-        # Two at most: for those who were known before, and for all others.
+        # There is one session for known users, and one for all other names.
         assert direct.execute(f"SELECT count(*) <= 2 {mine}").fetchone() == (True,)
         direct.execute(f"SELECT pg_terminate_backend(pid) {mine}")
         direct.execute("CREATE ROLE dora LOGIN PASSWORD 'dora'")
@@ -503,7 +503,7 @@ def test_limits_are_those_of_the_whole_proxy_however_many_threads_it_has(shards:
         for client in clients:
             while client.pgconn.get_result() is not None:
                 continue
-        # Threads have their parts, and not each has a client.
+        # Each shard has a share of the pool, and a shard may have no client.
         assert 2 <= most <= 4
         others[0].close()
         until_blocking(lambda: refusal(stage, user="app"), "there is room again", equals="")
@@ -531,7 +531,7 @@ def test_a_reload_takes_a_renewed_certificate_and_old_sessions_stay():
 
 
 def presented(stage: Stage) -> str:
-    """The name in the certificate that a client is shown."""
+    """Return the common name of the certificate that the proxy presents."""
     done = subprocess.run(
         ["openssl", "s_client", "-starttls", "postgres", "-connect", f"{HOST}:{stage.proxy.port}"],
         stdin=subprocess.DEVNULL,

@@ -59,14 +59,14 @@ def listening(stage: Stage | Failover, *channels: str, **options: str) -> Iterat
 
 
 def says(wire: Wire, sql: str) -> list[str]:
-    """What a query is answered by; an `A` at the end for each notification that comes with it."""
+    """Run a query. Return the words of its answer, and then an `A` for each notification."""
     wire.send(query(sql))
     told = wire.until_ready()
     return words(told) + [tag for tag, _ in told if tag == "A"]
 
 
 def notify(stage: Stage | Failover, channel: str, *payloads: object, node: str = "ams") -> None:
-    """By a server's own connection, each in a transaction of its own."""
+    """Notify directly on the server, with one transaction for each payload."""
     server = stage.server if isinstance(stage, Stage) else stage.servers[node]
     with server.connect() as connection:
         for payload in payloads:
@@ -74,7 +74,7 @@ def notify(stage: Stage | Failover, channel: str, *payloads: object, node: str =
 
 
 def heard(wire: Wire) -> tuple[str, str]:
-    """The next message, which is a notification: channel and payload."""
+    """Read the next message, which must be a notification. Return its channel and payload."""
     tag, body = wire.next()
     assert tag == "A", (tag, body)
     channel, payload = (
@@ -94,7 +94,7 @@ def is_warning(message: Message) -> bool:
 
 
 def listener(stage: Stage) -> object:
-    """The process that listens now, when that of the test before has ended."""
+    """Return the pid of the listener's backend, once that of the previous test has exited."""
     until_blocking(lambda: stage.sql(LISTENERS), "one listens", equals=1)
     return stage.sql(LISTENERS.replace("count(*)", "pid"))
 
@@ -140,7 +140,7 @@ def test_a_client_hears_its_own_channels_and_no_others(stage: Stage):
 
 
 def test_no_notification_is_missed_in_the_instant_after_a_listen(stage: Stage):
-    """What LISTEN promises: what is committed after it has returned is heard."""
+    """A client gets every notification that is committed after its LISTEN has returned."""
     with stage.connect() as other, client(stage.proxy.port) as wire:
         for number in range(300):
             channel = f"instant_{number}"
@@ -152,7 +152,7 @@ def test_no_notification_is_missed_in_the_instant_after_a_listen(stage: Stage):
 
 
 def test_what_is_sent_behind_a_listen_sees_nothing_that_was_notified_of_before_it(stage: Stage):
-    """In one pipeline: either the read sees what was written, or its notification comes."""
+    """A read is pipelined after a LISTEN. Each write is seen by the read, or is notified."""
     stage.server.sql("CREATE TABLE seen (n int)")
     stop = threading.Event()
     last = [0]
@@ -296,7 +296,7 @@ def test_the_servers_of_clients_do_not_go_on_listening(stage: Stage):
         others = [stack.enter_context(client(stage.proxy.port)) for _ in range(POOL)]
         for number in range(10):
             wire = stack.enter_context(listening(stage, f"here_{number}"))
-            # Each has another of the servers.
+            # Each of these clients gets a different server.
             for other in others:
                 assert says(other, "BEGIN") == ["BEGIN", "T"]
                 sql = "SELECT count(*) FROM pg_listening_channels()"
@@ -334,7 +334,7 @@ def test_what_a_client_notifies_itself_of_comes_before_its_commit_is_told(stage:
         wire.send(extended("NOTIFY mine, 'a'"), extended("NOTIFY mine, 'b'"), extended("SELECT 1"))
         told = [message for _ in range(3) for message in wire.until_ready()]
         tags = [tag for tag, _ in told if tag not in "12DC"]
-        # What is sent ahead may have run by the time that the first is told.
+        # The second NOTIFY may have run before the first one is answered.
         assert tags in (list("AZAZZ"), list("AAZZZ"))
         assert [body[4:] for tag, body in told if tag == "A"] == [b"mine\0a\0", b"mine\0b\0"]
         for text in ("BEGIN", "NOTIFY mine"):
@@ -372,7 +372,7 @@ def test_who_speaks_another_encoding_hears_in_its_own(stage: Stage, others: int)
 def test_who_asks_after_a_silence_is_answered_and_nobody_has_a_gap(stage: Stage):
     with listening(stage, "quiet") as stays:
         pid = listener(stage)
-        # Longer than an answer may take.
+        # This is longer than the proxy waits for an answer from the listener's server.
         time.sleep(6)
         with listening(stage, "late") as comes:
             notify(stage, "late", "here")
@@ -434,7 +434,7 @@ def test_a_client_that_does_not_read_is_ended_and_holds_up_nobody(stage: Stage):
         with suppress(ConnectionResetError):
             while True:
                 told.append(slow.next())
-        # It is told why, unless it did not even read that.
+        # The client gets the reason, unless the proxy gave up before it could send that.
         assert len(told) < 1200
         assert told[-1][0] == "A" or fields(told[-1][1])["C"] == "53200"
         with stage.console() as console:
@@ -448,12 +448,12 @@ def test_who_is_in_a_transaction_for_long_has_as_much_kept_and_then_is_ended(sta
         notify(stage, "flood", *("x" * 7000 for _ in range(100)))
         wire.send(query("COMMIT"))
         told = wire.until_ready()
-        # What has no room in its buffer comes behind.
+        # Notifications that don't fit into the output buffer come after ReadyForQuery.
         told += [wire.next() for _ in range(102 - len(told))]
         assert [tag for tag, _ in told if tag != "Z"] == ["C"] + ["A"] * 100
         assert says(wire, "BEGIN") == ["BEGIN", "T"]
         notify(stage, "flood", *("x" * 7000 for _ in range(200)))
-        # They come in their order, and by now all of the others have come.
+        # Notifications arrive in order, so this one shows that the others have arrived.
         notify(stage, "behind", "x")
         assert heard(other) == ("behind", "x")
         assert says(wire, "SELECT 1")[-1] == "T"

@@ -1,4 +1,4 @@
-"""How clients are asked who they are: while nobody can say it, and what strangers learn of it."""
+"""Authentication while `auth_query` gets no answer, and what an unknown user can find out."""
 
 import base64
 import json
@@ -40,7 +40,7 @@ CAN_NOT = "could not look up this user's secret in the database"
 
 
 class Comer(Wire):
-    """A client that has said its name."""
+    """A client that has sent its startup packet."""
 
     def __init__(self, proxy: Flightmode, user: str) -> None:
         super().__init__(socket.create_connection((HOST, proxy.port), timeout=WAIT_S))
@@ -53,14 +53,14 @@ class Comer(Wire):
         self.socket.close()
 
     def is_asked(self) -> str:
-        """How it has to prove who it is, or why it may not."""
+        """Return the authentication method that the proxy asks for, or its error message."""
         tag, body = self.next()
         if tag == "E":
             return fields(body)["M"]
         return {5: "md5", 10: "SCRAM"}[struct.unpack("!I", body[:4])[0]]
 
     def salt(self) -> str:
-        """What it is to prove itself with."""
+        """Begin a SCRAM exchange, and return the salt and iteration count."""
         assert self.is_asked() == "SCRAM"
         first = b"n,,n=,r=abc"
         self.send(frame(b"p", b"SCRAM-SHA-256\0" + struct.pack("!I", len(first)) + first))
@@ -80,7 +80,7 @@ def private(path: Path, text: str) -> str:
 
 @dataclass
 class Oracle:
-    """A server that has the same secret for each name, until it says nothing any more."""
+    """A script that answers with the same secret for every user, until `hangs` is set."""
 
     hangs: threading.Event
     is_asked: threading.Event
@@ -101,7 +101,7 @@ class Oracle:
 
 @dataclass
 class Asking:
-    """A proxy whose users are known to the database, and the servers `ams` and `fra` of that."""
+    """A proxy that uses `auth_query`, and the script of its fake primary."""
 
     proxy: Flightmode
     ams: Oracle
@@ -173,7 +173,7 @@ def test_names_that_nobody_has_keep_no_user_out_while_the_primary_hangs(limit_s:
     with asking() as here, ExitStack() as stack:
         with here.comes("bob") as client:
             assert client.is_asked() == "SCRAM"
-            # What does not fit makes the answer one that has to be asked for again soon.
+            # After a failed proof, the cached secret expires within a second.
             client.send(frame(b"p", b"nonsense"))
             assert client.is_closed()
         doubted_s = time.monotonic()
@@ -182,7 +182,7 @@ def test_names_that_nobody_has_keep_no_user_out_while_the_primary_hangs(limit_s:
         strangers = [stack.enter_context(here.comes(f"x{number}")) for number in range(3)]
         assert here.ams.is_asked.wait(WAIT_S)
         with here.comes("bob") as client:
-            # In less than a login may take.
+            # The timed run requires an answer before `preauth_s` is over.
             client.socket.settimeout(limit_s)
             assert client.is_asked() == "SCRAM"
         here.proxy.primary("fra")
@@ -208,7 +208,7 @@ def test_provision_sees_that_a_proxy_behind_a_balancer_serves():
 
 @contextmanager
 def proxies(count: int, method: str, salt: str = "") -> Iterator[list[Flightmode]]:
-    """With the same two users in their lists."""
+    """Start `count` proxies that have the same two users in their users files."""
     with room("fm-logins-") as base, ExitStack() as stack:
         front = Front(base, {"ams": 1}, "ams", secrets={"ada": LINE, "eve": "word"})
         made = [Flightmode(front) for _ in range(count)]

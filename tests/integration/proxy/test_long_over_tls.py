@@ -1,7 +1,7 @@
-"""More than a socket takes at once, encrypted: all of it arrives, also the end.
+"""A message that exceeds the socket's buffer arrives completely over TLS.
 
-A library for TLS takes bytes that the socket has no room for.  They go on only if it is asked to
-send them, and not by themselves: 60 kB over a network were enough for a client to wait for ever.
+The TLS library buffers bytes that the socket has no room for, and sends them only when it is
+flushed. Without that flush, an answer of 60 kB over a network leaves a client waiting for ever.
 """
 
 import socket
@@ -24,7 +24,7 @@ LONG = [60_000, 80_000, 100_000, 120_000, 300_000, 3_000_000]
 
 
 def narrow() -> socket.socket:
-    """As over a network: there is room for less than what TLS keeps."""
+    """Return a socket that, as over a network, takes less than the TLS library buffers."""
     made = socket.socket()
     made.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 536)
     made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
@@ -32,7 +32,7 @@ def narrow() -> socket.socket:
 
 
 class Road:
-    """To a server, over something narrow, which can be closed for a while."""
+    """A TCP relay to a server, with small buffers. It forwards only while `open` is set."""
 
     def __init__(self, port: int) -> None:
         self.open = threading.Event()
@@ -69,7 +69,7 @@ class Road:
 
 @contextmanager
 def encrypted() -> Iterator[tuple[Flightmode, Road]]:
-    """Both ways: from clients, and to the server."""
+    """Start a proxy that uses TLS both with its clients and with its server."""
     with room("fm-tls-") as base, ExitStack() as stack:
         shown = certificate(base)
         settings = f"ssl = on\nssl_cert_file = '{shown['cert']}'\nssl_key_file = '{shown['key']}'\n"

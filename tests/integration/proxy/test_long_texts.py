@@ -1,8 +1,8 @@
-"""Texts of SQL that are long, or many, and cost no more than themselves; and names of statements
-that are not a client's to give away."""
+"""Long or many SQL texts use bounded memory, and no client can break another's statements."""
 
 import threading
 import time
+from collections.abc import Iterator
 
 import pytest
 from psycopg import errors
@@ -24,18 +24,18 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.fixture(scope="module")
-def stage() -> "Stage":
+def stage() -> Iterator[Stage]:
     with staged() as made:
         yield made
 
 
 @pytest.mark.slow
 def test_a_text_costs_little_more_than_itself(stage: Stage):
-    """Each word of it took 32 bytes, and each statement twice as many."""
+    """The proxy must not keep a record for each token or each statement of a long text."""
     before_kb = most_resident_kb(stage.proxy)
     rows = ",".join(["(1, 'it', NULL, '{}'::jsonb)"] * 300_000)
     with client(stage.proxy.port) as one, client(stage.proxy.port) as other:
-        # A build for tests reads so much slowly, and a busy machine more so.
+        # The debug build parses this text slowly, above all on a busy machine.
         one.socket.settimeout(120)
         one.ask(query("CREATE TEMP TABLE t (a int, b text, c int, d jsonb)"))
         assert one.ask(query(f"INSERT INTO t VALUES {rows}")) == ["INSERT 0 300000", "I"]
@@ -80,8 +80,10 @@ def test_a_name_of_ours_that_a_client_deallocates_is_missed_by_nobody():
 
 @pytest.mark.slow
 def test_a_server_that_reads_nothing_for_seconds_is_not_lost(stage: Stage):
-    """Its row is locked, and there is more than the sockets take.  By the kernel's own limit of
-    time (`TCP_USER_TIMEOUT`) the client was told 08007."""
+    """The server waits for a row lock, while the client sends more than the sockets hold.
+
+    With `TCP_USER_TIMEOUT`, the kernel would close that connection, and the client would get 08007.
+    """
     with client(stage.proxy.port) as one, client(stage.proxy.port) as other:
         one.ask(query("CREATE TABLE held AS SELECT 1 AS id, '' AS body"))
         one.ask(query("BEGIN"))
@@ -96,7 +98,7 @@ def test_a_server_that_reads_nothing_for_seconds_is_not_lost(stage: Stage):
 
         sending = threading.Thread(target=send)
         sending.start()
-        # How much they take is the kernel's affair, and differs from time to time.
+        # The size of the sockets' buffers varies, so wait until sending makes no progress.
         before = -1
         while sent[0] != before:
             before = sent[0]
