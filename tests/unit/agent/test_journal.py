@@ -43,8 +43,9 @@ def test_a_disk_that_stands_still_holds_up_neither_decisions_nor_the_end(tmp_pat
         write(journal, str(number))
     assert journal.dropped >= 190
     journal.close()
-    reading = os.open(journal.path, os.O_RDONLY | os.O_NONBLOCK)
-    journal.path.unlink()
+    # Move the pipe away first, or the writer could lose all waiting records to it.
+    pipe = journal.path.rename(tmp_path / "pipe")
+    reading = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
     until_blocking(
         lambda: journal.path.is_file() and journal.path.stat().st_size > 0, "it to go on"
     )

@@ -1,9 +1,10 @@
 """Every verb can be said."""
 
-from typing import get_args
+from dataclasses import astuple
+from typing import Any, get_args
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from flightmode.decide.describe import in_words
@@ -17,6 +18,9 @@ st.register_type_strategy(Lsn, st.integers(0, 2**64 - 1).map(Lsn))
 @settings(max_examples=10)
 @given(data=st.data())
 def test_every_verb_is_a_sentence(verb: type, data: st.DataObject) -> None:
-    sentence = in_words(data.draw(st.from_type(verb)))
+    action: Any = data.draw(st.from_type(verb))
+    # Hypothesis also draws the strings of our source code, and some contain a verb's name.
+    assume(verb.__name__ not in str(astuple(action)))
+    sentence = in_words(action)
     assert len(sentence) > 5
     assert verb.__name__ not in sentence

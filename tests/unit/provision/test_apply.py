@@ -14,9 +14,16 @@ from flightmode.provision.release.wheels import Release
 from flightmode.provision.restart_commands import NOT_YET
 from flightmode.remote.port import Ran
 from tests.unit.provision.test_plan import BUNDLE, CONFIG
-from tests.wait import WAIT_S
+from tests.wait import NEVER_S, WAIT_S
 
 RELEASE = Release("0.1.0-abc")
+TOLD_AFTER = "flightmode.provision.apply.TOLD_AFTER_S"
+
+
+@pytest.fixture(autouse=True)
+def _no_step_counts_as_slow(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A step that a busy machine delays would be reported once more."""
+    monkeypatch.setattr(TOLD_AFTER, NEVER_S)
 
 
 class Host:
@@ -64,7 +71,11 @@ async def test_a_step_that_fails_says_host_step_and_what_was_printed() -> None:
         await together(Step("install", "apt-get install"), fails="apt-get install")
 
 
-async def test_a_step_that_takes_long_is_told_of_before_it_has_ended() -> None:
+async def test_a_step_that_takes_long_is_told_of_before_it_has_ended(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(TOLD_AFTER, 0.01)
+
     class Lasting(Host):
         async def run(
             self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0

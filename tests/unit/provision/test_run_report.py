@@ -58,6 +58,8 @@ async def test_a_step_that_was_carried_out_says_whose_time_it_was() -> None:
     steps = (Step("install etcd", INSTALL, debian=True), Step("start", "systemctl start"))
     said = list[Progress]()
     await carry_out([Plan("ams", (), steps)], {"ams": Installing()}, Release(""), said.append)
+    # A step that takes over a second is also reported while it runs.
+    said = [step for step in said if step.ended]
     assert [step.debian for step in said] == [True, False]
     went = timing(
         said,

@@ -3,13 +3,20 @@
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from flightmode.model.server import FenceView, Run
 from flightmode.postgres.server import PostgresServer
 from tests.unit.postgres.sample_node import CONFIG
+from tests.wait import WAIT_S
 
 
-async def test_a_new_node_has_no_data_also_before_its_fence_is_up(tmp_path: Path) -> None:
+async def test_a_new_node_has_no_data_also_before_its_fence_is_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Taken for one with data it raised FM611 on each new cluster."""
+    # A read that a busy machine delays would count as a dead disk.
+    monkeypatch.setattr("flightmode.postgres.system.nonblocking_reads.WITHIN_S", WAIT_S)
     places = {"data_dir": tmp_path / "data", "socket_dir": tmp_path, "log": tmp_path / "log"}
     new = PostgresServer(replace(CONFIG, **places))
     try:
