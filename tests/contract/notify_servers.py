@@ -1,4 +1,4 @@
-"""Servers on loopback that speak what ntfy, Telegram and Pushover document, with their bad days."""
+"""Fake ntfy, Telegram and Pushover servers on loopback.  They can also fail on demand."""
 
 import asyncio
 import json
@@ -15,20 +15,20 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 @dataclass
 class Provider:
-    """What phones got, and how the next requests are answered."""
+    """Records the delivered messages, and decides how the next requests are answered."""
 
     messages: list[dict[str, Any]] = field(default_factory=list)
     refusals: list[web.Response] = field(default_factory=list)
-    """Each answers one request, before anything is looked at."""
+    """Responses for the next requests.  Each replaces the normal handler once."""
     lost_answers: int = 0
-    """How many messages are delivered, and the sender's connection breaks."""
+    """The number of next messages after whose delivery the sender's connection breaks."""
     requests: list[str] = field(default_factory=list)
     slow: asyncio.Event | None = None
-    """Nothing is answered before it is set."""
+    """Requests wait until this event is set."""
 
     @asynccontextmanager
     async def serve(self, host: str = "127.0.0.1") -> AsyncIterator[str]:
-        """Its base URL."""
+        """Run the server, and yield its base URL."""
         app = web.Application(middlewares=[self._bad_days()])
         self.routes(app.router)
         async with TestServer(app, host=host) as server:
@@ -38,7 +38,7 @@ class Provider:
         raise NotImplementedError
 
     def press(self, question: str) -> None:
-        """Somebody presses the button of an alarm."""
+        """Press the button of an alarm, as a person would on the phone."""
         raise NotImplementedError
 
     def delivered(self, message: dict[str, Any], request: web.Request) -> None:
@@ -72,7 +72,7 @@ class NtfyServer(Provider):
         router.add_get("/{topic}/json", self._poll)
 
     async def _account(self, request: web.Request) -> web.Response:
-        """Without `expires` a token never ends."""
+        """List the account's tokens.  One that never expires has no `expires`."""
         shown = request.headers.get("Authorization", "").removeprefix("Bearer ")
         if shown not in self.tokens:
             return web.json_response({"code": 40101, "error": "unauthorized"}, status=401)
@@ -88,7 +88,7 @@ class NtfyServer(Provider):
         return web.json_response({"id": "x1", "event": "message", **message})
 
     async def _poll(self, request: web.Request) -> web.StreamResponse:
-        """Line by line, as ntfy does."""
+        """Stream the answers line by line, as ntfy does."""
         assert request.query["poll"] == "1"
         events = [
             {"event": "message", "topic": request.match_info["topic"], "message": said}
@@ -124,7 +124,7 @@ class TelegramServer(Provider):
             case "answerCallbackQuery":
                 self.thanked.append(body["callback_query_id"])
                 return web.json_response({"ok": True, "result": True})
-        # Whatever is before the offset has been confirmed.
+        # The offset confirms all earlier updates.
         self.updates = [each for each in self.updates if each["update_id"] >= body["offset"]]
         return web.json_response({"ok": True, "result": self.updates[: self.page]})
 
@@ -177,5 +177,5 @@ class PushoverServer(Provider):
         return web.json_response({"status": 1, "request": "r"})
 
     def press(self, question: str) -> None:
-        """The last emergency message: Pushover knows no ids of ours."""
+        """Acknowledge the last emergency message, because Pushover doesn't know our IDs."""
         self.receipts[next(reversed(self.receipts))] = True

@@ -1,4 +1,4 @@
-"""Alerts from the status to the phone and back, over a real connection to a provider's protocol."""
+"""Alerts from the status to the phone, and acknowledgements back, through a fake ntfy server."""
 
 import os
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
@@ -47,13 +47,13 @@ STATE = {"term": 3, "leader": "ams", "previous": "fra", "reason": "bootstrap"}
 
 @dataclass
 class Cluster:
-    """What the agents say, the clock, and etcd's part of the steward."""
+    """A fake of what the steward reads: the agents' status, the clock and etcd."""
 
     findings: list[dict[str, Any]] = field(default_factory=list)
     state: dict[str, Any] = field(default_factory=lambda: dict(STATE))
     alive: set[str] = field(default_factory=set)
     slow_until_s: float = 0.0
-    """Before that even those who are alive don't answer in time."""
+    """Until this time, even live nodes don't answer in time."""
     wall: float = 1.0e9
     book: Book | None = None
     wish: Acknowledgement | Flight | None = None
@@ -66,13 +66,13 @@ class Cluster:
     backups: BackupReport | None = None
     complaints: list[dict[str, Any]] = field(default_factory=list)
     copies: dict[str, Path] = field(default_factory=dict)
-    """The books of the stewards whose nodes answer."""
+    """The alert book of each steward whose node answers."""
 
     async def put(self, name: str, said: bytes) -> None:
         self.spoken[name] = codec.load(OfflineBook, said)
 
     def wall_s(self) -> float:
-        """Each look takes a second."""
+        """Return the time.  Each call advances it by a second."""
         self.wall += 1.0
         return self.wall
 
@@ -110,7 +110,7 @@ class Cluster:
 
 @dataclass
 class Desk:
-    """What the duties find in etcd."""
+    """The reports and requests that the duties read from etcd."""
 
     cluster: Cluster
 
@@ -141,7 +141,7 @@ class Bed:
     copy: Path
 
     def alerting(self, me: str = "wit", late_s: float | None = None) -> Alerting:
-        """A steward that has just started."""
+        """Return the alert duty of a steward that has just started."""
         telling = Delivery(
             cluster="shop",
             plan=Plan(("jo",), escalate_after_s=600, repeat_every_s=300),
@@ -168,7 +168,7 @@ async def bed(tmp_path: Path) -> AsyncIterator[Bed]:
 
 @pytest.fixture(autouse=True)
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The clock of these tests goes on by itself with each look."""
+    """Skip the real pauses, because the fake clock advances whenever it is read."""
     monkeypatch.setattr("flightmode.steward.alerts.evaluate._LOOK_AGAIN_S", 0.0)
 
 
@@ -186,7 +186,7 @@ async def test_an_outage_reaches_the_phone_and_its_answer_comes_back(bed: Bed) -
 async def test_clients_that_a_proxy_does_not_serve_are_an_alarm_of_a_cluster_that_is_well(
     bed: Bed,
 ) -> None:
-    """While the cluster itself serves nobody its own alarm is enough."""
+    """During an outage of the cluster, the proxy's report raises no further alarm."""
     said = {"ago_s": 1.0, "turned_away": 7, "waits_s": 40.0, "served": False, "why": "refused"}
     bed.cluster.complaints = [{"proxy": "web", **said}]
     await bed.alerting().work(bed.cluster.scene())
@@ -217,7 +217,7 @@ async def test_without_etcd_one_node_speaks_and_knows_what_was_said(bed: Bed) ->
 
 
 async def test_a_node_that_was_only_slow_to_answer_speaks_itself(bed: Bed) -> None:
-    """Etcd is away and the database nodes serve; the witness misses one answer of theirs."""
+    """etcd is down and the database nodes work.  The witness misses one of their answers."""
     bed.cluster.findings = [OUTAGE]
     bed.cluster.alive, bed.cluster.slow_until_s = {"ams"}, bed.cluster.wall + 1
     await bed.alerting("wit").alone()
@@ -231,7 +231,7 @@ async def test_the_last_node_that_is_alive_speaks(bed: Bed) -> None:
 
 
 async def test_what_one_node_has_said_alone_is_ended_by_another(bed: Bed) -> None:
-    """Both database nodes lost their power, and come back; the witness had called for help."""
+    """Both database nodes lose power, the witness raises the alarm, and the nodes come back."""
     bed.cluster.answers = False
     witness = bed.alerting("wit")
     await witness.alone()
@@ -351,7 +351,7 @@ async def test_only_a_node_that_looks_and_delivers_gives_a_sign_of_life(bed: Bed
 
 
 async def test_without_etcd_a_node_that_cannot_speak_leaves_it_to_the_next_one(bed: Bed) -> None:
-    """Its agent answers, and that does not help anybody."""
+    """An agent that answers is not enough: its steward must be able to send alerts."""
     one, beside = bed.alerting("ams"), Beside(bed.copy)
     assert not beside.speaks(), "its steward has never looked"
     await one.alone()
@@ -369,7 +369,7 @@ async def test_without_etcd_a_node_that_cannot_speak_leaves_it_to_the_next_one(b
 
 
 async def test_three_nodes_that_can_deliver_nothing_never_leave_the_duty_lying(bed: Bed) -> None:
-    """Each has it for a look, and the next one takes it when its time is over."""
+    """Each node holds the duty for one check.  The next one takes it when that lease ends."""
     bed.cluster.findings = [OUTAGE]
     bed.phone.lost_answers = 1
     one = bed.alerting()
@@ -412,7 +412,7 @@ async def test_a_digest_that_nobody_took_is_sent_later(bed: Bed) -> None:
 
 
 async def test_every_node_knows_what_was_said_before_it_has_to_speak_alone(bed: Bed) -> None:
-    """The witness had called for an outage that is over by now; the next one has to call again."""
+    """The witness reported an outage that has since ended.  It must report the next one too."""
     bed.cluster.answers = False
     witness, ams = bed.alerting("wit"), bed.alerting("ams")
     await witness.alone()
@@ -431,7 +431,7 @@ async def test_every_node_knows_what_was_said_before_it_has_to_speak_alone(bed: 
 
 
 async def test_a_test_is_answered_by_its_own_person_only(bed: Bed) -> None:
-    """Else a deputy at the desk would prove that the owner's phone rings."""
+    """Otherwise a deputy's acknowledgement would count as proof that the owner's phone rings."""
     signal = Signal(ReachTested.code, "jo 1", Level.ALARM, "A test.", "x", "x", person="jo")
     await bed.alerting().work(bed.cluster.scene())
     assert bed.cluster.book is not None
@@ -443,7 +443,7 @@ async def test_a_test_is_answered_by_its_own_person_only(bed: Bed) -> None:
     assert bed.cluster.book.alerts[0].acknowledged_by == "Jo"
 
 
-# ------------------------------------------------------------------------- who can't be reached
+# ------------------------------------------------------------------------- unreachable people
 
 
 async def with_deputy(bed: Bed, deputy: Ntfy, me: str = "wit") -> Alerting:
@@ -456,12 +456,12 @@ async def with_deputy(bed: Bed, deputy: Ntfy, me: str = "wit") -> Alerting:
 
 
 def refusing(bed: Bed, status: int = 401) -> None:
-    """From now on Jo's provider answers nothing else."""
+    """Make Jo's provider answer all further requests with this status."""
     bed.phone.refusals = [web.Response(status=status) for _ in range(99)]
 
 
 async def test_that_a_token_is_refused_again_and_again_is_told_to_another_person(bed: Bed) -> None:
-    """Once, and it is over with the first message that arrives."""
+    """The deputy is told once.  The alert ends with the first message that reaches Jo."""
     bed.cluster.findings = [OUTAGE]
     refusing(bed)
     deputys_phone = NtfyServer()
@@ -528,13 +528,13 @@ async def test_where_nobody_can_be_reached_that_is_no_reason_to_try_more(bed: Be
     assert len(bed.phone.requests) == tried
 
 
-# ------------------------------------------------------------------------- one after the other
+# ------------------------------------------------------------------------- handovers and clocks
 
 
 async def test_without_etcd_the_next_node_that_speaks_knows_what_the_one_before_has_said(
     bed: Bed,
 ) -> None:
-    """The first one has called Jo, and then can't deliver something else."""
+    """ams has alerted Jo.  Then fra takes over, and must not send the alert again."""
     bed.cluster.findings = [OUTAGE]
     await bed.alerting("ams").alone()
     assert len(bed.titles()) == 1
@@ -552,7 +552,7 @@ async def test_without_etcd_the_next_node_that_speaks_knows_what_the_one_before_
 
 
 async def test_a_clock_that_is_set_back_holds_back_no_alarm(bed: Bed) -> None:
-    """After a boot the machine's own clock was two hours ahead, until it was set by others'."""
+    """After a boot the clock is two hours ahead, until a time server corrects it."""
     bed.cluster.findings = [OUTAGE]
     bed.phone.refusals = [web.Response(status=500)]
     one = bed.alerting()

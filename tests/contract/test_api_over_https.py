@@ -10,6 +10,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 import pytest_asyncio
+from ports import free_port
 
 from flightmode.api.app import Access, make_app
 from flightmode.api.server.https import ApiServer
@@ -25,7 +26,7 @@ from tests.wait import WAIT_S, until
 
 @pytest.fixture(scope="module")
 def tls(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Files of one node, an operator, and somebody of another cluster."""
+    """Create certificates for a node, an operator, an application, and another cluster."""
     base = tmp_path_factory.mktemp("tls")
     for name in ("ours", "foreign"):
         (base / name).mkdir()
@@ -94,8 +95,7 @@ async def test_the_certificate_of_an_application_s_host_may_look_and_change_noth
 async def test_a_steward_sees_what_a_proxy_has_told_any_node(url: str, tls: Path) -> None:
     """The first node that the proxy asks is down."""
     web, found = client_context(tls / "app", "client"), Complaint(3, 12.5, False, "timed out")
-    with bind("127.0.0.1", 0) as closed:
-        down = f"https://127.0.0.1:{closed.getsockname()[1]}"
+    down = f"https://127.0.0.1:{free_port()}"
     assert not await told([down], web, found)
     assert await told([down, url], web, found)
     eyes = ApiStatusClient("ams", {"ams": url, "fra": down}, client_context(tls / "ours", "node"))
@@ -144,7 +144,7 @@ async def is_answered(url: str, tls: Path) -> bool:
 
 async def test_a_crowd_that_asks_nothing_keeps_nobody_out(url: str, tls: Path) -> None:
     port = int(url.rpartition(":")[2])
-    # At once: one that is sent away is still there when the next ones come.
+    # Connect all at once, so that an evicted connection is still open when the next ones arrive.
     crowd = await asyncio.gather(
         *(asyncio.open_connection("127.0.0.1", port, ssl=anonymous(tls)) for _ in range(300)),
         return_exceptions=True,
@@ -159,8 +159,8 @@ async def test_a_crowd_that_asks_nothing_keeps_nobody_out(url: str, tls: Path) -
 
 async def test_an_agent_that_ends_gives_its_port_back(tls: Path) -> None:
     app = make_app(Face(), MemoryStore(MemoryCluster()), "main", Access(None, NAMES))
-    listening = bind("127.0.0.1", 0)
-    port = listening.getsockname()[1]
+    port = free_port()
+    listening = bind("127.0.0.1", port)
     context = server_context(tls / "ours", client_required=False)
     serving = asyncio.create_task(ApiServer(app, listening, context).run())
     assert (await ask("GET", f"https://127.0.0.1:{port}/health", anonymous(tls)))[0] == 200

@@ -1,4 +1,4 @@
-"""The API in a process of its own: it shows what the agent tells it, and ends with it."""
+"""The API's own process: it serves the agent's snapshots, and ends with the agent."""
 
 import asyncio
 import os
@@ -15,6 +15,7 @@ from typing import Any
 import aiohttp
 import psutil
 import pytest
+from ports import free_port
 
 from flightmode.agent.journal import FileJournal
 from flightmode.api.server.socket import bind
@@ -31,7 +32,7 @@ from tests.wait import WAIT_S, until
 
 @dataclass
 class Node:
-    """An agent that does nothing but tell its API what it is given."""
+    """A fake agent that only passes the test's decisions to its API."""
 
     telling: Telling
     port: int
@@ -73,8 +74,8 @@ def nodes_at(port: int) -> dict[str, dict[str, object]]:
 async def agent(
     directory: Path, *, loaded: bool = False, beat_s: float = 5.0
 ) -> AsyncIterator[Node]:
-    listening = bind("127.0.0.1", 0)
-    port = listening.getsockname()[1]
+    port = free_port()
+    listening = bind("127.0.0.1", port)
     authority = Authority.create("main")
     authority.issue_node("ams", ["127.0.0.1"]).save(directory / "tls", "node")
     authority.issue_client("web").save(directory / "tls", "client")
@@ -140,7 +141,7 @@ async def test_one_that_hangs_is_killed_and_one_that_answers_is_not(tmp_path: Pa
     async with agent(tmp_path, loaded=True, beat_s=0.5) as node:
         (process,) = children()
         node.look("one")
-        # Longer than the twelve beats that it may miss; the agent says nothing meanwhile.
+        # Wait longer than the twelve beats that it may miss.  The agent sends nothing meanwhile.
         await node.until("/status", lambda answer: answer.get("age_s", 0) > 7)
         assert children() == [process]
         process.suspend()

@@ -1,4 +1,4 @@
-"""The verbs against real nodes' APIs over TLS; behind them agents that do as they are asked.
+"""The commands against real APIs over TLS, with fake agents behind them.
 
 The servers run in a thread with a loop of its own, since a command has its own loop too.
 """
@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 import tomlkit
+from ports import free_port
 
 from flightmode.api.app import Access, make_app
 from flightmode.api.server.https import ApiServer
@@ -46,7 +47,7 @@ NODES = ("ams", "fra", "wit")
 
 
 class Nodes:
-    """Three nodes' APIs on one store, and somebody who ends what is asked for."""
+    """Three nodes' APIs on one store, and a fake leader that finishes requests."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -108,7 +109,7 @@ class Nodes:
         await asyncio.gather(*tasks)
 
     async def _lead(self) -> None:
-        """End every request for which there is an answer, as the executor does."""
+        """Finish each request whose kind is in `answers`, as the executor does."""
         own = MemoryStore(self.memory)
         prefix = keys.requests("main")
         async for _ in own.watch(prefix, 1):
@@ -118,10 +119,10 @@ class Nodes:
                 if request.kind in self.answers:
                     await self._end(own, key, request)
 
-    def let_say(self, *told: Consumers) -> None:
-        """The stewards."""
-        puts = tuple(Put(keys.slots("main", each.node), codec.dump(each)) for each in told)
-        asyncio.run(MemoryStore(self.memory).commit((), puts))
+    def write(self, *puts: Put) -> None:
+        """Write to the store in the servers' thread, because the store is not thread-safe."""
+        commit = MemoryStore(self.memory).commit((), puts)
+        asyncio.run_coroutine_threadsafe(commit, self._loop).result(WAIT_S)
 
     async def _end(self, own: MemoryStore, key: str, request: Request) -> None:
         ok, why = self.answers[request.kind]
@@ -132,7 +133,7 @@ class Nodes:
         await own.commit((), (Delete(key), Put(event, codec.dump(outcome))))
 
     def let_lead(self, name: str) -> None:
-        """All nodes see that node lead a new term."""
+        """Make all nodes see that this node leads a new term."""
         state = replace(STATE, term=5, leader=name, mode=Mode.SOLO, sync=(), reason="asked for")
         run = member("fra", run=Run.PRIMARY, term=5, streaming=False, following=None)
         about = store(seen(member("ams", run=Run.STOPPED, term=5)), seen(run), state=state)
@@ -142,7 +143,7 @@ class Nodes:
         self.faces["fra"].view = view("fra", store=about, server=view("ams").server, fence=lifted)
 
     def see(self, **changes: object) -> None:
-        """All nodes see the store so."""
+        """Make all nodes see a store with these changes."""
         for node in NODES:
             self.faces[node].view = view(node, store=store(**changes))  # type: ignore[arg-type]
 
@@ -231,11 +232,7 @@ def test_a_strict_status_is_content_with_a_whole_cluster_only(shell: Shell, node
 
 
 def test_status_survives_nodes_that_do_not_answer(shell: Shell, nodes: Nodes) -> None:
-    document = tomlkit.parse(nodes.toml.read_text())
-    free = bind("127.0.0.1", 0)
-    document["nodes"]["fra"]["api_port"] = free.getsockname()[1]  # type: ignore[index]
-    free.close()
-    nodes.toml.write_text(tomlkit.dumps(document))
+    let_be_off(nodes, "fra", free_port())
     assert shell("status", "--json").json["writes"] == "ams"
     ran = shell("status", "--json", "--node", "fra")
     assert (ran.status, ran.error["code"], ran.error["retry"]) == (69, "FM520", True)
@@ -253,7 +250,7 @@ def test_status_shows_what_is_wrong(shell: Shell, nodes: Nodes) -> None:
 
 
 def left_by_its_leader(nodes: Nodes, state: ClusterState, **changes: object) -> None:
-    """ams has lost its power an hour ago; nobody takes over."""
+    """Pretend that ams lost power an hour ago, and that no node has taken over."""
     about = store(seen(member("ams"), 3600), seen(member("fra", streaming=False)), state=state)
     server = replace(view("fra").server, receiver=None, following=None)
     for name in ("fra", "wit"):
@@ -301,7 +298,7 @@ def test_status_says_what_a_cluster_without_etcd_waits_for(shell: Shell, nodes: 
 def test_a_primary_that_is_streamed_from_is_one_also_while_its_agent_is_away(
     shell: Shell, nodes: Nodes
 ) -> None:
-    """As in a pause for work on the agents."""
+    """This happens during a pause for maintenance of the agents."""
     nodes.see(state=PAUSED, members=(seen(member("ams"), 3600), seen(member("fra"))))
     nodes.faces["ams"].view = None
     ran = shell("status")
@@ -312,10 +309,11 @@ def test_a_primary_that_is_streamed_from_is_one_also_while_its_agent_is_away(
 
 
 @pytest.fixture
-def deaf() -> Iterator[int]:
+def deaf(silent_ports: set[int]) -> Iterator[int]:
     """Yield a port that is as silent as a host without power: every connection attempt waits."""
     with socket.create_server(("127.0.0.1", 0), backlog=0) as full:
         port: int = full.getsockname()[1]
+        silent_ports.add(port)
         with socket.create_connection(("127.0.0.1", port)):
             with pytest.raises(TimeoutError):
                 socket.create_connection(("127.0.0.1", port), timeout=0.2)
@@ -372,7 +370,8 @@ def test_a_switchover_says_which_consumer_does_not_go_on(shell: Shell, nodes: No
         LogicalSlot(name, "shop", "pgoutput", True, Lsn(1), Lsn(2), 700) for name in ("dwh", "feed")
     )
     ams = Consumers("ams", WALL_S, STATE.term, slots, ("shop",))
-    nodes.let_say(ams, Consumers("fra", WALL_S, STATE.term, slots[:1]))
+    for each in (ams, Consumers("fra", WALL_S, STATE.term, slots[:1])):
+        nodes.write(Put(keys.slots("main", each.node), codec.dump(each)))
     nodes.answers[RequestKind.SWITCHOVER] = (True, "fra leads term 5")
     ran = shell("switchover")
     words = " ".join(ran.err.split())
@@ -421,7 +420,7 @@ def test_without_a_certificate_of_the_cluster_nothing_is_done(
 def test_where_nobody_answers_a_certificate_of_two_clusters_is_told(
     shell: Shell, nodes: Nodes
 ) -> None:
-    """Nothing looks into it before: that takes longer than to ask."""
+    """The certificate is checked only then, because the check takes longer than a request."""
     own = nodes.directory / "operator"
     foreign = Authority.create("other").issue_client("operator")
     foreign.save(nodes.directory / "foreign", "client")
@@ -440,7 +439,7 @@ ARGS = ("--accept-data-loss", "--json")
 
 
 def gone(nodes: Nodes, **changes: object) -> None:
-    """The leader has not been heard of for a minute."""
+    """Pretend that the leader has been silent for a minute."""
     about = (seen(member("ams"), 60), seen(member("fra", streaming=False, **changes)))
     server = replace(view("fra").server, receiver=None, following=None)
     nodes.faces["fra"].view = view("fra", store=store(*about, **SILENT), server=server)
@@ -548,7 +547,7 @@ def test_a_reload_of_everything_goes_to_every_database_node(shell: Shell, nodes:
 def test_a_reload_of_everything_goes_past_a_node_that_does_not_answer(
     shell: Shell, nodes: Nodes
 ) -> None:
-    """The standby is down, and the primary shall have the new access rules."""
+    """The primary must get new access rules even while the standby is down."""
     ran = shell("reload", "--wait", "0.5", "--json")
     assert (ran.status, ran.error["code"]) == (75, "FM506")
     assert "the request to ams" in ran.error["message"]

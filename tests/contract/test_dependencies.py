@@ -1,4 +1,4 @@
-"""Other people's services: a website with TLS, and a registry that speaks RDAP, on loopback."""
+"""The checks of external services, against a website with TLS and an RDAP registry on loopback."""
 
 import socket
 import ssl
@@ -30,7 +30,7 @@ ENDS_S = datetime(2031, 2, 3, 4, 5, 6, tzinfo=UTC).timestamp()
 
 @dataclass
 class Registry:
-    """IANA's list, and the server of every top-level domain that it names."""
+    """Serves IANA's list of registries, and also plays each registry on that list."""
 
     domains: dict[str, Any] = field(default_factory=dict)
     served: tuple[str, ...] = ("example", "uk")
@@ -40,7 +40,7 @@ class Registry:
 
     @asynccontextmanager
     async def serve(self) -> AsyncIterator[str]:
-        """The address of the list."""
+        """Run the server, and yield the URL of the list."""
         app = web.Application()
         app.router.add_get("/dns.json", self._list)
         app.router.add_get("/rdap/domain/{name}", self._domain)
@@ -141,7 +141,7 @@ def test_only_a_registered_name_can_end(url: str, host: str) -> None:
 
 @dataclass
 class Desk:
-    """What the duty leaves."""
+    """Records the reports that the duty publishes."""
 
     said: list[Dependencies] = field(default_factory=list)
 
@@ -180,7 +180,7 @@ async def website(authority: trustme.CA, days: float, status: int) -> AsyncItera
 
 @contextmanager
 def closed_port() -> Iterator[str]:
-    """It is ours, and nobody listens."""
+    """Yield the URL of a port that is bound, but refuses connections."""
     with socket.socket() as held:
         held.bind(("127.0.0.1", 0))
         yield f"http://127.0.0.1:{held.getsockname()[1]}/"

@@ -1,12 +1,13 @@
-"""What every fence promises, held against the one in memory and against the real one.
+"""The contract of a fence, tested on the one in memory and on the real one.
 
-Here the real one guards programs that behave like a postmaster in the way that a test is
-about; tests/integration/test_fence.py does it with PostgreSQL.
+Here the real one guards shell scripts that imitate a postmaster.
+tests/integration/test_fence.py uses PostgreSQL.
 """
 
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable
+from signal import SIGINT, SIGQUIT, SIGTERM
 from typing import Protocol
 
 import pytest
@@ -24,7 +25,7 @@ WITH_CHILD = "sleep 600 & exec sleep 601"
 
 
 class World(Protocol):
-    """A fence, and the power to make time pass and a postmaster die."""
+    """A fence, and controls for its clock and its postmaster."""
 
     fence: Fence
 
@@ -33,23 +34,23 @@ class World(Protocol):
     def program(self, script: str) -> Program: ...
 
     async def crash(self) -> None:
-        """SIGKILL for the postmaster alone."""
+        """Send SIGKILL to the postmaster, but not to its children."""
 
     async def ignores_signals(self, pid: int) -> None:
-        """Wait until a stubborn program has become so."""
+        """Wait until the STUBBORN script ignores the stop signals."""
 
     async def has_child(self, pid: int) -> None:
-        """Wait until a program that has one has begun it."""
+        """Wait until the WITH_CHILD script has started its child."""
 
     async def pass_time(self) -> None:
-        """A few milliseconds."""
+        """Let a few milliseconds pass."""
 
     async def lose(self) -> None:
-        """SIGKILL for the fence."""
+        """Send SIGKILL to the fence."""
 
 
 class RealWorld:
-    """A process each."""
+    """The real fence, with real processes and the real clock."""
 
     def __init__(self, process: FenceProcess) -> None:
         self._process = process
@@ -65,10 +66,12 @@ class RealWorld:
         self._process.kill_child((await self.fence.report()).pid)
 
     async def ignores_signals(self, pid: int) -> None:
-        async def ignored() -> bool:
-            return "SigIgn:\t0000000000000000" not in proc(pid, "status")
+        def ignored() -> bool:
+            # The shell sets one signal after the other.
+            mask = int(proc(pid, "status").split("SigIgn:")[1].split()[0], 16)
+            return all(mask >> (number - 1) & 1 for number in (SIGINT, SIGQUIT, SIGTERM))
 
-        await until(ignored, "signals are ignored")
+        await until(ignored, "all three signals are ignored")
 
     async def has_child(self, pid: int) -> None:
         async def begun() -> bool:
@@ -85,7 +88,7 @@ class RealWorld:
 
 
 class PretendedTree:
-    """A postmaster, and perhaps a child that outlives it."""
+    """A fake postmaster, and optionally a child that outlives it."""
 
     def __init__(self) -> None:
         self._pids = itertools.count(100)
@@ -117,7 +120,7 @@ class PretendedTree:
 
 
 class MemoryWorld:
-    """Time that passes when it is told to."""
+    """The fence in memory, with a clock that only the test advances."""
 
     def __init__(self, process: FenceProcess) -> None:
         self._process = process
@@ -138,10 +141,10 @@ class MemoryWorld:
         self._memory.tick()
 
     async def ignores_signals(self, pid: int) -> None:
-        """It always was."""
+        """The fake ignores them from the start."""
 
     async def has_child(self, pid: int) -> None:
-        """It always had."""
+        """The fake has its child from the start."""
 
     async def pass_time(self) -> None:
         self._now_s += 0.005
@@ -177,7 +180,7 @@ def ends_within(limit_s: float, *, untimed: bool = True) -> pytest.MarkDecorator
 async def pass_time_until(
     world: World, what: str, holds: Callable[[], Awaitable[bool]], within_s: float = WAIT_S
 ) -> float:
-    """Let time pass until it is so; when that was."""
+    """Let time pass until `holds` is true, and return that time."""
     end_s = world.now_s() + within_s
     while not await holds():
         assert world.now_s() < end_s, f"not within {within_s} s: {what}"
@@ -214,14 +217,14 @@ async def start(
 
 
 async def ends_in(world: World, seconds: float, term: int = 1) -> float:
-    """When the permission now ends.  Asked for when all is ready: a start may take long."""
+    """Set the deadline, and return it.  Call it after the start, which may take long."""
     deadline_s = world.now_s() + seconds
     await world.fence.extend(term, deadline_s)
     return deadline_s
 
 
 async def refusal(attempt: Awaitable[object]) -> str:
-    """The reason why it was refused."""
+    """Assert that the fence refuses the call, and return the reason."""
     with pytest.raises(FenceRefused) as refused:
         await attempt
     return refused.value.reason
@@ -502,7 +505,7 @@ async def test_a_clock_jump_makes_a_deadline_earlier_by_as_much(pretended: Memor
 async def test_no_deadline_is_taken_that_was_counted_before_a_clock_jump(
     pretended: MemoryWorld,
 ) -> None:
-    """It was on its way while the machine stood still; also one that was lifted goes on (I6)."""
+    """The request was in transit while the machine was paused.  A lifted permission stays (I6)."""
     await pretended.fence.lift(1)
     await start(pretended)
     before_s = pretended.now_s()

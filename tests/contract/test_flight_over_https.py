@@ -18,7 +18,6 @@ from flightmode.pki import Authority
 from flightmode.provision.step import Plan, Step
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
-from simulator.memory.store import MemoryStore
 from tests.contract.test_cli_over_https import Nodes, Shell
 from tests.unit.commands import flightmode as run_command
 from tests.unit.views import STATE, WALL_S
@@ -32,8 +31,7 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
 
 def takes_off(nodes: Nodes) -> None:
     flight = Flight(WALL_S, WALL_S + 3600, "operator")
-    put = Put(keys.wish("main", FLIGHT), codec.dump(flight))
-    asyncio.run(MemoryStore(nodes.memory).commit((), (put,)))
+    nodes.write(Put(keys.wish("main", FLIGHT), codec.dump(flight)))
 
 
 RISKY = pytest.mark.parametrize(
@@ -61,7 +59,7 @@ def test_nothing_risky_begins_while_the_owner_flies(
     assert "--during-flight" in ran.err
 
 
-# ------------------------------------------------------------------------- nobody can say
+# ------------------------------------------------------------------------- etcd is silent
 
 
 def add_owner(nodes: Nodes) -> None:
@@ -100,7 +98,7 @@ BARE = Plan("ams", (), (Step("install etcd", "true"),))
 
 
 def brought(nodes: Nodes, *plans: Plan, during_flight: bool = False) -> list[str]:
-    """The steps that `provision` has begun on these machines."""
+    """Run `provision` with these plans, and return the steps that it began."""
     begun: list[str] = []
 
     async def does(some: Sequence[Plan]) -> None:
@@ -144,11 +142,10 @@ def test_a_landing_without_a_report_can_be_typed_again(
     """The report includes an outage that ended before the flight, and came back during it."""
     outage = Signal("FM652", "", Level.ALARM, STOPPED, "Nobody serves.", "x")
     book = Book((Alert("A1", outage, WALL_S - 900, WALL_S + 60, WALL_S + 120, count=2),))
-    puts = (
+    nodes.write(
         Put(keys.wish("main", FLIGHT), codec.dump(Flight(WALL_S, WALL_S + 3600, "operator"))),
         Put(keys.report("main", DUTY), codec.dump(book)),
     )
-    asyncio.run(MemoryStore(nodes.memory).commit((), puts))
     with monkeypatch.context() as patch:
         patch.setattr("flightmode.api.routes.audit_log.deeds_of", _no_answer)
         assert run_command(capsys, "land", "--config", nodes.toml).status != 0
@@ -198,7 +195,6 @@ def test_an_alarm_that_is_resolved_does_not_fail_the_list_of_all_alerts(
 ) -> None:
     signal = Signal("FM652", "", Level.ALARM, "Nothing can be saved.", "why", "flightmode why")
     alert = replace(noted(Book(), (signal,), WALL_S).alerts[0], cleared_wall_s=cleared_wall_s)
-    put = Put(keys.report("main", DUTY), codec.dump(Book(alerts=(alert,))))
-    asyncio.run(MemoryStore(nodes.memory).commit((), (put,)))
+    nodes.write(Put(keys.report("main", DUTY), codec.dump(Book(alerts=(alert,)))))
     ran = Shell(nodes, capsys)("alerts", "--all", "--json")
     assert ([each["id"] for each in ran.json["alerts"]], ran.status) == (["A1"], status)

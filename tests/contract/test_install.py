@@ -49,7 +49,7 @@ class Operator:
 
 @pytest.fixture(scope="module")
 def me(tmp_path_factory: pytest.TempPathFactory) -> Operator:
-    """Has installed a source package into `site`, and deleted it."""
+    """An operator who has installed a source package into `site`, and then deleted the package."""
     home = tmp_path_factory.mktemp("operator")
     commit = repository(home / "git")
     me = Operator(home, without_cargo(home), f"{NEXT}.dev202601020304+g{commit[:8]}")

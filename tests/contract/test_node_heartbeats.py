@@ -1,7 +1,8 @@
-"""Heartbeats over real sockets: heard, missed, and not forged."""
+"""Heartbeats over real sockets: arrival, silence, and the rejection of forged ones."""
 
 import asyncio
 import contextlib
+import gc
 import socket
 import time
 from collections.abc import AsyncIterator
@@ -29,7 +30,7 @@ def now_s() -> float:
 
 @dataclass
 class Leases:
-    """A node that wishes, promises and takes what it is told to."""
+    """A fake node that asks for promises, gives them, and records those that it gets."""
 
     wishes: tuple[int, tuple[str, ...]] | None = None
     for_s: float | None = None
@@ -73,7 +74,7 @@ def heard(pulse: NetworkPulse, name: str) -> Heard:
 
 
 async def test_an_agent_that_ends_waits_for_no_peer(nodes: tuple[Node, ...]) -> None:
-    """They go on speaking, and the next agent has to renew in time."""
+    """The peers keep their connections open, and the next agent must start in time to renew."""
     ams, fra, _ = nodes
     async with running(fra, nodes) as other:
         pulse = NetworkPulse(ams, nodes, KEY, now_s)
@@ -96,6 +97,9 @@ def test_an_agent_that_ends_leaves_no_trace_in_its_log(
         await until(lambda: udp_and_tcp(pulses[0], "fra") and udp_and_tcp(pulses[1], "ams"))
         assert not any(each.done() for each in running)
 
+    # A task of an earlier test may log an error when it is collected.
+    gc.collect()
+    caplog.clear()
     asyncio.run(life())
     assert caplog.text == ""
 

@@ -1,4 +1,4 @@
-"""What every channel with a button promises, on servers that speak its provider's protocol."""
+"""The contract of the notification channels, tested against fake servers of their providers."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -13,7 +13,7 @@ from flightmode.notify.apprise_channel import Others
 from flightmode.notify.ntfy import Ntfy
 from flightmode.notify.port import Channel, Note
 from flightmode.notify.pushover import Pushover
-from flightmode.notify.telegram import Telegram
+from flightmode.notify.telegram import Telegram, _inbox_of
 from tests.contract.notify_servers import NtfyServer, Provider, PushoverServer, TelegramServer
 from tests.wait import WAIT_S, also_timed
 
@@ -32,6 +32,12 @@ KINDS: dict[str, tuple[Callable[[], Provider], Callable[[str], Channel]]] = {
     "telegram": (TelegramServer, lambda url: Telegram(SECRET, "77", url)),
     "pushover": (PushoverServer, lambda url: Pushover("user", SECRET, url)),
 }
+
+
+@pytest.fixture(autouse=True)
+def _empty_inboxes() -> None:
+    """Telegram's offset is kept for each URL, and a later server may get the same port."""
+    _inbox_of.cache_clear()
 
 
 @pytest.fixture(params=KINDS)
@@ -67,7 +73,7 @@ async def test_each_of_several_alarms_can_be_answered(side: Side) -> None:
 
 
 async def test_an_answer_is_returned_until_it_can_have_been_written_down(side: Side) -> None:
-    """Another steward, which knows nothing of the first one, finds it too."""
+    """A second steward that knows nothing about the first one also finds the answer."""
     receipt = await side.channel.send(ALARM)
     side.provider.press("A1-5-alarm")
     asked = [("A1-5-alarm", receipt)]
@@ -113,7 +119,7 @@ async def test_an_answer_that_makes_no_sense_is_no_delivery(side: Side, text: st
 
 
 async def test_a_lost_answer_is_no_delivery_either(side: Side) -> None:
-    """The person may have got it, and gets it again: twice is better than never."""
+    """The message may have arrived.  It is sent again, because twice is better than never."""
     side.provider.lost_answers = 1
     with pytest.raises(NotDelivered, match="can't be reached") as lost:
         await side.channel.send(ALARM)
@@ -199,7 +205,7 @@ async def test_a_question_that_is_refused_is_asked_again_later(side: Side) -> No
     for bad in (busy, web.Response(status=502), web.Response(text="<html>")):
         side.provider.refusals = [bad]
         if isinstance(side.channel, Ntfy) and bad.status == 200:
-            # Lines that are no messages: nobody has answered.
+            # ntfy's client skips lines that are not messages, so it finds no answer.
             assert list(await side.channel.answers(asked)) == []
             continue
         with pytest.raises(NotDelivered) as refused:
@@ -223,7 +229,7 @@ async def test_an_answer_to_something_else_is_none(side: Side) -> None:
 @also_timed(30)
 @pytest.mark.slow
 async def test_a_provider_that_does_not_answer_holds_nobody_up_for_long(limit_s: float) -> None:
-    """All three at once: each has ten seconds."""
+    """Each channel gives up after ten seconds.  The three run in parallel."""
 
     async def waits(kind: str) -> None:
         make_provider, make_channel = KINDS[kind]

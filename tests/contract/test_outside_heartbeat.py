@@ -1,4 +1,4 @@
-"""The sign of life for a service outside: from the node that sends the alerts, or from none."""
+"""The heartbeat to an external monitor.  Only the node that sends the alerts sends it."""
 
 from dataclasses import dataclass
 
@@ -18,7 +18,7 @@ LED = ClusterState("7", 3, "ams", Mode.SYNC, ("fra",), 1, "bootstrap", 0.0)
 
 @dataclass
 class Speaker:
-    """What the duty `alerts` says of itself."""
+    """A fake of the duty `alerts`, which says whether this node sends them."""
 
     is_it: bool = False
 

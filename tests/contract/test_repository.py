@@ -1,5 +1,5 @@
-"""What a repository promises: the one in memory, and pgBackRest on a directory, on a real S3, and
-over SFTP where it knows that.
+"""The contract of a repository, tested in memory and with pgBackRest: on a directory, on a real S3,
+and over SFTP if this pgBackRest supports it.
 
 Every test runs beside a real PostgreSQL.
 """
@@ -52,7 +52,7 @@ class Scene:
     memory: MemoryRepository | None
 
     async def other(self) -> Archive:
-        """The same place, for a cluster of the same name that is another one."""
+        """Return the same repository, as another cluster with the same name would use it."""
         node = self.machine.node("lhr")
         await node.server.initdb()
         await node.start(Role.PRIMARY)
@@ -68,7 +68,7 @@ class Scene:
         return PgBackRest(theirs)
 
     async def switched(self) -> str:
-        """A segment that is complete: its name."""
+        """Finish a WAL segment, and return its name."""
         await self.primary.sql("SELECT pg_logical_emit_message(true, 'test', 'a segment')")
         ((name,),) = await self.primary.sql("SELECT pg_walfile_name(pg_switch_wal())")
         return str(name)
@@ -76,7 +76,7 @@ class Scene:
 
 @pytest.fixture(scope="module")
 def storage() -> Iterator[ObjectStorage]:
-    """One for all tests: each has a path of its own there."""
+    """One S3 server for all tests.  Each test uses its own path."""
     with ObjectStorage() as made:
         yield made
 
@@ -275,8 +275,10 @@ async def test_a_backup_waits_for_a_spread_checkpoint_until_it_is_hurried(scene:
     async with asyncio.TaskGroup() as group:
         group.create_task(scene.archive.back_up(BackupKind.FULL, 600))
         await until(server.backup_waits, "the backup to wait", 60)
+        # Until the checkpointer has begun, it would merge both requests into one fast checkpoint.
+        spread = "checkpoint starting: force wait"
+        await until(scene.primary.log.read_text, spread, holds=lambda log: spread in log)
         await server.checkpoint()
-    assert "checkpoint starting: force wait" in scene.primary.log.read_text()
     assert len((await scene.archive.contents()).backups) == 1
 
 
@@ -317,7 +319,7 @@ async def test_a_storage_that_hangs_and_one_that_refuses_are_told_apart(
 async def test_a_pgbackrest_without_sftp_is_told_apart_from_a_server_that_is_away(
     scene: Scene,
 ) -> None:
-    """That of Debian 12; `flightmode check` shows these words."""
+    """Debian 12's pgBackRest lacks SFTP.  `flightmode check` shows this message."""
     where = {"kind": Kind.SFTP, "host": "localhost", "user": "u", "host_fingerprint": "0" * 64}
     place = scene.config.place.model_copy(update=where)
     with pytest.raises(ArchiveError, match="support SFTP: upgrade the database nodes to Debian"):

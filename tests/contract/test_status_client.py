@@ -1,4 +1,4 @@
-"""Whose picture of the cluster a steward believes."""
+"""How a steward queries the nodes, and which node's status it uses."""
 
 import json
 import ssl
@@ -109,7 +109,7 @@ async def test_an_agent_that_hangs_is_not_believed() -> None:
     ],
 )
 async def test_a_node_speaks_if_its_steward_can(health: dict[str, object], speaks: bool) -> None:
-    """One of an older version does not say it."""
+    """A node of an older version has no key `speaks`."""
 
     async def answer(_: web.Request) -> web.Response:
         return web.json_response(health)
@@ -126,7 +126,7 @@ async def test_a_node_speaks_if_its_steward_can(health: dict[str, object], speak
 
 
 async def test_what_people_were_told_is_asked_of_each_node_that_has_it() -> None:
-    """One of an older version, and one that is down, have nothing to say."""
+    """A node of an older version has no alert book to give.  Neither has one that is down."""
     said = OfflineBook("ams", 7.0, Book(next_id=3))
 
     async def copy(_: web.Request) -> web.Response:
@@ -146,7 +146,7 @@ async def test_what_people_were_told_is_asked_of_each_node_that_has_it() -> None
 
 
 async def test_the_changes_of_the_primary_are_a_list() -> None:
-    """What `flightmode preflight` asks for as well."""
+    """`flightmode preflight` uses the same route."""
 
     async def history(_: web.Request) -> web.Response:
         return web.json_response([{"term": 1}])

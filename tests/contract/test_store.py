@@ -1,4 +1,4 @@
-"""What every store promises, held against the one in memory and against a real etcd."""
+"""The contract of a store, tested on the one in memory and on a real etcd."""
 
 import asyncio
 import itertools
@@ -17,8 +17,8 @@ from tests.integration.etcd_cluster import ETCD, EtcdCluster
 from tests.wait import WAIT_S
 
 PATIENCE_S = WAIT_S
-"""For each call.  These tests ask what a store answers, not when: a sync of a busy disk may take
-longer than the second that an agent allows."""
+"""The deadline of each call.  These tests check the answers and not their speed, and a busy machine
+may need more than the second that an agent allows."""
 
 _numbers = itertools.count()
 
@@ -47,7 +47,9 @@ class World:
         if isinstance(self._backend, MemoryCluster):
             self._backend.compact(revision)
         else:
-            await self._backend.compact(revision)
+            store = self.client()
+            assert isinstance(store, EtcdStore)
+            await store.members.compact(revision)
 
     def key(self, name: str) -> str:
         return f"{self.prefix}{name}"
@@ -85,7 +87,7 @@ async def world(backend: MemoryCluster | EtcdCluster) -> AsyncIterator[World]:
 
 
 async def take(stream: AsyncIterator[tuple[Change, ...]], count: int) -> list[Change]:
-    """The next `count` changes."""
+    """Wait for the next `count` changes, and return them."""
     found: list[Change] = []
     async with asyncio.timeout(WAIT_S):
         while len(found) < count:

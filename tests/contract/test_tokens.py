@@ -1,4 +1,4 @@
-"""When the keys and tokens of other people's services end: as ntfy says it, or their owner."""
+"""When keys and tokens of external services expire, according to ntfy or to flightmode.toml."""
 
 from flightmode.config import parse
 from flightmode.notify.tokens import tokens_of
@@ -11,7 +11,7 @@ KEY = "the key of the backup storage"
 JO = "the token for alerts to Jo"
 ENDS_S = 1_800_000_000
 DAY_S = 1_811_721_600.0
-"""The begin of 2027-05-31."""
+"""The start of 2027-05-31."""
 
 
 async def found(toml: str, *addresses: str) -> tuple[Token, ...]:
@@ -20,7 +20,7 @@ async def found(toml: str, *addresses: str) -> tuple[Token, ...]:
 
 
 async def test_who_has_no_token_that_could_end_is_asked_for_nothing() -> None:
-    """Backups in a directory; a topic without an account; services whose tokens never end."""
+    """Backups in a directory and open ntfy topics need no token.  The others never expire."""
     addresses = ("ntfy://shop-word", "tgram://1:abc/77", "pover://user@app", "# a comment", "")
     assert await found("", *addresses) == ()
 

@@ -1,0 +1,36 @@
+"""Keeps the product's short network timeouts from firing when a busy machine stalls a test."""
+
+from collections.abc import Awaitable
+
+import pytest
+
+from flightmode.operations.clients.https import Line
+from tests.wait import WAIT_S
+
+_TIMEOUTS = (
+    "flightmode.api.server.admission.HANDSHAKE_S",
+    "flightmode.proxy.client_reports._WITHIN_S",
+    "flightmode.steward.alerts.status_client._ALIVE_WITHIN_S",
+    "flightmode.steward.alerts.status_client._WITHIN_S",
+)
+
+
+@pytest.fixture(autouse=True)
+def _long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in _TIMEOUTS:
+        monkeypatch.setattr(name, WAIT_S)
+
+
+@pytest.fixture(autouse=True)
+def silent_ports(monkeypatch: pytest.MonkeyPatch) -> set[int]:
+    """The ports for which commands keep their real connect timeout.  A test adds its own."""
+    ports, real = set[int](), Line.ask
+
+    def ask(
+        line: Line, method: str, target: str, body: bytes, *, connect_s: float
+    ) -> Awaitable[tuple[int, bytes]]:
+        within_s = connect_s if line.port in ports else WAIT_S
+        return real(line, method, target, body, connect_s=within_s)
+
+    monkeypatch.setattr(Line, "ask", ask)
+    return ports
