@@ -1,9 +1,9 @@
-"""A real fence for a test, started and ended by it, with what it needs around it.
+"""Starts a real fence for a test, and ends it afterwards.
 
     async with FenceProcess() as fence:
         await fence.client.status()
 
-As root, what it starts runs as user `postgres`; else as ourselves.
+Under root, the fence runs its programs as the user `postgres`.  Otherwise it keeps our user.
 """
 
 import os
@@ -32,7 +32,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def binary() -> str:
-    """The newest of what was installed beside this Python and what cargo built."""
+    """Return the newest fence program: the one beside this Python, or one that cargo built."""
     target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
     places = [Path(sys.executable).parent, target / "release", target / "debug"]
     found = [path / "flightmode-fence" for path in places if (path / "flightmode-fence").exists()]
@@ -41,7 +41,7 @@ def binary() -> str:
 
 
 def postgres_user() -> pwd.struct_passwd:
-    """Whom Postgres runs as here."""
+    """Return the user that Postgres runs as."""
     return pwd.getpwnam("postgres") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
 
 
@@ -50,13 +50,13 @@ def boottime_s() -> float:
 
 
 def proc(pid: int, name: str) -> str:
-    """What the kernel says of a process."""
+    """Read one of a process's files in /proc."""
     return Path(f"/proc/{pid}/{name}").read_text()
 
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """Something to start through the fence."""
+    """A program for the fence to start."""
 
     argv: tuple[str, ...]
     environment: tuple[tuple[str, str], ...]
@@ -67,7 +67,7 @@ class Program:
 
 
 class FenceProcess:
-    """The fence, in a home that its user can enter, and a client for it."""
+    """A fence process, its temporary directory, and a client for it."""
 
     def __init__(self, *options: str, environment: Mapping[str, str] | None = None) -> None:
         self.user = postgres_user()
@@ -102,7 +102,7 @@ class FenceProcess:
         self.close()
 
     async def start(self) -> None:
-        """Start it (again) and wait until it answers."""
+        """Start the fence, and wait until it answers.  May be repeated after it has ended."""
         argv = [binary(), "--socket", str(self.socket), "--node", "ams", "--log-level", "debug"]
         if os.geteuid() == 0:
             argv += ["--postgres-uid", str(self.user.pw_uid)]
@@ -128,29 +128,29 @@ class FenceProcess:
         return self._processes[-1].pid
 
     def words(self) -> str:
-        """What it has logged."""
+        """Return the fence's log."""
         return (self.home / "fence.log").read_text()
 
     def signal(self, number: int) -> None:
         os.kill(self.pid, number)
 
     def kill_child(self, pid: int | None) -> None:
-        """SIGKILL for one of its own children."""
+        """Send SIGKILL to one of the fence's children."""
         (child,) = [each for each in psutil.Process(self.pid).children() if each.pid == pid]
         child.kill()
 
     def wait(self) -> int:
-        """Until it has ended; its exit status."""
+        """Wait until the fence has ended, and return its exit status."""
         return self._processes[-1].wait(WAIT_S)
 
     def program(self, *argv: str) -> Program:
-        """A command with the right user and places."""
+        """Wrap a command with the user, directory and log that this fence accepts."""
         environment = (("PATH", os.environ["PATH"]), ("LC_ALL", "C.UTF-8"))
         user, log = self.user, self.work / "postgres.log"
         return Program(argv, environment, user.pw_uid, user.pw_gid, self.work, log)
 
     def close(self) -> None:
-        """End every fence of ours, and everything below them."""
+        """Kill every fence that this object started, and all their descendants."""
         try:
             for process in self._processes:
                 below = _below(process.pid)

@@ -6,8 +6,9 @@ Clients write through the proxy all the while. The test asserts outcomes and no 
 import pytest
 
 from flightmode.agent.clock import SystemClock
+from flightmode.demo.cluster.api_client import until_well
 from flightmode.demo.cluster.cluster import DemoCluster
-from flightmode.demo.cluster.names import APP, NODES
+from flightmode.demo.cluster.names import APP, DATABASES, NODES
 from flightmode.demo.dropped_table import ROWS, drop_and_restore
 from flightmode.demo.failures import KILL, POWER, SWITCHOVER, Stage, rehearse
 from flightmode.demo.lab.loopback import LoopbackLab
@@ -44,6 +45,9 @@ async def test_a_cluster_survives_three_failures_and_restores_a_table() -> None:
     ):
         await cluster.start()
         await cluster.make_database()
+        # The APIs load last and with low priority, and the switchover allows one only 5 s.
+        for node in DATABASES:
+            await until_well(cluster, node)
         async with Application(cluster.proxied(), writers=4, clock=clock) as clients:
             await clients.prepare()
             clients.start()

@@ -1,4 +1,4 @@
-"""An application's certificate against a real etcd that is started as on a node."""
+"""What an application's certificate may do with a real etcd that is configured as on a node."""
 
 import asyncio
 import base64
@@ -86,7 +86,7 @@ class Place:
         return client_context(self.tls / who, "node" if who == "ams" else "client")
 
     def store(self, who: str, *urls: str) -> EtcdStore:
-        """Patient: these tests ask who may do something, and not how soon."""
+        """Return a client with a long deadline, because these tests check access and not speed."""
         endpoints = urls or (self.client_url,)
         return EtcdStore(endpoints, self.context(who), clock=time.monotonic, deadline_s=10.0)
 
@@ -98,7 +98,7 @@ async def place(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Place
     authority.save(base / "ca")
     authority.issue_node("ams", [HOST]).save(base / "ams", "node")
     authority.issue_client("operator").save(base / "operator", "client")
-    # As an older version made it; somebody keeps a copy.
+    # Issue the certificate as an older version did, and keep a copy of it.
     authority.issue_client("web").save(base / "apps" / "web" / "tls", "client")
     shutil.copytree(base / "apps" / "web" / "tls", base / "old")
     applications.admit_less(base, "web")
@@ -238,7 +238,7 @@ async def test_an_application_s_machine_knows_which_nodes_tell_it_who_leads(
 
 @pytest.mark.asyncio(loop_scope="module")
 async def test_a_proxy_asks_etcd_where_no_node_tells(place: Place) -> None:
-    """As during an upgrade: the node's API is of a version that knows no such question."""
+    """During an upgrade, a node's API may be too old to have this route."""
     listening = bind(HOST, 0)
     url = f"https://{HOST}:{listening.getsockname()[1]}"
     older = make_app(Face(), MemoryStore(MemoryCluster()), "main", Access(None, NAMES))

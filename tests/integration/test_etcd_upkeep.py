@@ -9,6 +9,7 @@ import pytest_asyncio
 
 from flightmode.agent.etcd_upkeep import Keeper
 from flightmode.errors import StoreUnknown
+from flightmode.model.etcd_space import StoreRoom
 from flightmode.store.etcd import EtcdStore
 from flightmode.store.etcd_members import EtcdHealth
 from flightmode.store.etcd_placement import EtcdPlacement
@@ -16,6 +17,7 @@ from flightmode.store.etcd_upkeep import EtcdUpkeep
 from flightmode.store.port import Put
 from tests.integration.etcd_cluster import ETCD, EtcdCluster
 from tests.unit.decide.views import leader, store
+from tests.wait import until
 
 pytestmark = [
     pytest.mark.integration,
@@ -24,11 +26,13 @@ pytestmark = [
 
 QUOTA = 16 << 20
 NODES = ("ams", "fra", "wit")
+COMPACTED = "finished scheduled compaction"
 
 
 @pytest_asyncio.fixture
 async def etcd() -> AsyncIterator[EtcdCluster]:
-    cluster = EtcdCluster(3, args=(f"--quota-backend-bytes={QUOTA}",))
+    # With the usual second, a busy machine causes elections, and those fail calls.
+    cluster = EtcdCluster(3, args=(f"--quota-backend-bytes={QUOTA}", "--election-timeout=5000"))
     try:
         await cluster.start()
         yield cluster
@@ -38,7 +42,7 @@ async def etcd() -> AsyncIterator[EtcdCluster]:
 
 @pytest_asyncio.fixture
 async def here(etcd: EtcdCluster) -> AsyncIterator[EtcdStore]:
-    # A busy machine takes its time with so much data.
+    # A busy machine needs seconds for these large values.
     tls = etcd.client_tls()
     client = EtcdStore(etcd.endpoints(), tls, clock=time.monotonic, deadline_s=20.0)
     try:
@@ -48,23 +52,43 @@ async def here(etcd: EtcdCluster) -> AsyncIterator[EtcdStore]:
 
 
 class Watched(EtcdUpkeep):
-    """Notes who closed gaps, and who led etcd then."""
+    """Records each defragmented member, and etcd's leader at that time."""
 
-    def __init__(self, store: EtcdStore, nodes: dict[str, str]) -> None:
+    def __init__(self, etcd: EtcdCluster, store: EtcdStore, nodes: dict[str, str]) -> None:
         super().__init__(store.members, nodes, QUOTA)
+        self._etcd = etcd
         self.closed: list[tuple[str, str | None]] = []
+
+    async def forget(self) -> None:
+        """Wait for all members.  etcd waits only for one, and this test never pauses."""
+        await super().forget()
+        await until(
+            lambda: all(COMPACTED in self._etcd.log(i) for i in range(len(NODES))),
+            "every member has compacted",
+        )
 
     async def defragment(self, node: str) -> None:
         before = await self.look()
-        assert len(before.members) == len(NODES), "somebody else is busy"
+        assert len(before.members) == len(NODES), "another member is busy"
         self.closed.append((node, before.leader))
         await super().defragment(node)
 
 
 async def fill(here: EtcdStore) -> None:
-    """One key, written again and again: etcd keeps each revision of it."""
+    """Write one key until etcd is full.  etcd keeps each revision of it."""
     for turn in range(200):
         await here.commit((), (Put("/big", bytes([turn]) * (400 << 10)),))
+
+
+async def all_are_full(here: EtcdStore) -> bool:
+    """Whether each member has applied the alarm, and so all writes before it."""
+    health = await here.members.health()
+    return all(isinstance(one, EtcdHealth) and one.full for one in health.values())
+
+
+def all_know_the_leader(room: StoreRoom) -> bool:
+    """After a move of the leadership, the third member may know no leader for a moment."""
+    return room.leader is not None and len(room.members) == len(NODES)
 
 
 async def test_what_is_forgotten_may_be_forgotten_again(here: EtcdStore) -> None:
@@ -79,14 +103,16 @@ async def test_what_is_forgotten_may_be_forgotten_again(here: EtcdStore) -> None
 
 async def test_an_etcd_over_its_quota_is_opened_again(etcd: EtcdCluster, here: EtcdStore) -> None:
     nodes = dict(zip(etcd.endpoints(), NODES, strict=True))
-    upkeep = Watched(here, nodes)
+    upkeep = Watched(etcd, here, nodes)
     keeper = Keeper(upkeep, EtcdPlacement(here.members, nodes))
     with pytest.raises(StoreUnknown, match="space exceeded"):
         await fill(here)
     assert (await here.read("/big")).entries, "it still answers reads"
+    await until(lambda: all_are_full(here), "every member has the alarm")
     refused = leader(store=store(reachable=False))
     async with asyncio.timeout(60):
         while True:
+            await until(upkeep.look, "all members know the leader", holds=all_know_the_leader)
             await keeper.step(refused)
             if not keeper.seen.full:
                 break

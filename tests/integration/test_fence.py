@@ -1,4 +1,4 @@
-"""The fence with a real PostgreSQL: what stops when, and what never does (S4, I6)."""
+"""The fence with a real PostgreSQL: when it stops the server, and when it must not (S4, I6)."""
 
 import asyncio
 import os
@@ -82,7 +82,7 @@ class Node:
     async def start(
         self, role: Role = Role.PRIMARY, term: int = 1, deadline_s: float | None = None
     ) -> psutil.Process:
-        """The postmaster, once it answers."""
+        """Start PostgreSQL, wait until it answers, and return the postmaster."""
         if role is Role.PRIMARY and deadline_s is None:
             await self.client.lift(term)
         pid = await self.client.start(StartRequest(self.postgres(), role, term, deadline_s))
@@ -90,7 +90,7 @@ class Node:
         return psutil.Process(pid)
 
     async def ends_in(self, seconds: float, term: int = 1) -> float:
-        """When the permission now ends.  Asked for when all is ready: a start may take long."""
+        """Set the deadline, and return it.  Call it after the start, which may take long."""
         deadline_s = boottime_s() + seconds
         await self.client.extend(term, deadline_s)
         return deadline_s
@@ -119,7 +119,7 @@ async def node(template: Path) -> AsyncIterator[Node]:
 
 
 def gone(process: psutil.Process) -> bool:
-    """A zombie is gone; it only waits for its parent to notice."""
+    """Whether the process has ended.  A zombie counts as ended."""
     try:
         return not process.is_running() or process.status() == psutil.STATUS_ZOMBIE
     except psutil.NoSuchProcess:
@@ -131,7 +131,7 @@ def open_files(process: psutil.Process) -> list[str]:
 
 
 def control_state(data: Path) -> str:
-    """As pg_controldata prints it."""
+    """Return the cluster's state as pg_controldata prints it."""
     argv = [BIN / "pg_controldata", data]
     printed = subprocess.run(argv, check=True, capture_output=True, text=True).stdout
     lines = dict(line.split(":", 1) for line in printed.splitlines() if ":" in line)
@@ -139,7 +139,7 @@ def control_state(data: Path) -> str:
 
 
 async def is_gone(process: psutil.Process, within_s: float = WAIT_S) -> float:
-    """When it was seen gone."""
+    """Wait until the process has ended, and return when that was seen."""
 
     async def seen() -> float:
         return boottime_s() if gone(process) else 0.0
@@ -148,7 +148,7 @@ async def is_gone(process: psutil.Process, within_s: float = WAIT_S) -> float:
 
 
 async def exited_s(node: Node) -> float:
-    """When the postmaster ended, by the fence's clock: this process may be slow to look."""
+    """Wait for the postmaster's exit.  Return the fence's time of it, since we may look late."""
 
     async def seen() -> float:
         return (await node.client.status()).exited_s or 0.0
@@ -184,7 +184,7 @@ class Listener:
             self.heard.append((boottime_s(), event))
 
     async def until(self, kind: type[FenceEvent], within_s: float = WAIT_S) -> float:
-        """When the first event of this kind was heard."""
+        """Wait for an event of this kind, and return when the first one arrived."""
 
         async def heard() -> float:
             return next((at_s for at_s, event in self.heard if isinstance(event, kind)), 0.0)
@@ -222,7 +222,7 @@ async def test_postgres_starts_again_after_a_stop(node: Node) -> None:
 
 
 async def test_a_log_that_is_cut_under_postgres_goes_on_at_its_beginning(node: Node) -> None:
-    """So that logrotate may copy and cut it: nobody has to be told."""
+    """So logrotate can copy and truncate the log without signalling any process."""
     await node.start()
     log = node.fence.work / "postgres.log"
     assert log.stat().st_size > 0
@@ -242,8 +242,10 @@ async def test_what_protects_the_fence_is_not_given_to_postgres(node: Node) -> N
     status = proc(postmaster.pid, "status")
     assert "VmLck:\t       0 kB" in status
     assert "CapEff:\t0000000000000000" in status
-    # Nothing of the fence's leaks: standard streams, and what Postgres opened itself.
-    assert not [link for link in open_files(postmaster) if "timerfd" in link or "pidfd" in link]
+    # Postgres inherits no timer or pidfd of the fence.  It may close the last client's socket
+    # while its files are listed.
+    files = await until(lambda: open_files(postmaster), "its files", not_yet=FileNotFoundError)
+    assert not [link for link in files if "timerfd" in link or "pidfd" in link]
 
 
 async def test_what_cannot_be_executed_is_told(node: Node) -> None:
@@ -520,7 +522,7 @@ async def test_a_postgres_of_nobody_in_the_same_directory_blocks_a_start(
     node: Node, linked: bool
 ) -> None:
     if linked:
-        # As where the data lives on a disk of its own.
+        # Such a link is common when the data has its own disk.
         moved = node.data.rename(node.data.with_name("elsewhere"))
         node.data.symlink_to(moved)
     program = node.postgres()

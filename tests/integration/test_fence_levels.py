@@ -1,6 +1,6 @@
-"""What stands behind the fence and around it: cgroup, nftables, watchdog, heartbeats, clocks.
+"""The fence's other features: cgroup, nftables, watchdog, heartbeats and clock jumps.
 
-Here it guards plain programs; what they do is not what these tests are about.
+These tests need no PostgreSQL, so the fence guards `sleep`.
 """
 
 import asyncio
@@ -56,7 +56,7 @@ def entries(directory: Path, pattern: str) -> list[Path]:
 
 
 def cgroup2() -> Path | None:
-    """Where cgroup v2 is mounted and can be written."""
+    """Return a writable mount point of cgroup v2, or None."""
     for line in Path("/proc/mounts").read_text().splitlines():
         _, where, kind, *_ = line.split()
         if kind == "cgroup2" and os.access(where, os.W_OK):
@@ -152,8 +152,7 @@ def table() -> Iterator[str]:
 
 @pytest.fixture
 def freezer() -> Iterator[Path]:
-    """A cgroup (version 1) whose frozen members do not even die of SIGKILL, like one whose disk
-    has stalled."""
+    """A freezer cgroup (version 1).  A frozen process survives SIGKILL, as on a stalled disk."""
     home = Path("/sys/fs/cgroup/freezer")
     if not (home / "tasks").exists() or not os.access(home, os.W_OK):
         pytest.skip("there is no freezer of cgroup version 1 here")
@@ -210,7 +209,7 @@ async def test_the_port_of_what_outlives_sigkill_is_cut_until_it_is_gone(
 
 
 async def test_rules_that_somebody_flushed_are_not_claimed_and_come_back(table: str) -> None:
-    """Debian's /etc/nftables.conf begins with that, and a restart of the firewall loads it."""
+    """A restart of the firewall loads Debian's /etc/nftables.conf, which flushes all rules."""
     async with FenceProcess("--nft-table", table, "--nft-port", "9") as fence:
         nft("delete", "table", "inet", table)
         assert (await fence.client.status()).level == "fence"
@@ -241,7 +240,7 @@ async def test_a_port_whose_rules_are_gone_is_not_called_cut(table: str, freezer
 
 
 class PretendedDog:
-    """A pipe in the place of the device: what the fence writes can be read."""
+    """A pipe in place of the watchdog device, so that the test can read what the fence writes."""
 
     def __init__(self, path: Path) -> None:
         os.mkfifo(path)
@@ -262,8 +261,7 @@ class PretendedDog:
         await until(petted, "the watchdog is petted")
 
     def was_opened(self) -> bool:
-        """Whether a process opened the device,
-        which arms it even if that process has died since."""
+        """Whether a process has opened the device.  That arms it, even if the process dies."""
         ready = select.poll()
         ready.register(self._fd)
         return ready.poll(0) != []
@@ -289,6 +287,8 @@ async def test_the_watchdog_is_petted_except_while_something_lives_that_should_n
         program = await start(fence)
         await dog.until_petted()
         program.suspend()
+        # If SIGSTOP were still pending, SIGQUIT would be delivered first and end the program.
+        await until(program.status, "it has stopped", equals=psutil.STATUS_STOPPED)
         deadline_s = boottime_s() + 0.3
         await fence.client.extend(1, deadline_s)
 
@@ -326,7 +326,7 @@ async def test_a_fence_that_is_killed_leaves_the_watchdog_armed(
 async def test_a_fence_that_can_not_start_arms_no_watchdog(
     dog: PretendedDog, tmp_path: Path
 ) -> None:
-    """Else the machine is reset a few seconds after somebody stops the service to repair it."""
+    """Otherwise the machine would reset seconds after somebody stops the service to repair it."""
     argv = ("--watchdog", str(tmp_path / "watchdog"))
     async with FenceProcess(*argv):
         pass
@@ -354,7 +354,7 @@ async def receiver() -> AsyncIterator[socket.socket]:
 
 
 async def heard(receiver: socket.socket) -> dict[str, object]:
-    """The next heartbeat, its signature verified."""
+    """Wait for the next heartbeat, verify its signature, and return it."""
     async with asyncio.timeout(WAIT_S):
         datagram = await asyncio.get_running_loop().sock_recv(receiver, 2048)
     body, tag = datagram.split(b"\n")
@@ -369,7 +369,7 @@ async def test_heartbeats_say_the_term_and_whether_postgres_lives(
     key = tmp_path / "key"
     key.touch(0o600)
     key.write_bytes(KEY)
-    # One of the receivers does not exist; nobody waits for it.
+    # The second receiver does not exist, which must not delay the heartbeats.
     to = (f"127.0.0.1:{receiver.getsockname()[1]}", "127.0.0.1:9")
     async with FenceProcess("--heartbeat-key", str(key)) as fence:
         await fence.client.send_heartbeats(to)
@@ -461,12 +461,12 @@ async def test_when_the_clocks_move_apart_a_lifted_primary_goes_on(
         before = (await fence.client.report()).view
 
         async def seen_ten_times() -> bool:
-            # Ten looks of the fence: each status is one.
+            # The fence checks the clocks at each request.
             return [await fence.client.status() for _ in range(10)][-1] == before
 
         await until(seen_ten_times, "nothing changes")
         assert program.is_running()
-        # What was granted before does not count against what is granted now.
+        # The earlier jump must not shorten a new deadline.
         await fence.client.extend(1, boottime_s() + 600)
         assert not (await fence.client.status()).expired
 
