@@ -181,10 +181,7 @@ impl<H: 'static> Shards<H> {
         &self,
         question: impl Fn(&Rc<H>) -> T + Clone + Send + 'static,
     ) -> Vec<T> {
-        let (sender, receiver) = std::sync::mpsc::channel();
-        self.each(move |hub| {
-            let _ = sender.send(question(hub));
-        });
+        let receiver = self.answers_to(question);
         let until = Instant::now() + ANSWER_WITHIN;
         let left = || until.saturating_duration_since(Instant::now());
         let mut answers = Vec::new();
@@ -192,5 +189,45 @@ impl<H: 'static> Shards<H> {
             answers.push(answer);
         }
         answers
+    }
+
+    /// Like `ask_now`, but waits for every shard that still runs. It is for decisions that a
+    /// missing answer would make wrong.
+    pub fn ask_all<T: Send + 'static>(
+        &self,
+        question: impl Fn(&Rc<H>) -> T + Clone + Send + 'static,
+    ) -> Vec<T> {
+        self.answers_to(question).into_iter().collect()
+    }
+
+    fn answers_to<T: Send + 'static>(
+        &self,
+        question: impl Fn(&Rc<H>) -> T + Clone + Send + 'static,
+    ) -> std::sync::mpsc::Receiver<T> {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        self.each(move |hub| {
+            let _ = sender.send(question(hub));
+        });
+        receiver
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ask_all_waits_for_a_late_shard_but_not_for_an_ended_one() {
+        let (late, mut inbox) = mpsc::unbounded_channel();
+        let (ended, _) = mpsc::unbounded_channel();
+        let shard = std::thread::spawn(move || {
+            if let Some(Order::Do(job)) = inbox.blocking_recv() {
+                std::thread::sleep(ANSWER_WITHIN + Duration::from_millis(200));
+                job(&Rc::new(7));
+            }
+        });
+        let shards: Shards<u8> = Shards::new(vec![late, ended]);
+        assert_eq!(shards.ask_all(|hub| **hub), [7]);
+        assert!(shard.join().is_ok());
     }
 }

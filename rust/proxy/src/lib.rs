@@ -210,7 +210,7 @@ impl Proxy {
 
     /// Whether an operator has paused a database, or all of them (PAUSE, KILL).
     pub fn is_paused(&self) -> bool {
-        let each = self.shards.ask_now(|hub| !hub.paused.borrow().is_empty());
+        let each = self.shards.ask_all(|hub| !hub.paused.borrow().is_empty());
         each.contains(&true)
     }
 
@@ -269,7 +269,7 @@ impl Proxy {
         }
         // Wait for the shards, so that the caller can take back a client that was just being
         // packed.
-        self.shards.ask_now(|_| ());
+        self.shards.ask_all(|_| ());
         Ok(())
     }
 
