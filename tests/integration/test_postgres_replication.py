@@ -112,8 +112,9 @@ async def test_a_cut_off_copy_can_be_begun_again(machine: Machine) -> None:
     with pytest.raises(asyncio.CancelledError):
         await copying
     assert (await fra.observe()).run is Run.ABSENT, "half a copy is none"
-    assert not [each for each in fra.living() if each.name() == "pg_basebackup"]
     await ams.no_walsenders()
+    last_file = first_file.with_name("global") / "pg_control"
+    assert not last_file.exists(), "pg_basebackup went on to its end"
     fra = machine.node("fra")
     await fra.server.clone("ams")
     await follows_again(fra, ams)

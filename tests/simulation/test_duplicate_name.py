@@ -4,7 +4,7 @@ import pytest
 
 from flightmode.model.cluster import Mode
 from simulator.fault import Fault
-from tests.simulation.stories import AT_S, began_s, gap_s, leaders, play, rules, states
+from tests.simulation.stories import AT_S, began_s, gap_s, leaders, play, states
 
 
 @pytest.mark.parametrize("name", ["ams", "fra", "wit"])
@@ -20,7 +20,8 @@ def test_a_machine_that_comes_under_a_name_that_is_taken_leaves_everything_as_it
 
 def test_the_newcomer_says_so_and_begins_nothing() -> None:
     result = play(Fault(AT_S, "namesake", "fra", 20.0))
-    told = [each for each in rules(result, "fra") if each.startswith("namesake: ")]
+    story = result.history.story
+    told = [what for _, who, what in story if who == "fra" and what.startswith("namesake: ")]
     assert told
     assert all("->" not in each for each in told)
 

@@ -209,8 +209,7 @@ def test_what_goes_wrong_ends_where_it_began(changes):
 def test_it_is_refused_with_the_reason(state, words):
     decision = decide(leader(store=store(state, requests=(ASKED,))))
     finishes = [f for f in done(decision, FinishRequest) if isinstance(f, FinishRequest)]
-    if state is not SOLO:
-        assert finishes
+    assert finishes
     for finish in finishes:
         assert not finish.ok
         assert words in finish.why
