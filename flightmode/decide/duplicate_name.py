@@ -1,4 +1,4 @@
-"""Handles two machines with one node name, as after an address change in flightmode.toml (R45).
+"""Handles two machines with one node name, as after an address change in flightmode.toml.
 
 The other machine is the *namesake*. The state names the leader but not its machine, so both
 machines would read that they lead. The machine that holds the term continues normally (I9). No

@@ -45,7 +45,7 @@ class Member:
     kind: NodeKind
     version: str
     machine: str
-    """The host's machine id, to detect two agents with the same name (R45)."""
+    """The host's machine id, to detect two agents with the same name."""
     term: int
     """The term it last saw."""
     run: Run
