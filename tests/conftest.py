@@ -26,8 +26,8 @@ pytest_plugins = ["tests.failure_logs"]
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# How long an example takes says more of what else the machine does.
-settings.register_profile("flightmode", deadline=None)
+# No deadline, because a busy machine makes any example slow. Each run tries the same examples.
+settings.register_profile("flightmode", deadline=None, derandomize=True)
 settings.load_profile("flightmode")
 
 

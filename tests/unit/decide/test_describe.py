@@ -1,4 +1,4 @@
-"""Every verb can be said."""
+"""Every action has a description in words."""
 
 from dataclasses import astuple
 from typing import Any, get_args
