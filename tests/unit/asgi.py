@@ -28,7 +28,7 @@ async def call(
     certificate: str | None = None,
     headers: dict[str, str] | None = None,
 ) -> Reply:
-    """One request and its whole reply."""
+    """Send one request, and return the complete reply."""
     data = body if isinstance(body, bytes) else b"" if body is None else json.dumps(body).encode()
     scope = {
         "type": "http",

@@ -1,4 +1,4 @@
-"""Run a command line in process, as a shell would see it."""
+"""Run a `flightmode` command in process, and capture its exit status and output."""
 
 import json
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ class Ran:
 
 
 def flightmode(capsys: pytest.CaptureFixture[str], *words: object) -> Ran:
-    """Exit status and output; what was captured before is dropped."""
+    """Run a command, and return its exit status and output.  Earlier output is discarded."""
     capsys.readouterr()
     with pytest.raises(SystemExit) as ended:
         run([str(word) for word in words])
@@ -37,7 +37,10 @@ def flightmode(capsys: pytest.CaptureFixture[str], *words: object) -> Ran:
 
 
 def local(directory: Path) -> Path:
-    """Its file with paths of the node `ams` below the directory itself; returns its path."""
+    """Edit the cluster's flightmode.toml so that `ams` is this machine, and return its path.
+
+    `ams` gets the address 127.0.0.1, and the nodes' paths move below `directory`.
+    """
     path = directory / "flightmode.toml"
     document = tomlkit.parse(path.read_text())
     document["tls"]["directory"] = "nodes/{node}/tls"  # type: ignore[index]

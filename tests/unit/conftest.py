@@ -1,4 +1,4 @@
-"""A cluster's directory, for tests of verbs that need no cluster."""
+"""Fixtures that run `init`, for tests of commands that need no running cluster."""
 
 from pathlib import Path
 

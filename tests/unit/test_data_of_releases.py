@@ -1,6 +1,6 @@
-"""What an agent of an earlier version left on its node and in etcd opens in this one.
+"""This version reads the files and etcd records that an earlier release's agent left.
 
-Recorded on a cluster that ran commit eba9a44, under `recorded/`.  New fields have defaults there.
+`recorded/` holds them, from a cluster that ran commit eba9a44.  Newer fields get their defaults.
 """
 
 import json

@@ -73,7 +73,7 @@ def test_second_user(shared):
 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
-    """Where pytest ran those tests, and what it printed."""
+    """Run `TESTS` in a separate pytest, and return its directory and output."""
     home = tmp_path_factory.mktemp("failures")
     (home / "test_them.py").write_text(TESTS)
     (home / "pytest.ini").touch()

@@ -1,4 +1,4 @@
-"""Certificates and passwords: what is issued can be used, what is wrong is named."""
+"""Certificates and passwords: issued ones work, and an error names what is wrong with others."""
 
 import socket
 import ssl
@@ -125,7 +125,7 @@ def test_a_key_that_others_can_read_is_refused_with_the_remedy(node: Path) -> No
 
 
 def handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> dict[str, object]:
-    """Both ends over a socket pair; returns the client's certificate as the server sees it."""
+    """Do a TLS handshake over a socket pair.  Return the client certificate that the server saw."""
     here, there = socket.socketpair()
     seen: list[dict[str, object] | BaseException] = []
 

@@ -1,4 +1,4 @@
-"""A program ends with its caller, and so does everything that it has started."""
+"""A cancelled or timed-out `process.run` ends the program and all its children."""
 
 import asyncio
 import time
@@ -14,7 +14,7 @@ ENVIRONMENT = {"LC_ALL": "C", "PATH": "/usr/bin:/bin"}
 
 
 def leaving_a_child(note: Path) -> list[str]:
-    """A shell whose own child goes on without it; the note says who that is."""
+    """Return a shell command whose child would outlive it.  It writes the child's pid to `note`."""
     return ["/bin/sh", "-c", 'sleep 600 & echo "$!" >"$0.new" && mv "$0.new" "$0"; wait', str(note)]
 
 
@@ -44,7 +44,7 @@ async def test_a_cancel_during_the_start_leaves_no_program_behind(tmp_path: Path
     running = asyncio.create_task(process.run(leaving_a_child(note), ENVIRONMENT))
     while not note.exists():
         await asyncio.sleep(0)
-        time.sleep(0.2)  # noqa: ASYNC251 - the busy machine
+        time.sleep(0.2)  # noqa: ASYNC251 - simulates a busy machine
     running.cancel()
     await asyncio.wait({running}, timeout=WAIT_S)
     assert running.cancelled(), "it waits for a child that has its pipes"

@@ -1,4 +1,4 @@
-"""The pages made from the code are as the code is, and every code has its words."""
+"""The generated reference pages match the code, and every error code is documented."""
 
 import re
 from pathlib import Path

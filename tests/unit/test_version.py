@@ -14,7 +14,7 @@ from tests.operator_machine import ROOT, git
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
-    """Two commits, and no tag."""
+    """Create a git repository with two commits and no tag."""
     root = tmp_path / "checkout"
     (root / "flightmode").mkdir(parents=True)
     for name in (".gitattributes", ".git_archival.txt"):

@@ -1,4 +1,4 @@
-"""Views of a small healthy cluster, and ways to spoil them: values, nothing more."""
+"""Builds views of a healthy three-node cluster.  Keyword arguments replace single fields."""
 
 from dataclasses import replace
 
@@ -29,7 +29,7 @@ STATE = ClusterState("7001", 4, "ams", Mode.SYNC, ("fra",), 17, "bootstrap", WAL
 
 
 def member(name: str, **changes: object) -> Member:
-    """What a healthy node of that name says: ams leads, fra follows."""
+    """Return the record that this node publishes when healthy: ams leads, and fra follows."""
     kind = next(node.kind for node in NODES if node.name == name)
     run = {"ams": Run.PRIMARY, "fra": Run.STANDBY, "wit": Run.ABSENT}[name]
     healthy = Member(
@@ -61,12 +61,12 @@ def member(name: str, **changes: object) -> Member:
 
 
 def seen(about: Member, ago_s: float = 0.5) -> MemberSeen:
-    """That record, last changed so long ago."""
+    """Return the member's record as seen in etcd, last changed `ago_s` seconds ago."""
     return MemberSeen(about, 10, NOW_S - ago_s)
 
 
 def store(*members: MemberSeen, state: ClusterState | None = STATE, **changes: object) -> StoreView:
-    """A store that answers; all three members have just spoken unless some are given."""
+    """Return the view of a reachable etcd.  Without `members`, all three have just published."""
     about = members or tuple(seen(member(node.name)) for node in NODES)
     healthy = StoreView(True, NOW_S, state, 50, NOW_S - 0.3, None, about)
     return replace(healthy, **changes)  # type: ignore[arg-type]
@@ -101,7 +101,7 @@ _FENCES = {
 
 
 def view(me: str = "ams", **changes: object) -> View:
-    """A moment of a healthy cluster as `me` sees it."""
+    """Return the view that the node `me` has of a healthy cluster."""
     node = next(node for node in NODES if node.name == me)
     healthy = View(
         now_s=NOW_S,

@@ -1,4 +1,4 @@
-"""A mistake beside the agent's loop is told, and ends nothing."""
+"""A background task of the agent that fails is reported and restarted."""
 
 import asyncio
 from typing import Any

@@ -1,4 +1,4 @@
-"""A machine that stood still goes by nothing that it was allowed before (S1)."""
+"""After a machine was frozen, its earlier renewals and promises are void (S1)."""
 
 from dataclasses import dataclass
 

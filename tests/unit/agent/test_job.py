@@ -1,4 +1,4 @@
-"""A copy of a leader that leads no more is given up."""
+"""A clone job is cancelled when its source is no longer the leader."""
 
 import asyncio
 
@@ -14,14 +14,14 @@ from tests.wait import WAIT_S
 
 
 class Waiting:
-    """A Postgres whose copy waits for a server with a disk that stands still."""
+    """A fake Postgres whose clone never ends, as if the source's disk had stalled."""
 
     async def clone(self, leader: str) -> None:
         await asyncio.Event().wait()
 
 
 async def test_who_copies_a_leader_does_not_wait_for_it_once_another_one_leads() -> None:
-    """Nothing else would end that: the node would stay without data (S9)."""
+    """Nothing else would end the clone, so the node would stay without data (S9)."""
     node = Node()
     await node.know()
     bell = Bell()

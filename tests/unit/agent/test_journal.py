@@ -1,4 +1,4 @@
-"""The journal's writer: no disk stops decisions, and what is not written is counted."""
+"""The journal's writer: a failing disk blocks no decision, and dropped records are counted."""
 
 import os
 from dataclasses import replace
@@ -15,7 +15,7 @@ from tests.wait import until_blocking
 
 
 def write(journal: FileJournal, rule: str) -> None:
-    """A record that follows another rule than the one before is always kept."""
+    """Write a record with this rule.  The journal keeps each record whose rule has changed."""
     journal.write(view(), replace(decide(view()), rule=rule), ())
 
 
@@ -85,7 +85,7 @@ def test_a_restarted_agent_does_not_append_to_a_torn_line(tmp_path: Path) -> Non
 
 
 def test_where_300_timelines_began_is_told_once_in_each_file(tmp_path: Path) -> None:
-    """It would be most of each line, several times over."""
+    """Otherwise each line would hold the timeline history several times, and little else."""
     history = History(301, tuple(Switch(each, Lsn(each << 24)) for each in range(1, 301)))
     now = view()
     seen = replace(now, server=replace(now.server, history=history))

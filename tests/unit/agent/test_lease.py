@@ -1,4 +1,4 @@
-"""S6 in the agent: a promise and a claim never cross, and a promise reaches the fence."""
+"""The agent's peer lease (S6): promises exclude claims, and extend the fence's deadline."""
 
 import asyncio
 from dataclasses import dataclass, field, replace
@@ -38,7 +38,7 @@ class Clock:
 
 
 class Sick(MemoryStore):
-    """An etcd that can fall silent, also after it has taken a request."""
+    """A fake etcd whose reads and commits raise StoreUnknown while `silent` is set."""
 
     silent = False
 
@@ -55,7 +55,7 @@ class Sick(MemoryStore):
 
 @dataclass
 class Node:
-    """fra's agent, as far as promises and claims go."""
+    """The parts of fra's agent that give promises and send claims."""
 
     clock: Clock = field(default_factory=Clock)
     etcd: MemoryCluster = field(default_factory=MemoryCluster)
@@ -72,7 +72,7 @@ class Node:
         self.etcd.commit((), (Put(keys.state(CLUSTER), codec.dump(state)),))
 
     async def know(self) -> None:
-        """Two looks with a renewal between them."""
+        """Read the state before and after a renewal, so that the node has seen it change."""
         self.agreed(SYNC)
         await self.tracker.read()
         self.agreed(replace(SYNC, renewal=41))
@@ -83,7 +83,7 @@ class Node:
         await self.tracker.read()
 
     async def claim(self) -> str | None:
-        """What became of it."""
+        """Try to claim the next term.  Return the error, or None on success."""
         revision = self.tracker.view.state_revision
         state = replace(SYNC, term=4, leader="fra", mode=Mode.SOLO, sync=(), renewal=42)
         swap = SwapState("claim", revision, state)
@@ -127,7 +127,7 @@ async def test_a_handover_is_taken_whatever_was_promised() -> None:
 
 
 async def test_nothing_is_promised_beside_a_machine_of_the_same_name() -> None:
-    """It is the other one that would have to keep it."""
+    """The other machine would not know of the promise, and could break it."""
     node = Node()
     await node.know()
     await node.fall_silent()
@@ -172,7 +172,7 @@ async def extended(
 ) -> list[tuple[int, float]]:
     """Return the deadlines that these promises give a leader's fence.
 
-    `before_s` is its old one.
+    `before_s` is the fence's previous deadline.
     """
     node.agreed(replace(SYNC, leader="fra", sync=("ams",)))
     await node.tracker.read()
@@ -214,7 +214,7 @@ async def test_a_promise_extends_the_fence_at_once_and_only_forward() -> None:
 
 
 async def test_a_promise_shortens_no_deadline() -> None:
-    """That of a pause lies far beyond it, and only a look knows whether the pause still lasts."""
+    """A later deadline comes from a pause, and only the loop knows whether that has ended."""
     promised = (Leased("ams", 3, 99.0, 5.0),)
     assert await extended(Node(), promised, before_s=160.0) == []
     assert len(await extended(Node(), promised, before_s=101.0)) == 1
@@ -227,7 +227,7 @@ async def test_a_promise_gives_no_deadline_to_who_is_alone() -> None:
 
 
 class SlowFence:
-    """Carries out what it is asked for a while after it was asked, each in its own time."""
+    """A fake fence that records calls.  `extend` completes only when `extends` is set."""
 
     def __init__(self) -> None:
         self.told: list[str] = []
@@ -247,7 +247,7 @@ class SlowFence:
 
 
 async def test_a_promise_on_its_way_to_the_fence_does_not_overtake_the_lift() -> None:
-    """Else a leader that is alone has a deadline again, and etcd may fall silent next (I6)."""
+    """Otherwise a leader in mode solo has a deadline again, and an etcd outage fences it (I6)."""
     node, fence = Node(), SlowFence()
     node.agreed(replace(SYNC, leader="fra", sync=("ams",)))
     await node.tracker.read()

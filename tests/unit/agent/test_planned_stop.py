@@ -1,4 +1,4 @@
-"""Which processes a planned stop waits for, and which it doesn't."""
+"""A planned stop first lets open transactions finish, if the action has a `settle_s`."""
 
 import pytest
 
@@ -12,7 +12,7 @@ from simulator.memory.fence import MemoryFence
 
 
 class Machine:
-    """A postmaster that ends when it is asked to; and what was done there, in order."""
+    """A fake clock, process tree and Postgres in one.  `happened` lists the calls in order."""
 
     def __init__(self, *, answers: bool = True) -> None:
         self.happened: list[str] = []
@@ -24,7 +24,7 @@ class Machine:
     def wall_s(self) -> float:
         return 1e9
 
-    # ------------------------------------------------------------------ the fence's tree
+    # ------------------------------------------------------------------ the fence's process tree
 
     def start(self, request: StartRequest) -> int:
         self.pid = 7
@@ -59,7 +59,7 @@ class Machine:
 
 
 async def stopped(action: StopPostgres, *, answers: bool = True) -> list[str]:
-    """What happened until nothing of Postgres ran."""
+    """Run the stop until no Postgres process is left, and return the recorded calls."""
     machine = Machine(answers=answers)
     fence = MemoryFence(machine.now_s, machine.wall_s, machine)
     await fence.start(StartRequest(None, Role.STANDBY, 3, None))

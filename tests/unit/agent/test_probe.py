@@ -1,4 +1,4 @@
-"""What the failures of the deep probe add up to (S10)."""
+"""How failed deep probes add up to the duration of a hang (S10)."""
 
 import pytest
 
@@ -31,7 +31,7 @@ def test_a_disk_that_stalls_is_told_from_a_deaf_postmaster() -> None:
 
 
 def test_what_an_agent_stood_still_does_not_count() -> None:
-    """In a probe, in the first as in a later one, or between two."""
+    """The agent may freeze during the first probe, during a later one, or between two."""
     assert fail((DEAF, 10.0, 70.0)).failing_since_s == 70.0 - PROBE_S
     in_the_second = fail((DEAF, 10.0, 11.5), (DEAF, 11.6, 70.0))
     between = fail((DEAF, 10.0, 11.5), (DEAF, 68.5, 70.0))
@@ -40,6 +40,6 @@ def test_what_an_agent_stood_still_does_not_count() -> None:
 
 
 def test_an_agent_that_is_slow_twice_has_not_waited_for_four_seconds() -> None:
-    """It was blocked for 2 s in each probe, and Postgres is well."""
+    """Each probe took 2 s because the agent was blocked.  Postgres is healthy."""
     slow = fail((STALLED, 10.0, 12.0), (STALLED, 12.1, 14.1))
     assert slow.failing_since_s == pytest.approx(14.1 - 3.1)

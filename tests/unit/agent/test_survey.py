@@ -1,4 +1,4 @@
-"""How soon a node looks again at what the next failover needs."""
+"""How soon a node repeats its readiness check."""
 
 import asyncio
 from dataclasses import replace
@@ -15,7 +15,7 @@ PROXY = "10.0.0.9"
 
 
 class Node:
-    """Its proxy connects after the first look, or never."""
+    """A fake node whose proxy connects after the first readiness check, or never."""
 
     def __init__(self, comes: tuple[str, ...]) -> None:
         self.comes, self.looks, self.looked_again = comes, 0, asyncio.Event()
@@ -35,7 +35,7 @@ class Node:
 async def test_a_standby_that_misses_a_proxy_soon_looks_once_more(
     comes: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else `status` says for 25 s after each return that the proxy is cut off (FM673)."""
+    """Otherwise `status` reports the proxy as cut off (FM673) for 25 s after a standby starts."""
     monkeypatch.setattr(survey, "_CONNECTS_S", 0.0)
     monkeypatch.setattr(survey, "READINESS_EVERY_S", 3600.0)
     node, view = Node(comes), replace(follower(), policy=replace(POLICY, proxies=(PROXY,)))

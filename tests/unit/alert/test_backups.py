@@ -1,4 +1,4 @@
-"""Backups that would not help are told; those that would are not."""
+"""Late or unusable backups raise a signal, and good ones don't."""
 
 from dataclasses import replace
 

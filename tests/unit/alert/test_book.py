@@ -1,4 +1,4 @@
-"""The alert book: one alert for one thing, however often it is seen."""
+"""The alert book: each problem has one alert, however often it is seen."""
 
 from dataclasses import replace
 

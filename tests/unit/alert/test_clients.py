@@ -1,4 +1,4 @@
-"""Clients that a proxy does not serve; each rule with the case in which it stays silent."""
+"""Alerts about clients that a proxy does not serve, and the cases that raise none."""
 
 from typing import Any
 
@@ -19,7 +19,7 @@ def said(**changes: Any) -> dict[str, Any]:
 
 
 def told_after(seconds: float, one: dict[str, Any]) -> list[tuple[str, Level]]:
-    """What Jo has been told when it has lasted that long."""
+    """Return the text and level of each message due once the report has lasted `seconds`."""
     signals = tuple(client_signals([one]))
     book = noted(noted(Book(), signals, 0.0), signals, seconds)
     found = due(book, Plan(("jo",)), seconds)

@@ -13,7 +13,7 @@ PLAN = Plan(("owner", "deputy"), escalate_after_s=600.0, repeat_every_s=300.0)
 
 
 def told(book: Book, plan: Plan, wall_s: float) -> tuple[Book, list[tuple[str, str]]]:
-    """Send what is due; the book after it, and who got what."""
+    """Mark the due messages as sent.  Return the new book, and each one's kind and recipient."""
     messages = due(book, plan, wall_s)
     for each in messages:
         book = sent(book, each.alert.id, Sent(each.person, wall_s, each.kind is Kind.CLEARED))
@@ -42,7 +42,7 @@ def test_who_could_not_be_reached_yet_has_not_been_asked() -> None:
 
 
 def test_an_alarm_does_not_wait_for_whom_nothing_reaches() -> None:
-    """Each of them is still tried, and has no turn of the others'."""
+    """An unreachable person is still tried, but does not delay the call to the next one."""
     book, plan = noted(Book(), [DOWN], 0.0), replace(PLAN, people=("owner", "deputy", "third"))
     assert [each.person for each in due(book, plan, 0.0, {"owner"})] == ["owner", "deputy"]
     assert len(due(book, plan, 0.0, {"owner", "deputy", "third"})) == 3
@@ -92,7 +92,7 @@ def test_without_people_nothing_is_due() -> None:
 
 
 def test_what_is_over_before_its_first_message_could_leave_wakes_nobody() -> None:
-    """A node that was cut off could send nothing, and by now it sees that all is well."""
+    """A node that was cut off could send nothing, and now it sees a healthy cluster."""
     book = noted(noted(Book(), [DOWN], 0.0), [DOWN], 20.0)
     assert due(book, PLAN, 20.0)
     assert due(noted(book, [], 25.0), PLAN, 25.0) == ()
@@ -122,7 +122,7 @@ def test_a_short_failover_after_an_outage_is_no_alarm() -> None:
 
 
 def test_an_alarm_in_somebody_s_hands_stays_one_until_its_end_is_told() -> None:
-    """One that a warning has grown into: the next look finds only a warning again."""
+    """A warning has escalated to an alarm, but later checks still report it as a warning."""
     lasting = replace(DISK, alarm_after_s=1800.0)
     book, _ = told(noted(Book(), [lasting], 0.0), PLAN, 0.0)
     book, loud = told(noted(book, [lasting], 1800.0), PLAN, 1800.0)

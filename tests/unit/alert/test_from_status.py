@@ -1,4 +1,4 @@
-"""From a status to signals; each rule with the case in which it stays silent."""
+"""Which signals a status raises, and the cases that raise none."""
 
 from dataclasses import replace
 
@@ -22,14 +22,14 @@ def showing(*findings: StatusFinding) -> Status:
 
 
 def told_after(seconds: float, *findings: StatusFinding) -> list[tuple[str, Level]]:
-    """What Jo has been told when it has lasted that long."""
+    """Return the code and level of each message due once the findings have lasted `seconds`."""
     signals = signals_of(showing(*findings))
     book = noted(noted(Book(), signals, 0.0), signals, seconds)
     return [(each.alert.signal.code, each.alert.signal.level) for each in due(book, PLAN, seconds)]
 
 
 def blind_for(seconds: float) -> Status:
-    """What a witness says that has lost both database hosts, and etcd with them."""
+    """Return the status of a witness that lost both database hosts, and so etcd, `seconds` ago."""
     lost = (finding(lacks.PrimaryLost.code),)
     return Status(store_reachable=False, store_age_s=seconds, findings=lost)
 
@@ -99,7 +99,10 @@ def test_who_reaches_nobody_does_not_claim_to_know() -> None:
 
 
 def alarm_after(first_look_s: float) -> int:
-    """When Jo is called after a loss of both database hosts, by a steward that first looks then."""
+    """Return the seconds from the loss of both database hosts to the first alarm.
+
+    The steward's checks start one second after `first_look_s`, and repeat each second.
+    """
     book, now_s = Book(), first_look_s
     while not due(book, PLAN, now_s):
         now_s += 1.0
@@ -112,7 +115,7 @@ def test_a_steward_that_looks_late_calls_no_later() -> None:
 
 
 def test_a_node_cut_off_for_a_moment_calls_nobody_though_etcd_has_long_been_away() -> None:
-    """The database nodes serve without etcd, and their stewards speak."""
+    """The database nodes serve without etcd, and their stewards send alerts."""
     assert alarm_after(3600) == 3603
 
 

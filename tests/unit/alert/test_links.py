@@ -1,4 +1,4 @@
-"""A signed link is good for one alarm, for a day, and for nothing that it was not made for."""
+"""A signed link is valid for one alarm and one day.  A changed link is invalid."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Signals of machines and of other services, each with the case in which it stays silent."""
+"""Signals about machines and external services, and the cases that raise none."""
 
 from dataclasses import replace
 
@@ -12,7 +12,7 @@ NOW = 100 * DAY_S
 
 
 def filling(full_in_s: float) -> Readings:
-    """A disk that is half full now, and full after so long if it goes on like that."""
+    """Return readings of a half-full disk that, at its current rate, is full in `full_in_s`."""
     found = Readings("ams", NOW, cores=2, memory_size=1, disk_size=2_000_000)
     for hour in range(24, 0, -1):
         used = int(1_000_000 * (1 - hour * HOUR_S / full_in_s))

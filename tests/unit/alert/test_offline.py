@@ -1,4 +1,4 @@
-"""What one node has said without etcd joins the book of all: once, and under its known name."""
+"""Alerts that a node sent without etcd are merged into the shared book once, and keep their IDs."""
 
 from dataclasses import replace
 
@@ -61,7 +61,7 @@ def test_the_node_that_speaks_next_goes_on_where_the_one_before_stopped() -> Non
 
 
 def test_an_answer_to_the_outage_before_is_none_to_the_one_that_came_back() -> None:
-    """A node tells late what it had said alone; meanwhile it was over, and is so again."""
+    """The offline book is merged late.  Meanwhile the outage has ended and begun again."""
     spoken = replace(TOLD, book=acknowledged(TOLD.book, "A7", "Jo", 115.0))
     came_back = noted(noted(noted(TOLD.book, [], 200.0), [OUTAGE], 400.0), [OUTAGE], 420.0)
     (both,) = joined(came_back, spoken).alerts

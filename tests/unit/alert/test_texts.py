@@ -1,4 +1,4 @@
-"""The words of an alert: customers first, then the cause, then one command."""
+"""The text of an alert: the effect on customers, then the cause, then one command."""
 
 from datetime import UTC
 

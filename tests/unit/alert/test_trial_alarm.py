@@ -1,4 +1,4 @@
-"""The test alert: each person gets one, and only an answer proves anything."""
+"""The test alert: each person gets one, and only an answer proves that alerts reach them."""
 
 from flightmode.alert.book import KEPT, Book, Sent, acknowledged, noted, sent
 from flightmode.alert.due import Plan, due

@@ -1,4 +1,4 @@
-"""Who can't be reached: what proves it, when it began, and who is told."""
+"""When a person counts as unreachable, since when, and which person gets the warning."""
 
 from dataclasses import replace
 
@@ -18,7 +18,7 @@ def told(*troubles: Trouble) -> list[str]:
 
 
 def test_a_network_error_of_one_node_says_nothing_of_the_person() -> None:
-    """The node may be cut off.  Another one has the duty soon, and tries again."""
+    """The node itself may be cut off.  Another node soon takes over the alerts and tries again."""
     one = after((), [SILENT], "ams")
     assert told(*one) == told(*after(one, [SILENT], "ams")) == []
     both = after(one, [replace(SILENT, since_wall_s=130.0)], "fra")
@@ -47,7 +47,7 @@ def test_somebody_who_is_no_longer_in_the_file_is_no_warning() -> None:
 
 
 def whom(*troubles: Trouble) -> list[str]:
-    """Return the recipients of the warning about Jo, and of any other warning."""
+    """Return the recipients of the warning about Jo and of a warning about a disk."""
     disk = Signal("FM664", "ams", Level.WARNING, "Nothing.", "85 % are used", "df")
     book = Book(troubles=troubles)
     for wall_s in (1000.0, 1600.0):

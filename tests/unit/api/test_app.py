@@ -1,4 +1,4 @@
-"""The API of one node: what it answers, whom it obeys, what it writes down."""
+"""The API of one node: its responses, its access rules, and the requests it stores in etcd."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
@@ -30,13 +30,13 @@ from tests.unit.views import NOW_S, STATE, WALL_S, member, seen, store, view
 
 TOKEN = "a-token-of-the-cluster"
 NAMES = frozenset(("operator", "ams", "fra", "wit"))
-"""On certificates that may change something."""
+"""The certificate names that are allowed to change something."""
 DECISION = Decision("leading: serve", "primary of term 4", (), Memory(), 0.5)
 
 
 @dataclass
 class Face:
-    """An agent that stands still: a value with the shape that the API reads."""
+    """A fake agent with a fixed view and clock.  It has the interface that the API reads."""
 
     view: View | None = field(default_factory=view)
     decision: Decision | None = DECISION
@@ -55,7 +55,7 @@ class Face:
 
 
 class Api:
-    """The application on a store in memory."""
+    """The API's ASGI application, with an in-memory store."""
 
     def __init__(self, face: Face | None = None) -> None:
         self.face = face or Face()
@@ -234,7 +234,7 @@ OF_STEWARDS = {
     "/land",
 }
 READS = [each.path for each in ENDPOINTS if each.reads]
-"""As etcd's gateway has them."""
+"""The endpoints that only read, although they are POSTs as in etcd's gateway."""
 BODIES: dict[str, object] = {
     "/failover": {"to": "fra", "accept_data_loss": True},
     "/pause": {"for_s": 60},
@@ -428,7 +428,7 @@ async def test_the_state_of_a_paused_cluster_is_plain_in_status() -> None:
     assert (state["paused_by"], state["paused_until_wall_s"]) == ("operator", WALL_S + 60)
 
 
-# ------------------------------------------------------------------------- pages of others
+# ------------------------------------------------------------------------- cross-site requests
 
 FORMS = ("text/plain", "application/x-www-form-urlencoded", "multipart/form-data; boundary=x")
 OWN = {"Host": "10.0.0.1:8008", "Origin": "https://10.0.0.1:8008"}
@@ -543,7 +543,7 @@ async def test_a_deputy_s_restart_is_of_a_standby_also_when_it_is_read() -> None
 
 
 async def test_a_deputy_is_refused_everything_else() -> None:
-    """Whatever is added to the API later is closed to deputies until somebody opens it."""
+    """A new endpoint is closed to deputies unless it is explicitly opened to them."""
     api = Api()
     app = make_app(api.face, api.store, "main", Access(TOKEN, NAMES, frozenset(("deputy.anna",))))
     may = {"/alerts/acknowledge", "/switchover", "/pause", "/resume", "/restart"}

@@ -1,4 +1,4 @@
-"""A deputy's pause: an hour, and not again and again."""
+"""Deputies may pause the cluster for one hour in any six."""
 
 from dataclasses import dataclass
 
@@ -15,7 +15,7 @@ HOUR_S = 3600.0
 
 @dataclass
 class Later(Face):
-    """An agent whose wall clock goes on."""
+    """A fake agent whose wall clock the test advances with `passed_s`."""
 
     passed_s: float = 0.0
 
@@ -31,7 +31,7 @@ class Node:
         self.app = make_app(self.face, self.store, "main", access)
 
     async def pauses(self, who: str, for_s: float = HOUR_S) -> Reply:
-        """The leader carries out at once what is written down."""
+        """Request a pause, then delete the request, as if the leader had carried it out."""
         reply = await call(self.app, "POST", "/pause", {"for_s": for_s}, certificate=who)
         await self.store.commit((), (Delete(keys.request("main", "pause")),))
         return reply

@@ -61,7 +61,7 @@ def test_a_restore_begins_with_the_last_backup_before_the_moment() -> None:
 
 
 def test_backups_of_what_a_cluster_has_gone_back_from_lead_nowhere() -> None:
-    """It went back to position 200; one backup was made before that, one after."""
+    """Timeline 2 forks at LSN 200.  Timeline 1 has one backup before the fork and one after."""
     history = History(2, (Switch(1, Lsn(200)),))
     later, new = backup(3000, 300), replace(backup(4000, 250), timeline=2)
     assert on_timeline(history, (FIRST, later, new)) == (FIRST, new)

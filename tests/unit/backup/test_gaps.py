@@ -1,4 +1,4 @@
-"""Which segments have to be stored."""
+"""Which WAL segments and history files the archive must hold."""
 
 from flightmode.backup.gaps import history_files, missing
 from flightmode.model.archive import Segment, expected
@@ -6,7 +6,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History, Switch
 
 SIZE = 4 << 20
-# Twice promoted: in the middle of segment 5, and exactly at the end of segment 8.
+# Two promotions: in the middle of segment 5, and exactly at the end of segment 8.
 TWICE = History(3, (Switch(1, Lsn(5 * SIZE + 100)), Switch(2, Lsn(9 * SIZE))))
 
 

@@ -17,7 +17,10 @@ KINDS = {
 
 
 def left(letters: str, keep_full: int) -> str:
-    """Expire as pgBackRest does: it counts full backups, good or not.  Oldest first."""
+    """Return the backups that remain after expiry.  `letters` has one for each, oldest first.
+
+    Like pgBackRest, this counts all full backups, damaged or not.
+    """
     backups = [
         Backup(str(at), KINDS[each][0], at, at, NOWHERE, NOWHERE, 1, 1, damaged=KINDS[each][1])
         for at, each in enumerate(letters)

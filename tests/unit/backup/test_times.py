@@ -1,4 +1,4 @@
-"""A moment as a person writes it."""
+"""Parsing and printing a point in time as a person writes it."""
 
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo

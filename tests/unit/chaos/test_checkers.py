@@ -1,4 +1,4 @@
-"""Each checker finds what it is there to find, and nothing in a history that is sound."""
+"""Each checker finds its planted violation, and none in a correct history."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -110,7 +110,7 @@ def ends_with(
 
 
 def brings_back(history: History) -> History:
-    """A run whose last backup has what the database of `history` has."""
+    """Return a correct run whose restored backup holds the final data of `history`."""
     return replace(SOUND, restored=Restored(history.final))
 
 
@@ -233,7 +233,7 @@ def test_an_answer_that_was_late_on_its_way_is_no_dual_acknowledgement() -> None
 
 
 def test_who_only_looks_may_see_what_no_order_explains() -> None:
-    """M. Cahill: the read-only anomaly of snapshot isolation, here with values 4 and 5."""
+    """A read-only transaction may see value 4 without the earlier 5.  One that writes may not."""
     final = SOUND.final
     assert final is not None
     lists = {**final.lists, 2: (4,), 3: (5,)}

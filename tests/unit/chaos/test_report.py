@@ -1,4 +1,4 @@
-"""What a fault costs: the longest time without a commit that touches its round."""
+"""The chaos report.  A fault's cost is the longest gap between commits that overlaps its round."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""All follows from the seed, and no round strikes more than I9 allows."""
+"""The seed determines the schedule, and no round injects more faults than I9 allows."""
 
 from itertools import islice
 from random import Random
@@ -58,14 +58,14 @@ def test_the_disk_of_a_host_without_power_is_left_alone() -> None:
 
 
 def test_who_is_frozen_or_waits_for_its_disk_is_not_upgraded() -> None:
-    """It would neither end nor begin (seeds 92 and 95)."""
+    """Such a process could neither exit nor start (seeds 92 and 95)."""
     for plan in plans(6):
         families = {family(strike.nemesis) for strike in plan.strikes}
         assert "upgrade" not in families or families.isdisjoint({"pause", "disk"})
 
 
 def test_who_is_alone_and_then_loses_its_host_keeps_everybody_waiting() -> None:
-    """The other way round it had no time to record that it is alone."""
+    """In the opposite order, the primary has no time to switch to mode solo."""
 
     def go_on(*kinds: str) -> bool:
         return commits_go_on([Strike(BY_NAME[kind], "primary", Random(1)) for kind in kinds])

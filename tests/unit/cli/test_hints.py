@@ -1,4 +1,4 @@
-"""What the command line says when something is in the way: where it is, and what to type there."""
+"""Errors of the command line say where the problem is, and what to type."""
 
 import os
 import tempfile
@@ -59,7 +59,7 @@ def test_certificates_that_are_no_good_are_renewed_in_the_cluster_that_was_named
 def test_a_moment_without_from_backup_is_refused_before_any_file_is_read(
     tmp_path: Path, capsys: Capsys
 ) -> None:
-    """Else somebody who has lost all machines would get an empty database."""
+    """Otherwise a user who has lost all machines would get an empty database."""
     toml = tmp_path / "flightmode.toml"
     ran = flightmode(capsys, "provision", "--at", "14:03", "--config", toml, "--json")
     assert (ran.error["code"], ran.error["message"]) == ("FM502", "--at needs --from-backup")
@@ -68,7 +68,7 @@ def test_a_moment_without_from_backup_is_refused_before_any_file_is_read(
 def test_an_upgrade_that_has_nobody_to_ask_says_so_before_it_makes_anything(
     tmp_path: Path, capsys: Capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its wheels may take a minute."""
+    """Building the wheels may take a minute."""
     cache = tmp_path / "cache"
     monkeypatch.setenv("XDG_CACHE_HOME", str(cache))
     home = tmp_path / "cluster"
@@ -116,7 +116,7 @@ def test_where_nothing_can_be_made_init_says_where(made: Path, capsys: Capsys) -
 
 @contextmanager
 def as_nobody() -> Iterator[None]:
-    """Root may look everywhere."""
+    """Run as the user `nobody` if the test runs as root, because root ignores file permissions."""
     if os.geteuid() != 0:
         yield
         return

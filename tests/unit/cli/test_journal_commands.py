@@ -1,4 +1,4 @@
-"""The verbs that read what a node has written: why, replay, logs."""
+"""The commands that read a node's journal and logs: why, replay, logs."""
 
 import json
 import signal
@@ -34,7 +34,7 @@ Capsys = pytest.CaptureFixture[str]
 
 @pytest.fixture
 def journal(made: Path) -> Path:
-    """Two decisions of ams as today's rules make them."""
+    """Write a journal with two decisions of ams by the current rules, and a torn last line."""
     path = made / "nodes/ams/state/journal.jsonl"
     path.parent.mkdir()
     closed = replace(view().server, admits_clients=False, sync_since=NOWHERE)
@@ -118,7 +118,7 @@ def test_a_journal_that_is_none_is_refused(made: Path, capsys: Capsys) -> None:
 
 
 def own_address() -> str:
-    """One of this machine's that is not loopback, as another machine would write it."""
+    """Return an address of this machine that is not loopback.  Skip the test if there is none."""
     addresses = [each for some in psutil.net_if_addrs().values() for each in some]
     found = [each.address for each in addresses if each.family in (AF_INET, AF_INET6)]
     mine = [each for each in found if "%" not in each and not ip_address(each).is_loopback]

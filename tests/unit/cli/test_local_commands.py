@@ -1,4 +1,4 @@
-"""The verbs that need no cluster: init, check, fence, agent."""
+"""The commands that need no running cluster: init, check, fence, agent."""
 
 import os
 import re
@@ -239,7 +239,7 @@ def test_what_needs_a_user_of_the_system_says_that_there_is_none(made: Path, ver
         pytest.skip("a fence that is not root runs Postgres as itself")
     path = local(made)
     path.write_text(path.read_text().replace('#user = "postgres"', 'user = "nobody_of_that_name"'))
-    # A process of its own: an agent says where logs go, for the whole process.
+    # Use a subprocess, because the agent configures logging for its whole process.
     argv = [sys.executable, "-m", "flightmode.cli.main", verb, "--config", path, "--node", "ams"]
     ran = subprocess.run(argv, capture_output=True, text=True, timeout=100, check=False)
     assert ran.returncode == 78, ran.stderr
@@ -268,7 +268,7 @@ def test_the_log_of_another_machine_is_looked_for_there(made: Path, capsys: Caps
 def test_on_a_node_the_log_of_another_is_not_its_own(
     made: Path, capsys: Capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each machine has its logs in the same place."""
+    """All machines use the same log paths, so the local file would be the wrong node's."""
     path = made / "flightmode.toml"
     mine = {place(path).config.nodes["ams"].host}
     monkeypatch.setattr("flightmode.operations.local.cluster_dir._own_addresses", lambda: mine)

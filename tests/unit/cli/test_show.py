@@ -34,7 +34,7 @@ def test_what_is_lacking_comes_with_its_command_and_where_to_type_it() -> None:
 
 
 def test_a_dead_machine_is_no_second_primary() -> None:
-    """It led before, and said so last."""
+    """fra was the previous leader, and its last report still says `primary`."""
     dead = seen(member("fra", run="primary", streaming=False), 40)
     told = status_of(view(store=store(seen(member("ams")), dead, seen(member("wit")))), None, NOW_S)
     assert [each.role for each in told.nodes] == ["leader", "silent", "witness"]
@@ -42,7 +42,7 @@ def test_a_dead_machine_is_no_second_primary() -> None:
 
 
 def test_a_node_of_an_older_version_is_shown_too() -> None:
-    """An upgrade has just begun: its /status has no findings yet."""
+    """Early in an upgrade, the node that answers has no findings in its /status yet."""
     warned = seen(member("fra", warnings=("disk",)))
     about = store(seen(member("ams")), warned, seen(member("wit")))
     told = status_of(view(store=about), None, NOW_S).model_dump(mode="json")
@@ -55,7 +55,7 @@ def test_a_node_of_an_older_version_is_shown_too() -> None:
 
 
 def test_what_span_no_backup_brings_back_is_said() -> None:
-    """WAL was given up, and a full backup began the next span."""
+    """Some WAL was never archived, and a full backup began the next restorable span."""
     spans = [
         {"from_wall_s": 0.0, "to_wall_s": 3600.0},
         {"from_wall_s": 7200.0, "to_wall_s": 9000.0},

@@ -1,4 +1,4 @@
-"""The verbs are imported one at a time, and all of them are there."""
+"""Each command is imported only when it is needed, and all of them can be loaded."""
 
 import subprocess
 import sys
@@ -22,11 +22,11 @@ def test_a_verb_is_called_by_the_name_that_it_is_found_by(name: str) -> None:
 @pytest.mark.parametrize(
     ("verb", "not_needed"),
     [
-        # What runs for months has no use for colours.
+        # Long-running services print no colours, so they don't need rich.
         *((verb, ("rich",)) for verb in ("agent", "steward", "proxy")),
-        # An agent that restarts has as long as its lease runs.
+        # `agent` is in the same module, and a restarted agent must load before its lease ends.
         ("fence", ("asyncssh", "aiohttp", "psycopg")),
-        # Somebody waits for it.
+        # A person waits for `status`, so it must load quickly.
         (
             "status",
             (
@@ -47,7 +47,7 @@ def test_a_verb_imports_only_what_it_needs(verb: str, not_needed: tuple[str, ...
 
 
 def test_the_words_after_status_are_read_without_pydantic(tmp_path: Path) -> None:
-    """Typer would import it, which takes longer than the rest."""
+    """Typer would import pydantic, which takes longer than the rest of the command."""
     asked = (
         "import sys; from flightmode.cli.main import run\n"
         "try: run(['status', '--config', sys.argv[1]])\n"
@@ -66,7 +66,7 @@ def test_a_verb_with_a_slip_of_the_finger_is_guessed(capsys: pytest.CaptureFixtu
 
 
 LONG_LIVED = {"agent", "demo", "fence", "proxy", "proxy check", "steward"}
-"""What systemd starts, which answers in its log; what looks at a file for it; a show for people."""
+"""The commands that need no `--json`: systemd's services, the proxy's check, and the demo."""
 
 
 def leaves(name: str, command: Any) -> Iterator[tuple[str, Any]]:

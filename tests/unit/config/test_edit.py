@@ -1,4 +1,4 @@
-"""flightmode.toml keeps what a person wrote into it."""
+"""Edits of flightmode.toml keep the user's other settings and comments."""
 
 import pytest
 

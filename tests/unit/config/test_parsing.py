@@ -1,4 +1,4 @@
-"""flightmode.toml: what is right is read, and what is wrong is said with its place."""
+"""Parsing flightmode.toml: a valid file is read, and each mistake is reported with its line."""
 
 import contextlib
 from pathlib import Path
@@ -40,7 +40,7 @@ def problems(text: str) -> tuple[str, ...]:
 
 
 def changed(**tables: dict[str, object]) -> str:
-    """The good file with settings of whole tables put in."""
+    """Return `GOOD` with these settings added to their tables."""
     document = tomlkit.parse(GOOD).unwrap()
     for table, values in tables.items():
         document[table] = {**document.get(table, {}), **values}
@@ -80,7 +80,7 @@ def test_addresses_are_urls_also_for_ipv6() -> None:
 
 
 def test_a_proxy_asks_the_witness_first_and_etcd_last() -> None:
-    """The witness goes on when the primary's machine is lost; etcd may not let the proxy in."""
+    """The witness survives the loss of the primary's machine, and etcd may refuse the proxy."""
     config = parse(GOOD)
     first, *others = record_endpoints(config)
     assert first == "https://[fd00::3]:8008"
@@ -198,7 +198,7 @@ def test_any_table_is_accepted_or_the_one_error(table: str, value: dict[str, obj
     document[table] = value
     try:
         text = tomlkit.dumps(document)
-    except (ValueError, TypeError):  # what TOML itself cannot hold
+    except (ValueError, TypeError):  # TOML can't represent this value
         return
     with contextlib.suppress(ConfigInvalid):
         assert isinstance(parse(text), Config)
@@ -251,7 +251,7 @@ def test_a_broken_rule_is_said_and_no_other(rule: object) -> None:
 
 
 def test_an_application_s_host_can_not_have_the_operator_s_name() -> None:
-    """Its certificate would open the verbs that change something."""
+    """Its certificate would authorize the commands that change the cluster."""
     (problem,) = problems(changed(provision={"apps": {"operator": {"host": "10.0.0.9"}}}))
     assert "provision.apps.operator" in problem
 

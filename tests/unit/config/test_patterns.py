@@ -1,4 +1,4 @@
-"""Texts of flightmode.toml reach files, units and commands: none of them is obeyed there."""
+"""Strings of flightmode.toml can't inject anything into generated files, units or commands."""
 
 import shlex
 from collections.abc import Iterator
@@ -27,11 +27,11 @@ BY_A_RULE = {
     "postgres.also_at": "values_are_one_line",
     "postgres.parameters": "parameters_are_free, values_are_one_line; and PostgreSQL judges them",
 }
-"""Names that check.py looks at, which says more about them than a pattern could."""
+"""The settings that have no pattern.  A rule in check.py validates each, with a better message."""
 
 
 def _texts(kind: type[BaseModel], path: str = "") -> Iterator[tuple[str, FieldInfo]]:
-    """Every text of a table and of those in it, names of the user's own too."""
+    """Yield each string setting of a table and its subtables, including user-chosen keys."""
     for key, field in kind.model_fields.items():
         yield from _inside(f"{path}{key}", field)
 

@@ -1,4 +1,4 @@
-"""Amounts as PostgreSQL reads them."""
+"""Which amounts of memory and time PostgreSQL can parse."""
 
 import pytest
 

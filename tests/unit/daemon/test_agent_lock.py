@@ -1,4 +1,4 @@
-"""Whose turn it is to be a node's agent: the kernel's locks, between real processes."""
+"""The lock that allows one agent on a node, tested with real processes."""
 
 import asyncio
 import subprocess
@@ -24,7 +24,7 @@ signal.pause()
 
 @contextmanager
 def another(home: Path, *takes: str) -> Iterator[subprocess.Popen[str]]:
-    """Another process that has taken these, and lives until it is told to end."""
+    """Start a process that calls the `Turn` methods in `takes`, and then holds those locks."""
     argv = [sys.executable, "-c", OTHER, str(home), *takes]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as process:
         try:

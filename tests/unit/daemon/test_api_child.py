@@ -1,4 +1,4 @@
-"""What the agent tells its API, and what it leaves out."""
+"""Which views the agent sends to its API process, and which it skips."""
 
 import asyncio
 from dataclasses import replace
@@ -14,7 +14,7 @@ from tests.unit.views import view
 
 
 async def told(directory: Path, *looks: View) -> list[View]:
-    """The views that the API gets of these looks."""
+    """Record each view as the agent does, and return those that reach the API."""
     journal = FileJournal(directory)
     telling, found = Telling(journal), list[View]()
 

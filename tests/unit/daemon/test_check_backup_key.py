@@ -1,4 +1,4 @@
-"""What `flightmode check` says about the key of the backups, which lies on every database node."""
+"""How `flightmode check` judges the backup storage's key, which every database node holds."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Which machine this is, for agents that find their own name taken."""
+"""The machine ID, by which an agent detects another machine that uses its node name."""
 
 from pathlib import Path
 

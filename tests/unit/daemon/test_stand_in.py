@@ -1,4 +1,4 @@
-"""When a process that has loaded everything becomes the agent: with real locks and ports."""
+"""When a loaded process takes over as the agent, tested with real locks and ports."""
 
 import asyncio
 import socket
@@ -27,12 +27,12 @@ async def load() -> None:
 
 
 def hands() -> Hands:
-    """A witness', who has no permission to lose."""
+    """Return the adapters of a witness, which has no fence and so no permission to lose."""
     return Hands(SystemClock(), MemoryStore(MemoryCluster()), "test", None, None)
 
 
 async def test_a_stand_in_waits_for_an_agent_that_knows_no_turn(tmp_path: Path) -> None:
-    """Those of older versions hold their port, and nothing else."""
+    """An agent of an older release holds its port, but takes no lock."""
     port = free_port()
     old = bind(HOST, port)
     with Turn(tmp_path) as turn:

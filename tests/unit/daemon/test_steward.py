@@ -1,4 +1,4 @@
-"""The steward's own process: it has its settings, and not what it takes to read them."""
+"""The steward process gets its settings without importing the libraries that parse them."""
 
 import json
 import pickle
@@ -68,7 +68,7 @@ with open("/proc/self/statm") as file:
     mb = int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 1e6
 print(json.dumps({"duties": duties, "mb": mb, "modules": list(sys.modules)}))
 """
-"""As `flightmode.cli.steward` does it, up to the first look at etcd."""
+"""A script that starts like `flightmode.cli.steward`, and stops before the first read of etcd."""
 
 
 @pytest.fixture
@@ -114,7 +114,7 @@ def test_what_is_made_of_plain_settings_is_the_same(config: Config) -> None:
 
 
 def _conf(config: Config) -> str:
-    """The file of pgBackRest."""
+    """Return pgBackRest's configuration file for these settings."""
     room = Path("/room")
     secrets = dict.fromkeys(of_archive.needed_secrets(Kind.S3), "x")
     where = (room, room, room, room, 5432, 1, 1)

@@ -1,4 +1,4 @@
-"""A demo that takes too long, and what it tells."""
+"""The demo's time limit, and how it prints a command."""
 
 import asyncio
 from io import StringIO

@@ -1,4 +1,4 @@
-"""The fence's client, when what answers is not a fence as this version knows it."""
+"""The fence's client, against a peer that is silent, refuses, or speaks another version."""
 
 import asyncio
 import json
@@ -15,7 +15,10 @@ from tests.wait import WAIT_S
 
 
 class Odd:
-    """Listens where a fence should, and answers every packet with the same words."""
+    """A fake fence that replies to each connection's first packet with `answer`, then closes it.
+
+    An empty `answer` closes at once.  None keeps the connection open without a reply.
+    """
 
     def __init__(self, path: Path) -> None:
         self.answer: bytes | None = b""

@@ -1,4 +1,4 @@
-"""What is taken for a heartbeat, and what for listening."""
+"""Which datagrams count as heartbeats, and since when a node counts as listening."""
 
 import hashlib
 import hmac
@@ -123,7 +123,7 @@ def test_a_gap_begins_the_attention_anew() -> None:
 
 
 def test_a_gap_that_has_not_ended_is_one() -> None:
-    """The decision may come before the tick that is late."""
+    """The agent may decide before the late tick arrives."""
     ears = Ears(("ams",))
     ticked(ears, 10.0, 12.0)
     later_s = 12.0 + GAP_S + 0.2

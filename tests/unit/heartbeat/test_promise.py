@@ -1,4 +1,4 @@
-"""The peer lease on the wire: questions and answers, asked, given, forged and repeated (S6)."""
+"""The peer lease's datagrams (S6): valid, forged and replayed requests and answers."""
 
 from dataclasses import dataclass, field
 

@@ -1,4 +1,4 @@
-"""Files as people's editors save them: read as what they say, or refused by their cause."""
+"""Text files are read in any common encoding and line ending, or refused with the reason."""
 
 import codecs
 from pathlib import Path

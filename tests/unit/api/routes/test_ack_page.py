@@ -1,4 +1,4 @@
-"""Acknowledging without a button of a messenger: by a link, and while etcd is silent."""
+"""Acknowledging an alert without a messenger's button: by a link, and while etcd is down."""
 
 from pathlib import Path
 
@@ -26,7 +26,7 @@ ADDRESS = f"/acknowledge/{signed(TOKEN, Link(ALERT.question, 'Jo', WALL_S + 60))
 
 
 class Etcd(MemoryStore):
-    """One that may fall silent."""
+    """A fake etcd whose reads raise StoreUnknown while `silent` is set."""
 
     silent = False
 
@@ -37,7 +37,7 @@ class Etcd(MemoryStore):
 
 
 class Node:
-    """One node's API, with the steward's directory beside it."""
+    """One node's API.  `room` is the directory that it shares with the steward."""
 
     def __init__(self, room: Path) -> None:
         self.room = room
@@ -54,7 +54,7 @@ class Node:
         return await call(self.app, method, path, body, certificate=certificate)
 
     async def answer(self) -> Acknowledgement | None:
-        """What the steward will find."""
+        """Return the acknowledgement that waits in etcd for the steward, or None."""
         key = keys.wish("main", DUTY)
         entry = (await self.store.read(key)).entries.get(key)
         return None if entry is None else codec.load(Acknowledgement, entry.value)
@@ -66,7 +66,7 @@ def node(tmp_path: Path) -> Node:
 
 
 async def test_a_link_shows_the_alarm_and_its_button_acknowledges_it(node: Node) -> None:
-    """Programs that look through mail open each link: that alone must change nothing."""
+    """Mail scanners open every link, so a GET alone must change nothing."""
     await node.knows(BOOK)
     page = await node.asks("GET", ADDRESS)
     assert (page.status, b"<button>" in page.body) == (200, True)
@@ -115,7 +115,7 @@ async def test_the_others_learn_whether_its_steward_could_speak(node: Node) -> N
 
 
 async def test_without_etcd_the_steward_beside_it_is_asked_and_told(node: Node) -> None:
-    """Both database hosts are gone: the witness alone speaks, and somebody answers it."""
+    """Both database hosts are down.  The witness sends the alarm, and a person acknowledges it."""
     node.store.silent = True
     assert (await node.asks("GET", "/alerts")).status == 503
     (node.room / COPY).write_bytes(codec.dump(BOOK))
@@ -132,7 +132,7 @@ async def test_without_etcd_the_steward_beside_it_is_asked_and_told(node: Node) 
 
 
 async def test_an_answer_counts_though_the_clock_of_its_node_is_behind(node: Node) -> None:
-    """Else the alarm would go on, and the page has thanked for the answer."""
+    """Otherwise the alarm would continue, although the page has confirmed the acknowledgement."""
     ahead = noted(Book(), [DOWN], WALL_S + 180)
     await node.knows(ahead)
     question = ahead.alerts[0].question

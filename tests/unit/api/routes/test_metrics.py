@@ -1,4 +1,4 @@
-"""What Prometheus reads of a node, in good times and in bad ones."""
+"""The Prometheus metrics of a node, in a healthy cluster and during failures."""
 
 from dataclasses import replace
 
@@ -55,7 +55,7 @@ async def test_a_witness_has_no_metrics_of_a_database_and_tells_of_its_own_disk(
 
 
 async def test_after_a_restart_of_the_agent_a_node_that_is_gone_is_silent_still() -> None:
-    """And one that flightmode.toml does not have any more is missed by nobody."""
+    """A node that was removed from flightmode.toml has no metric."""
     gone, removed = replace(seen(member("fra")), changed_s=-1e9), replace(member("fra"), name="old")
     known = store(seen(member("ams")), gone, seen(removed), first_read_s=NOW_S - 90)
     text = (await Api(Face(view(store=known), now=NOW_S)).get("/metrics")).body.decode()

@@ -1,4 +1,4 @@
-"""What proxies say of their clients, as a node hears and shows it."""
+"""How a node accepts and shows the proxies' reports about their clients."""
 
 from tests.unit.api.test_app import Api
 from tests.unit.asgi import call

@@ -31,13 +31,13 @@ def test_where_networks_are_named_others_do_not_come_in(address: str, comes: boo
 
 class Speaker:
     def __init__(self, silent_s: float | None) -> None:
-        """`silent_s` is how long it has been idle.  With None, it waits for an answer."""
+        """`silent_s` is the connection's idle time.  None means that it waits for an answer."""
         self._silent_s = silent_s
         self.is_gone = False
 
     @property
     def silent_since_s(self) -> float | None:
-        """Its silence does not grow while the test runs."""
+        """Return when the connection became idle, such that its idle time stays constant."""
         now_s = asyncio.get_running_loop().time()
         return None if self._silent_s is None else now_s - self._silent_s
 
@@ -72,7 +72,7 @@ async def test_of_one_address_the_first_that_is_silent_makes_room() -> None:
 async def test_an_address_whose_connections_all_ask_gets_no_more_of_them(
     silent_s: float | None,
 ) -> None:
-    """A client that was just answered may ask again.  Otherwise a crowd would evict each other."""
+    """A client that was just answered may ask again.  Otherwise busy clients evict each other."""
     door = Door()
     for _ in range(FROM_ONE_ADDRESS):
         come(door, "198.51.100.7", silent_s)

@@ -1,4 +1,4 @@
-"""The ledger finds what is planted, and nothing where nothing is."""
+"""The ledger finds each planted fault, and none in a correct database.  It also measures gaps."""
 
 from collections.abc import Iterable
 
