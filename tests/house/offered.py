@@ -1,7 +1,6 @@
-"""Everything that users and their programs rely on by name, one line each.
+"""Lists every name that users and their programs rely on, one a line.
 
-`python -m tests.house.offered` prints it.  Kept in tests/house/released/: what each released
-version offered.
+`python -m tests.house.offered` prints the list. tests/house/released/ has the list of each release.
 """
 
 import re
@@ -25,7 +24,7 @@ CONSOLE = ROOT / "rust/proxy/src/console"
 
 
 def offered() -> list[str]:
-    """Sorted, without duplicates."""
+    """Return the list, sorted and without duplicates."""
     found = [*_verbs(), *_keys(Config, ""), *_routes(), *_metrics(), *_errors(), *_console()]
     return sorted(set(found))
 

@@ -1,6 +1,6 @@
-"""The reference pages that are made from the code: `python -m tests.house.reference DIRECTORY`.
+"""Generates the reference pages from the code: `python -m tests.house.reference DIRECTORY`.
 
-A test (tests/unit/test_reference.py) keeps them fresh.
+tests/unit/test_reference.py fails if a page is out of date.
 """
 
 import importlib
@@ -31,7 +31,7 @@ _EXITS: Final = {
     2: "The command line has an unknown verb, option or value.",
     130: "Interrupted by Ctrl-C. A request that was already sent stays open.",
 }
-"""Those that no error has."""
+"""The exit statuses that don't come from `sysexits.h`."""
 
 
 def pages() -> dict[str, str]:
@@ -50,12 +50,12 @@ def pages() -> dict[str, str]:
 
 
 def known_errors() -> list[type[FlightmodeError]]:
-    """The whole tree, also what other packages add to it."""
+    """Return the error classes of all of Flightmode's packages."""
     for module in pkgutil.walk_packages(flightmode.__path__, "flightmode."):
         if not module.name.endswith("__main__"):
             importlib.import_module(module.name)
     ours = (each for each in every_error() if each.__module__.startswith("flightmode."))
-    # A class that only gathers others is never raised or told, and has no code of its own.
+    # A pure base class is never raised or reported, and has no code of its own.
     return [each for each in ours if "code" in vars(each) or not each.__subclasses__()]
 
 
@@ -203,13 +203,13 @@ def _is_shared(parameter: Any) -> bool:
 
 
 def _shared(group: Any) -> list[Any]:
-    """Each of them once."""
+    """Return each shared option once."""
     found = (each for command in group.commands.values() for each in command.params)
     return list({each.help: each for each in found if _is_shared(each)}.values())
 
 
 def _also(parameter: Any) -> str:
-    """Where else it may come from."""
+    """Describe the option's environment variable and its default, if it has them."""
     named = "" if parameter.envvar is None else f" Or set `{parameter.envvar}`."
     return f"{named}{_default(parameter)}"
 

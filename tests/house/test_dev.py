@@ -1,4 +1,4 @@
-"""`./dev`: what it asks root for, and what not."""
+"""Tests when `./dev` needs root, and what it installs for each tier."""
 
 import os
 import shutil

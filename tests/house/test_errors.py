@@ -1,4 +1,4 @@
-"""Every error answers: whose fault, may I try again, what now."""
+"""Checks that every error has a unique code, an exit status, and a command as its hint."""
 
 import ast
 import re
@@ -30,7 +30,7 @@ BRANCHES = {
 
 def every() -> list[type[FlightmodeError]]:
     found = [one for one in vars(errors).values() if isinstance(one, type)]
-    # A class that only gathers others is never raised, and needs no code of its own.
+    # A pure base class is never raised, and needs no code of its own.
     return [
         one
         for one in found
@@ -53,7 +53,7 @@ def test_an_error_has_a_code_of_its_branch_and_a_command_as_its_hint(
     assert re.fullmatch(BRANCHES[branch] + r"\d\d", error.code)
     assert "code" in vars(error)
     assert error.__doc__
-    # sysexits.h, or 1: the question was understood, and its answer is no.
+    # The status comes from sysexits.h, or is 1 for a valid request that failed or was refused.
     assert error.exit_status == 1 or 64 <= error.exit_status <= 78
     assert is_a_command(error.hint), error.hint
 
@@ -64,7 +64,7 @@ def test_an_error_of_any_package_has_a_command_as_its_hint(error: type[Flightmod
 
 
 def literal(value: ast.expr | None) -> str | None:
-    """A text as it stands in the source; None: it is made elsewhere."""
+    """Return the text of a string literal or an f-string, or None for any other expression."""
     match value:
         case ast.Constant(value=str(text)):
             return text
@@ -75,7 +75,7 @@ def literal(value: ast.expr | None) -> str | None:
 
 
 def hints(tree: ast.AST) -> Iterator[ast.expr | None]:
-    """Every `hint=…`, `hint = …`, and the third word of a finding of `flightmode check`."""
+    """Yield the value of each `hint=…` and `hint = …`, and the third argument of each `Finding`."""
     for node in ast.walk(tree):
         match node:
             case ast.keyword(arg="hint", value=value):

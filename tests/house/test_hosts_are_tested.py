@@ -1,4 +1,4 @@
-"""The tests that need hosts are run where they are to be run, and never left out in silence."""
+"""Checks that the tests on hosts run in their tiers, and are never skipped silently."""
 
 import os
 import re
@@ -84,7 +84,7 @@ def test_runs_that_begin_together_make_one_image_and_a_killed_one_leaves_none(
         assert not draft.exists()
         draft.mkdir()
         made.append(draft)
-        # The other one waits at the door while this one works.
+        # Keep this run busy, so that the other one has to wait for the lock.
         assert at_the_door.wait(timeout=10)
 
     at_the_door = threading.Event()

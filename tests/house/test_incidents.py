@@ -1,4 +1,4 @@
-"""The page of others' incidents: each row names tests that are written, each test is on its row."""
+"""Checks that each row of docs/incidents.md names existing tests, and lists its own tests."""
 
 import re
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The numbered rules: what code cites is written down, what is written down points to files."""
+"""Checks that docs/invariants.md and the code cite the same rules, and that its paths exist."""
 
 import re
 from pathlib import Path
@@ -12,7 +12,7 @@ NAMED = re.compile(r"`([a-z_]+/[a-z_/0-9]+(?:\.py)?)`")
 
 
 def cited() -> set[str]:
-    """Every number in a docstring or comment of the package."""
+    """Return the numbers of all invariants that the package's sources cite."""
     texts = (path.read_text() for path in (ROOT / "flightmode").rglob("*.py"))
     return {number for text in texts for number in re.findall(r"\(([IS]\d+)[,)]", text)}
 

@@ -1,4 +1,4 @@
-"""Pages for people: the tests and the files that they name are there."""
+"""Checks that the tests, files and headings that the documentation names exist."""
 
 import re
 from pathlib import Path

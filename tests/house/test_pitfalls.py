@@ -1,4 +1,4 @@
-"""The page of the field's mistakes: each of the 56 has a row, and a test with its number."""
+"""Checks that each of the 56 known mistakes of poolers has a row in the docs, and a test."""
 
 import re
 from functools import cache
@@ -14,7 +14,7 @@ DEFINED = re.compile(r"^\s*(?:async def|def|fn) (?:test_)?pitfall((?:_\d+)+)_[a-
 
 @cache
 def mistakes() -> frozenset[int]:
-    """The numbers in the names of tests, of which one may have several."""
+    """Return the pitfall numbers in the names of tests.  One name may have several."""
     sources = [*ROOT.glob("tests/**/*.py"), *ROOT.glob("rust/**/*.rs")]
     found = (each for source in sources for each in DEFINED.findall(source.read_text()))
     return frozenset(int(number) for each in found for number in each.split("_") if number)

@@ -1,5 +1,4 @@
-"""Checks that each planted bug still matches the shipped code,
-so that an edit is noticed at once."""
+"""Checks that each planted bug still applies to the code, so that an edit is noticed at once."""
 
 import pytest
 

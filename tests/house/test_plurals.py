@@ -17,7 +17,7 @@ NOUNS = re.compile(
 
 
 def uncounted(source: str) -> list[str]:
-    """Each value that stands in front of a plural.  A quotient is a duration, and has its unit."""
+    """List the f-string values that precede a plural.  Arithmetic is taken for a duration."""
     texts = (each for each in ast.walk(ast.parse(source)) if isinstance(each, ast.JoinedStr))
     return [
         f"{{{ast.unparse(value.value)}}}{after.value}"

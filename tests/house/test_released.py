@@ -1,4 +1,4 @@
-"""What a released version offered is offered still: the promise to users."""
+"""Checks that everything that a release offered to users still exists."""
 
 from pathlib import Path
 

@@ -21,7 +21,7 @@ COMMAND = re.compile(r"(?:^|`|sudo )(flightmode [^`\n|;#]+)", re.MULTILINE)
 
 
 TOLD = [kind for base in (NodeProblem, NodeWarning, Shortfall) for kind in base.__subclasses__()]
-"""All that `flightmode status` may show of a node or of the cluster."""
+"""Every problem that `flightmode status` can show for a node or for the cluster."""
 
 
 @pytest.mark.parametrize("kind", TOLD, ids=lambda kind: kind.code)
@@ -53,7 +53,7 @@ def test_in_a_terminal_each_link_says_where_it_leads(path: Path) -> None:
 
 
 def test_each_code_of_the_reference_is_explained_by_a_program_that_has_just_started() -> None:
-    """Other tests have loaded every module that defines an error."""
+    """It needs a new process: in this one, other tests have imported all modules with errors."""
     listed = (RUNBOOK.parent / "reference" / "errors.md").read_text()
     codes = re.findall(r"^- `(FM\d+)`", listed, re.MULTILINE)
     program = "import sys; from flightmode.operations.explain import page; "

@@ -33,7 +33,7 @@ FUNCTION_LINES = 60
 FILE_LINES = 500
 # A Rust file holds its unit tests.
 RUST_LINES = 600
-# The story of one real thing and its faults is told in one place.
+# Test files may be longer, so that one component and all its faults fit into one file.
 TEST_LINES = 600
 VAGUE_NAMES = {"utils", "util", "common", "helpers", "helper", "types", "misc"}
 # Spelled so that this file does not find itself.
@@ -41,7 +41,7 @@ LEFTOVERS = re.compile(r"\b(TO" + r"DO|FIX" + r"ME|X" + r"XX|HA" + r"CK)\b")
 
 
 def tracked(*patterns: str) -> list[Path]:
-    """The files that are part of the project, as git knows them and as they still are."""
+    """Return the matching files that exist and that git does not ignore, tracked or not."""
     argv = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "--", *patterns]
     listed = subprocess.run(argv, cwd=ROOT, check=True, capture_output=True, text=True).stdout
     return [path for name in listed.splitlines() if (path := ROOT / name).is_file()]
@@ -89,14 +89,14 @@ def test_rust_files_with_the_tests_inside_them_are_rarely_long() -> None:
     "sources", sorted(ROOT.glob("rust/*/src")), ids=lambda path: path.parent.name
 )
 def test_rust_modules_need_only_what_is_below_them(sources: Path) -> None:
-    """A module is its file with its folder: the parts of one may need each other."""
+    """A module is a file plus its folder.  The files of one module may use each other."""
     needs: dict[str, set[str]] = defaultdict(set)
     for path in sources.rglob("*.rs"):
         module = path.relative_to(sources).parts[0].removesuffix(".rs")
         code = re.sub(r"//.*", "", path.read_text())
         needs[module] |= set(re.findall(r"\bcrate::(\w+)", code)) - {module}
     entries = {"lib", "main"}
-    # Raises with the circle, if there is one.
+    # This raises CycleError, which names the cycle, if there is one.
     TopologicalSorter(
         {name: below for name, below in needs.items() if name not in entries}
     ).prepare()
@@ -110,7 +110,7 @@ def test_no_package_or_module_has_a_name_without_a_meaning() -> None:
 
 
 def test_no_text_is_cut_off_by_missing_parentheses() -> None:
-    """Its second line is then a statement of its own, which ruff takes for a docstring."""
+    """The text's second line would be a statement of its own, which ruff takes for a docstring."""
     stray = []
     for path in tracked("*.py"):
         source = path.read_text()

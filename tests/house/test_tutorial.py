@@ -1,4 +1,4 @@
-"""The tutorial's commands are those that the story on real hosts types: all of them."""
+"""Checks that the story on real hosts runs exactly the commands of the tutorial."""
 
 import ast
 import inspect
@@ -21,7 +21,7 @@ def made_by_init() -> str:
 
 
 def typed_by_the_story() -> list[str]:
-    """The lines that it hands to the page."""
+    """Return the command lines that the story passes to the methods of `page`."""
     calls = [
         node
         for node in ast.walk(ast.parse(inspect.getsource(story)))
@@ -30,7 +30,7 @@ def typed_by_the_story() -> list[str]:
         and isinstance(node.func.value, ast.Name)
         and node.func.value.id == "page"
     ]
-    # Handed on as a function too: `asyncio.to_thread(page.types, LINE)`.
+    # The story also passes these methods as arguments: `asyncio.to_thread(page.types, LINE)`.
     handed = [
         node
         for node in ast.walk(ast.parse(inspect.getsource(story)))
@@ -58,7 +58,7 @@ def test_the_story_types_every_command_of_the_page_and_no_other_as_its() -> None
 
 @pytest.mark.parametrize("page", [PAGE, PAGE.parents[1] / "how-to" / "adopt.md"])
 def test_what_goes_to_the_end_of_flightmode_toml_can_be_pasted_there(page: Path) -> None:
-    """Behind all that `flightmode init` writes."""
+    """The settings are appended to the file that `flightmode init` writes."""
     (text,) = (each for each in settings(page.read_text()) if not each.startswith("[backup]"))
     assert parse(f"{made_by_init()}\n{text}").provision.apps["web"].host == "10.0.0.9"
 

@@ -1,4 +1,4 @@
-"""Plain English where a person reads: help texts, errors, settings, comments, and the README."""
+"""Checks that help texts, errors, settings, comments and the README are in plain English."""
 
 import ast
 import re
@@ -202,6 +202,6 @@ def test_the_readme_is_plain() -> None:
 
 
 def test_few_words_have_a_meaning_of_their_own() -> None:
-    """Where there are more, some of them stand in the place of the field's."""
+    """A longer list means that some of its words replace the field's own terms."""
     own = re.findall(r"^- \*\*", (README.parent / "docs/words.md").read_text(), re.MULTILINE)
     assert 0 < len(own) <= 25

@@ -36,14 +36,14 @@ PROGRAMS = [
     "which",
 ]
 THEIRS = re.compile(rf"(?:sudo (?:-u \w+ )?)?(?:\./dev|{'|'.join(PROGRAMS)})( |$)")
-# What a person would have to fill in, or read past.
+# Placeholders that a user would have to fill in, and remarks that are not part of the command.
 UNTYPABLE = re.compile(r"\b[A-Z][A-Z_]+\b|[()…<>]|  ")
 SOMETHING = "x1"
-"""Stands for whatever an f-string puts in."""
+"""Replaces each interpolated value of an f-string."""
 
 
 def is_a_command(hint: str) -> bool:
-    """Whether a person can type it as it stands; what is in quotes is, by them."""
+    """Whether a user can type the hint unchanged.  Text in single quotes is not judged."""
     hint = re.sub(r"'[^']*'", SOMETHING, hint)
     ours = OURS.match(hint)
     known = ours["verb"].startswith("-") or ours["verb"] in VERBS if ours else THEIRS.match(hint)

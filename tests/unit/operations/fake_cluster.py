@@ -1,4 +1,4 @@
-"""A cluster and its machines as commands that change machines see them: a second `Access`."""
+"""An in-memory cluster that implements `Access`, for tests of commands that change machines."""
 
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
@@ -29,7 +29,7 @@ class Cut(Exception):
 
 @dataclass
 class World:
-    """What happened is in `told`; `when` hears each of it, and may change or end things."""
+    """A fake cluster.  It logs each event in `told`, and calls `when`, which may inject a fault."""
 
     writes: str | None = "ams"
     alive: set[str] = field(default_factory=lambda: {"ams", "fra", "wit"})
@@ -37,15 +37,15 @@ class World:
     debian: dict[str, str] = field(default_factory=dict)
     """Address -> version, where it is not 12."""
     held: dict[str, str] = field(default_factory=dict)
-    """What a machine says of etcd's data there."""
+    """Each machine's output of `HELD`, which names the member that its etcd data belongs to."""
     authority: bytes = b""
-    """Whom its machines trust."""
+    """The CA certificate that the machines trust."""
     away: set[str] = field(default_factory=set)
     broken: set[str] = field(default_factory=set)
-    """They answer, and their disks can only be read."""
+    """The machines that answer, but whose disks are read-only."""
     build_fails: bool = False
     reloaded: list[tuple[str, int]] = field(default_factory=list)
-    """Each node that was asked to, and how much had been told by then."""
+    """Each node that was asked to reload, with the length of `told` at that time."""
     written: dict[str, dict[str, bytes]] = field(default_factory=dict)
     """The files that each machine has got, by their paths."""
     told: list[str] = field(default_factory=list)
@@ -64,14 +64,14 @@ class World:
         self.when = cut
 
     def started(self, name: str, number: int) -> None:
-        """The member that was announced under that number."""
+        """Mark the announced etcd member with this ID as started, by giving it a name."""
         self.members.known = tuple(
             replace(each, name=name) if each.id == number else each for each in self.members.known
         )
 
     @property
     def etcd_decides(self) -> bool:
-        """A majority of those that have a vote runs."""
+        """Whether a majority of etcd's voting members is alive."""
         votes = [each.name for each in self.members.known if not each.learner]
         return 2 * len(self.alive.intersection(votes)) > len(votes)
 
@@ -179,7 +179,7 @@ class World:
 
 @dataclass
 class Machine:
-    """Bare, and everything succeeds there."""
+    """A fake host on which every command succeeds, unless `world` lists the host as broken."""
 
     world: World
     host: Wanted
@@ -216,4 +216,4 @@ class Machine:
             self.world.note(f"{self.host.name} hears of it")
 
     async def close(self) -> None:
-        """Nothing to let go of."""
+        """There is no connection to close."""

@@ -1,4 +1,4 @@
-"""What a flight has cost customers, from what the cluster has written down."""
+"""Tests how the downtime during a flight is computed from the cluster's history and alerts."""
 
 from typing import Any
 
@@ -57,7 +57,7 @@ def test_the_reason_of_a_failover_says_how_long_the_primary_was_silent() -> None
 
 
 async def test_a_flight_that_is_extended_began_when_it_began() -> None:
-    """Else the report would leave out all that happened before."""
+    """Otherwise the report would omit everything before the extension."""
     store = MemoryStore(MemoryCluster())
     first = await take_off(store, "shop", FlyBody(until_wall_s=900.0), "operator", 100.0)
     longer = await take_off(store, "shop", FlyBody(until_wall_s=1900.0), "operator", 500.0)

@@ -1,4 +1,4 @@
-"""People who get alerts: in flightmode.toml by name, with their addresses beside it."""
+"""The people who get alerts: flightmode.toml has their names, and secret files their addresses."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""A node of three, as tests of text see it."""
+"""The PostgreSQL configuration of a sample node in a cluster of three."""
 
 from pathlib import Path
 

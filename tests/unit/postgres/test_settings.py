@@ -1,4 +1,4 @@
-"""The text that Postgres reads."""
+"""Tests the configuration files that Flightmode writes for PostgreSQL."""
 
 import dataclasses
 from pathlib import Path

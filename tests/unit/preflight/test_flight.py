@@ -1,4 +1,4 @@
-"""GO only when everything was seen; and NO-GO for the right reason."""
+"""`preflight` says GO only if every fact is known, and gives the right reason for a NO-GO."""
 
 from dataclasses import replace
 
@@ -170,7 +170,7 @@ def test_a_machine_that_is_not_measured_is_no_pass() -> None:
 
 
 def test_a_disk_that_was_measured_for_an_hour_is_no_pass() -> None:
-    """Nobody can tell yet whether it fills up."""
+    """One hour is too short to tell whether the disk is filling up."""
     new = replace(busy("fra"), hours=busy("fra").hours[-1:])
     (found,) = against(replace(GOOD, readings=measured(fra=new)))
     assert (found.name, found.remedy) == ("disk", "flightmode preflight")
@@ -200,7 +200,7 @@ def test_a_week_of_hours_is_kept_with_the_most_of_each() -> None:
 
 
 def test_a_standby_as_large_as_the_primary_carries_its_worst_minute() -> None:
-    """Both were at their limit for a minute: after a failover it is as it was."""
+    """The primary was at its limit for a minute.  An equal standby would do no worse."""
     assert against(replace(GOOD, readings=measured(ams=busy("ams", cores=1.95)))) == []
 
 
@@ -213,7 +213,7 @@ def disk(*used: int) -> Readings:
 
 
 def test_a_disk_that_fills_since_yesterday_is_a_no_go() -> None:
-    """As with WAL that is held for a consumer which has gone, or with a log that runs wild."""
+    """This happens when a slot holds WAL for a lost consumer, or when a log grows fast."""
     since_yesterday = disk(*[50] * 6 * 24, *range(51, 75))
     full_s = since_yesterday.disk_full_wall_s()
     assert full_s is not None
@@ -234,5 +234,5 @@ def test_a_disk_that_fills_each_night_does_not_last_either() -> None:
     "used", [(2, *[60] * 7), (2, 30, *[60] * 22), (*[20] * 20, 40, 60, *[80] * 12)]
 )
 def test_a_copy_of_the_data_is_no_trend(used: tuple[int, ...]) -> None:
-    """On the first day each standby has got one, and later each import looks the same."""
+    """A one-time jump is normal: each new standby gets a copy, and an import looks the same."""
     assert disk(*used).disk_full_wall_s() is None

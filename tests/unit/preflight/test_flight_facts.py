@@ -1,4 +1,4 @@
-"""From the API's answers to facts: what nobody could say is no pass."""
+"""Tests how the API's answers become preflight facts.  An unknown fact never passes a check."""
 
 from dataclasses import replace
 from typing import Any
@@ -42,7 +42,7 @@ def wrong_with_shop(body: dict[str, Any] | None) -> list[str]:
 def calm(
     history: list[dict[str, Any]] | None, alerts: list[dict[str, Any]] | None = None
 ) -> str | None:
-    """What stands against a calm day."""
+    """Return the reason why the check `calm` fails, or None if it passes."""
     answers = Answers(STATUS, {**ALERTS, "alerts": alerts or []}, None, None, history)
     (found,) = (
         each
@@ -57,7 +57,7 @@ def changed(hours_ago: float, reason: str) -> dict[str, Any]:
 
 
 def test_a_failover_is_no_calm_day_although_the_primary_was_put_back() -> None:
-    """And of what nobody can say nothing good is believed."""
+    """The check also fails if the history is unknown."""
     back = changed(2, "switchover asked for by operator")
     assert calm([*HISTORY, back]) is None
     assert "5 h ago" in str(calm([*HISTORY, changed(5, "ams was silent for 2.0 s"), back]))
@@ -68,7 +68,7 @@ def test_a_failover_is_no_calm_day_although_the_primary_was_put_back() -> None:
 
 
 def test_a_node_that_was_away_today_is_no_calm_day() -> None:
-    """Though somebody had it in hand, so that it never became an alarm."""
+    """This holds even if the outage was handled, and its warning never became an alarm."""
     away = {
         "level": "warning",
         "code": MachineDown.code,
@@ -104,7 +104,7 @@ def test_what_nobody_answers_is_a_no_go() -> None:
 
 
 def test_a_person_whom_the_last_message_did_not_reach_is_a_no_go() -> None:
-    """Though they had answered a test the day before."""
+    """This holds even if the person answered a test alert the day before."""
     who = {"who": "jo", "answered_wall_s": NOW - 86400}
 
     def against(**more: object) -> list[str]:

@@ -39,7 +39,7 @@ def seen_by(me: str = "wit", **changes: object) -> tuple[Finding, ...]:
 
 
 def told(*members: Member, **changes: object) -> StoreView:
-    """A store in which these have another record than a healthy one."""
+    """Return a healthy store in which these members' records replace the default ones."""
     others = {each.name: each for each in members}
     records = (seen(others.get(name) or member(name)) for name in ALL)
     return store(*records, **changes)  # type: ignore[arg-type]
@@ -211,7 +211,7 @@ def test_work_that_only_another_version_knows_is_told_by_its_name() -> None:
 
 
 def test_crashes_send_nobody_to_the_log_of_who_leads_now() -> None:
-    """They were on the primaries before it."""
+    """The crashes happened on earlier primaries."""
     (found,) = seen_by(store=told(state=replace(STATE, crashes_wall_s=(WALL_S - 60, WALL_S - 30))))
     assert found.node is None
     assert "the log of the node that was primary at the time" in found.what
@@ -234,7 +234,7 @@ def test_a_primary_that_was_alone_and_is_lost_has_a_way_out() -> None:
 
 
 def test_a_lonely_primary_whose_agent_is_silent_is_not_given_up() -> None:
-    """Its PostgreSQL goes on without an agent, and its customers save what they like."""
+    """The primary's PostgreSQL may keep running without its agent, and accept commits."""
     silent = store(seen(member("ams"), 3600), seen(member("fra", streaming=False)), state=SOLO)
     about = view("wit", store=silent, survey=votes("ams", "wit"))
     found = findings_at(about, about.now_s)
@@ -271,7 +271,7 @@ def test_every_code_is_known_to_the_reference() -> None:
 
 
 def test_a_record_of_an_older_version_loads_and_counts_as_not_seen() -> None:
-    """Calmly: one line for the node, while an upgrade goes from one to the next."""
+    """Such a node gets only one finding, because old records are normal during an upgrade."""
     record = codec.to_data(member("fra"))
     for name in ("readiness", "certificate_ends_wall_s", "wall_s", "replaced"):
         del record[name]

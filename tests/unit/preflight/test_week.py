@@ -1,4 +1,4 @@
-"""On which days one could have flown, and why not on the others."""
+"""Tests the weekly summary: on which days the owner could have flown, and why not on the others."""
 
 from flightmode.preflight.flight import Check
 from flightmode.preflight.week import Week, told, with_look

@@ -39,7 +39,7 @@ def bundle(text: str, certificate: str = "first") -> Bundle:
 
 
 def hosts(text: str, certificate: str = "first") -> tuple[Config, dict[str, Wanted]]:
-    """What all hosts of that flightmode.toml shall have."""
+    """Parse this flightmode.toml, and return it with the desired state of each host."""
     config = parse(text, name="it")
     names = [*config.nodes, *config.provision.apps]
     return config, {name: wanted(config, name, bundle(text, certificate)) for name in names}
@@ -53,7 +53,7 @@ def planned(config: Config, want: Mapping[str, Wanted], facts: Mapping[str, Fact
 
 
 def told(config: Config, plans: Sequence[Plan], primary: str | None) -> str:
-    """What a person is shown first, who restarts after whom, and every command."""
+    """Render the plans: their summary, the order of the restarts, and every command."""
     restarts = {each.name for each in plans if in_two(each)[1].steps}
     turns = [n for n in (*order(config, primary), *config.provision.apps) if n in restarts]
     head = [*(summary(list(plans)) or ["nothing to do"]), f"in turn: {', '.join(turns) or 'none'}"]
@@ -82,7 +82,7 @@ def _rights(file: File) -> str:
 
 
 def written(want: Wanted) -> Texts:
-    """The files that are made, and not those of the operator's directory."""
+    """Return the host's generated files, without those copied from the operator's directory."""
     made = [file for file in want.files if not _is_brought(file)]
     return {f"{want.name}{file.path}": file.content.decode() for file in made}
 
@@ -96,7 +96,7 @@ def _is_brought(file: File) -> bool:
 
 
 def bare() -> Texts:
-    """Three bare hosts and an application's: everything, and each file that is made."""
+    """Three bare nodes and an application's host: the full plan, and each generated file."""
     config, want = hosts(TEXT)
     plans = planned(config, want, dict.fromkeys(want, BARE))
     files = {path: text for host in want.values() for path, text in written(host).items()}
@@ -104,7 +104,7 @@ def bare() -> Texts:
 
 
 def adoption() -> Texts:
-    """Debian's server on ams becomes node one; with the script that brings it back."""
+    """Debian's PostgreSQL on ams is adopted: the plan, and the script that can roll it back."""
     config, want = hosts(f'{TEXT}\n[postgres]\ndata_dir = "/var/lib/postgresql/15/main"\n')
     old = DebianCluster("15", "main", "auto", True, "/var/lib/postgresql/15/main")
     facts = {name: done(host) for name, host in want.items()}
@@ -116,7 +116,7 @@ def adoption() -> Texts:
 
 
 def nothing() -> Texts:
-    """The same again, once all is there."""
+    """A second run on hosts that already have everything."""
     config, want = hosts(TEXT)
     plans = planned(config, want, {name: done(host) for name, host in want.items()})
     return {"plan.txt": told(config, plans, "ams")}
@@ -130,12 +130,12 @@ def _after_an_edit(text: str, *, certificate: str = "first", primary: str = "ams
 
 
 def setting() -> Texts:
-    """A setting of PostgreSQL, while fra is the primary."""
+    """A PostgreSQL setting changes while fra is the primary."""
     return _after_an_edit(f"{TEXT}\n[postgres.parameters]\nwork_mem = '7MB'\n", primary="fra")
 
 
 def client() -> Texts:
-    """One more network that may reach PostgreSQL."""
+    """One more client network may reach PostgreSQL."""
     return _after_an_edit(TEXT.replace('"fd00::/8"', '"fd00::/8", "10.9.0.0/16"'))
 
 
@@ -165,7 +165,7 @@ CASES: Mapping[str, Callable[[], Texts]] = {
 }
 
 
-# --------------------------------------------------------------------------- kept, compared
+# -------------------------------------------------------------------- storing and comparing
 
 
 def kept(case: str, home: Path = HOME) -> Texts:
@@ -175,7 +175,7 @@ def kept(case: str, home: Path = HOME) -> Texts:
 
 
 def differences(case: str, made: Texts, home: Path = HOME) -> str:
-    """As a diff; empty: none."""
+    """Return the diff between the golden files and `made`.  It is empty if they match."""
     have = kept(case, home)
     lines: list[str] = []
     for path in sorted(have.keys() | made.keys()):

@@ -1,4 +1,4 @@
-"""The script by which one server gives way to another, with programs that only take notes."""
+"""Tests the script that switches from Debian's PostgreSQL to Flightmode, with fake programs."""
 
 import os
 import subprocess
@@ -121,7 +121,7 @@ def test_one_that_did_not_run_before_is_not_started(tmp_path: Path, runs: Ran) -
 def test_an_old_one_that_does_not_start_is_tried_again_and_then_named(
     tmp_path: Path, runs: Ran
 ) -> None:
-    """Debian's unit ignores that its server did not start."""
+    """Debian's unit reports success even if its server did not start."""
     (tmp_path / "broken").touch()
     runs("forth")
     (tmp_path / "uptime").write_text("100.00 5\n")
@@ -138,7 +138,7 @@ def test_an_old_one_that_does_not_start_is_tried_again_and_then_named(
     ],
 )
 def test_nothing_goes_back_once_a_standby_may_lead(tmp_path: Path, runs: Ran, line: str) -> None:
-    """The old server would write beside the new primary."""
+    """The old server would accept writes at the same time as the new primary."""
     runs("forth")
     conf = tmp_path / "var/lib/postgresql/15/main/flightmode.conf"
     conf.write_text(line)

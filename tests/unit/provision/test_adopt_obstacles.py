@@ -1,4 +1,4 @@
-"""A server that is taken over is stopped only where nothing keeps the cluster from being made."""
+"""Adoption stops the old server only if nothing prevents the creation of the cluster."""
 
 import subprocess
 import time
@@ -46,7 +46,7 @@ def test_data_on_the_other_node_forbid_it_whoever_made_them() -> None:
 
 
 def test_one_that_could_not_come_back_is_not_stopped() -> None:
-    """Somebody has told Debian not to start it, and it runs still."""
+    """The server is disabled in start.conf, but is still running."""
     kept = replace(OLD, clusters=(replace(DEBIAN_S, start="disabled"),))
     ((name, told),) = found(ams=kept, fra=BARE, wit=BARE)
     assert name == "ams"
@@ -59,7 +59,7 @@ def test_data_on_another_node_are_its_own_business_where_nothing_is_taken_over()
     assert found(ams=replace(BARE, has_data=True), fra=theirs) == []
     taken = replace(done(want("ams", ADOPTING)), clusters=(replace(STOPPED, start="disabled"),))
     assert found(ams=taken, fra=theirs) == []
-    # Somebody has undone `disabled`: nothing is stopped by it, the fence has the data.
+    # A user has undone `disabled`.  That is no new adoption: Flightmode already runs this data.
     assert found(ams=replace(taken, clusters=(STOPPED,)), fra=theirs) == []
 
 
@@ -91,7 +91,7 @@ def test_only_the_node_that_makes_the_cluster_takes_anything_over() -> None:
 
 
 class Answers:
-    """A host that answers a look, and on which nothing else may be done."""
+    """A host that answers the inspection, and fails the test on any other command."""
 
     def __init__(self, facts: str) -> None:
         self.facts = facts
@@ -107,7 +107,7 @@ class Answers:
         raise AssertionError("something was written")
 
     async def close(self) -> None:
-        """Nothing to let go of."""
+        """There is no connection to close."""
 
 
 async def plans(fra: str) -> list[Plan]:
@@ -147,7 +147,7 @@ def test_a_cluster_of_another_place_is_not_taken_over() -> None:
 
 
 def test_data_in_a_place_of_nobody_s_own_are_adopted_where_they_are() -> None:
-    """/srv/pgdata: copies are made in /srv, where postgres may not write."""
+    """Copies of /srv/pgdata are made in /srv, where postgres may not write."""
     config = CONFIG.model_copy(
         update={"postgres": CONFIG.postgres.model_copy(update={"data_dir": Path("/srv/pgdata")})}
     )

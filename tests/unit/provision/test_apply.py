@@ -1,4 +1,4 @@
-"""Steps on several hosts at once, and those that never are."""
+"""Tests which steps run on several hosts at once, and which must wait."""
 
 import asyncio
 import time
@@ -27,7 +27,7 @@ def _no_step_counts_as_slow(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Host:
-    """A host whose commands take a turn of the loop each; `busy` counts them over all hosts."""
+    """A host whose commands yield to the event loop.  `busy` counts those running on all hosts."""
 
     def __init__(self, shared: dict[str, int], fails: str = "") -> None:
         self.shared, self.fails, self.ran = shared, fails, list[str]()
@@ -47,7 +47,7 @@ class Host:
         self.ran.append(path)
 
     async def close(self) -> None:
-        """Nothing to let go of."""
+        """There is no connection to close."""
 
 
 async def together(step: Step, fails: str = "") -> tuple[dict[str, int], list[Host]]:
@@ -101,7 +101,7 @@ async def test_a_step_that_takes_long_is_told_of_before_it_has_ended(
 
 
 class Waiting(Host):
-    """A host on which nothing ends by itself."""
+    """A host whose commands hang until they are cancelled."""
 
     async def run(
         self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
@@ -112,7 +112,7 @@ class Waiting(Host):
 
 
 async def test_nobody_waits_for_a_host_that_has_failed() -> None:
-    """A witness whose etcd waits for two others, and one of those has no such package."""
+    """The witness's etcd waits for the other members, but one of them can't install a package."""
     shared = {"busy": 0, "most": 0}
     bad, good = Host(shared, "apt-get install"), Waiting(shared)
     plans = [

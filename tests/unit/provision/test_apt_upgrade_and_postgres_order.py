@@ -1,4 +1,4 @@
-"""What is old on a host and what comes next; which Postgres restarts when."""
+"""Tests the plan for a host's package upgrades, and the order of PostgreSQL restarts."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""The operator's directory: what a host gets of it, and what is not good enough to be brought."""
+"""Tests which files of the operator's directory a host gets, and which certificates are refused."""
 
 from pathlib import Path
 
@@ -90,7 +90,7 @@ def test_what_the_hint_says_makes_all_of_them_new(toml: Path) -> None:
 def test_a_certificate_for_another_address_is_brought_to_nobody_until_what_the_hint_says(
     toml: Path, capsys: pytest.CaptureFixture[str], host: str
 ) -> None:
-    """All others would refuse who shows it; an IPv6 address may be written in several access."""
+    """The other nodes would refuse that certificate.  An IPv6 address has several spellings."""
     toml.write_text(toml.read_text().replace('"10.0.0.2"', f'"{host}"'))
     assert end_soon(config_of(toml), toml, ["ams", "wit"]) == []
     with pytest.raises(
@@ -112,7 +112,7 @@ def test_a_certificate_that_is_over_is_brought_to_nobody(toml: Path) -> None:
 def test_etcd_lets_in_an_application_with_a_certificate_of_before_until_it_gets_another(
     toml: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Its proxy may be of a version that asks etcd who leads."""
+    """The application's proxy may run an older release, which asks etcd for the leader."""
     config, home = config_of(toml), toml.parent
     Authority.load(home / "ca").issue_client("web").save(home / "apps/web/tls", "client")
     assert flightmode(capsys, "init", home, "--renew").status == 0

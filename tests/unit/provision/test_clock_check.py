@@ -1,4 +1,4 @@
-"""The clocks of hosts and that of the owner's machine differ: which one is told to be wrong."""
+"""Tests which clock is blamed when the hosts and the operator's machine disagree on the time."""
 
 import time
 from dataclasses import dataclass
@@ -17,7 +17,7 @@ OURS = "the clock of this machine"
 
 @dataclass
 class Host:
-    """Bare and fit, but for its clock."""
+    """A bare host that passes every check, except perhaps that of its clock."""
 
     ahead_s: float
     synchronised: bool = False
@@ -34,7 +34,7 @@ class Host:
         raise AssertionError("nothing is changed")
 
     async def close(self) -> None:
-        """Nothing to let go of."""
+        """There is no connection to close."""
 
 
 async def problems(**hosts: Host) -> list[str]:

@@ -1,4 +1,4 @@
-"""The script that looks at a host, run here by a shell, with a systemd that says what we want."""
+"""Tests the script that inspects a host, with a real shell and a fake systemctl."""
 
 import os
 import shutil

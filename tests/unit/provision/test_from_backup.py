@@ -28,7 +28,7 @@ def test_a_cluster_that_runs_is_not_begun_again() -> None:
 
 
 def test_data_that_are_there_stay(tmp_path: Path) -> None:
-    """A run that was cut off after the restore goes on from there."""
+    """A run that was interrupted after the restore continues with the restored data."""
     text = TEXT + f'\n[postgres]\ndata_dir = "{tmp_path}"\n' if "[postgres]" not in TEXT else TEXT
     config = parse(text, name="it")
     plans = from_backup(config, [planned("ams", BARE)], "2026-12-21T13:03:00+00:00")

@@ -1,4 +1,4 @@
-"""What a host gets, held against the texts that were read when it was last changed."""
+"""Compares the plans and the generated files with the golden files."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Whose machines these are, and whether they are still the nodes that they were."""
+"""Tests the checks that a host belongs to this cluster, and still has its etcd data."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -64,7 +64,7 @@ def test_a_look_brings_the_authority_of_the_host() -> None:
 
 
 class Disk:
-    """A machine that is only asked whether etcd has data there."""
+    """A host that gives one fixed answer to any question about Flightmode's files."""
 
     def __init__(self, said: str) -> None:
         self._said = said
@@ -79,7 +79,7 @@ class Disk:
         raise AssertionError("nothing is changed")
 
     async def close(self) -> None:
-        """Nothing to let go of."""
+        """There is no connection to close."""
 
 
 @pytest.mark.parametrize(
@@ -88,7 +88,10 @@ class Disk:
 async def test_an_emptied_machine_is_not_brought_back_as_the_member_that_it_was(
     client_urls: tuple[str, ...], refused: bool
 ) -> None:
-    """Its etcd would end and start for ever.  One that never started has no client's address."""
+    """Its etcd would restart forever.
+
+    A member that never started has no client URL, and passes.
+    """
     here = ClusterDir(CONFIG, Path("/x/flightmode.toml"))
     known = [EtcdMember(2, "fra", ("https://10.0.0.2:2380",), client_urls, learner=False)]
     await nobody_has_forgotten(here, known, {"fra": Disk(""), "ams": Disk("empty\n")})
@@ -101,7 +104,7 @@ async def test_an_emptied_machine_is_not_brought_back_as_the_member_that_it_was(
 
 
 async def test_a_node_is_not_adopted_by_another_init() -> None:
-    """Looking at it brings another release of Flightmode there."""
+    """The inspection would install another release of Flightmode on that node."""
     await is_nobody_s("db1", Disk(""))
     with pytest.raises(NotAdoptable, match="db1 already belongs to a Flightmode cluster"):
         await is_nobody_s("db1", Disk("node\n"))

@@ -1,4 +1,4 @@
-"""What the kernel is told, and where it is not."""
+"""Tests the memory check that runs before the kernel's overcommit setting is applied."""
 
 import shlex
 import subprocess

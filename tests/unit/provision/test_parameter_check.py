@@ -1,4 +1,4 @@
-"""What PostgreSQL would not take is found out before flightmode.toml is written."""
+"""Settings that PostgreSQL would reject are found before flightmode.toml is written."""
 
 import os
 import shutil
@@ -78,7 +78,7 @@ def test_postgres_itself_says_which_setting_is_wrong(lines: str, word: str, tmp_
 
 
 class Host:
-    """A host whose PostgreSQL refuses."""
+    """A host whose PostgreSQL rejects the settings."""
 
     def __init__(self) -> None:
         self.asked: list[str] = []
@@ -93,7 +93,7 @@ class Host:
         raise AssertionError("nothing is changed")
 
     async def close(self) -> None:
-        """Nothing to let go of."""
+        """There is no connection to close."""
 
 
 async def test_a_host_with_postgres_is_asked_before_anything_is_planned() -> None:

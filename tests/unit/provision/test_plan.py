@@ -1,4 +1,4 @@
-"""Facts in, steps out."""
+"""Tests which steps `provision` plans for a host, given the facts about it."""
 
 import hashlib
 import shlex
@@ -149,7 +149,7 @@ def test_members_of_etcd_restart_one_after_the_other_and_are_waited_for() -> Non
     old = {**facts.held, copy: replace(facts.held[copy], digest="0")}
     (restart,) = (step for step in planned("ams", replace(facts, held=old)).steps if step.in_turn)
     assert restart.command == "systemctl restart flightmode-etcd.service"
-    # The first start waits for neighbours that are not there yet.
+    # The first start must not block, because etcd waits for members that aren't up yet.
     (first,) = (s for s in planned("ams", BARE).steps if s.title == "start flightmode-etcd.service")
     assert "--no-block" in first.command
     assert not first.in_turn
@@ -172,12 +172,12 @@ AGENT, STEWARD = (f"restart flightmode-{name}.service" for name in ("agent", "st
 def test_what_runs_since_before_its_file_was_written_begins_anew_in_the_next_run(
     path: str, restarted: list[str]
 ) -> None:
-    """The run that wrote it was cut off, or stopped because another node did not come back."""
+    """The run that wrote the file was interrupted, or stopped because a node did not come back."""
     host = want("ams")
     began_s = dict.fromkeys(host.units, WRITTEN_S - 60)
     facts = replace(done(host), written_s={path: WRITTEN_S}, began_s=began_s)
     assert titles("ams", facts) == restarted
-    # It began after that; and what is written and started at once counts as begun after.
+    # No restart if the unit started after the write, or at almost the same moment.
     for later_s in (WRITTEN_S + 60, WRITTEN_S - 0.05):
         assert titles("ams", replace(facts, began_s=dict.fromkeys(host.units, later_s))) == []
 
@@ -209,7 +209,7 @@ def test_a_key_that_others_may_read_is_put_right() -> None:
 
 @pytest.mark.parametrize("name", ["ams", "wit", "web"])
 def test_a_key_and_its_certificate_are_put_in_place_in_one_step(name: str) -> None:
-    """Cut off between the two, a host would refuse every new connection until the next run."""
+    """After an interruption between the two, the host would refuse all new connections."""
     facts = done(want(name))
     new = ("node.crt", "node.key")
     old = {
@@ -286,7 +286,7 @@ def test_a_new_volume_becomes_postgresql_s_and_one_with_other_things_does_not() 
     assert "has other files in /data, and postgres can't write there" in problem
     theirs = planned("ams", replace(BARE, above_data=Above.THEIRS), volume)
     assert "set up the directory /data" not in [step.title for step in theirs.steps]
-    # Where it is one of ours it is made as always.
+    # Flightmode's own directory is always set up, even if it has other files.
     assert planned("ams", replace(BARE, above_data=Above.CLOSED)).unfit == ()
 
 
@@ -295,7 +295,7 @@ def test_an_application_s_machine_may_serve_another_cluster() -> None:
 
 
 def test_who_serves_already_is_not_in_the_way_of_an_exchange_of_another() -> None:
-    """A disk that has filled a little, or one slow moment of it, would leave it half done."""
+    """Otherwise a fuller disk or one slow fsync would leave a node replacement half done."""
     assert planned("ams", replace(done(want("ams")), free_mb=1500, fsync_ms=80.0)).unfit == ()
     (problem,) = planned("ams", replace(done(want("ams")), free_mb=100)).unfit
     assert "256 MB are needed" in problem
@@ -477,7 +477,7 @@ def test_somebody_s_own_server_on_another_port_is_never_stopped_by_a_mask(
     assert planned("wit", replace(BARE, clusters=(other,))).unfit == ()
     stopped = replace(other, active=False)
     assert planned("ams", replace(BARE, clusters=(*beside, stopped)), ADOPTING).unfit == ()
-    # Once it is masked, a server that its owner starts by hand is no business of ours.
+    # Once the service is masked, a server that its owner starts by hand is ignored.
     assert planned("ams", replace(done(want("ams")), clusters=(other,))).steps == ()
 
 
@@ -537,7 +537,7 @@ def test_a_proxy_s_clients_go_over_to_the_new_one_unless_it_listens_elsewhere() 
 
 
 def test_a_proxy_of_before_sockets_keeps_its_port_until_it_ends() -> None:
-    """systemd can't listen where it does; it will at the proxy's next start."""
+    """systemd can't bind the port while the proxy has it.  It does at the proxy's next start."""
     host = want("web")
     facts = done(host)
     socket, unit = (

@@ -28,7 +28,7 @@ CGROUPS = {
 
 @dataclass
 class Host:
-    """A /proc and a systemctl in a directory."""
+    """A fake /proc and a fake systemctl, in a temporary directory."""
 
     home: Path
     cgroup: str = CGROUPS["unified"]
@@ -47,7 +47,7 @@ class Host:
         systemctl.write_text(f'#!/bin/sh\ncat "{self.home}/$4" 2>/dev/null || echo 0\n')
         systemctl.chmod(0o755)
         return subprocess.run(
-            # The same depth as /proc/PID, which the scripts cut the pid from.
+            # The scripts cut the pid out of the path, so it must be as deep as /proc/PID.
             ["sh", "-c", command.replace("/proc/", "./proc/")],
             cwd=self.home,
             env={"PATH": f"{self.home}:{os.defpath}"},

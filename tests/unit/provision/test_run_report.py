@@ -1,4 +1,4 @@
-"""What of a run's time was Debian's packages, and what was ours."""
+"""Tests how a run's time is split between installing Debian's packages and all other work."""
 
 import asyncio
 
@@ -39,7 +39,7 @@ def test_the_stretches_of_a_run_are_all_of_it() -> None:
 
 
 class Installing:
-    """A host on which packages take a while, and all else no time."""
+    """A host on which only the installation of packages takes time."""
 
     async def run(
         self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
@@ -51,7 +51,7 @@ class Installing:
         raise AssertionError("nothing is written here")
 
     async def close(self) -> None:
-        """Nothing to let go of."""
+        """There is no connection to close."""
 
 
 async def test_a_step_that_was_carried_out_says_whose_time_it_was() -> None:

@@ -1,4 +1,4 @@
-"""Green means green: what a cluster may lack although its primary has a standby."""
+"""Tests the check that the cluster and the services on its hosts are healthy."""
 
 import socket
 import struct

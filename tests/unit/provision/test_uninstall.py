@@ -1,4 +1,4 @@
-"""What is deleted when Flightmode goes, and what never is: the commands are run, in a room here."""
+"""Tests what an uninstall deletes and keeps.  The real commands run in a temporary directory."""
 
 import os
 import shutil
@@ -21,7 +21,7 @@ COPIES = ("postgres.old-20260102T030405", "postgres.of-20260102T030405", "postgr
 
 
 def sh(command: str, room: Path, path: Path | None = None) -> subprocess.CompletedProcess[str]:
-    """Run it with /var/lib/flightmode in a room of the test's own."""
+    """Run the command, with `room` in place of /var/lib/flightmode."""
     assert STATE in command or path is not None
     text = command.replace(STATE, str(room))
     before = [] if path is None else [str(path)]
@@ -31,7 +31,7 @@ def sh(command: str, room: Path, path: Path | None = None) -> subprocess.Complet
 
 @pytest.fixture
 def room(tmp_path: Path) -> Path:
-    """A node's state directory, after a clone, an earlier life and a year of decisions."""
+    """A node's state directory, with its data, old copies of it, and rotated journals."""
     for name in ("postgres", *COPIES, "somebody-s-own"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "PG_VERSION").write_text("15\n")
@@ -82,7 +82,7 @@ def test_data_that_a_process_works_in_are_not_moved(room: Path) -> None:
 def test_data_that_debian_s_own_server_starts_stay_where_it_finds_them(
     room: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """It was to be taken over, and has come back: this is the way out."""
+    """An adoption was rolled back, and the user now uninstalls Flightmode."""
     etc, programs = (tmp_path_factory.mktemp(name) for name in ("postgresql", "programs"))
     (etc / "15" / "main").mkdir(parents=True)
     (etc / "15" / "main" / "postgresql.conf").touch()
@@ -160,7 +160,7 @@ esac
 
 
 def test_the_rules_of_the_firewall_go_once_everything_has_stopped(tmp_path: Path) -> None:
-    """Its unit leaves them where they are."""
+    """Stopping the firewall's unit does not remove the rules."""
     told = [step.title for step in removal(want("wit")).steps]
     assert told[:2] == ["stop everything", "remove the firewall rules"]
     assert "remove the firewall rules" not in [s.title for s in removal(want("web")).steps]

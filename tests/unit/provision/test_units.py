@@ -1,4 +1,4 @@
-"""The units of systemd: what goes before what, also when a host goes down."""
+"""Tests the systemd units: their order at boot and at shutdown, their hardening, and quoting."""
 
 import shlex
 from dataclasses import replace
@@ -23,7 +23,7 @@ from tests.unit.provision.test_plan import BARE, CONFIG, NOW_S, RELEASE, TEXT, d
 
 
 def after(text: str) -> set[str]:
-    """What a unit is started after, and so stopped before."""
+    """Return the units in `After=`.  They start before this unit, and stop after it."""
     lines = [line for line in text.splitlines() if line.startswith("After=")]
     return {name for line in lines for name in line.removeprefix("After=").split()}
 
@@ -75,7 +75,7 @@ def test_the_agent_sees_the_data_wherever_they_are(place: str, told: str) -> Non
 
 
 def test_the_parent_of_postgres_hides_no_files_from_it() -> None:
-    """Its data, its socket and the file of a COPY may be in /home, in /tmp, anywhere."""
+    """PostgreSQL's data, its socket and a COPY file may be anywhere, even in /home or /tmp."""
     lines = UNITS["fence"].splitlines()
     assert not [line for line in lines if line.startswith(("ProtectHome", "PrivateTmp"))]
     assert "ProtectControlGroups=yes" not in lines, "it ends PostgreSQL by its control group"
@@ -83,7 +83,7 @@ def test_the_parent_of_postgres_hides_no_files_from_it() -> None:
 
 @pytest.mark.parametrize("name", ["etcd", "agent"])
 def test_a_firewall_that_did_not_load_at_boot_keeps_them_from_starting(name: str) -> None:
-    """And nothing stops them when somebody restarts it, as `Requires=` would."""
+    """A restart of the firewall must not stop etcd or the agent, as it would with `Requires=`."""
     service = UNITS[name].partition("[Service]")[2].splitlines()
     asked = next(line for line in service if line.startswith("ExecStartPre="))
     there = "/usr/sbin/nft list table inet flightmode_firewall >/dev/null"
@@ -109,14 +109,14 @@ def test_new_rules_are_judged_before_they_are_written_and_replace_the_old_ones_a
     (text,) = (file.content for file in host.files if file.path.endswith("firewall.nft"))
     assert (steps[0].command, steps[0].stdin) == ("nft -c -f -", text)
     assert b"10.9.0.0/16" in text
-    # One file is one transaction of nftables: the old table goes when the new one is there.
+    # nftables loads a file in one transaction, so the new table replaces the old one atomically.
     assert steps[2].command == "systemctl reload flightmode-firewall.service"
     assert "ExecReload=/usr/sbin/nft -f /etc/flightmode/firewall.nft" in firewall_unit()
     assert text.index(b"delete table") < text.index(b"chain input")
 
 
 def test_a_firewall_that_restarts_has_no_moment_without_rules() -> None:
-    """systemd runs what stops a unit for its restart too (systemd.service(5), ExecStop=)."""
+    """systemd also runs ExecStop= on a restart (systemd.service(5))."""
     lines = firewall_unit().splitlines()
     assert not [line for line in lines if line.startswith(("ExecStop", "ExecStopPost"))]
     assert f"# {FIREWALL_OFF}" in lines, "whoever stops it and wonders finds what to do"
@@ -125,7 +125,7 @@ def test_a_firewall_that_restarts_has_no_moment_without_rules() -> None:
 
 
 def test_rules_that_somebody_has_flushed_come_back() -> None:
-    """With the next start of etcd or the agent, with Debian's own service, and with a run."""
+    """Each of these restores them: a start of etcd or the agent, nftables.service, `provision`."""
     facts = replace(done(want("ams")), firewall=False)
     (step,) = planned("ams", facts).steps
     assert step.command == "systemctl reload flightmode-firewall.service"
@@ -210,7 +210,7 @@ HOSTILE = f'/srv/x\';{SMUGGLED} "$({SMUGGLED})" #'
 
 
 def left_open(command: str) -> str:
-    """What is left of it without the words that are quoted, for a shell or for one within it."""
+    """Return the command without the hostile words that are quoted, also for nested shells."""
     for name in (f"{HOSTILE}/data", f"{HOSTILE}/postgres", HOSTILE):
         quoted_once = shlex.quote(name)
         for _ in range(4):
@@ -220,7 +220,7 @@ def left_open(command: str) -> str:
 
 
 def smuggling() -> Config:
-    """What no flightmode.toml can say any more, as if one could: quoting does not rest on it."""
+    """Return hostile settings that bypass validation, because quoting must not depend on it."""
     postgres = CONFIG.postgres.model_copy(
         update={
             "user": HOSTILE,

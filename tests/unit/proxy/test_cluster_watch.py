@@ -1,4 +1,4 @@
-"""What the data path hears while the settings are read again."""
+"""Tests the topology that the watcher gives the data path, across reloads and etcd's faults."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -21,13 +21,13 @@ CLUSTER = "main"
 
 
 def put(cluster: MemoryCluster, name: str, *, admits_clients: bool = True) -> None:
-    """A standby says something new of itself."""
+    """Write a new member record for this standby."""
     record = codec.dump(replace(member("fra"), name=name, admits_clients=admits_clients))
     cluster.commit((), (Put(keys.member(CLUSTER, name), record),))
 
 
 class Listener:
-    """A data path that remembers what it was told."""
+    """A fake data path that records each topology that it receives."""
 
     def __init__(self) -> None:
         self.news: list[News] = []
@@ -44,7 +44,7 @@ class Listener:
                 await self._told.wait()
 
     async def hears(self, count: int) -> None:
-        """How many pieces of news more."""
+        """Wait until `count` more topologies have arrived."""
         count += len(self.news)
         while len(self.news) < count:
             self._told.clear()
@@ -52,7 +52,7 @@ class Listener:
 
 
 class Hanging(MemoryStore):
-    """Its reads are answered, and its watch stays at a host that is gone."""
+    """A store that answers reads, but whose watch hangs, as it does on a lost host."""
 
     async def watch(self, prefix: str, from_revision: int) -> AsyncIterator[tuple[Change, ...]]:
         await asyncio.Event().wait()
@@ -104,12 +104,12 @@ async def test_a_watch_that_misses_a_renewal_is_not_waited_for() -> None:
         await listener.hears(1)
         moment_s += POLICY.renew_every_s + 0.3
         async with asyncio.timeout(WAIT_S):
-            # At one look a second it would take 20 s.
+            # At the normal rate of one read a second, this would take 20 s.
             await listener.hears(20)
 
 
 class Remembering(MemoryStore):
-    """Takes nothing that is older than what it was told before, as the client of etcd does."""
+    """A store that rejects an answer older than an earlier one, as the etcd client does."""
 
     def __init__(self, clusters: list[MemoryCluster]) -> None:
         super().__init__(clusters[-1])
@@ -125,7 +125,7 @@ class Remembering(MemoryStore):
 
 
 def lead(cluster: MemoryCluster, name: str, term: int, renewal: int) -> None:
-    """That node renews its lead, and says that it takes writes."""
+    """Write a lease renewal of this leader, and a member record that shows it as the primary."""
     state = replace(STATE, leader=name, term=term, renewal=renewal, sync=())
     leads = replace(member("ams"), name=name, term=term)
     cluster.commit((), (Put(keys.state(CLUSTER), codec.dump(state)),))
@@ -133,8 +133,10 @@ def lead(cluster: MemoryCluster, name: str, term: int, renewal: int) -> None:
 
 
 async def told_after(second: Callable[[MemoryCluster, int], None]) -> list[News]:
-    """What a proxy hears that has known fra as the leader of term 7, when another store is in the
-    place of the one that it knew.  `second`: what is written there in each one."""
+    """Return a proxy's topologies after an empty store replaces one in which fra led term 7.
+
+    `second` writes to the new store once in each simulated second.
+    """
     before, after, listener, moment_s = MemoryCluster(), MemoryCluster(), Listener(), NOW_S
     for renewal in range(100):
         lead(before, "fra", 7, renewal)
@@ -160,6 +162,6 @@ async def test_a_proxy_that_outlives_its_cluster_hears_of_the_next_one() -> None
 
 @pytest.mark.asyncio
 async def test_a_store_in_which_nobody_takes_writes_is_no_other_cluster() -> None:
-    """It came from an old backup, and the previous primary may continue alone with its clients."""
+    """The store came from an old backup, and the previous primary may still serve its clients."""
     news = await told_after(lambda cluster, _: put(cluster, "fra"))
     assert {(each.life, each.term, each.primary) for each in news} == {(0, 7, "fra")}

@@ -1,4 +1,4 @@
-"""A proxy that is told to starts the next one: that is of the release that is installed then."""
+"""When a proxy starts its successor, the successor runs the release that is installed then."""
 
 import json
 import os
@@ -13,8 +13,11 @@ _TELLS = "import json, sys\nprint(json.dumps([sys.orig_argv, sys.argv[0]]))\n"
 
 
 def install(home: Path, release: str) -> Path:
-    """As `provision` does it: each release has a Python of its own, which the first line of its
-    program names, and `current` leads to the last one."""
+    """Install a fake release as `provision` does, and return the path of its program.
+
+    Each release has its own Python, which the program's first line names.  `current` links to the
+    release that was installed last.
+    """
     programs = home / release / "bin"
     programs.mkdir(parents=True)
     (programs / "python3").symlink_to(os.path.realpath(sys.executable))
@@ -26,7 +29,7 @@ def install(home: Path, release: str) -> Path:
 
 
 def started(command: list[str]) -> tuple[list[str], str]:
-    """What the process knows of how it was started."""
+    """Run the command, and return its `sys.orig_argv` and its `sys.argv[0]`."""
     ran = subprocess.run(command, capture_output=True, text=True, check=True, timeout=WAIT_S)
     argv, program = json.loads(ran.stdout)
     return argv, program

@@ -1,4 +1,4 @@
-"""flightmode.toml as the data path reads it."""
+"""Tests how flightmode.toml is translated into the settings of the data path."""
 
 import json
 from pathlib import Path
@@ -156,7 +156,7 @@ def test_secrets_may_be_asked_of_the_database() -> None:
 
 
 def numbers(value: object) -> list[object]:
-    """What the settings say, in their order."""
+    """Return all scalar values of the nested settings, in order."""
     if isinstance(value, dict):
         return [each for inner in value.values() for each in numbers(inner)]
     if isinstance(value, list):
@@ -164,7 +164,7 @@ def numbers(value: object) -> list[object]:
     return [value]
 
 
-# What is told to the launcher, or to a part of the settings of its own.
+# The keys that the launcher uses, or that go into a separate part of the settings.
 ELSEWHERE = {"metrics_port", "stop_grace_s", "users_file", "tls_cert", "tls_key", "tls_client_ca"}
 TABLES = {"databases", "users", "hba", "auth_query"}
 TEXTS = {"host": "127.0.0.9", "socket_dir": "/run/elsewhere", "pool_mode": "session"}
@@ -182,7 +182,7 @@ def test_no_key_of_proxy_is_without_effect(key: str) -> None:
     else:
         given = default + 11
     changed = json.dumps(given) if not isinstance(given, bool) else str(given).lower()
-    # The others leave room: a pool keeps no more than its size, and each shard has a server.
+    # These two keys may not exceed `pool_size`, so raise it.
     room = "pool_size = 31\n" if key in ("min_pool_size", "shards") else ""
     before = numbers(settings(f"[proxy]\n{room}"))
     after = numbers(settings(f"[proxy]\n{room}{key} = {changed}\n"))

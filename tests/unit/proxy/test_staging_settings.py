@@ -1,4 +1,4 @@
-"""The proxy of a copy for staging pools as production's does, and reaches nothing but the copy."""
+"""A staging copy's proxy has the same pools as production, and connects only to the copy."""
 
 import json
 from pathlib import Path

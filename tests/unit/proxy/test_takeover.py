@@ -1,4 +1,4 @@
-"""Whose a client is when an heir is too slow to say so: one of two processes', never both."""
+"""If the new proxy is slow to confirm a takeover, exactly one process serves each client."""
 
 import os
 import socket
@@ -15,12 +15,12 @@ from flightmode.proxy.takeover import Giver, Heir, listen
 
 @dataclass
 class Rooms:
-    """A data path that only remembers whom it serves."""
+    """A fake data path that only records which clients it serves."""
 
     leaving: list[tuple[int, bytes]] = field(default_factory=list)
     serves: list[bytes] = field(default_factory=list)
     paused: list[bool] = field(default_factory=list)
-    """What it will say of that; nothing left: it is not."""
+    """The next answers of `is_paused`.  After the last one, it returns False."""
 
     def sockets(self) -> list[int]:
         return []
@@ -29,7 +29,7 @@ class Rooms:
         return self.paused.pop(0) if self.paused else False
 
     def give_away(self) -> None:
-        """Everybody is leaving already."""
+        """Do nothing: the clients are already in `leaving`."""
 
     def is_given_away(self) -> bool:
         return not self.leaving
@@ -42,7 +42,7 @@ class Rooms:
         self.serves.append(state)
 
     def keep(self, settings: str) -> None:
-        """It listens again."""
+        """Do nothing: the real data path would accept clients again."""
 
     def cancel(self, client: int, secret: bytes) -> None:
         raise AssertionError("nobody cancels here")

@@ -31,7 +31,7 @@ def test_without_a_state_there_is_nothing_to_tell() -> None:
 
 
 def test_a_primary_that_is_about_to_stop_is_told_so_and_stays_the_primary() -> None:
-    """What is under way there may end; a proxy that took it for gone would cut it off."""
+    """Running transactions may finish.  A proxy that took the primary for lost would abort them."""
     news = told(store(seen(member("ams", parting=True)), seen(member("fra"))))
     assert (news.primary, news.parting, news.serving) == ("ams", True, None)
     assert news.as_json()["parting"] is True
@@ -40,13 +40,13 @@ def test_a_primary_that_is_about_to_stop_is_told_so_and_stays_the_primary() -> N
 
 
 def test_a_primary_whose_agent_died_as_it_was_about_to_stop_serves() -> None:
-    """Alone, nothing else would end that: clients would be held beside a healthy PostgreSQL."""
+    """Without a standby, nothing else ends `parting`, so clients would be held for no reason."""
     said_long_ago = seen(member("ams", parting=True), ago_s=10.0)
     assert told(store(said_long_ago, seen(member("fra")))).serving == "ams"
 
 
 def test_who_is_no_primary_any_more_parts_no_more() -> None:
-    """A record that nobody has renewed says nothing of the next leader."""
+    """The old primary's stale record must not affect the next leader."""
     state = replace(STATE, term=5, leader="fra", previous="ams", sync=())
     promoted = member("fra", run=Run.PRIMARY, term=5, streaming=False, following=None)
     news = told(store(seen(member("ams", parting=True)), seen(promoted), state=state))
@@ -106,7 +106,7 @@ def test_a_silent_leader_takes_no_writes_after_its_ttl() -> None:
 
 
 def test_when_etcd_answers_again_the_leader_has_its_ttl_to_say_so() -> None:
-    """Somebody else may write first: everybody's transactions were cut off for it."""
+    """Another node may write to etcd before the leader.  That must not abort all transactions."""
     back = store(state_changed_s=NOW_S - 3600, answers_since_s=NOW_S - 0.1)
     assert told(back).primary == "ams"
     late = store(state_changed_s=NOW_S - 3600, answers_since_s=NOW_S - POLICY.ttl_s - 0.1)

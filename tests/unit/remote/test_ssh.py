@@ -1,4 +1,4 @@
-"""What is said when a host can't be reached, or our own key is no good."""
+"""Tests ssh connections, and the errors for an unreachable host or an unusable private key."""
 
 import asyncio
 import os
@@ -60,7 +60,7 @@ async def test_the_hint_is_what_a_person_would_type(tmp_path: Path) -> None:
 
 
 async def test_who_ends_without_reading_its_input_has_ended_well(tmp_path: Path) -> None:
-    """On a busy machine it was gone before we had sent that: "the link broke"."""
+    """A command may exit before its input is sent.  That must not count as a broken connection."""
 
     async def ends_at_once(process: asyncssh.SSHServerProcess[str]) -> None:
         process.stdout.write("done")
@@ -89,7 +89,10 @@ async def test_who_ends_without_reading_its_input_has_ended_well(tmp_path: Path)
 
 
 class Jump(asyncssh.SSHServer):
-    """Lets everybody in and on; counts."""
+    """An ssh server that logs and forwards connections.
+
+    With `opens`, it needs no authentication.
+    """
 
     came: ClassVar[list[str]] = []
 
@@ -108,7 +111,7 @@ class Jump(asyncssh.SSHServer):
 
 @pytest.fixture
 def key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """In a home of its own: ~/.ssh is read."""
+    """A new private key.  HOME is a temporary directory, because the client reads ~/.ssh."""
     Jump.came.clear()
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".ssh").mkdir()
@@ -119,7 +122,7 @@ def key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 async def test_a_first_contact_is_one_connection_and_pins_the_key(
     tmp_path: Path, key: Path
 ) -> None:
-    """sshd counts connections that nobody logs in by, and then shuts us out."""
+    """sshd counts connections that end without a login, and then blocks their source."""
 
     def server(opens: bool) -> Any:
         door = partial(Jump, "ams", opens)
@@ -152,7 +155,7 @@ def other_key() -> str:
 
 
 async def test_the_way_over_another_host_is_taken_for_all_of_it(tmp_path: Path, key: Path) -> None:
-    """`ProxyJump` of ~/.ssh/config, as `ssh` goes."""
+    """The client follows `ProxyJump` in ~/.ssh/config, as `ssh` does."""
     jump = asyncssh.listen(
         "127.0.0.1", 0, server_factory=partial(Jump, "jump"), server_host_keys=[key]
     )
@@ -185,7 +188,7 @@ async def test_a_door_that_closes_at_once_may_be_a_penalty(tmp_path: Path, key: 
 
 
 def test_ciphers_that_asyncssh_loads_are_no_warnings_to_users(tmp_path: Path) -> None:
-    """A stand-in warns as some releases of it do with a newer `cryptography`."""
+    """A fake asyncssh warns, as some real releases do with a newer `cryptography`."""
     (tmp_path / "asyncssh.py").write_text(
         "import warnings\n"
         "from cryptography.utils import CryptographyDeprecationWarning\n"

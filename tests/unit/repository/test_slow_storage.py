@@ -1,4 +1,4 @@
-"""A storage that is slow to list many files, as over SFTP, and holds the WAL of many weeks."""
+"""Tests a storage that holds weeks of WAL and lists many files slowly, as SFTP does."""
 
 import asyncio
 import json
@@ -29,7 +29,10 @@ print(json.dumps(listed))
 
 
 def main(room: Path) -> None:
-    """In a process of its own, whose PATH leads to a program in the place of pgBackRest."""
+    """Print the archive's segment count and size.
+
+    Runs in a child with a fake pgBackRest in PATH.
+    """
     place = Backup(kind=Kind.DIRECTORY, path=str(room / "files"))
     config = ArchiveConfig(
         stanza="main",
@@ -54,7 +57,7 @@ def main(room: Path) -> None:
 def test_a_list_that_grows_for_weeks_does_not_run_into_the_deadline_of_one_question(
     tmp_path: Path,
 ) -> None:
-    """Else nothing more would be stored from that day on."""
+    """Otherwise archiving would stop for good once the list is too long."""
     for folder in range(FOLDERS):
         wal = tmp_path / "files" / "archive" / "main" / "15-1" / f"00000001{folder:08X}"
         wal.mkdir(parents=True)

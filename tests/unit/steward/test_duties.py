@@ -46,7 +46,7 @@ DAY = 86400.0
 
 @dataclass
 class World:
-    """The store, and one clock for all."""
+    """An in-memory store, and one clock for all stewards."""
 
     cluster: MemoryCluster = field(default_factory=MemoryCluster)
     now: float = 1000.0
@@ -66,7 +66,7 @@ class World:
 
 
 async def looks(*stewards: Steward) -> None:
-    """Each looks once, and what it begins comes to its end."""
+    """Run one iteration of each steward, and let the tasks that it starts run."""
     for each in stewards:
         await each.look()
         for _ in range(50):
@@ -133,7 +133,7 @@ async def test_what_is_under_way_ends_when_another_node_leads() -> None:
 
 
 class Mute(MemoryStore):
-    """One that stops answering."""
+    """A store whose reads fail while `answers` is false."""
 
     answers = True
 
@@ -258,7 +258,7 @@ async def test_segments_that_nobody_stored_are_stored_after_a_promotion(stage: S
 
 
 async def test_on_a_calm_night_the_newest_moment_does_not_grow_old(stage: Stage) -> None:
-    """After the last change PostgreSQL ends its segment, and begins the next one with a note."""
+    """After the last commit, PostgreSQL ends its segment and writes a record to the next one."""
     stage.server.write(1)
     await stage.stored()
     stage.server.write(1, changes=False)
@@ -270,7 +270,7 @@ async def test_on_a_calm_night_the_newest_moment_does_not_grow_old(stage: Stage)
 
 
 async def test_wal_is_held_while_what_is_stored_is_told_of_another_term(stage: Stage) -> None:
-    """A cluster that has gone back to an earlier moment writes the same positions once more."""
+    """After a restore to an earlier time, the cluster writes the same LSNs again."""
     held = list[Lsn]()
 
     class Holder:
@@ -314,7 +314,7 @@ async def test_lost_wal_is_a_gap_and_the_next_backup_is_a_full_one(stage: Stage)
 async def test_what_a_new_leader_lacks_is_stored_by_the_old_one(
     stage: Stage, tmp_path: Path
 ) -> None:
-    """It was copied a moment ago, and has only what was written since."""
+    """The new leader was cloned a moment ago, and has only the WAL that was written since."""
     old = tmp_path / "old"
     old.mkdir()
     stage.server.write(6)
@@ -399,7 +399,7 @@ async def test_a_key_that_may_delete_nothing_makes_no_backup_fail(
 async def test_a_backup_is_made_once_also_if_nobody_can_tell_what_it_takes(
     stage: Stage, tmp_path: Path
 ) -> None:
-    """Else `flightmode backup now` would have one made after the other, and never end."""
+    """Otherwise `flightmode backup now` would cause one backup after another, and never end."""
 
     class Uncounted(MemoryArchive):
         async def size(self) -> int:
@@ -467,7 +467,7 @@ async def test_a_cluster_with_a_new_etcd_goes_on_with_the_backups_that_are_there
 
 @dataclass
 class Copy:
-    """A restored copy that is sound, or not."""
+    """A fake restored copy, which is intact or damaged."""
 
     data_dir: Path
     reaches: Lsn
@@ -556,7 +556,7 @@ async def test_a_person_may_ask_for_a_rehearsal_at_any_time(stage: Stage, tmp_pa
 
 
 async def test_a_turn_asks_the_store_once_for_all_that_others_said() -> None:
-    """Each question costs a round trip to etcd's leader, every five seconds."""
+    """Each read costs a round trip to etcd's leader, and a turn runs every five seconds."""
     world, asked = World(), list[str]()
 
     class Counting(MemoryStore):

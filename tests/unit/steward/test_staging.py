@@ -1,4 +1,4 @@
-"""A copy for staging lives as long as a person wanted, whatever becomes of its machine."""
+"""A staging copy lives until the requested time, even across restarts and without etcd."""
 
 import os
 from dataclasses import dataclass, replace
@@ -45,7 +45,7 @@ class Paper:
 
 @dataclass
 class PaperPool:
-    """Its proxy.  Implements `steward.staging.Pool`."""
+    """A fake proxy for the copy.  Implements `steward.staging.Pool`."""
 
     runs: bool = False
 

@@ -1,4 +1,4 @@
-"""The store's records: what is written is read back, by this version and its neighbours."""
+"""Tests that the store's records can be read back, also by older and newer versions."""
 
 import json
 from dataclasses import dataclass

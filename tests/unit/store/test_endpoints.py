@@ -1,4 +1,4 @@
-"""Whom to ask next, and what an answer may not fall behind."""
+"""Tests which etcd member the client asks next, and that it rejects stale answers."""
 
 import itertools
 

@@ -58,7 +58,10 @@ def test_a_member_that_becomes_readable_counts_from_then_on() -> None:
 
 
 def test_what_was_written_is_known_before_it_is_read() -> None:
-    """etcd may be gone at the next look.  A swap in doubt that compared with the same is over."""
+    """etcd may be gone before the next read.
+
+    A doubtful swap on the same revision can't win now.
+    """
     cluster, tracker = made()
     read(tracker, cluster, GOOD)
     before = tracker.view.state_revision
@@ -81,7 +84,7 @@ def test_of_a_state_that_cannot_be_read_nothing_is_known() -> None:
 
 
 def test_a_swap_that_is_read_back_counts_from_the_read_before_it_was_first_sent() -> None:
-    """Others saw no sign of life before that; and of two that look the same either may have won."""
+    """No node can have seen the renewal earlier, and either of two equal attempts may have won."""
     cluster, now_s = MemoryCluster(), [1000.0]
     tracker = Tracker(MemoryStore(cluster), CLUSTER, lambda: now_s[0])
     read(tracker, cluster, GOOD)
@@ -107,7 +110,7 @@ def test_what_somebody_else_wrote_confirms_nothing() -> None:
 
 
 class Slow(MemoryStore):
-    """What is asked gets to it a while later."""
+    """A store whose reads take 0.9 s of simulated time."""
 
     def __init__(self, cluster: MemoryCluster, now_s: list[float]) -> None:
         super().__init__(cluster)
@@ -119,7 +122,7 @@ class Slow(MemoryStore):
 
 
 def test_a_silence_counts_from_the_answer_and_not_from_the_question() -> None:
-    """The renewal that it shows may have been sent since then, and allows as much (I8)."""
+    """The leader may have sent the renewal after the read began, so its lease ends later (I8)."""
     cluster, now_s = MemoryCluster(), [1000.0]
     tracker = Tracker(Slow(cluster, now_s), CLUSTER, lambda: now_s[0])
     read(tracker, cluster, GOOD)
@@ -127,7 +130,7 @@ def test_a_silence_counts_from_the_answer_and_not_from_the_question() -> None:
 
 
 def test_a_store_that_has_gone_back_does_not_count_as_one_that_answers() -> None:
-    """It came from a backup, and whom it names may lack what was acknowledged since (I2, I10)."""
+    """The store came from a backup, so the leader it names may lack later commits (I2, I10)."""
     cluster, tracker = made()
     read(tracker, cluster, GOOD)
     read(tracker, cluster, {keys.state(CLUSTER): codec.dump(replace(SYNC, renewal=41))})
@@ -139,7 +142,7 @@ def test_a_store_that_has_gone_back_does_not_count_as_one_that_answers() -> None
 
 
 def test_what_a_node_said_before_the_first_look_is_old() -> None:
-    """It may have been dead for long: a new agent hands nothing over to it (I9)."""
+    """That node may be long dead, so a new agent must not hand over to it (I9)."""
     cluster, tracker = made()
     read(tracker, cluster, GOOD)
     (seen,) = tracker.view.members

@@ -1,4 +1,4 @@
-"""JSON to and from etcd's gateway: what counts as an answer, and above all as *lost*."""
+"""Tests which answers of etcd's JSON gateway are valid, and which prove that a write failed."""
 
 import base64
 import copy
@@ -139,7 +139,7 @@ def test_a_transaction_neither_done_nor_proved_lost_is_no_answer(answer: dict[st
 
 @given(data=st.data())
 def test_no_mutilation_makes_lost_out_of_done(data: st.DataObject) -> None:
-    """Whatever is missing from the answer of a transaction that was done, it is never *lost*."""
+    """A successful transaction never counts as failed, whichever fields its answer lacks."""
     answer: Any = {
         "header": dict(HEADER),
         "succeeded": True,

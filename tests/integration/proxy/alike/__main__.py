@@ -15,7 +15,7 @@ from tests.integration.proxy.alike.shrinking import smaller
 
 
 def main() -> int:
-    """The exit status: 1 when a session was answered differently."""
+    """Play the sessions.  Return 1 if the proxy answered one differently than PostgreSQL."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=1000, help="how many sessions to play")
     parser.add_argument("--from", type=int, default=1, dest="begin", help="the first seed")
@@ -37,7 +37,7 @@ def main() -> int:
 
 
 def told_of(made: Scene, seed: int) -> str:
-    """Nothing, or the smallest session that is answered differently, and how."""
+    """Play the seed's session.  Describe its shrunk form and the difference, or return ""."""
     played = session(seed)
     try:
         if made.play(played) is None:

@@ -1,4 +1,4 @@
-"""Random sessions: one for each seed."""
+"""Generates a random session from a seed."""
 
 import struct
 from dataclasses import replace
@@ -10,16 +10,16 @@ from tests.integration.proxy.frames import FLUSH, SYNC, bind, execute, frame, pa
 
 STATEMENTS = ("", "", "s", "t", "u")
 PORTALS = ("", "", "", "p", "c")
-"""`c` is what a cursor is called too."""
+"""`c` is also the name of a cursor in `texts`."""
 INT4_DIVIDE, LO_READ = 154, 954
-"""A client that calls a function other than those of large objects keeps its server."""
+"""OIDs for FunctionCall.  A call of any function but those for large objects pins the client."""
 
 
 def session(seed: int) -> Session:
     dice = Random(seed)
     clients = [_client(dice) for _ in range(dice.randint(1, 3))]
     servers = dice.randint(1, 2)
-    # A client that keeps its server leaves the others without one, unless there is a second.
+    # A pinned client would block the others, unless there is a second server connection.
     keeper = dice.randrange(len(clients)) if dice.random() < 0.3 and servers > 1 else None
     if len(clients) == 1 and dice.random() < 0.3:
         keeper = 0
@@ -41,7 +41,7 @@ def _client(dice: Random) -> Client:
 
 
 class Speaker:
-    """Makes up what one client says."""
+    """Generates the random messages of one client."""
 
     def __init__(self, dice: Random, number: int, client: Client, *, keeps: bool) -> None:
         self.dice = dice
@@ -50,7 +50,7 @@ class Speaker:
         self.came_with_settings = bool(client.came_with)
 
     def turn(self) -> list[Said]:
-        """All that the client sends before it waits."""
+        """Return the messages that the client sends before it waits for the answers."""
         said: list[Said] = []
         for _ in range(self.dice.choice((1, 1, 1, 2, 3, 6))):
             block = self.dice.choices(
@@ -69,8 +69,8 @@ class Speaker:
     def _prepared(self) -> str:
         """Draw a statement to prepare, but no FETCH and no long row.
 
-        PostgreSQL 15 crashes when a FETCH whose cursor is gone is described, and it sends part of a
-        long row before anybody has asked for it.
+        PostgreSQL 15 crashes when it describes a FETCH whose cursor is gone.  And it sends part of
+        a long row before the client asks for it.
         """
         while (text := self._text()).startswith(("FETCH", "SELECT repeat")):
             continue
@@ -98,7 +98,7 @@ class Speaker:
         return [self._says(f"Query {sql!r}", query(sql))]
 
     def reset(self) -> list[Said]:
-        """Between two transactions, for sure."""
+        """Return a RESET or a DISCARD, after a Sync and a ROLLBACK that end any transaction."""
         sql = self.dice.choice(texts.RESETS)
         end = [self._says("Sync", SYNC), self._says("Query 'ROLLBACK'", query("ROLLBACK"))]
         return [*end, self._says(f"Query {sql!r}", query(sql))]
@@ -113,7 +113,10 @@ class Speaker:
     # ------------------------------------------------------------------ by the extended protocol
 
     def group(self) -> list[Said]:
-        """Mostly in a sensible order, and up to a Sync; but not always."""
+        """Return extended-protocol messages.
+
+        Most groups are in a valid order and end with Sync.
+        """
         said: list[Said] = []
         for _ in range(self.dice.choice((1, 1, 2, 3, 4))):
             said += self.dice.choice((self.whole, self.whole, self.whole, self.odd))()
@@ -127,7 +130,7 @@ class Speaker:
         return said
 
     def whole(self) -> list[Said]:
-        """A statement from its text to its rows."""
+        """Return the messages that run one statement, from Parse (usually) to Execute."""
         name, portal = self.dice.choice(STATEMENTS), self.dice.choice(PORTALS)
         sql, values = self._prepared(), ()
         if self.dice.random() < 0.2:
@@ -146,8 +149,8 @@ class Speaker:
 
     def odd(self) -> list[Said]:
         name, portal = self.dice.choice(STATEMENTS), self.dice.choice(PORTALS)
-        # PostgreSQL 15 may crash if the unnamed portal is run after a failed query: it is that
-        # query's portal, and half gone.
+        # PostgreSQL 15 may crash if the unnamed portal runs after a failed query.  The portal
+        # belongs to that query, and is partly cleaned up.
         known = self.dice.choice("pc")
         return [
             self.dice.choice(
@@ -185,7 +188,10 @@ class Speaker:
     # ------------------------------------------------------------------ rows of a COPY
 
     def copy_in(self) -> list[Said]:
-        """Anything but rows, Flush and Sync among them would end the connection."""
+        """Return a COPY FROM STDIN with its rows.
+
+        Only Flush and Sync come between the rows, because other messages would end the connection.
+        """
         sql = "COPY notes (who, n) FROM STDIN"
         if is_query := self.dice.random() < 0.5:
             said = [self._says(f"Query {sql!r}", query(sql))]
@@ -198,7 +204,8 @@ class Speaker:
                 said.append(self._says("Flush", FLUSH))
             if may_sync and self.dice.random() < 0.5:
                 said.append(self._says("Sync", SYNC))
-            # Behind a row that is wrong it is one, and nobody who sends ahead can know that.
+            # COPY ignores a Sync, but not after a bad row.  A client that pipelines can't know
+            # which case it is, so no Sync comes between rows.
             may_sync = False
             said.append(self._says(f"CopyData {row!r}", frame(b"d", row.encode())))
         if self.dice.random() < 0.7:

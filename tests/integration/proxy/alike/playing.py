@@ -1,11 +1,11 @@
-"""A session at PostgreSQL and through the proxy at once: where the answers part.
+"""Plays a session against PostgreSQL and through the proxy, and finds the first difference.
 
     with scene() as made:
         assert made.play(session) is None
 
-Each client has a connection to each of two equal databases.  What it says goes to PostgreSQL
-first; when that has no more to say, the same goes through the proxy, and has to bring as much.  So
-nobody runs beside anybody else, and a session always comes out the same.
+Each client has a connection to each of two identical databases.  Its messages go to PostgreSQL
+first.  When PostgreSQL has answered, they go through the proxy, which must give the same answers.
+No two clients run at the same time, so a session is deterministic.
 """
 
 from collections.abc import Iterator
@@ -20,7 +20,10 @@ from tests.wait import WAIT_S
 
 MOST_SERVERS = 2
 MOST_PREPARED = 4
-"""Statements of ours at each server: few, so that some have to make room for others."""
+"""The proxy's limit of prepared statements per server connection.
+
+It is low, to cause evictions.
+"""
 TABLES = (
     "CREATE TABLE notes (who int, n int, said text, PRIMARY KEY (who, n))",
     "CREATE SCHEMA other",
@@ -31,7 +34,7 @@ TABLES = (
 )
 CLEAN = "DELETE FROM public.notes; DELETE FROM other.notes"
 OVER = "SELECT 'over'"
-# Whatever is under way, behind these it is not: rows, a group, a transaction.
+# These messages end any COPY, extended-protocol group or transaction that is in progress.
 ENDING = frame(b"f", b"it ends\0") + SYNC + query("ROLLBACK") + query(OVER)
 
 
@@ -56,7 +59,7 @@ class Parted:
 
 
 def _same(expected: list[str], told: list[str]) -> int:
-    """As many are the same, from the beginning."""
+    """Return the length of the common prefix."""
     both = zip(expected, told, strict=False)
     differ = (at for at, (one, other) in enumerate(both) if one != other)
     return next(differ, min(len(expected), len(told)))
@@ -68,16 +71,20 @@ class Void(Exception):
 
 @dataclass
 class Pair:
-    """One client, twice."""
+    """One client's direct connection, and its connection through the proxy."""
 
     direct: Direct
     proxied: Proxied
     keeps: bool = False
     is_between: bool = True
-    """It has said nothing since it was ready."""
+    """Whether the client has no extended-protocol group open."""
 
     def say(self, turn: tuple[Said, ...]) -> None:
-        """Raises `Void`, TimeoutError or ConnectionError."""
+        """Send a turn to PostgreSQL and then to the proxy, and read the answers.
+
+        Raises `Void` if PostgreSQL disconnects.  Raises TimeoutError or ConnectionError if the
+        proxy is silent or disconnects.
+        """
         try:
             for piece in pieces(turn):
                 self.direct.wire.send(piece)
@@ -93,7 +100,10 @@ class Pair:
             self.is_between = ends[-1].raw[:1] in b"QSF"
 
     def end(self) -> None:
-        """Raises like `say`."""
+        """End the work in progress on both connections, and read the remaining answers.
+
+        Raises TimeoutError or ConnectionError.
+        """
         self.direct.wire.send(ENDING)
         self.direct.hear_out("over")
         self.proxied.wire.send(ENDING)
@@ -104,7 +114,7 @@ class Pair:
         return self.keeps or not (self.is_between and self.direct.is_ready)
 
     def difference(self) -> str:
-        """What is wrong, if it is."""
+        """Describe how the proxy's answers differ from PostgreSQL's, or return ""."""
         if self.proxied.heard != self.direct.heard[: len(self.proxied.heard)]:
             return "was told something else"
         if len(self.proxied.heard) < len(self.direct.heard):
@@ -113,8 +123,10 @@ class Pair:
 
     @property
     def is_known(self) -> bool:
-        """In a transaction that has failed a server parses nothing, and so refuses whatever names a
-        statement that it was not given before (docs/reference/proxy-pitfalls.md, 9).
+        """Whether the difference is a documented one (docs/reference/proxy-pitfalls.md, 9).
+
+        A server parses nothing in a failed transaction.  So it refuses a statement that the proxy
+        has not yet prepared on that connection.
         """
         same = _same(self.direct.heard, self.proxied.heard)
         states = [heard for heard in self.direct.heard[:same] if heard[0] == "Z"]
@@ -136,7 +148,7 @@ class Scene:
         self._file = stage.base / f".s.PGSQL.{stage.server.port}"
 
     def play(self, session: Session, patience_s: float = WAIT_S) -> Parted | None:
-        """The first client that heard something else; `None`: all is as it should be."""
+        """Play the session.  Return the first difference, or None if there is none."""
         database = f"servers_{session.servers}"
         self.console(f"RECONNECT {database}")
         for each in ("direct", "proxied"):
@@ -188,8 +200,8 @@ def _play(session: Session, pairs: list[Pair]) -> Parted | None:
 def _in_turn(session: Session, pairs: list[Pair]) -> Iterator[tuple[int, tuple[Said, ...]]]:
     """Yield the next client and its messages.  No messages means that the client ends.
 
-    A client that would have to wait for another one's server comes later.  The test has one thread,
-    so the other one would never end.
+    A client is postponed while other clients occupy all server connections.  The test has one
+    thread, so a client that waited would wait forever.
     """
     left = [(turn[0].client, turn) for turn in turns(session.said)]
     left += [(client, ()) for client in range(len(pairs))]
@@ -216,7 +228,7 @@ def scene() -> Iterator[Scene]:
         with stage.server.connect(dbname="direct") as connection:
             for statement in TABLES:
                 connection.execute(statement.encode())
-        # A copy has the same numbers of its tables, and descriptions of rows say them.
+        # A copy keeps the OIDs of the tables, which RowDescription messages contain.
         stage.server.sql("CREATE DATABASE proxied TEMPLATE direct")
         with stage.console() as console:
             yield Scene(stage, console)

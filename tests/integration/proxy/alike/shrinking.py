@@ -1,4 +1,4 @@
-"""From a session that is answered differently to a small one that still is."""
+"""Shrinks a session that the proxy answers differently to a small one that still fails."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -11,7 +11,7 @@ _RUNS = 400
 
 
 def smaller(session: Session, fails: Callable[[Session], bool]) -> Session:
-    """Take away messages, as many at once as can be, until each that is left is needed."""
+    """Remove messages, large chunks first, while the session still fails and `_RUNS` allows."""
     return shrink.smaller(session, _simpler, fails, runs=_RUNS)
 
 
@@ -33,7 +33,7 @@ def _simpler(session: Session) -> Iterator[Session]:
 
 
 def _with_more_waits(said: tuple[Said, ...]) -> Iterator[tuple[Said, ...]]:
-    """What was not sent ahead is easier to understand."""
+    """Yield variants with one more wait, because less pipelining is easier to understand."""
     for at, one in enumerate(said):
         if not one.waits and one.raw[:1] in b"QS":
             yield (*said[:at], replace(one, waits=True), *said[at + 1 :])

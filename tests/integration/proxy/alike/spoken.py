@@ -1,4 +1,4 @@
-"""What the clients of one session say, in its order: to be played, shrunk and read."""
+"""The data types of a session: its clients, and their messages in order."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -12,30 +12,30 @@ class Said:
     words: str
     raw: bytes
     waits: bool = False
-    """For all that PostgreSQL answers up to here, before anybody says more."""
+    """Whether the client reads all answers after this message, before any client sends more."""
     cut: int = 0
     """The offset at which the message is split, and the rest is sent separately."""
     pins: bool = False
-    """From here on the client keeps its server."""
+    """Whether the client counts as pinned to its server connection from this message on."""
 
 
 @dataclass(frozen=True, slots=True)
 class Client:
     came_with: tuple[tuple[str, str], ...] = ()
-    """Settings of its start-up packet."""
+    """The settings in the client's startup packet."""
     leaves: bool = False
-    """In the middle of whatever is under way, without a word."""
+    """Whether the client disconnects abruptly, without ending the work in progress."""
 
 
 @dataclass(frozen=True, slots=True)
 class Session:
     clients: tuple[Client, ...]
     servers: int
-    """Which all of them share."""
+    """The number of server connections that the clients share."""
     said: tuple[Said, ...]
 
     def __str__(self) -> str:
-        """For a person, and short enough to be made a test of."""
+        """Describe the session briefly, so that a developer can turn it into a test."""
         lines = [f"{len(self.clients)} clients share {self.servers} servers"]
         for number, client in enumerate(self.clients):
             if client != Client():
@@ -52,7 +52,7 @@ def _cut(said: Said) -> str:
 
 
 def turns(said: Sequence[Said]) -> Iterator[tuple[Said, ...]]:
-    """What is sent at once: up to where its client waits, or another one speaks."""
+    """Split the messages into turns.  A turn ends when its client waits or another one sends."""
     turn: list[Said] = []
     for one in said:
         if turn and (turn[-1].waits or turn[-1].client != one.client):
@@ -64,7 +64,7 @@ def turns(said: Sequence[Said]) -> Iterator[tuple[Said, ...]]:
 
 
 def pieces(turn: Sequence[Said]) -> Iterator[bytes]:
-    """The stream of a turn, cut where the dice have said so."""
+    """Yield the bytes of a turn, split at each message's `cut`."""
     piece = b""
     for said in turn:
         if said.cut:

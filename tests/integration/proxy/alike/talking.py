@@ -1,4 +1,4 @@
-"""One client's connection, and all that it has heard, as far as it has to be the same."""
+"""Client connections that record their answers, without the parts that may differ."""
 
 import re
 import select
@@ -15,18 +15,21 @@ TELLS = "SCMDH"
 """The fields of an error or notice that are compared.  The server's source position is left out,
 and so is the position in the text, because the proxy rewrites a text that turns warnings off."""
 NAME_AT_SERVER = re.compile(r'prepared statement "[^"]*"')
-"""The proxy has names of its own for statements, and an error of the server says them."""
+"""Matches a statement's name in a server error.
+
+It differs, because the proxy renames statements.
+"""
 
 
 class Talk:
-    """A client that keeps what it hears."""
+    """A client that records the messages that it receives."""
 
     def __init__(self, connection: socket.socket, **came_with: str) -> None:
         self.wire = Wire(connection)
         self.heard: list[str] = []
         self.settings: dict[str, str] = {}
         self.is_ready = False
-        """The last that it heard is that it is ready, and in no transaction."""
+        """Whether the last message was ReadyForQuery, outside a transaction."""
         self.wire.send(startup(**came_with))
         for message in self.wire.until_ready():
             self._keep(message)
@@ -35,7 +38,8 @@ class Talk:
     def _keep(self, message: Message) -> None:
         tag, body = message
         if tag == "S":
-            # When it is told differs: of another server's settings a client hears as it gets it.
+            # Keep only the value, because the timing differs: the proxy also sends ParameterStatus
+            # when a client gets another server connection.
             name, value, _ = body.decode().split("\0")
             self.settings[name] = value
             return
@@ -48,15 +52,16 @@ class Talk:
             self.heard.append(f"{tag} {body!r}" if body else tag)
 
     def hear_up_to(self, expected: list[str]) -> None:
-        """Stop at the first difference: what is missing after it might never come.
+        """Read as many messages as `expected` has, or up to the first difference.
 
-        Raises TimeoutError, or ConnectionResetError.
+        After a difference, the remaining messages might never come.  Raises TimeoutError or
+        ConnectionResetError.
         """
         while len(self.heard) < len(expected) and self.heard == expected[: len(self.heard)]:
             self._keep(self.wire.next())
 
     def hear_out(self, last: str) -> None:
-        """Until a row says `last`, and the client is ready behind it."""
+        """Read up to the row with the value `last`, and the ReadyForQuery after it."""
         is_last = False
         while not (is_last and self.is_ready):
             message = self.wire.next()
@@ -68,7 +73,10 @@ class Talk:
 
 
 class Direct(Talk):
-    """At PostgreSQL itself, by its file: so it can be told when it has nothing more to say."""
+    """A direct connection to PostgreSQL.
+
+    Its Unix socket shows when the server has read all input.
+    """
 
     def __init__(self, file: Path, **came_with: str) -> None:
         connection = socket.socket(socket.AF_UNIX)
@@ -79,7 +87,7 @@ class Direct(Talk):
         self._state = Path(f"/proc/{pid}/stat")
 
     def hear_all(self) -> None:
-        """What is answered to all that was sent.  Raises ConnectionResetError."""
+        """Read the answers to everything that was sent.  Raises ConnectionResetError."""
         is_quiet = False
         while not is_quiet:
             is_quiet = self._is_quiet()
@@ -87,7 +95,7 @@ class Direct(Talk):
                 self._keep(self.wire.next())
 
     def _is_quiet(self) -> bool:
-        """Whether it has read all that was sent, and sleeps since: it waits for more."""
+        """Whether the backend has read all input and sleeps, so that it waits for more."""
         unread = array("i", [0])
         ioctl(self.wire.socket, termios.TIOCOUTQ, unread)
         if unread[0]:
@@ -98,7 +106,7 @@ class Direct(Talk):
 
 
 class Proxied(Talk):
-    """Through the proxy, from where everything has to come in time."""
+    """A connection through the proxy.  Each read times out after `patience_s`."""
 
     def __init__(self, port: int, patience_s: float, **came_with: str) -> None:
         connection = socket.create_connection((HOST, port), timeout=patience_s)

@@ -1,12 +1,15 @@
-"""What random clients ask for.
+"""The SQL that random clients send.
 
-Left out, since it differs and docs/reference/proxy-pitfalls.md ("What is not done") says so:
-- application settings that nobody has set are NULL, but empty where somebody else had them (2);
-- `lastval()` and `currval()` (6), LISTEN and NOTIFY with their process numbers (7);
-- DEALLOCATE of one statement by the extended protocol, or in a text with others (10);
+These cases are left out, because docs/reference/proxy-pitfalls.md ("What is not done") lists them
+as known differences:
+
+- an unset application setting is NULL, but empty where another client had set it (2);
+- `lastval()` and `currval()` (6), LISTEN and NOTIFY with their process IDs (7);
+- DEALLOCATE of one statement by the extended protocol, or in a query with other statements (10);
 - tables that change their columns (12);
 - SHOW client_min_messages (46).
-And whatever names its server or database: process numbers, times, `current_database()`.
+
+So are values that depend on the server or the database: process IDs, times, `current_database()`.
 """
 
 READS = (
@@ -104,9 +107,9 @@ RESETS = (
     "RESET ALL",
     "DISCARD ALL",
 )
-"""What a client came with holds again when their transaction is over (2), and not before."""
+"""The proxy restores a client's startup settings only when the reset's transaction ends (2)."""
 DEALLOCATE = "DEALLOCATE {name}"
-"""Only as a query of its own."""
+"""This is sent only as a query of its own."""
 CAME_WITH = (
     ("search_path", "other"),
     ("DateStyle", "SQL, DMY"),
@@ -135,4 +138,4 @@ PINS = (
     "DO $$ BEGIN SET app.x = 'block'; END $$",
     "SET standard_conforming_strings = off",
 )
-"""Only of a client that may keep its server."""
+"""Statements that create or use session state.  Only a client that may be pinned sends them."""

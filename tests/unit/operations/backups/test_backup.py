@@ -1,4 +1,4 @@
-"""`backup now` and `backup rehearse` say what they wait for, and wait for nothing in vain."""
+"""`backup now` and `backup rehearse` report what they wait for, and never wait in vain."""
 
 import asyncio
 from collections.abc import Callable
@@ -28,17 +28,17 @@ __all__ = ["stage"]
 
 @dataclass
 class Person:
-    """At a terminal, with the API of a cluster in memory.  Each pause lasts five seconds there."""
+    """A user who runs these commands against an in-memory API.  Each pause takes 5 simulated s."""
 
     stage: Stage
     stewards: list[Steward]
-    """Those that run."""
+    """The stewards that are running."""
     said: list[News] = field(default_factory=list)
     waited_s: float = 0.0
     meanwhile: Callable[[], object] = lambda: None
     answers: bool = True
     rival: bool = False
-    """Somebody else asks for a small backup right after this person."""
+    """Whether another user requests an incremental backup right after this one's request."""
     left_out: tuple[str, ...] = ()
 
     async def post(self, path: str, body: dict[str, Any]) -> Answer:

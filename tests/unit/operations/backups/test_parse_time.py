@@ -1,4 +1,4 @@
-"""`--at "before the last switchover"`: which moment that is, by what the cluster remembers."""
+"""Tests how `--at "before the last switchover"` finds its time in the cluster's history."""
 
 import pytest
 

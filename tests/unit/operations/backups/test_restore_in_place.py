@@ -1,4 +1,4 @@
-"""The swap by which a cluster goes back, and that nobody leaves half of it (S11)."""
+"""Tests the etcd write that begins an in-place restore, which is never left half done (S11)."""
 
 import asyncio
 from dataclasses import replace
@@ -16,7 +16,10 @@ PAUSED = ClusterState("1", 7, "ams", Mode.SYNC, ("fra",), 1, "test", 0.0, pause=
 
 
 class Doubtful(MemoryStore):
-    """Its first write is carried out, or not, and it does not say."""
+    """A store whose first write has an unknown outcome.
+
+    `carries_out` says whether it is applied.
+    """
 
     def __init__(self, cluster: MemoryCluster, *, carries_out: bool) -> None:
         super().__init__(cluster)
@@ -78,7 +81,7 @@ async def test_ctrl_c_does_not_leave_half_of_it() -> None:
 
 
 def test_the_whole_cluster_goes_back_only_if_a_person_means_that() -> None:
-    """`--in-place --table orders` is what somebody types who wants one table back where it was."""
+    """A user who types `--in-place --table orders` wants to restore one table, not the cluster."""
     assert whole_at(100.0, None) == 100.0
     with pytest.raises(RequestWrong, match="to restore only orders"):
         whole_at(100.0, ["orders"])

@@ -1,4 +1,4 @@
-"""`status` shows each process that runs another release: from the nodes' route to the screen."""
+"""`status` shows each process that runs another release.  Tested from the API to the output."""
 
 from typing import Any
 

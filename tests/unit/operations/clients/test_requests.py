@@ -1,4 +1,4 @@
-"""Requests of a person: each node gets its own, and nobody waits for an answer that can't come."""
+"""A user's request reaches each node, and the command doesn't wait for an impossible answer."""
 
 from typing import Any
 

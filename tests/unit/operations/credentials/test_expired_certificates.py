@@ -1,4 +1,4 @@
-"""Certificates have ended while their owner was away, and `certs renew` is typed."""
+"""Tests `certs renew` after the certificates have expired."""
 
 import socket
 import ssl
@@ -20,9 +20,9 @@ from tests.unit.operations.fake_cluster import World
 
 @pytest.fixture
 def over(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Iterator[Path]:
-    """The flightmode.toml of a cluster whose node ams shows a certificate that is over.
+    """The flightmode.toml of a cluster whose node ams presents an expired certificate.
 
-    The operator has a new one already: an earlier run had begun.
+    The operator's certificate is valid, as it is after an interrupted renewal.
     """
     home = tmp_path / "cluster"
     words = ["--database", "ams=127.0.0.1", "--database", "fra=127.0.0.2"]
@@ -78,7 +78,7 @@ async def test_a_machine_that_is_dead_by_then_keeps_no_other_from_its_certificat
 
 
 async def test_after_a_step_that_fails_the_same_command_goes_on(over: Path) -> None:
-    """`provision` would ask whether the owner flies, and nobody can tell."""
+    """The hint can't be `provision`: that asks whether the owner flies, and no node can answer."""
 
     def fails(event: str) -> None:
         raise StepFailed(event)

@@ -1,4 +1,4 @@
-"""The way back in for an owner who has lost the cluster's directory."""
+"""Tests `flightmode regain`, which restores access after the cluster's directory is lost."""
 
 import shutil
 import ssl
@@ -21,7 +21,7 @@ Capsys = pytest.CaptureFixture[str]
 
 @pytest.fixture
 def node(tmp_path: Path, capsys: Capsys) -> Path:
-    """flightmode.toml as it is on the node `ams`, whose owner has nothing any more."""
+    """The flightmode.toml of the node `ams`.  The owner's CA, certificate and secrets are gone."""
     home = tmp_path / "lost"
     assert flightmode(capsys, "init", home).status == 0
     path = local(home)
@@ -87,7 +87,7 @@ def test_old_and_new_certificates_trust_each_other_meanwhile(node: Path, tmp_pat
 
 
 def _believes(authorities: Path, tls: Path) -> bool:
-    """A whole handshake, in memory."""
+    """Whether a client with these CAs accepts the node's certificate, in an in-memory handshake."""
     server, client = (
         ssl.SSLContext(kind) for kind in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT)
     )

@@ -1,4 +1,4 @@
-"""The owner's directory was on a node, and both are lost."""
+"""Tests the recovery after a node is lost together with the owner's directory that was on it."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -37,7 +37,7 @@ def found(toml: Path, tmp_path: Path) -> Path:
 
 
 def lacking(name: str = "ams") -> World:
-    """That machine is off for good, and fra leads."""
+    """Return a cluster that has lost this machine for good, and in which fra leads."""
     return World(writes="fra", alive={"ams", "fra", "wit", "web"} - {name}, away={name})
 
 
@@ -50,7 +50,7 @@ def keys_brought(world: World) -> list[str]:
 
 
 def next_step(found: Path) -> str:
-    """What a command that changes machines tells its user to type."""
+    """Return the hint with which commands that change machines refuse to run."""
     with pytest.raises(RequestWrong, match="lost authority is still trusted") as caught:
         nothing_is_unfinished(place(found))
     return caught.value.hint_text.removesuffix(f" --config {found}")
@@ -119,7 +119,7 @@ async def test_a_newcomer_that_is_lost_too_makes_room_for_the_next(found: Path) 
 
 @pytest.mark.parametrize("lost", ["ams", "wit"])
 async def test_only_the_node_that_was_left_out_may_be_replaced(found: Path, lost: str) -> None:
-    """It may be back by then, and would refuse the certificate of a newcomer."""
+    """The left-out node may be back by then, and would refuse a new node's certificate."""
     await renews(found, lacking(lost), lost)
     (other,) = {"ams", "wit"} - {lost}
     replacing = exchanging(found, World(writes="fra"))
@@ -177,7 +177,7 @@ async def test_nothing_is_changed_unless_that_node_is_all_that_the_cluster_lacks
 async def test_an_application_s_machine_that_is_off_is_found_before_etcd_restarts(
     found: Path,
 ) -> None:
-    """Left out, it would refuse the nodes once they show their new certificates."""
+    """If that machine were skipped, it would refuse the nodes' new certificates."""
     world = lacking()
     world.away.add("web")
     with pytest.raises(HostUnreachable, match="web"):

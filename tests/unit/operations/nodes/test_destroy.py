@@ -26,7 +26,7 @@ Capsys = pytest.CaptureFixture[str]
 
 
 class Door:
-    """What listens where the hosts' sshd would be; it counts who knocks, and lets nobody in."""
+    """A stand-in for the hosts' sshd that counts connections and closes them."""
 
     def __init__(self) -> None:
         self._socket = socket.create_server(("127.0.0.1", 0))
@@ -59,7 +59,7 @@ def door() -> Iterator[Door]:
 
 @pytest.fixture
 def made(tmp_path: Path, capsys: Capsys, door: Door) -> Path:
-    """A cluster's flightmode.toml whose first host is behind that door."""
+    """The flightmode.toml of a cluster whose first host has `door` as its ssh port."""
     home = tmp_path / "cluster"
     words = ["--database", "ams=127.0.0.1", "--database", "fra=127.0.0.2", "--name", "shop"]
     assert flightmode(capsys, "init", home, *words, "--witness", "wit=127.0.0.3").status == 0
@@ -108,7 +108,7 @@ def test_a_wrong_name_of_a_script_is_not_asked_again(
 def test_who_says_nothing_has_not_said_yes(
     said: str, made: Path, door: Door, capsys: Capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """This includes a script whose variable is empty, with nobody to ask."""
+    """This includes a script that passes an empty variable and has no terminal."""
     for words in ([], ["--name", ""], ["--name", " "]):
         ran = typed(made, capsys, monkeypatch, said, *words)
         assert ran.status == 1, ran
@@ -135,7 +135,7 @@ def test_its_name_lets_it_begin(
     capsys: Capsys,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """As far as the door: so the others would have been seen there."""
+    """The command reaches `door`.  This proves that the other tests would notice a connection."""
     ran = typed(made, capsys, monkeypatch, said, *words)
     assert ran.status == 69, ran
     assert "FM801" in ran.err
@@ -166,7 +166,7 @@ async def test_machines_that_do_not_answer_are_named_all_at_once_with_what_leave
 
 
 async def test_when_no_machine_answers_none_is_taken_for_dead(made: Path, door: Door) -> None:
-    """It is this machine's network, or its key."""
+    """The likely cause is the operator's network or ssh key."""
     for without in ([], ["ams"]):
         with pytest.raises(HostUnreachable, match="nothing was done") as refused:
             await take_down(
@@ -179,7 +179,7 @@ async def test_when_no_machine_answers_none_is_taken_for_dead(made: Path, door: 
 def test_not_all_machines_can_be_left_out(
     made: Path, door: Door, capsys: Capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """That would end well, and have touched none."""
+    """Otherwise the command would succeed without touching any machine."""
     words = [word for name in ("ams", "fra", "wit") for word in ("--without", name)]
     ran = typed(made, capsys, monkeypatch, "shop\n", *words)
     assert (ran.status, "that leaves out every machine" in ran.err) == (64, True)

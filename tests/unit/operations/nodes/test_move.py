@@ -1,4 +1,4 @@
-"""A cluster moves to where the file of the first reading says."""
+"""Tests how a cluster moves to the machines that another flightmode.toml lists."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""One machine makes room for another: what is known before, and what a cut-off run leaves."""
+"""Tests the replacement of a node: the checks before it, and how an interrupted run continues."""
 
 import asyncio
 from pathlib import Path
@@ -53,7 +53,7 @@ async def cut_off(toml: Path, world: World, event: str) -> None:
     world.told.clear()
 
 
-# ------------------------------------------------------------------- what is known before
+# --------------------------------------------------------------- checks before any change
 
 
 async def test_an_exchange_goes_its_way(toml: Path) -> None:
@@ -129,15 +129,14 @@ async def test_a_certificate_that_could_not_be_brought_in_the_end_stops_it_at_on
     assert (world.told, text_of(toml)) == ([], before)
 
 
-# ------------------------------------------------------------------- who leads meanwhile
+# ---------------------------------------------------------- the leader changes meanwhile
 
 
 @pytest.mark.parametrize("event", ["etcd is asked", FOLLOW])
 async def test_who_goes_hands_over_again_when_it_has_taken_over_since(
     toml: Path, event: str
 ) -> None:
-    """With the new file, the others would not know it,
-    and would neither follow it nor take over."""
+    """The new file lacks the old node, so the others would neither follow it nor take over."""
     world = World()
     await cut_off(toml, world, event)
     world.writes = "ams"
@@ -181,7 +180,7 @@ async def test_who_takes_over_while_the_others_hear_of_it_hands_over_before_they
 async def test_what_had_not_begun_takes_nothing_off_a_machine_that_stays(
     toml: Path, record: str
 ) -> None:
-    """Cut off between the record and flightmode.toml."""
+    """The run was interrupted after it wrote the record, and before it wrote flightmode.toml."""
     text, world = text_of(toml), World()
     replace_record(toml, "ams").parent.mkdir()
     replace_record(toml, "ams").write_text(
@@ -212,7 +211,7 @@ def test_flightmode_toml_keeps_its_mode(toml: Path) -> None:
     assert (toml.stat().st_mode & 0o777, toml.read_text()) == (0o600, "# new")
 
 
-# ------------------------------------------------------------------- who comes is lost too
+# ------------------------------------------------------------- the new machine is lost too
 
 
 @pytest.mark.parametrize(
@@ -242,7 +241,7 @@ async def test_another_one_comes_in_the_place_of_one_that_is_lost_before_it_was_
 
 @pytest.mark.parametrize("event", ["fra leads", FOLLOW, "provision osl fra wit"])
 async def test_the_second_exchange_too_goes_on_where_it_stopped(toml: Path, event: str) -> None:
-    """Whichever of the two leads by then hands over."""
+    """If the node that is being removed leads by then, it hands over."""
     world = World()
     await cut_off(toml, world, "provision par fra wit")
     world.writes = "par"
@@ -360,7 +359,7 @@ async def test_a_machine_that_comes_anew_is_another_member(toml: Path) -> None:
 
 
 async def test_a_replacement_that_did_not_begin_forgets_no_host_key(toml: Path) -> None:
-    """A later `provision` would take the new machine for the old one, whose etcd never starts."""
+    """Otherwise `provision` would take the new machine for the old one, and etcd would fail."""
     known = toml.parent / "known_hosts"
     known.write_text("10.0.0.1 ssh-ed25519 A\n10.0.0.2 ssh-ed25519 OLD\n")
     before, pinned = known.read_text(), known.read_text() + "10.0.0.2 ssh-ed25519 NEW\n"
@@ -408,7 +407,7 @@ async def test_a_member_that_has_started_is_struck_off_by_no_second_run(toml: Pa
 
 
 async def test_one_whose_disk_is_gone_again_is_struck_off_by_a_second_run(toml: Path) -> None:
-    """It would vote again under a number whose votes it has forgotten."""
+    """Otherwise it would vote again under a member ID whose earlier votes it has forgotten."""
     world = await anew_cut_off(toml, "provision ams fra wit")
     world.started("fra", 100)
     await anew(toml, world)
@@ -429,8 +428,7 @@ async def test_one_that_leads_by_now_is_not_struck_off(toml: Path) -> None:
 def test_a_node_that_an_edit_has_put_in_the_place_of_another_does_not_come_anew(
     toml: Path, capsys: pytest.CaptureFixture[str], host: str
 ) -> None:
-    """Renamed, or another machine: its member would be a fourth, or the data of one that runs would
-    be put aside."""
+    """Otherwise etcd would get a fourth member, or a running member's data would be moved aside."""
     edited = text_of(toml).replace("[nodes.wit]", "[nodes.par]").replace("10.0.0.3", host)
     replace_text(toml, edited)
     assert flightmode(capsys, "init", toml.parent, "--renew").status == 0

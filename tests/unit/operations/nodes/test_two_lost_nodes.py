@@ -1,4 +1,4 @@
-"""Two machines are lost, and come back one after the other; and what one that is away costs."""
+"""Tests how two lost nodes are replaced in turn, and a replacement while a host is unreachable."""
 
 from pathlib import Path
 
@@ -19,7 +19,10 @@ from tests.unit.provision.rollout.test_etcd_members import Members, three
 
 
 def one_left(away: set[str]) -> World:
-    """A person has made etcd go on with ams alone.  It decides at any moment from then on."""
+    """Return a cluster whose etcd was forced to run on ams alone.
+
+    It must never lose its quorum.
+    """
     world = World(alive={"ams"}, members=Members(three().known[:1]), away=away)
 
     def look(event: str) -> None:
@@ -34,7 +37,10 @@ def one_left(away: set[str]) -> World:
 async def test_two_lost_machines_come_back_one_after_the_other(
     toml: Path, first: str, second: str, answers: bool
 ) -> None:
-    """The second may be there, and bare: it is no member of etcd, and is left alone until then."""
+    """The second machine may be up and empty.
+
+    It is no etcd member, so it is skipped until its turn.
+    """
     world = one_left(set() if answers else {second})
     await anew(toml, world, first)
     both = " ".join(name for name in ("ams", "fra", "wit") if name != second)
@@ -88,7 +94,7 @@ async def test_two_lost_machines_give_way_to_others_one_after_the_other(toml: Pa
 
 
 async def test_a_machine_that_does_not_answer_hears_of_the_new_one_later(toml: Path) -> None:
-    """Its node runs.  The command that replaces another one just can't log in there."""
+    """The witness is running.  Only its ssh login fails while fra is replaced."""
     world = World(alive={"ams", "wit"}, away={"wit"})
     await anew(toml, world)
     assert world.told == [FOLLOW, "provision ams fra"]
@@ -123,7 +129,7 @@ async def test_an_exchange_is_refused_while_a_machine_that_stays_does_not_answer
 
 @pytest.mark.parametrize("writes", ["fra", None])
 async def test_while_nobody_decides_the_way_out_is_named(toml: Path, writes: str | None) -> None:
-    """The last that is known may be that one of the lost led."""
+    """The last known state may name a lost node as the leader."""
     world = World(writes=writes, alive={"ams"})
     with pytest.raises(RequestWrong, match="fra and wit are silent") as refused:
         await anew(toml, world)

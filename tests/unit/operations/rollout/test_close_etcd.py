@@ -1,4 +1,4 @@
-"""The last step of an upgrade: which applications lose their way into etcd, and which keep it."""
+"""The last step of an upgrade: which applications lose their access to etcd, and which keep it."""
 
 from pathlib import Path
 
@@ -15,7 +15,7 @@ APPS = ("web", "shop", "new")
 
 @pytest.fixture
 def here(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> ClusterDir:
-    """Two applications have certificates of an older version; one came later."""
+    """A cluster in which `web` and `shop`, but not `new`, have an older release's certificates."""
     home = tmp_path / "cluster"
     assert flightmode(capsys, "init", home).status == 0
     toml = home / "flightmode.toml"

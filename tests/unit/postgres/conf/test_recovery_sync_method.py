@@ -1,4 +1,4 @@
-"""Where the kernel may sync a whole file system before a recovery, and where each file is."""
+"""Tests when PostgreSQL may use `syncfs` before recovery, and when it must `fsync` each file."""
 
 from pathlib import Path
 

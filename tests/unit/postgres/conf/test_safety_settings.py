@@ -1,4 +1,4 @@
-"""What safety rests on, held against what pg_settings says."""
+"""Tests the comparison of the settings that safety depends on with the values in pg_settings."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What PostgreSQL has printed, in the words that a person is told."""
+"""Tests how PostgreSQL's complaints about settings become messages for the user."""
 
 from dataclasses import replace
 

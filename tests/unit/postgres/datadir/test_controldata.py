@@ -1,4 +1,4 @@
-"""What pg_controldata prints."""
+"""Tests the parsing of pg_controldata's output."""
 
 import pytest
 

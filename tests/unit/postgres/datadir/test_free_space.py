@@ -1,4 +1,4 @@
-"""The slots' WAL limit follows the free disk space, which comes and goes."""
+"""The slots' WAL limit follows changes of the free disk space."""
 
 from pathlib import Path
 

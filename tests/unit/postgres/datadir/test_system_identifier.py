@@ -1,4 +1,4 @@
-"""Another system identifier in pg_control, whose checksum stays right."""
+"""Tests how the system identifier in pg_control is replaced, with a valid checksum."""
 
 import struct
 

@@ -1,4 +1,4 @@
-"""What is said of thousands of databases goes to etcd each second, and fits there."""
+"""Locale warnings stay short for thousands of databases, because they go to etcd each second."""
 
 from flightmode.postgres.health import locales
 

@@ -1,4 +1,4 @@
-"""Which libraries a machine lacks, and which settings differ, without telling their values."""
+"""A node finds missing libraries, and compares settings without revealing their values."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""What a server answers, in our words."""
+"""Tests how the result of the status query is parsed into the model's types."""
 
 import json
 from typing import Any
@@ -49,7 +49,7 @@ def standby(**changed: Any) -> str:
 
 
 def test_a_primary_with_a_replica_and_a_slot() -> None:
-    """A subscription or a slot that somebody has called like a node is not the node's."""
+    """A user's subscription or slot with a node's name is not taken for that node."""
     replica = {
         "name": "flightmode_fra",
         "state": "streaming",
@@ -97,7 +97,7 @@ def test_a_standby_names_the_member_it_follows() -> None:
     ],
 )
 def test_a_stranger_is_told_by_its_address(conninfo: str, address: str) -> None:
-    """Whatever somebody has set: a standby that can't be looked at could not take over."""
+    """No `primary_conninfo` may break the observation, or the standby could not take over."""
     names = {"primary_conninfo": conninfo, "synchronous_standby_names": ""}
     assert status.server(standby(settings=names), CONFIG, History).following == address
 

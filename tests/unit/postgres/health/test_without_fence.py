@@ -1,4 +1,4 @@
-"""What a node says of its data while its fence is not up yet."""
+"""Tests how a node observes its data directory before its fence is up."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -14,7 +14,7 @@ from tests.wait import WAIT_S
 async def test_a_new_node_has_no_data_also_before_its_fence_is_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Taken for one with data it raised FM611 on each new cluster."""
+    """If the node were taken for one with data, each new cluster would report FM611."""
     # A read that a busy machine delays would count as a dead disk.
     monkeypatch.setattr("flightmode.postgres.system.nonblocking_reads.WITHIN_S", WAIT_S)
     places = {"data_dir": tmp_path / "data", "socket_dir": tmp_path, "log": tmp_path / "log"}

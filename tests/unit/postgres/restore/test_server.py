@@ -1,4 +1,4 @@
-"""Restored data lie on the disk of the cluster, and one restore at a time fills their place."""
+"""A restore shares the cluster's disk and must not fill it.  Only one may use a directory."""
 
 import asyncio
 import os

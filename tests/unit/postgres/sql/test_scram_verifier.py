@@ -1,4 +1,4 @@
-"""Whose password a verifier is of: the example of RFC 7677, as PostgreSQL stores it."""
+"""Tests whether a SCRAM verifier matches a password, with the example of RFC 7677."""
 
 from flightmode.postgres.sql.scram_verifier import is_of
 

@@ -1,4 +1,4 @@
-"""The programs that are run."""
+"""Tests the command lines of PostgreSQL's programs."""
 
 from dataclasses import replace
 from pathlib import Path

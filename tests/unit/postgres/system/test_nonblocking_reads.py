@@ -1,4 +1,4 @@
-"""S10: a look waits for no file that does not answer.  A FIFO without a writer hangs as a disk."""
+"""An observation never waits for a hung disk (S10).  A FIFO without a writer simulates one."""
 
 import asyncio
 import os
@@ -17,7 +17,7 @@ async def hanging(tmp_path: Path) -> AsyncIterator[Path]:
     path = tmp_path / "fifo"
     os.mkfifo(path)
     yield path
-    # Python waits for its threads: one that still read here would keep all tests from ending.
+    # Unblock any reader.  Python joins its threads at exit, so a blocked one would hang the run.
     os.close(os.open(path, os.O_RDWR | os.O_NONBLOCK))
 
 

@@ -1,4 +1,4 @@
-"""The loop waits for no disk, and what is late is not written over what came after it."""
+"""The agent's loop never waits for a hung disk, and a late write never overwrites a newer one."""
 
 import asyncio
 
@@ -12,7 +12,7 @@ SOON_S = 0.05
 
 
 class File:
-    """What a disk takes when `answers` is set."""
+    """A file whose writes hang until `answers` is set."""
 
     def __init__(self) -> None:
         self.answers = asyncio.Event()

@@ -1,4 +1,4 @@
-"""The port that Postgres wants, looked at before it is started."""
+"""Tests the check that PostgreSQL's port is free, which runs before the server starts."""
 
 import socket
 

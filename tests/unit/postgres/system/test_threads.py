@@ -1,4 +1,4 @@
-"""A thread can't be called back, so nobody goes on before it has ended."""
+"""A thread can't be cancelled, so a cancelled task waits until its thread has ended."""
 
 import asyncio
 import threading

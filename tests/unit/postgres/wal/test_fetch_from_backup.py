@@ -1,5 +1,4 @@
-"""Which segments are put into pg_wal, and which are not.  The test makes up both the segments and
-the leader."""
+"""Tests which segments a standby copies from the backups into pg_wal.  WAL and leader are fake."""
 
 import os
 import struct
@@ -24,9 +23,9 @@ TIMELINE = 3
 REDO, LAST, HELD = 5, 7, 11
 """Segments: recovery begins in REDO, WAL ends in LAST, and the leader has HELD and later ones."""
 WRITTEN = 9
-"""Pages with WAL in LAST."""
+"""The number of pages with WAL in the segment LAST."""
 PARTLY = LAST * SIZE + (WRITTEN - 1) * PAGE
-"""Where the last of them begins: WAL does not fill it."""
+"""The LSN at which the last of these pages begins.  That page is only partly filled."""
 CONTROL = f"""\
 Bytes per WAL segment: {SIZE}
 Latest checkpoint's TimeLineID: {TIMELINE}
@@ -39,7 +38,10 @@ Stored = dict[str, tuple[bytes, float]]
 
 
 def segment(number: int, *, pages: int = SIZE // PAGE, words: str = "ours", of: int = 0) -> bytes:
-    """With so many pages of WAL; the rest is from before, when the file was the segment `of`."""
+    """Build a segment with `pages` pages of WAL.
+
+    The rest is left from the recycled segment `of`.
+    """
     written = [(number, words)] * pages + [(of, "before")] * (SIZE // PAGE - pages)
     return b"".join(
         struct.pack("=HHIQ", 0xD110, 0, TIMELINE, each * SIZE + at * PAGE)
@@ -49,7 +51,7 @@ def segment(number: int, *, pages: int = SIZE // PAGE, words: str = "ours", of: 
 
 
 class Archive(MemoryArchive):
-    """Some segments get there only after somebody has looked."""
+    """An archive that receives the `late` segments only after it was listed once."""
 
     def __init__(self, late: Stored, *others: Any) -> None:
         super().__init__(*others)
@@ -71,7 +73,7 @@ class Scene:
     written: int = TIMELINE
     held: int = HELD
     slots: int = 0
-    """How many were made."""
+    """How many slots were created."""
     late: Stored = field(default_factory=dict)
 
     @property
@@ -117,7 +119,7 @@ def scene(tmp_path: Path) -> Scene:
     for number in range(REDO - 1, LAST):
         made.path(number).write_bytes(segment(number))
     made.path(LAST).write_bytes(segment(LAST, pages=WRITTEN, of=2))
-    # A file that waits for its turn.
+    # A recycled segment that has not been written yet.
     made.path(LAST + 1).write_bytes(segment(3))
     for number in range(1, HELD + 1):
         made.store(number, segment(number), 100.0 + number)
@@ -152,7 +154,7 @@ async def test_a_segment_that_is_on_its_way_to_the_storage_is_waited_for(scene: 
 
 
 async def test_a_storage_that_is_empty_is_not_waited_for(scene: Scene) -> None:
-    """Its disk may not be mounted.  Meanwhile the cluster has no standby."""
+    """The storage's disk may not be mounted.  The cluster would have no standby during the wait."""
     scene.late, scene.repository.stored = scene.repository.stored, {}
     with pytest.raises(ArchiveError, match="is not in the backups"):
         await scene.refill(within_s=20.0)
@@ -243,7 +245,7 @@ async def test_if_anything_is_not_as_it_should_be_nothing_is_changed(
 
 
 async def test_data_of_another_timeline_leave_the_lost_slot_as_it_is(scene: Scene) -> None:
-    """It shows that WAL is missing, also to the agent after this one."""
+    """The lost slot shows that WAL is missing, even after the agent restarts."""
     scene.written = 4
     with pytest.raises(PostgresError):
         await scene.refill()

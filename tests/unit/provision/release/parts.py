@@ -12,7 +12,7 @@ _LOADERS = {62: "/lib64/ld-linux-x86-64.so.2", 183: "/lib/ld-linux-aarch64.so.1"
 
 
 def elf(machine: int = 62, needs: str = "GLIBC_2.34", loader: str = "") -> bytes:
-    """What a linker leaves in a program: its processor, its loader and the glibc that it needs."""
+    """Build a fake ELF file that names only its processor, its loader and the glibc it needs."""
     names = f"\0{loader or _LOADERS[machine]}\0GLIBC_2.2.5\0{needs}\0"
     return b"\x7fELF".ljust(18, b"\0") + machine.to_bytes(2, "little") + names.encode()
 

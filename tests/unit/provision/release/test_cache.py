@@ -1,4 +1,4 @@
-"""Wheels that were made once."""
+"""Tests the cache of wheels on the operator's machine."""
 
 import io
 import os

@@ -1,4 +1,4 @@
-"""The command that installs a release, run here by a shell with a Python that only pretends."""
+"""Tests the command that installs a release, with a real shell and a fake Python and pip."""
 
 import io
 import os
@@ -90,7 +90,7 @@ def host(tmp_path: Path) -> Host:
 
 
 def wheels() -> bytes:
-    """More than a pipe holds: a command that does not read it keeps its sender waiting."""
+    """Return an archive larger than a pipe's buffer, so the sender blocks unless it is read."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         info = tarfile.TarInfo("a.whl")
@@ -150,7 +150,7 @@ def test_a_current_one_that_is_not_whole_is_made_anew_beside_what_may_run(
     assert host.current == f"{RELEASE}.again"
     assert host.looked().release == RELEASE
     assert sorted(path.name for path in (host.opt / RELEASE).iterdir()) == left
-    # And once more, the other way round; there are never more than two.
+    # The next repair returns to the first name, so a release never has more than two directories.
     (host.opt / f"{RELEASE}.again" / damage).unlink()
     assert host.installs() == 0
     assert host.current == RELEASE
@@ -194,7 +194,7 @@ def test_a_fence_of_a_release_that_was_made_anew_is_of_that_release() -> None:
 
 
 def test_of_many_upgrades_the_last_two_stay_and_what_still_runs(host: Host) -> None:
-    """A fence is of an older release until its machine restarts."""
+    """A fence keeps running its old release until it restarts."""
     host.installs("0.1-first")
     fence = [f"{host.opt}/0.1-first/bin/flightmode-fence", "60"]
     with subprocess.Popen(fence, executable="/usr/bin/sleep") as running:

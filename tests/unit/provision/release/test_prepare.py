@@ -37,7 +37,7 @@ mkdir -p target/release && cp "$HERE"/made/* target/release""",
 
 
 class Host:
-    """Its files are in a directory of the test."""
+    """A fake host whose files are in a temporary directory."""
 
     def __init__(self, here: Path, machine: str = "x86_64", debian: str = "12") -> None:
         self.here, self.ran = here, list[str]()

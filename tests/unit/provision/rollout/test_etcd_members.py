@@ -1,4 +1,4 @@
-"""etcd's members follow the nodes, and data of a member that was struck off keep nobody out."""
+"""etcd's members follow the list of nodes, and a removed member's data never blocks a new one."""
 
 import os
 import subprocess
@@ -32,7 +32,7 @@ from tests.unit.provision.test_uninstall import SYSTEMCTL
 from tests.wait import WAIT_S
 
 AWAY = parse(TEXT.replace("10.0.0.2", "10.0.0.77"), name="it")
-"""With fra at another address."""
+"""The configuration with fra at another address."""
 
 
 def member(number: int, name: str, host: str) -> EtcdMember:
@@ -41,12 +41,12 @@ def member(number: int, name: str, host: str) -> EtcdMember:
 
 @dataclass
 class Members:
-    """etcd's list, as the calls about it change it."""
+    """An in-memory implementation of etcd's membership API."""
 
     known: tuple[EtcdMember, ...]
     next: int = 100
     unsettled: int = 0
-    """How many calls it does not answer, or refuses, first."""
+    """How many of the next calls fail with StoreUnknown."""
     version: str = "3.4.23"
     asked: Callable[[], None] = lambda: None
 
@@ -101,7 +101,7 @@ async def test_a_node_that_comes_anew_is_another_member_and_is_announced_once() 
 
 @pytest.mark.parametrize("silent", [1, 2, 3])
 async def test_what_etcd_does_not_answer_just_now_is_done_all_the_same(silent: int) -> None:
-    """It elects a leader, or the member that came last has been connected for less than 5 s."""
+    """etcd refuses changes during an election, and for 5 s after a member has connected."""
     members = three()
     members.unsettled = silent
     assert await announce(members.calls, CONFIG, "fra") == 100
@@ -113,7 +113,7 @@ async def test_what_etcd_does_not_answer_just_now_is_done_all_the_same(silent: i
 
 
 async def test_who_comes_anew_at_another_address_leaves_nothing_at_the_one_before() -> None:
-    """The machine that was announced never came; or it came, and is lost too."""
+    """The announced machine never started, or it started and was lost too."""
     members = three()
     assert await announce(members.calls, AWAY, "fra") == 100
     assert await announce(members.calls, CONFIG, "fra") == 101
@@ -134,7 +134,7 @@ async def test_one_that_has_started_comes_back_under_its_number_only_with_its_da
 
 
 async def test_only_who_is_not_in_the_file_is_struck_off_and_nobody_is_announced() -> None:
-    """One without a member is lost, and may never start."""
+    """A node without an etcd member is lost, and may never start."""
     members = three()
     members.known = (members.known[0], member(9, "old", "10.0.0.99"))
     await strike_off(members.calls, CONFIG)
@@ -156,7 +156,7 @@ async def test_who_comes_has_no_vote_before_it_has_started() -> None:
 
 
 async def test_who_comes_is_told_of_just_the_members_that_there_are() -> None:
-    """etcd ends where the list that it starts with has another length.  `wit` is lost."""
+    """etcd exits if its initial list doesn't match the actual members.  Here `wit` is lost."""
     members = Members(three().known[:1])
     number = await announce(members.calls, CONFIG, "fra")
     text = existing(number, members.known, CONFIG).content.decode()
@@ -223,7 +223,7 @@ def test_a_node_with_another_name_and_another_host_is_unknown_to_etcd() -> None:
 
 
 async def test_who_was_announced_at_another_address_has_not_moved_before_it_starts_either() -> None:
-    """`node replace` without --by, to the address that the file has now."""
+    """This is `node replace` without --by, after the address in flightmode.toml was edited."""
     members = three()
     members.known = (members.known[0], member(2, "fra", "10.0.0.77"), members.known[2])
     await announce(members.calls, CONFIG, "fra")
@@ -241,7 +241,7 @@ async def test_after_the_members_have_followed_the_file_nobody_has_moved() -> No
 
 @dataclass
 class Disk:
-    """A host's disk with etcd on it, as the commands see it."""
+    """A temporary directory with etcd's data, in which the real shell commands run."""
 
     home: Path
 
@@ -293,7 +293,7 @@ def test_data_of_a_member_that_was_struck_off_go_aside_with_etcd_stopped(disk: D
 
 
 def test_data_of_the_new_member_itself_are_left_alone_when_it_is_typed_again(disk: Disk) -> None:
-    """They may hold what the others count on it for."""
+    """The data may hold writes that this member has acknowledged to the others."""
     disk.drop_in.write_bytes(existing(100, three().known, CONFIG).content)
     assert disk.clears(100) == ""
     assert (disk.data / "member" / "wal").is_dir()
@@ -333,7 +333,7 @@ def test_a_node_that_is_heard_of_is_replaced_only_by_force() -> None:
 
 
 def test_a_primary_that_is_gone_is_replaced_only_after_another_one_leads() -> None:
-    """Nobody can switch over from it."""
+    """A switchover is impossible, because a silent primary can't hand over."""
     nodes = [{"name": "ams", "heard": False}, {"name": "fra", "heard": True}]
     status = {"writes": "ams", "route": "", "store_reachable": True, "nodes": nodes}
     with pytest.raises(RequestWrong, match="is the primary and is silent") as refused:

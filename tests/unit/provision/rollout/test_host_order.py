@@ -54,7 +54,7 @@ def test_a_cluster_that_does_not_exist_yet_is_made_on_all_machines_at_once() -> 
 
 
 def test_a_proxy_is_followed_by_another_when_the_nodes_are_back() -> None:
-    """They tell that one who takes writes, and can't while they show certificates that are over."""
+    """The new proxy can't ask the nodes for the primary while they use old certificates."""
     at_once, later = in_two(*edited("web"))
     assert [step.title for step in at_once.steps] == ["install 0.1.0-abc"]
     assert [step.title for step in later.steps] == [HEIR]
@@ -107,7 +107,7 @@ def test_the_primary_is_last_and_without_one_the_order_is_that_of_the_file() -> 
 
 
 class Run:
-    """A run over machines of which some do not come back, or whose step fails."""
+    """A fake rolling restart, in which the hosts in `lost` fail a step or don't come back."""
 
     def __init__(self, *orders: Sequence[str], lost: dict[str, FlightmodeError] | None = None):
         self.orders, self.lost, self.told = list(orders), lost or {}, list[str]()
@@ -178,7 +178,7 @@ async def test_after_a_restart_that_fails_nothing_restarts_either(
     assert run.told == [f"wit: {AGENT}"]
 
 
-# -------------------------------------------------------------------- as whole as before
+# ------------------------------------------------------------------ as healthy as before
 
 
 @pytest.mark.parametrize(
@@ -214,13 +214,13 @@ def test_after_a_failover_the_old_primary_follows_before_the_next_one_restarts()
 
 
 def test_a_machine_that_is_just_coming_is_not_waited_for() -> None:
-    """It may need the others to restart first."""
+    """The new node may be unable to join until the others have restarted."""
     now = status()
     now["nodes"].append(node("ber", heard=False))
     assert worse(status(), now) == ()
 
 
-# ----------------------------------------------------------------------- a proxy's heir
+# -------------------------------------------------------------------- replacing a proxy
 
 SYSTEMCTL = """#!/bin/sh
 case "$1" in

@@ -1,4 +1,4 @@
-"""Which machine makes room for which."""
+"""Tests the order in which a move replaces the nodes."""
 
 from itertools import product
 
@@ -31,7 +31,10 @@ def databases(nodes: dict[str, NodeSettings]) -> int:
 
 
 def moved(now, wanted, primary):
-    """All exchanges; the first standby that is found leads when the primary leaves."""
+    """Play a move, and return the final nodes and the exchanges.
+
+    When the primary is replaced, the first database node takes over.
+    """
     nodes, exchanges = now, []
     while (exchange := next_exchange(nodes, wanted, primary)) is not None:
         nodes = after(nodes, exchange)

@@ -26,10 +26,10 @@ __all__ = ["no_waiting"]
 
 @dataclass
 class Phone:
-    """One person's, with a provider that tells for hours which buttons were pressed."""
+    """One person's phone.  Its provider keeps reporting each pressed button for hours."""
 
     by_receipt: bool = False
-    """As Pushover does: else it tells the question, as ntfy does."""
+    """Whether the provider reports an answer by receipt (Pushover) or by question (ntfy)."""
     refuses: bool = False
     notes: list[Note] = field(default_factory=list)
     pressed: set[str] = field(default_factory=set)
@@ -47,7 +47,7 @@ class Phone:
         return f"r{len(self.notes)}" if self.by_receipt and note.question else ""
 
     def press(self) -> None:
-        """The button of the newest message."""
+        """Press the button of the newest message."""
         self.pressed.add(f"r{len(self.notes)}" if self.by_receipt else self.notes[-1].question)
 
     async def answers(self, receipts: Sequence[tuple[str, str]]) -> Sequence[str]:
@@ -72,7 +72,7 @@ class Night:
     anna: Phone = field(default_factory=Phone)
 
     def steward(self, me: str = "wit", people: tuple[str, ...] = ("jo", "anna")) -> Alerting:
-        """One that has just started."""
+        """Return the alert duty of a steward that has just started."""
         phones = {"jo": (self.jo,), "anna": (self.anna,)}
         telling = Delivery(
             cluster="shop",
@@ -91,7 +91,7 @@ class Night:
         await self.looks(one)
 
     async def passes(self, one: Alerting) -> None:
-        """The outage is over, and people hear of it."""
+        """End the outage, and run the duty until it has reported that."""
         self.cluster.findings = []
         for _ in range(2):
             await self.looks(one, after_s=61)
@@ -150,8 +150,7 @@ async def test_a_phone_stops_ringing_when_somebody_else_has_answered(night: Nigh
 
 
 async def test_a_phone_stops_ringing_when_the_outage_is_over(night: Night) -> None:
-    """This holds even if another steward sent the alarm,
-    and the provider doesn't answer at first."""
+    """This holds even if another steward sent the alarm, and the provider is silent at first."""
     night.jo.by_receipt = night.jo.deaf = True
     await night.outage(night.steward())
     another = night.steward("ams")
@@ -163,7 +162,7 @@ async def test_a_phone_stops_ringing_when_the_outage_is_over(night: Night) -> No
 
 
 async def test_an_answer_by_a_command_is_for_one_outage_and_not_for_the_next(night: Night) -> None:
-    """It stands in etcd until the next one is given."""
+    """The acknowledgement stays in etcd until the next one replaces it."""
     one = night.steward()
     await night.outage(one)
     night.cluster.wish = Acknowledgement("A1", "anna", night.cluster.wall)
@@ -178,7 +177,7 @@ async def test_an_answer_by_a_command_is_for_one_outage_and_not_for_the_next(nig
 
 
 async def test_a_node_whose_disk_is_full_calls_people_all_the_same(night: Night) -> None:
-    """With etcd and without: nothing can be written where its steward keeps the book."""
+    """The steward can't write its local alert book.  Alerts go out with and without etcd."""
     (night.room / "full").write_text("")
     night.room /= "full"
     one = night.steward("ams")
@@ -231,7 +230,7 @@ async def test_who_is_removed_during_their_test_stops_nobody_else_s_alarm(night:
 
 
 async def test_a_node_keeps_the_duty_until_the_next_person_has_been_called(night: Night) -> None:
-    """Without it the message is cut off, and on the other nodes it would be the same."""
+    """Giving up the duty would abort the message, and each other node would do the same."""
     one, had_duty = night.steward(), list[bool]()
     night.jo.refuses, night.anna.on_send = True, lambda: had_duty.append(one.can_deliver())
     await night.outage(one)

@@ -1,4 +1,4 @@
-"""Once an hour: could the owner have flown?  The same checks as those of `flightmode preflight`."""
+"""Tests the hourly run of the `flightmode preflight` checks, which feeds the weekly report."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,4 +1,4 @@
-"""The duties of backups after a clock that was two hours ahead was set right."""
+"""Tests the backup duties after a clock that was two hours ahead is corrected."""
 
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -42,7 +42,7 @@ class Desk:
 
 @dataclass
 class Leader:
-    """Its steward, and the clock of its machine."""
+    """The leader's backup duties, with a wall clock that the test can set."""
 
     wal: Path
     wall_s: float = 1e9 + 7200
@@ -57,7 +57,7 @@ class Leader:
         self._back_up = BackUp(self.server, archive, Plan(7 * DAY, DAY, 2))
 
     async def turns(self, count: int) -> tuple[WalReport, BackupReport]:
-        """One a minute."""
+        """Run both duties `count` times, a minute apart, and return their reports."""
         for _ in range(count):
             self.wall_s += 61
             for duty, work in ((ARCHIVE_DUTY, self._keep.work), (BACKUP_DUTY, self._back_up.work)):
@@ -82,7 +82,7 @@ async def test_a_backup_that_failed_before_is_made_again_soon(leader: Leader) ->
 
 
 async def test_wal_that_nobody_has_is_given_up_soon(leader: Leader) -> None:
-    """It holds back all WAL after it meanwhile."""
+    """Until then, the missing WAL holds back all later WAL."""
     await leader.turns(2)
     leader.server.write(2)
     for segment in leader.wal.iterdir():

@@ -22,7 +22,7 @@ from tests.wait import WAIT_S
 
 
 class Slow(Server):
-    """Its spread checkpoint ends only when a fast one is asked for."""
+    """A primary whose spread checkpoint ends only when a fast one is requested."""
 
     fast = 0
     waits: asyncio.Event | None = None

@@ -1,4 +1,4 @@
-"""What a user's archive_command had left undone is done by the next leader's, and once."""
+"""The next leader runs the user's archive_command, once, for WAL that the old one left behind."""
 
 from dataclasses import dataclass, field, replace
 
@@ -17,7 +17,7 @@ SIZE = 16 << 20
 
 @dataclass
 class Archiver:
-    """A server whose archive has all up to `since`."""
+    """A server that has archived all segments before the segment `since`."""
 
     since: int
     now: int = 9

@@ -1,4 +1,4 @@
-"""What a node measures of its machine is there after a restart of its steward, too."""
+"""Tests a node's measurements of its machine, which survive a restart of the steward."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,7 +22,7 @@ STATE = ClusterState("7", 3, "ams", Mode.SYNC, ("fra",), 1, "bootstrap", 0.0)
 
 @dataclass
 class Machine:
-    """Two cores; busier by the hour."""
+    """A fake machine with two cores, whose load rises for two hours and then starts again."""
 
     wall: float = 3600.0 * 300000
     upkeeps: int = 0
@@ -67,7 +67,7 @@ async def test_a_new_cluster_is_not_held_up_by_apt() -> None:
 
 
 async def test_clients_are_counted_as_the_agent_has_seen_them() -> None:
-    """And how many come in is told at once, also by a steward that started before the agent."""
+    """The connection limit is reported at once, even if the steward started before the agent."""
     store, machine = MemoryStore(MemoryCluster()), Machine()
     desk: Reports = None  # type: ignore[assignment]
     one = Measuring("fra", "shop", store, machine, machine.wall_s)
@@ -93,7 +93,7 @@ def test_only_updates_of_a_security_archive_are_counted() -> None:
 async def test_apt_itself_says_what_is_missing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A machine of its own, as far as apt can tell, with one package and one security archive."""
+    """The real apt runs with a private configuration: one package and one security archive."""
     with Apt(tmp_path) as apt:
         monkeypatch.setenv("APT_CONFIG", str(apt.config))
         machine = DebianMachine(tmp_path)
