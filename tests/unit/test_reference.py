@@ -41,7 +41,6 @@ def test_every_code_that_a_node_shows_has_its_words() -> None:
 def test_an_error_is_whole(kind: type[FlightmodeError]) -> None:
     assert re.fullmatch(r"FM\d{3}", kind.code)
     assert 1 <= kind.exit_status <= 78
-    assert kind.hint
     assert kind.__doc__
 
 

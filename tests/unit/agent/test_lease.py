@@ -140,9 +140,11 @@ async def test_nothing_is_promised_while_a_claim_is_in_doubt() -> None:
     await node.know()
     node.store.silent = True
     assert "silent" in (await node.claim() or "")
-    assert node.book.asked("ams", 3) is None, "before the next look"
+    # The doubt enters the view with the next read.  Until then, the view must forbid a promise
+    # for another reason: it is still the one that led to the claim, in which etcd answers.
+    assert node.book.asked("ams", 3) is None, "before the next read"
     await node.fall_silent()
-    assert node.book.asked("ams", 3) is None
+    assert node.book.asked("ams", 3) is None, "the view shows the doubt"
     node.store.silent = False
     node.agreed(replace(SYNC, renewal=43))
     await node.tracker.read()
@@ -165,6 +167,13 @@ async def test_an_agent_that_is_new_promises_nothing_before_it_saw_a_renewal() -
     await node.tracker.read()
     await node.fall_silent()
     assert node.book.asked("ams", 3) is None
+
+
+async def stop(task: asyncio.Task[None]) -> None:
+    """Cancel the task.  If it has failed, raise its error."""
+    task.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await task
 
 
 async def extended(
@@ -196,8 +205,7 @@ async def extended(
             await asyncio.sleep(0)
             await asyncio.sleep(0)
     finally:
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
+        await stop(task)
     return told
 
 
@@ -261,7 +269,6 @@ async def test_a_promise_on_its_way_to_the_fence_does_not_overtake_the_lift() ->
     await asyncio.sleep(0)
     fence.extends.set()
     (done,) = await lifting
-    extending.cancel()
-    await asyncio.gather(extending, return_exceptions=True)
+    await stop(extending)
     assert done.error is None
     assert fence.told == ["extend", "lift"]

@@ -528,7 +528,7 @@ async def test_a_deputy_may_do_what_can_lose_nothing(path: str, body: object, st
     access = Access(TOKEN, NAMES, frozenset(("deputy.anna",)))
     app = make_app(api.face, api.store, "main", access)
     reply = await call(app, "POST", path, body, certificate="deputy.anna")
-    assert reply.status == status, reply.text
+    assert reply.status == status, reply.body
     assert [each.asked_by for _, each in await api.requests()] == ["deputy.anna"] * (status == 202)
 
 

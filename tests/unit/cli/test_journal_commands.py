@@ -193,11 +193,13 @@ def test_logs_of_postgres_never_shows_another_program_s(made: Path, capsys: Caps
     state = made / "nodes/ams/state"
     state.mkdir(parents=True)
     (state / "fence.log").write_text("of the fence\n")
-    for more in ([], ["--follow"], ["--json"]):
-        ran = flightmode(
-            capsys, "logs", "--config", path, "--node", "ams", "--postgres", "--json", *more
-        )
-        assert (ran.status, ran.error["code"]) == (66, "FM411")
+    for more in ([], ["--follow"]):
+        words = ("logs", "--config", path, "--node", "ams", "--postgres", *more)
+        plain = flightmode(capsys, *words)
+        assert (plain.status, plain.out) == (66, "")
+        assert "error FM411" in plain.err
+        ran = flightmode(capsys, *words, "--json")
+        assert (ran.status, ran.out, ran.error["code"]) == (66, "", "FM411")
         assert ran.error["hint"] == f"ls -l {state / 'postgres.log'}"
 
 

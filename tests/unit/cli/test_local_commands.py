@@ -413,7 +413,9 @@ def test_the_version_is_said(capsys: Capsys) -> None:
 
 
 def test_an_unknown_verb_is_a_usage_error(capsys: Capsys) -> None:
-    assert flightmode(capsys, "fly").status == 2
+    ran = flightmode(capsys, "swim")
+    assert ran.status == 2
+    assert "No such command" in ran.err
 
 
 def test_pictures_can_be_drawn_of_nothing() -> None:

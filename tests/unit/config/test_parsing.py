@@ -1,6 +1,7 @@
 """Parsing flightmode.toml: a valid file is read, and each mistake is reported with its line."""
 
 import contextlib
+import json
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from flightmode.config import Config, etcd_endpoints, locations_of, parse, policy_of
-from flightmode.config.check import RULES
+from flightmode.config.check import RULES, Rule
 from flightmode.config.derive import api_url, hba_of, record_endpoints
 from flightmode.config.line_numbers import line_numbers
 from flightmode.config.reserved import RESERVED_PARAMETERS
@@ -208,7 +209,7 @@ def test_any_table_is_accepted_or_the_one_error(table: str, value: dict[str, obj
 
 
 RULE_BREAKERS = {
-    "three_voters": GOOD.replace('kind = "witness"', 'kind = "witness"\n[nodes.two]\nhost = "::4"'),
+    "three_voters": GOOD + '[nodes.two]\nhost = "::4"\n',
     "names_of_nodes": GOOD.replace("nodes.fra", "nodes.Fra-1"),
     "names_of_people_and_dependencies": GOOD + "\n[people.'../jo']\n",
     "domains_end_on_a_day": GOOD
@@ -217,7 +218,7 @@ RULE_BREAKERS = {
     "nodes_are_at_addresses": GOOD.replace("10.0.0.2", "fra.example.com"),
     "one_address_each": GOOD.replace("10.0.0.2", "10.0.0.1"),
     "bootstrap_is_a_database": changed(cluster={"bootstrap": "wit"}),
-    "renewals_fit_into_the_ttl": changed(timing={"renew_every_s": 2.5}),
+    "renewals_fit_into_the_ttl": changed(timing={"renew_every_s": 2.5, "suspect_after_s": 0}),
     "a_silent_standby_is_left_out_in_time": changed(timing={"standby_silent_s": 6}),
     "a_flap_waits_longer": changed(timing={"stable_after_flap_s": 0.5}),
     "members_speak_before_they_are_stale": changed(timing={"member_fresh_s": 1}),
@@ -228,7 +229,7 @@ RULE_BREAKERS = {
     "values_are_one_line": changed(postgres={"parameters": {"work_mem": "1MB'\nfsync = off"}}),
     "rules_of_access_are_whole": changed(postgres={"hba": [{"type": "host"}]}),
     "postgres_is_not_root": changed(postgres={"user": "root"}),
-    "clients_are_networks": changed(provision={"clients": ["10.0.0.0/8 } accept"]}),
+    "clients_are_networks": changed(provision={"clients": ["10.0.0.0/33"]}),
     "backups_have_a_place": changed(backup={"kind": "s3"}),
     "machines_are_apart": changed(provision={"apps": {"web": {"host": "10.0.0.1"}}}),
     "each_shard_of_the_proxy_has_a_server": changed(proxy={"shards": 4, "pool_size": 3}),
@@ -243,11 +244,13 @@ def test_every_rule_has_a_file_that_breaks_it() -> None:
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.__name__)
-def test_a_broken_rule_is_said_and_no_other(rule: object) -> None:
-    name = rule.__name__  # type: ignore[attr-defined]
-    base = parse(GOOD)
-    assert list(rule(base)) == []  # type: ignore[operator]
-    assert problems(RULE_BREAKERS[name])
+def test_a_broken_rule_is_said_and_no_other(rule: Rule) -> None:
+    text = RULE_BREAKERS[rule.__name__]
+    data = json.dumps(tomlkit.parse(text).unwrap())
+    unchecked = Config.model_validate_json(data, context={"base": None})
+    assert [each for each in RULES if list(each(unchecked))] == [rule]
+    said = "\n".join(problems(text))
+    assert all(problem.text in said for problem in rule(unchecked))
 
 
 def test_an_application_s_host_can_not_have_the_operator_s_name() -> None:

@@ -18,10 +18,12 @@ class Odd:
     """A fake fence that replies to each connection's first packet with `answer`, then closes it.
 
     An empty `answer` closes at once.  None keeps the connection open without a reply.
+    The packets in `events` follow the answer.
     """
 
     def __init__(self, path: Path) -> None:
         self.answer: bytes | None = b""
+        self.events: tuple[bytes, ...] = ()
         self.asked = 0
         self.client = FenceClient(path, timeout_s=WAIT_S)
         self._door = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -40,7 +42,8 @@ class Odd:
                     if self.answer is None:
                         await loop.sock_recv(caller, 65536)
                     elif self.answer:
-                        await loop.sock_sendall(caller, self.answer)
+                        for packet in (self.answer, *self.events):
+                            await loop.sock_sendall(caller, packet)
 
 
 @pytest.fixture
@@ -80,8 +83,9 @@ async def test_a_fence_that_sends_heartbeats_already_is_not_asked_for_them_again
 
 
 async def test_an_unknown_event_ends_the_listening(odd: Odd) -> None:
-    odd.answer = json.dumps({"id": 1, "event": "sunrise", "ok": {}}).encode()
-    with pytest.raises(FenceUnreachable):
+    odd.answer = json.dumps({"id": 1, "ok": {}}).encode()
+    odd.events = (json.dumps({"event": "sunrise"}).encode(),)
+    with pytest.raises(FenceUnreachable, match=r"does not understand .* sunrise"):
         await anext(aiter(odd.client.events()))
 
 

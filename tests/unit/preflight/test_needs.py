@@ -55,7 +55,6 @@ def votes(*well: str, ailed: tuple[tuple[str, float], ...] = (), ago_s: float = 
 
 SOLO = replace(STATE, mode=Mode.SOLO, sync=())
 PAUSED = replace(STATE, pause=Pause(WALL_S + 60, "ada"))
-FAR = Lsn(POSITION - (200 << 20) if POSITION > (200 << 20) else 0)
 AHEAD = Lsn(POSITION + (200 << 20))
 SILENT = store(seen(member("ams")), seen(member("fra"), 30), seen(member("wit")))
 NO_WITNESS = store(seen(member("ams")), seen(member("fra")), seen(member("wit"), 30))

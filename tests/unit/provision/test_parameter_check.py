@@ -72,7 +72,7 @@ def test_postgres_itself_says_which_setting_is_wrong(lines: str, word: str, tmp_
         env={**os.environ, "TMPDIR": str(tmp_path)},
     )
     assert (ran.returncode != 0) is bool(word), ran.stderr
-    assert word in ran.stderr
+    assert (word in ran.stderr) if word else (ran.stderr == "")
     assert all(line.startswith("[postgres.parameters]: ") for line in ran.stderr.splitlines())
     assert list(tmp_path.iterdir()) == []
 

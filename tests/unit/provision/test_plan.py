@@ -1,6 +1,7 @@
 """Tests which steps `provision` plans for a host, given the facts about it."""
 
 import hashlib
+import re
 import shlex
 from dataclasses import replace
 from pathlib import Path
@@ -417,12 +418,11 @@ def test_an_answer_that_was_cut_off_is_none() -> None:
     assert read("") is None
 
 
-def test_the_script_asks_for_every_file_and_unit_and_for_nothing_by_a_shell_s_leave() -> None:
-    host = want("ams")
-    text = script(host)
-    for file in host.files:
-        assert file.path in text
-    assert "'" not in text.split("for port in ")[1].split(";")[0]
+def test_the_script_asks_for_every_file_and_unit_and_quotes_each_name() -> None:
+    host = replace(want("ams"), unwanted=("/srv/it's two words",))
+    lists = re.findall(r"^for (?:path|name) in (.*); do$", script(host), re.MULTILINE)
+    asked = set(shlex.split(" ".join(lists)))
+    assert {*(file.path for file in host.files), *host.unwanted, *host.units} <= asked
 
 
 ADOPTING = CONFIG.model_copy(

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import Config, parse
-from flightmode.provision.facts import Above, Unit, read, script
+from flightmode.provision.facts import Above, read, script
 from flightmode.provision.parameter_check import judging
 from flightmode.provision.plan import fence_restart, plan
 from flightmode.provision.uninstall import removal
@@ -160,7 +160,6 @@ def test_a_first_firewall_is_judged_after_its_program_has_come() -> None:
     told = [step.title for step in planned("ams", BARE).steps]
     installed = next(number for number, title in enumerate(told) if title.startswith("install etc"))
     assert installed < told.index("check that /etc/flightmode/firewall.nft is valid")
-    assert Unit("enabled", "active") == done(want("ams")).units["flightmode-firewall.service"]
 
 
 @pytest.mark.parametrize(

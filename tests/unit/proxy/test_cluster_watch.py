@@ -9,13 +9,14 @@ import pytest
 
 from flightmode.errors import StoreError, StoreUnknown
 from flightmode.model.member import Node, NodeKind
+from flightmode.proxy import cluster_watch
 from flightmode.proxy.cluster_watch import Watcher
 from flightmode.proxy.topology import News
 from flightmode.store import codec, keys
 from flightmode.store.port import Change, Put, Snapshot
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.views import NODES, NOW_S, POLICY, STATE, member
-from tests.wait import WAIT_S
+from tests.wait import NEVER_S, WAIT_S
 
 CLUSTER = "main"
 
@@ -96,7 +97,10 @@ async def test_a_node_that_was_added_is_heard_of_by_another_way_and_no_other_is_
 
 
 @pytest.mark.asyncio
-async def test_a_watch_that_misses_a_renewal_is_not_waited_for() -> None:
+async def test_a_watch_that_misses_a_renewal_is_not_waited_for(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(cluster_watch, "LOOK_EVERY_S", NEVER_S)
     cluster, listener = MemoryCluster(), Listener()
     cluster.commit((), (Put(keys.state(CLUSTER), codec.dump(STATE)),))
     moment_s = NOW_S
@@ -104,8 +108,8 @@ async def test_a_watch_that_misses_a_renewal_is_not_waited_for() -> None:
         await listener.hears(1)
         moment_s += POLICY.renew_every_s + 0.3
         async with asyncio.timeout(WAIT_S):
-            # At the normal rate of one read a second, this would take 20 s.
-            await listener.hears(20)
+            # The first read notices the late renewal.  Only the quick polling makes the others.
+            await listener.hears(3)
 
 
 class Remembering(MemoryStore):

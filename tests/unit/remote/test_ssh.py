@@ -5,6 +5,7 @@ import os
 import socket
 import subprocess
 import sys
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar
@@ -21,9 +22,14 @@ def login(tmp_path: Path, key: Path | None, user: str = "root", port: int = 22) 
 
 
 async def refused(login: Login) -> KeyUnusable:
-    with pytest.raises(KeyUnusable) as caught:
-        await SshHost.connect("ams", "192.0.2.1", login)
-    assert not login.known_hosts.exists(), "a host was asked"
+    """Return the error about this login's key, and check that no connection was made."""
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        listening.setblocking(False)
+        port = listening.getsockname()[1]
+        with pytest.raises(KeyUnusable) as caught:
+            await SshHost.connect("ams", "127.0.0.1", replace(login, port=port))
+        with pytest.raises(BlockingIOError):
+            listening.accept()[0].close()
     return caught.value
 
 

@@ -131,16 +131,17 @@ async def test_without_etcd_the_steward_beside_it_is_asked_and_told(node: Node) 
     assert (left.alert, left.by) == ("A1", "deputy.anna")
 
 
-async def test_an_answer_counts_though_the_clock_of_its_node_is_behind(node: Node) -> None:
+async def test_an_answer_counts_though_the_clock_of_its_node_is_behind(tmp_path: Path) -> None:
     """Otherwise the alarm would continue, although the page has confirmed the acknowledgement."""
     ahead = noted(Book(), [DOWN], WALL_S + 180)
-    await node.knows(ahead)
     question = ahead.alerts[0].question
     link = f"/acknowledge/{signed(TOKEN, Link(question, 'Jo', WALL_S + 600))}"
     for method, path, body in (
         ("POST", "/alerts/acknowledge", {"alert": "A1"}),
         ("POST", link, None),
     ):
+        node = Node(tmp_path)
+        await node.knows(ahead)
         assert (await node.asks(method, path, body)).status in (200, 202)
         answer = await node.answer()
         assert answer is not None

@@ -3,13 +3,15 @@
 import asyncio
 import socket
 import ssl
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from flightmode.api.server import admission
 from flightmode.api.server.admission import FROM_ONE_ADDRESS, IN_ALL, Door, Guest
 from flightmode.pki import Authority, server_context
-from tests.wait import WAIT_S
+from tests.wait import NEVER_S, WAIT_S
 
 
 @pytest.mark.parametrize(
@@ -89,7 +91,11 @@ async def test_a_crowd_from_several_addresses_keeps_nobody_out() -> None:
     assert come(door, "10.0.0.1") is not None
 
 
-async def test_who_is_not_named_is_sent_away_before_any_tls(tmp_path: Path) -> None:
+async def test_who_is_not_named_is_sent_away_before_any_tls(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Otherwise the handshake's timeout would also close an admitted client that sends nothing.
+    monkeypatch.setattr(admission, "HANDSHAKE_S", NEVER_S)
     Authority.create("main").issue_node("ams", ["127.0.0.1"]).save(tmp_path, "node")
     listening = socket.create_server(("127.0.0.1", 0))
     listening.setblocking(False)
@@ -102,8 +108,8 @@ async def test_who_is_not_named_is_sent_away_before_any_tls(tmp_path: Path) -> N
     receiving = asyncio.create_task(Shut().receive(listening, tls, lambda _: asyncio.Protocol()))
     try:
         reader, writer = await asyncio.open_connection(*listening.getsockname())
-        assert await asyncio.wait_for(reader.read(), WAIT_S) == b""
-        writer.close()
+        with closing(writer):
+            assert await asyncio.wait_for(reader.read(), WAIT_S) == b""
     finally:
         receiving.cancel()
         await asyncio.gather(receiving, return_exceptions=True)

@@ -9,7 +9,7 @@ import pytest
 from flightmode.errors import AlreadyThere, FileMissing, RequestWrong
 from flightmode.operations.credentials.certificates import issue
 from flightmode.operations.credentials.regain import regain
-from flightmode.operations.local.cluster_dir import ClusterDir, place
+from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.local.pending_changes import authority_before, nothing_is_unfinished
 from flightmode.pki import SECRETS, Authority, check_certificate, keys_of
 from flightmode.provision.bundle import bundle_of
@@ -84,6 +84,8 @@ def test_old_and_new_certificates_trust_each_other_meanwhile(node: Path, tmp_pat
     for home in (node.parent, here.path.parent):
         tls = home / "nodes" / "fra" / "tls"
         assert _believes(both, tls), home
+    only_old = node.parent / "nodes" / "fra" / "tls" / "ca.crt"
+    assert not _believes(only_old, both.parent)
 
 
 def _believes(authorities: Path, tls: Path) -> bool:
@@ -102,7 +104,9 @@ def _believes(authorities: Path, tls: Path) -> bool:
                 side.do_handshake()
             except ssl.SSLWantReadError:
                 continue
-    return asking.getpeercert() != {}
+            except ssl.SSLCertVerificationError:
+                return False
+    return asking.version() is not None
 
 
 def test_nothing_is_written_over_and_a_half_node_is_no_source(node: Path, tmp_path: Path) -> None:
@@ -115,4 +119,3 @@ def test_nothing_is_written_over_and_a_half_node_is_no_source(node: Path, tmp_pa
     with pytest.raises(FileMissing, match="rewind"):
         regain(here, "ams", tmp_path / "found")
     assert not (tmp_path / "found").exists()
-    assert isinstance(here, ClusterDir)

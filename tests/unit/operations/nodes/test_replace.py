@@ -298,7 +298,7 @@ def test_a_newcomer_that_was_installed_anew_is_taken_with_its_new_key(
     nothing_is_unfinished(place(toml))
 
 
-@pytest.mark.parametrize("trouble", ["away", "unfit"])
+@pytest.mark.parametrize("trouble", ["away", "unfit", "none"])
 async def test_an_application_s_machine_that_is_off_keeps_no_database_from_coming(
     toml: Path, trouble: str
 ) -> None:
@@ -307,9 +307,13 @@ async def test_an_application_s_machine_that_is_off_keeps_no_database_from_comin
         toml.parent / "apps/web/tls", "client"
     )
     world = World()
+    world.alive.add("web")  # Otherwise it has no Flightmode, and is unfit in each case.
     if trouble == "away":
         world.away.add("web")
+    elif trouble == "unfit":
+        world.debian["10.0.0.9"] = "11"
     await exchanging(toml, world).exchange(by("10.0.0.4"))
+    assert ("web hears of it" in world.told) is (trouble == "none")
     last = "provision par fra wit" if trouble == "away" else "provision par fra wit web"
     assert world.told[-1] == last
     nothing_is_unfinished(place(toml))

@@ -49,9 +49,10 @@ def test_statistics_are_where_every_starter_finds_a_directory() -> None:
 
 
 def test_certificates_in_the_home_of_postgres_are_for_somebody_else() -> None:
+    """libpq reads ~/.postgresql unless it gets other paths.  Debian never has /nonexistent."""
     where = conninfo_to_dict(settings.conninfo(CONFIG, "fra"))
     for name in ("sslcert", "sslcrl"):
-        assert not Path(str(where[name])).exists()
+        assert Path(str(where[name])).is_relative_to("/nonexistent")
 
 
 def test_variables_of_debian_s_starter_reach_the_new_server(tmp_path: Path) -> None:

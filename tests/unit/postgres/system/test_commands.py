@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from psycopg.conninfo import conninfo_to_dict
 
+from flightmode.postgres.settings import name_of
 from flightmode.postgres.system import commands
 from tests.unit.postgres.sample_node import CONFIG
 
@@ -44,7 +45,7 @@ def test_a_new_cluster_has_checksums_and_asks_everybody_who_he_is() -> None:
 )
 def test_no_commit_is_acknowledged_by_a_copy(words: tuple[str, ...]) -> None:
     where = next(word.partition("=")[2] for word in words if word.startswith("--dbname="))
-    assert conninfo_to_dict(where)["application_name"] != CONFIG.name
+    assert conninfo_to_dict(where)["application_name"] != name_of(CONFIG.name)
 
 
 def test_a_copy_is_held_by_our_slot_and_comes_with_its_wal() -> None:

@@ -293,6 +293,7 @@ def test_an_agent_restarts_only_when_another_process_can_stand_in(
             **{"LOAD": load, "STATE": state, "STATUS": status},
         },
     )
-    assert (ran.returncode, told in ran.stderr) == (ended, True)
+    assert ran.returncode == ended
+    assert (told in ran.stderr) if told else (ran.stderr == "")
     calls = (tmp_path / "calls").read_text()
     assert ("restart flightmode-agent.service" in calls) is restarts
