@@ -87,9 +87,10 @@ def _stale(txns: Sequence[Txn], final: Final) -> Iterator[Violation]:
 
 
 def no_cycle(history: History) -> Iterator[Violation]:
-    """Transactions that appended and were committed can be put in one order.
+    """Check that the committed transactions that appended can be put in one serial order.
 
-    Those that only look are not serializable: a standby, where some of them look, cannot be.
+    Read-only transactions are left out, because they don't run as SERIALIZABLE. Some of them run on
+    a standby, which doesn't support that level.
     """
     if history.final is None:
         return

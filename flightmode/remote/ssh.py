@@ -57,7 +57,11 @@ class SshHost:
 
     @classmethod
     async def connect(cls, name: str, host: str, login: Login) -> Self:
-        """Raises HostUnreachable, HostRefused, HostKeyChanged; KeyUnusable: none was asked."""
+        """Connect to the host and log in.  The first contact pins the host's key.
+
+        Raises HostUnreachable, HostRefused or HostKeyChanged.  Raises KeyUnusable, before it
+        connects, if the private key or ~/.ssh/config can't be used.
+        """
         keys = [] if login.key is None else [_private_key(login.key)]
         door = _Door(host, login)
         try:
