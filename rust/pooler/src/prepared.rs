@@ -19,6 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::id_map::ByNumber;
+use crate::pending_replies::{Failed, Step};
 use crate::sequences::names_value;
 
 /// The identity of a prepared statement.
@@ -230,6 +231,8 @@ pub struct Prepared {
     most: usize,
     /// How many statements have leaked on the server, because an error skipped their Close.
     left_open: usize,
+    /// A statement under a client's own name was sent, and its DEALLOCATE has not completed.
+    pub has_stand_in: bool,
 }
 
 impl Prepared {
@@ -242,6 +245,7 @@ impl Prepared {
             rounds: 0,
             most: most.max(1),
             left_open: 0,
+            has_stand_in: false,
         }
     }
 
@@ -295,6 +299,13 @@ impl Prepared {
     pub fn on_left_open(&mut self) -> bool {
         self.left_open += 1;
         self.left_open >= self.most
+    }
+
+    /// Whether this error may have come between a stand-in and its DEALLOCATE. The server must then
+    /// be closed, or another client could find the name.
+    pub fn keeps_stand_in(&mut self, failed: &Failed) -> bool {
+        // No Parse is sent between the two, so a skipped one includes the stand-in's.
+        std::mem::take(&mut self.has_stand_in) && !failed.dropped_ours.contains(&Step::Parse)
     }
 
     /// Forgets all statements, after DEALLOCATE ALL or DISCARD ALL on this server.

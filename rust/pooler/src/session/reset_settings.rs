@@ -41,6 +41,14 @@ impl Session {
             .any(|one| matches!(one.said, Said::DiscardAll | Said::Deallocate(_)))
     }
 
+    /// The name that an Execute of this portal deallocates.
+    pub fn deallocated_by(&self, portal: &[u8]) -> Option<&[u8]> {
+        match &self.portals.get(portal)?.statements.first()?.said {
+            Said::Deallocate(name) => name.as_deref(),
+            _ => None,
+        }
+    }
+
     /// Forgets the strays, after they were applied again or the client got another server.
     pub fn on_put_back(&mut self) {
         self.settings.on_put_back();

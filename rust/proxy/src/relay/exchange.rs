@@ -166,7 +166,9 @@ impl Relay {
             FromClient::Flush => (),
             _ => {
                 let flow = self.session.flow();
-                if let (FromClient::Query(sql), false) = (message, flow.is_skipping()) {
+                if let (FromClient::Execute { portal, .. }, false) = (message, flow.is_skipping()) {
+                    self.send_stand_in(portal);
+                } else if let (FromClient::Query(sql), false) = (message, flow.is_skipping()) {
                     self.statements.on_query_sent(flow.is_in_group());
                     if let Some(id) = self.deallocated_by(sql) {
                         return self.on_deallocate(id, &message, raw);
@@ -489,6 +491,9 @@ impl Relay {
         if let Some(held) = self.phase.held_mut() {
             // The unnamed statement may be another client's: its replacement was skipped.
             held.has_unnamed = false;
+            if held.server.prepared.keeps_stand_in(failed) {
+                self.pool.machine.borrow_mut().close_after(held.id);
+            }
         }
     }
 

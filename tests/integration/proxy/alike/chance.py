@@ -72,6 +72,8 @@ class Speaker:
         PostgreSQL 15 crashes when it describes a FETCH whose cursor is gone.  And it sends part of
         a long row before the client asks for it.
         """
+        if self.dice.random() < 0.05:
+            return texts.DEALLOCATE.format(name=self.dice.choice(STATEMENTS[2:]))
         while (text := self._text()).startswith(("FETCH", "SELECT repeat")):
             continue
         return text

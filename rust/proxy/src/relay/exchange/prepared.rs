@@ -29,7 +29,7 @@ impl Relay {
         }
         let is_about_names = matches!(tag, b'P' | b'B' | b'D' | b'C' | b'Q');
         if self.session.flow().is_in_group() {
-            return is_about_names && self.session.takes_names();
+            return (is_about_names || tag == b'E') && self.session.takes_names();
         }
         (is_about_names && self.statements.has_pending()) || self.session.takes_back()
     }
@@ -279,8 +279,34 @@ impl Relay {
         }
     }
 
+    /// Precedes the Execute of a DEALLOCATE with a stand-in under the client's name for the
+    /// statement. The portal's SQL has that name, and the server would not know it.
+    pub(super) fn send_stand_in(&mut self, portal: &[u8]) {
+        let name = self.session.deallocated_by(portal);
+        let name = name.filter(|name| self.statements.find(name).is_some());
+        let (Some(name), Some(held)) = (name.map(<[u8]>::to_vec), self.phase.held_mut()) else {
+            return;
+        };
+        held.server.prepared.has_stand_in = true;
+        if name.starts_with(OURS) {
+            // The name may also be that of a shared statement.
+            held.server.prepared.clear();
+            self.pool.machine.borrow_mut().close_after(held.id);
+        }
+        self.send_ours(&FromClient::Close(Object::Statement(&name)));
+        self.statements.on_injected(None);
+        self.send_ours(&FromClient::Parse(Parse {
+            name: &name,
+            sql: b"SELECT",
+            types: &[],
+        }));
+    }
+
     /// Handles a completed DEALLOCATE that was forwarded with the client's own name.
     pub(super) fn on_deallocated(&mut self, name: &[u8]) {
+        if let Some(held) = self.phase.held_mut() {
+            held.server.prepared.has_stand_in = false;
+        }
         let is_ours = name.starts_with(OURS) && self.statements.find(name).is_none();
         if let (true, Some(held)) = (is_ours, self.phase.held_mut()) {
             // The client found a shared name in `pg_prepared_statements`. Other clients rely on it,
