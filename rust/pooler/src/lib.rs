@@ -27,6 +27,7 @@
 //! - [`guc`]: a session's settings, which follow its transactions
 //! - [`startup_parameters`]: the parameters that a client is sent at login
 //! - [`prepared`]: maps clients' prepared statements to shared names
+//! - [`description`]: tells a statement from the same SQL after a migration
 //! - [`pending_replies`]: tracks the outstanding replies
 //! - [`aborted_transaction`]: answers a client whose transaction a failover has aborted
 //! - [`transaction`]: what a client would lose with its server
@@ -35,6 +36,7 @@
 #![forbid(unsafe_code)]
 
 pub mod aborted_transaction;
+pub mod description;
 pub mod guc;
 pub mod hold;
 pub mod id_map;

@@ -196,6 +196,11 @@ impl Flow {
         matches!(self.owed.front(), Some((Step::Query, _)))
     }
 
+    /// Whether the server is answering the proxy's own Describe of a statement.
+    pub fn is_describing(&self) -> bool {
+        self.owed.front() == Some(&(Step::DescribeStatement, Whose::Ours))
+    }
+
     /// Whether a reply is outstanding or a COPY runs. Query timeouts count only then.
     pub fn is_running(&self) -> bool {
         !self.owed.is_empty() || self.copy != Copy::None

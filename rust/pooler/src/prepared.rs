@@ -10,6 +10,7 @@
 //! - After a plan has gone stale ("cached plan must not change result type"), a client that parses
 //!   the SQL again gets a new plan on every server. A client that relies on an earlier description
 //!   keeps the old plan.
+//! - If the server infers parameter types, the content includes its `description`.
 //! - A name counts from its `ParseComplete`. A failed Parse leaves nothing behind.
 //! - A full server drops its least recently used statement. Clients never notice.
 //! - The proxy never reuses a name on a server that may still have it.
@@ -18,6 +19,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crate::description::{infers_types, Description};
 use crate::id_map::ByNumber;
 use crate::pending_replies::{Failed, Step};
 use crate::sequences::names_value;
@@ -31,6 +33,7 @@ pub struct Content {
     pub under: Under,
     /// How often plans had gone stale in the pool before this statement was parsed.
     pub stale_before: u64,
+    pub description: Description,
 }
 
 impl Content {
@@ -91,6 +94,28 @@ impl Catalog {
             },
             Under::Known,
         )
+    }
+
+    /// The description that the Parse of this SQL begins with.
+    pub fn description(&mut self, sql: &[u8], types: &[u8]) -> Description {
+        if !infers_types(sql, types) {
+            return Description::Unasked;
+        }
+        self.unknown += 1;
+        Description::Awaited(self.unknown)
+    }
+
+    /// Like `keep`, for the statement `id` with the description that it has awaited.
+    pub fn keep_described(
+        &mut self,
+        id: StatementId,
+        description: Description,
+    ) -> Option<StatementId> {
+        let content = Content::clone(self.content(id)?);
+        Some(self.keep(Content {
+            description,
+            ..content
+        }))
     }
 
     /// Adds a reference to a statement, and returns its id. Each call needs a matching `release`.
@@ -226,6 +251,8 @@ pub struct Prepared {
     /// Each statement's name, and when it was last used.
     known: ByNumber<StatementId, (Rc<str>, u64)>,
     by_use: BTreeMap<u64, StatementId>,
+    /// The names of second copies. Each is closed to make room for the next Parse.
+    spare: Vec<Rc<str>>,
     uses: u64,
     rounds: u64,
     most: usize,
@@ -241,6 +268,7 @@ impl Prepared {
         Self {
             known: ByNumber::default(),
             by_use: BTreeMap::new(),
+            spare: Vec::new(),
             uses: 0,
             rounds: 0,
             most: most.max(1),
@@ -272,10 +300,10 @@ impl Prepared {
                 close: None,
             };
         }
-        let close = if self.known.len() >= self.most {
-            self.evict()
-        } else {
-            None
+        let is_full = self.known.len() >= self.most;
+        let close = match self.spare.pop() {
+            None if is_full => self.evict(),
+            spare => spare,
         };
         self.rounds += 1;
         // The counter keeps this name distinct from an earlier one that the server may still have.
@@ -286,6 +314,18 @@ impl Prepared {
             name,
             parse: true,
             close,
+        }
+    }
+
+    /// Records that the statement `own` has turned out to be the statement `shared`. If the server
+    /// has both, the older one stays, because it has its plan.
+    pub fn on_described(&mut self, own: StatementId, shared: StatementId) {
+        if self.has(shared) {
+            let second = self.forget(own);
+            self.spare.extend(second);
+        } else if let Some((name, used)) = self.known.remove(&own) {
+            self.known.insert(shared, (name, used));
+            self.by_use.insert(used, shared);
         }
     }
 
@@ -312,6 +352,7 @@ impl Prepared {
     pub fn clear(&mut self) {
         self.known.clear();
         self.by_use.clear();
+        self.spare.clear();
     }
 
     fn evict(&mut self) -> Option<Rc<str>> {
@@ -337,6 +378,7 @@ mod tests {
             types: Vec::new(),
             under: Under::Known(settings.as_bytes().to_vec()),
             stale_before: 0,
+            description: Description::Unasked,
         }
     }
 
@@ -431,6 +473,26 @@ mod tests {
         assert!(!server.prepare(ids[0]).parse);
         assert_eq!(server.prepare(ids[2]).close, Some(second.name));
         assert!(!server.prepare(ids[0]).parse, "it was used last");
+    }
+
+    #[test]
+    fn pitfall_12_a_server_keeps_one_statement_for_each_description() {
+        let (mut catalog, mut server) = (Catalog::default(), Prepared::new(9));
+        let [first, same, other] = [1, 1, 2].map(|hash| {
+            let own = Content {
+                description: catalog.description(b"$1", &[]),
+                ..content("$1", "")
+            };
+            let own = catalog.keep(own);
+            let sent = server.prepare(own);
+            assert!(sent.parse);
+            let shared = catalog.keep_described(own, Description::Known(hash));
+            server.on_described(own, shared.unwrap());
+            (shared.unwrap(), sent)
+        });
+        assert_eq!(server.prepare(same.0).name, first.1.name);
+        assert_eq!(server.prepare(other.0).name, other.1.name);
+        assert_eq!(other.1.close, Some(same.1.name));
     }
 
     #[test]

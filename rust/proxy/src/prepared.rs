@@ -3,9 +3,10 @@
 
 use std::collections::VecDeque;
 
+use flightmode_pooler::description::{Describing, Description};
 use flightmode_pooler::guc::Change;
 use flightmode_pooler::notices::told;
-use flightmode_pooler::prepared::{Content, Names, StatementId, Under};
+use flightmode_pooler::prepared::{Content, Names, Prepared, StatementId, Under};
 use flightmode_pooler::startup_parameters::DATE_STYLE;
 use flightmode_wire::client::{Object, Parse};
 
@@ -52,6 +53,8 @@ struct Known {
     pending_bytes: usize,
     /// The Parse messages in flight that the proxy has sent on the client's behalf.
     injected: VecDeque<Option<StatementId>>,
+    /// The name of the last Parse, while the server describes its statement to the proxy.
+    describing: Option<Box<(Vec<u8>, Describing)>>,
 }
 
 impl Pending {
@@ -265,10 +268,35 @@ impl Statements {
         match self.known().pop() {
             Some(Pending::Parse {
                 name, id: Some(id), ..
-            }) => self.lead(&name, id, hub),
+            }) => {
+                self.lead(&name, id, hub);
+                let description = hub.catalog.borrow().content(id).map(|one| one.description);
+                self.known().describing = matches!(description, Some(Description::Awaited(_)))
+                    .then(|| Box::new((name, Describing::default())));
+            }
             Some(Pending::Close(name)) => self.close(&name, hub),
             _ => (),
         }
+    }
+
+    /// Handles a part of the answer to the proxy's Describe, which directly follows its Parse. At
+    /// the end, the name leads to the statement that all clients with this answer share.
+    pub fn on_description(&mut self, tag: u8, body: &[u8], server: &mut Prepared, hub: &Hub) {
+        let known = self.known();
+        let Some((name, describing)) = known.describing.as_deref_mut() else {
+            return;
+        };
+        let Some(description) = describing.on_message(tag, body) else {
+            return;
+        };
+        let mut catalog = hub.catalog.borrow_mut();
+        let own = known.names.get(name);
+        let shared = own.and_then(|own| catalog.keep_described(own, description));
+        if let (Some(own), Some(shared)) = (own, shared) {
+            known.names.on_parsed(name, shared, &mut catalog);
+            server.on_described(own, shared);
+        }
+        known.describing = None;
     }
 
     /// Completes the proxy's oldest Parse.
@@ -374,6 +402,7 @@ impl Statements {
 pub fn content(parse: &Parse, under: Under, stale_before: u64) -> Content {
     Content {
         stale_before,
+        description: Description::Unasked,
         sql: parse.sql.to_vec(),
         types: parse.types.to_vec(),
         under,

@@ -3,8 +3,11 @@
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
+import uuid
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager
 
+import asyncpg
 import pytest
 from postgres_servers import HOST
 
@@ -78,3 +81,61 @@ def test_pitfall_10_deallocate_works_in_the_extended_protocol(stage: Stage, requ
             return [*told, sharer.ask(uses), stranger.ask(uses)]
 
     assert answers(stage.proxy.port) == answers(stage.server.port)
+
+
+# ----------------------------------------------------------------------------------- migrations
+
+
+@asynccontextmanager
+async def connected(stage: Stage) -> AsyncIterator[asyncpg.Connection]:
+    """Connect, and use a server once: the proxy looks for migrations at a client's first one."""
+    connection = await asyncpg.connect(host=HOST, port=stage.proxy.port, user="postgres")
+    try:
+        await connection.execute("SELECT 1")
+        yield connection
+    finally:
+        connection.terminate()
+
+
+KEY = uuid.UUID(int=7)
+MIGRATIONS = {
+    "read": ("text", "uuid", "SELECT n FROM moved WHERE v = $1", KEY, 7),
+    "write": ("text", "uuid", "DELETE FROM moved WHERE v = $1 AND false", KEY, None),
+    "wider": ("int", "bigint", "SELECT count(*) FROM moved WHERE v = $1", 2**40, 0),
+    "result": ("text", "uuid", "SELECT v FROM moved WHERE n = $1", 7, KEY),
+}
+
+
+@pytest.mark.parametrize("case", MIGRATIONS)
+async def test_pitfall_12_a_parse_after_a_migration_elsewhere_gets_the_new_types(
+    stage: Stage, case: str
+):
+    before, after, sql, value, expected = MIGRATIONS[case]
+    stage.server.sql(
+        "DROP TABLE IF EXISTS moved",
+        f"CREATE TABLE moved AS SELECT 7 AS n, '{KEY.hex}'::{before} AS v",
+    )
+    async with connected(stage) as early, connected(stage) as late, connected(stage) as third:
+        # A transaction keeps one server, so that the statement gets to both.
+        async with third.transaction(), early.transaction():
+            kept = [await one.prepare(sql) for one in (third, early)]
+        stage.server.sql(f"ALTER TABLE moved ALTER v TYPE {after} USING v::{after}")
+        async with late.transaction():
+            assert await late.fetchval(sql, value) == expected
+            await third.execute("BEGIN")
+        async with early.transaction():
+            await third.execute("COMMIT")
+            assert await late.fetchval(sql, value) == expected, "at the other server"
+        assert kept[0].get_parameters() == kept[1].get_parameters()
+
+
+async def test_pitfall_09_clients_with_one_description_share_a_statement(stage: Stage):
+    sql = "SELECT $1 + 4711"
+    copies = "SELECT count(*) FROM pg_prepared_statements WHERE statement = 'SELECT $1 + 4711'"
+    async with connected(stage) as holder, AsyncExitStack() as stack:
+        await holder.execute("BEGIN")
+        clients = [await stack.enter_async_context(connected(stage)) for _ in range(5)]
+        for one in clients * 2:
+            assert await one.fetchval(sql, 1) == 4712
+        assert await clients[0].fetchval(copies) == 1
+        await holder.execute("COMMIT")

@@ -313,6 +313,9 @@ impl Relay {
                         }
                     }
                 }
+                if matches!(frame.tag, b't' | b'T' | b'n') && self.session.flow().is_describing() {
+                    self.on_description(frame.tag, &rest[HEADER..frame.len]);
+                }
                 if frame.tag == b'Z' && self.hearing.is_some() && self.withholds(rest) {
                     break;
                 }

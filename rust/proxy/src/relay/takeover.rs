@@ -18,6 +18,7 @@ use std::rc::Rc;
 use std::sync::mpsc::Sender;
 
 use bytes::BytesMut;
+use flightmode_pooler::description::Description;
 use flightmode_pooler::prepared::Content;
 use flightmode_pooler::route::{Target, Wish};
 use flightmode_pooler::session::{Carried, Session};
@@ -383,6 +384,7 @@ impl Unpacked {
                 types: named.types,
                 under: hub.catalog.borrow_mut().under(named.under),
                 stale_before: relay.pool.stale_plans.get(),
+                description: Description::Unasked,
             };
             (named.name, content)
         });

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use flightmode_pooler::description::Description;
 use flightmode_pooler::pending_replies::{Sent, Whose};
 use flightmode_pooler::prepared::{Content, StatementId};
 use flightmode_pooler::statement::{read, Said};
@@ -86,7 +87,13 @@ impl Relay {
             .then(|| self.statements.find(parse.name));
         let meaning = self.session.meaning();
         let under = self.hub.catalog.borrow_mut().under(meaning);
-        let found = content(parse, under, self.pool.stale_plans.get());
+        let mut found = content(parse, under, self.pool.stale_plans.get());
+        found.description = self
+            .hub
+            .catalog
+            .borrow_mut()
+            .description(parse.sql, parse.types);
+        let describes = found.description != Description::Unasked;
         let id = match taken.flatten() {
             // The name exists. Send the Parse under the existing statement's name, so that the
             // server reports the error.
@@ -117,6 +124,17 @@ impl Relay {
             self.forward(&bytes);
             let kept = (!is_taken).then_some(id);
             self.statements.on_parse_sent(parse.name, kept, true);
+            if describes && !is_taken {
+                self.send_ours(&FromClient::Describe(Object::Statement(name.as_bytes())));
+            }
+        }
+    }
+
+    /// Handles a part of the answer to the Describe that `on_parse` has sent.
+    pub(super) fn on_description(&mut self, tag: u8, body: &[u8]) {
+        if let Some(held) = self.phase.held_mut() {
+            let server = &mut held.server.prepared;
+            self.statements.on_description(tag, body, server, &self.hub);
         }
     }
 
