@@ -77,25 +77,34 @@ def give(path: Path) -> None:
         os.chown(path, entry.pw_uid, entry.pw_gid)
 
 
-def _run(program: str, *args: str | Path) -> None:
-    argv = [BIN / program, *args]
+def _run(program: Path, *args: str | Path) -> None:
+    argv = [program, *args]
     subprocess.run(argv, check=True, capture_output=True, user=server_user(), cwd="/tmp")
 
 
 @cache
-def _template() -> Path:
+def _template(bin_dir: Path) -> Path:
     """Run `initdb` once in this process: a copy of its result takes a tenth of the time."""
     base = scratch_dir("fm-template-")
     atexit.register(shutil.rmtree, base)
     give(base)
-    _run("initdb", "-D", base / "data", "-U", "postgres", "-A", "trust", "--no-sync")
+    _run(bin_dir / "initdb", "-D", base / "data", "-U", "postgres", "-A", "trust", "--no-sync")
     return base / "data"
 
 
 class Server:
     """One PostgreSQL, in `base`/`name`."""
 
-    def __init__(self, base: Path, name: str, *, settings: str = "", method: str = "trust") -> None:
+    def __init__(
+        self,
+        base: Path,
+        name: str,
+        *,
+        settings: str = "",
+        method: str = "trust",
+        bin_dir: Path = BIN,
+    ) -> None:
+        self._bin_dir = bin_dir
         self.name = name
         self.port = free_port()
         self.data = base / name
@@ -106,7 +115,7 @@ class Server:
 
     def create(self) -> None:
         """Create an empty data directory."""
-        subprocess.run(["cp", "-a", _template(), self.data], check=True)
+        subprocess.run(["cp", "-a", _template(self._bin_dir), self.data], check=True)
         with (self.data / "postgresql.conf").open("a") as conf:
             conf.write(self._settings)
         (self.data / "pg_hba.conf").write_text(HBA.format(method=self._method))
@@ -115,13 +124,23 @@ class Server:
         """Replace the data directory with a copy of `other`, as its standby."""
         shutil.rmtree(self.data, ignore_errors=True)
         source = f"host={HOST} port={other.port} user=postgres"
-        _run("pg_basebackup", "-D", self.data, "-d", source, "-R", "-c", "fast", "--no-sync")
+        _run(
+            self._bin_dir / "pg_basebackup",
+            "-D",
+            self.data,
+            "-d",
+            source,
+            "-R",
+            "-c",
+            "fast",
+            "--no-sync",
+        )
 
     def start(self) -> None:
         """Start it and wait until it answers."""
         with self.log.open("ab") as log:
             self._process = subprocess.Popen(
-                [BIN / "postgres", "-D", self.data, "-c", f"port={self.port}"],
+                [self._bin_dir / "postgres", "-D", self.data, "-c", f"port={self.port}"],
                 stdout=log,
                 stderr=log,
                 user=server_user(),
@@ -155,7 +174,7 @@ class Server:
 
     def promote(self) -> None:
         """Request the promotion, without waiting until the server accepts writes."""
-        _run("pg_ctl", "promote", "-D", self.data, "--no-wait")
+        _run(self._bin_dir / "pg_ctl", "promote", "-D", self.data, "--no-wait")
 
     @property
     def in_recovery(self) -> bool:

@@ -96,6 +96,20 @@ pub fn on_ended_idle(moment: Moment) -> Verdict {
     }
 }
 
+/// The verdict when `transaction_timeout` ends the session of an idle client. A retry would time out
+/// again, so the code is Postgres' own and not 40001.
+pub fn on_timed_out(moment: Moment) -> Verdict {
+    match on_server_lost(moment) {
+        Verdict::Tell(failure) if failure.sqlstate == "40001" => Verdict::Tell(Failure {
+            sqlstate: "25P04",
+            message: "rolled back: the transaction took longer than transaction_timeout".into(),
+            hint: "Shorten the transaction, or raise transaction_timeout.",
+            ..failure
+        }),
+        verdict => verdict,
+    }
+}
+
 /// The verdict when a server in recovery refuses a write (25006). It refuses before it changes
 /// anything, so a standalone statement had no effect, and a following COMMIT committed nothing. On
 /// a primary, the same code comes from a read-only transaction and is the client's own error.

@@ -23,6 +23,7 @@ mod message_kinds;
 mod name_map;
 mod pins;
 mod recheck_pins;
+mod refused_settings;
 mod reset_settings;
 mod server_lost;
 mod takeover;
@@ -67,6 +68,7 @@ pub use fast_path::Plain;
 use message_kinds::{names, step_of, tag_of};
 use name_map::Named;
 use pins::Pins;
+pub use refused_settings::Blame;
 pub use takeover::Carried;
 pub use wait_timeout::Waits;
 
@@ -173,6 +175,7 @@ pub struct Session {
     listening: Option<Box<Listening>>,
     /// What the client's statements have invalidated for other sessions.
     touched: Option<Box<Touched>>,
+    restoring: Option<Box<refused_settings::Restoring>>,
 }
 
 impl Session {
@@ -202,6 +205,7 @@ impl Session {
             aftermath: None,
             listening: None,
             touched: None,
+            restoring: None,
         }
     }
 
@@ -402,6 +406,7 @@ impl Session {
             FromServer::DataRow(row) if reply.forward => self.on_row(row),
             FromServer::CommandComplete(tag) if reply.forward => deallocated = self.on_tag(tag),
             FromServer::CommandComplete(tag) if self.is_asking() => self.on_told_what_is_left(tag),
+            FromServer::CommandComplete(tag) => self.on_restored(tag),
             FromServer::ReadyForQuery(_) => self.on_answer_over(),
             // A `set_config` is complete after its one row, even if the portal is not.
             FromServer::PortalSuspended if reply.forward => deallocated = self.on_tag(b""),

@@ -417,7 +417,7 @@ impl Relay {
         self.at.server.set(Some(id));
         self.at.key.borrow_mut().clone_from(&server.key);
         self.session.on_put_back();
-        let mut changes = self.session.settings().changes_from(&server.settings);
+        let mut changes = self.session.changes_for(&server.settings);
         let mut right = Right::Writes;
         if self.source.is_to_be_read() {
             right = Right::OnlyReads;
@@ -468,6 +468,7 @@ impl Relay {
             return;
         };
         self.at.on_parted();
+        self.session.on_checked_in();
         self.last_server = Some(held.id);
         held.server.last_client = Some(self.id);
         let values = self.session.settings().shared();

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import psycopg
-from postgres_servers import HOST, Server, give
+from postgres_servers import BIN, HOST, Server, give
 from proxy_peers import Flightmode, Front
 from psycopg.rows import dict_row
 
@@ -137,7 +137,12 @@ def certificate(base: Path, name: str = "flightmode") -> dict[str, object]:
 
 @contextmanager
 def staged(
-    *, shards: int = 1, settings: str = "", method: str = "trust", **changed: object
+    *,
+    shards: int = 1,
+    settings: str = "",
+    method: str = "trust",
+    bin_dir: Path = BIN,
+    **changed: object,
 ) -> Iterator[Stage]:
     """Start a server and a proxy. The console listens on the Unix socket for port 1.
 
@@ -145,7 +150,7 @@ def staged(
     function gets a directory for its files.
     """
     with room("fm-proxy-") as base, ExitStack() as stack:
-        server = Server(base, "ams", settings=settings, method=method)
+        server = Server(base, "ams", settings=settings, method=method, bin_dir=bin_dir)
         server.create()
         stack.callback(server.kill)
         server.start()

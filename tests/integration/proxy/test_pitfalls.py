@@ -24,7 +24,6 @@ from tests.integration.proxy.frames import (
     describe,
     execute,
     extended,
-    fields,
     frame,
     parse,
     query,
@@ -122,13 +121,8 @@ def test_pitfall_04_a_statement_never_runs_without_the_role_that_its_client_has_
         assert wire.ask(query("SET ROLE passing")) == ["SET", "I"]
         other.execute("SELECT 1")
         stage.server.sql("DROP OWNED BY passing", "DROP ROLE passing")
-        wire.send(query("INSERT INTO t VALUES (404)"))
-        told = [wire.next()]
-        while told[-1][0] == "S":
-            told.append(wire.next())
-        assert told[-1][0] == "E", told
-        assert fields(told[-1][1])["S"] == "FATAL"
-        assert wire.is_closed()
+        for _ in range(2):
+            assert wire.ask(query("INSERT INTO t VALUES (404)")) == ["22023", "I"]
     assert stage.value("SELECT count(*) FROM t WHERE n = 404") == 0
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 import pytest
 from psycopg import errors
 
+from tests.integration.postgres_server import FLAVOURS, need
 from tests.integration.proxy.frames import client, fields, query, words
 from tests.integration.proxy.stage import Stage, reloaded, staged
 from tests.wait import until_blocking
@@ -63,3 +64,28 @@ def test_limits_of_time_come_with_a_reload(stage: Stage):
         with reloaded(stage.proxy, times={"query_s": 0.2}):
             assert words(wire.until_ready())[-2:] == ["57014", "I"]
             assert console.one("SHOW CONFIG", key="times.query_s")["value"] == "0.2"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flavour", ["17", "18"])
+def test_pitfall_05_an_expired_transaction_timeout_has_postgres_own_code(flavour: str):
+    need(flavour)
+    with staged(bin_dir=FLAVOURS[flavour].bin_dir) as new, new.console() as console:
+        begins = query("BEGIN; SET LOCAL transaction_timeout = '500ms'")
+        with client(new.proxy.port) as idle:
+            idle.ask(begins)
+            until_blocking(
+                lambda: [row["state"] for row in console("SHOW SERVERS")],
+                "the proxy has lost that server",
+                holds=lambda states: "active" not in states,
+            )
+            assert idle.ask(query("SELECT 1")) == ["25P04", "E"]
+            assert idle.ask(query("ROLLBACK")) == ["ROLLBACK", "I"]
+            assert idle.ask(query("SELECT 1")) == ["T", "1", "SELECT 1", "I"]
+        for sql in ("SELECT pg_sleep(600)", "CREATE TEMP TABLE pins ()"):
+            with client(new.proxy.port) as wire:
+                wire.send(query(f"BEGIN; SET LOCAL transaction_timeout = '500ms'; {sql}"))
+                while (told := wire.next())[0] != "E":
+                    continue
+                assert fields(told[1])["C"] == "25P04"
+                assert wire.is_closed()

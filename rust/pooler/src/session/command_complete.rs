@@ -179,6 +179,7 @@ impl Session {
 
     pub(super) fn on_committed(&mut self) {
         self.settings.commit();
+        self.forget_replaced();
         self.on_listening(Listening::commit);
         for pin in std::mem::take(&mut self.unpinned).iter() {
             self.unpin(pin);

@@ -34,6 +34,7 @@ impl Session {
             && self.aftermath.is_none()
             && self.listening.is_none()
             && !self.settings.has_strays()
+            && !self.lacks_settings()
     }
 
     /// How to read SQL, according to the client's last server.

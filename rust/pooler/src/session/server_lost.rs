@@ -65,6 +65,11 @@ impl Session {
         self.lose(on_ended_idle, true, ledger)
     }
 
+    /// Like `on_ended_idle`, if the cause is `transaction_timeout`.
+    pub fn on_timed_out(&mut self, ledger: &mut Ledger) -> Lost {
+        self.lose(crate::hold::on_timed_out, true, ledger)
+    }
+
     /// Gives up a supposed primary that has refused a write because it is in recovery. Nothing in
     /// flight there has an effect.
     pub fn on_write_refused(&mut self, ledger: &mut Ledger) -> Lost {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use flightmode_pooler::guc::Change;
 use flightmode_pooler::route::Target;
+use flightmode_pooler::session::Blame;
 use flightmode_wire::client::FromClient;
 use flightmode_wire::report::Report;
 use flightmode_wire::server::FromServer;
@@ -53,6 +54,9 @@ impl Relay {
     /// Begins to prepare a newly granted server. `changes` are the settings in which it differs
     /// from the client.
     pub(super) fn begin_settling(&mut self, changes: &[Change], asks_value: Option<bool>) {
+        if let (true, Some(held)) = (self.session.lacks_settings(), self.phase.held()) {
+            self.pool.machine.borrow_mut().close_after(held.id);
+        }
         let forgets = self.asks_for_anothers_value(asks_value);
         let question = self.asks_for_ground();
         let is_as_it_is = changes.is_empty() && !forgets && question.is_none();
@@ -66,6 +70,7 @@ impl Relay {
             self.send_ours(&FromClient::Query(sql));
         }
         if !changes.is_empty() {
+            self.session.on_restoring(changes, question.is_some());
             self.settle_to(changes);
         }
         if forgets {
@@ -194,6 +199,9 @@ impl Relay {
         let code = report.sqlstate().unwrap_or("22023").to_owned();
         let words = String::from_utf8_lossy(report.field(b'M').unwrap_or_default()).into_owned();
         let undoes = self.phase.held().is_some_and(|held| held.undoes);
+        let is_used = |held: &Held| held.server.last_client.is_some();
+        let is_used = self.phase.held().is_some_and(is_used);
+        let blame = self.session.on_not_restored(report, is_used);
         // The server did not die, so the next login needs no pause.
         self.work_on(Work::Open);
         self.on_server_gone(true);
@@ -205,7 +213,9 @@ impl Relay {
             if self.source.has_whole() {
                 self.fail(&code, &words);
             }
-        } else if undoes || is_last_ones {
+        } else if blame == Blame::Value {
+            tracing::info!(code, "a client's setting can't be restored: {words}");
+        } else if undoes || is_last_ones || blame == Blame::Server {
             // Perhaps the previous client's setting can't be reset. Only the server is dropped, and
             // this client asks for another.
             tracing::warn!(

@@ -5,6 +5,7 @@ mod held_preamble;
 mod large_messages;
 mod no_server;
 mod prepared;
+mod refused_settings;
 mod stale_plan;
 mod unconfirmed_commit;
 
@@ -124,6 +125,9 @@ impl Relay {
         // Reading the clock costs more than checking whether the time is needed.
         if self.phase.held().is_some() && !self.at.pace.is_under_way() {
             self.at.pace.on_sent(self.hub.now_s());
+        }
+        if self.session.lacks_settings() && self.stops_for_settings(tag, raw) {
+            return false;
         }
         self.take(length, raw);
         self.on_message(raw);
@@ -393,6 +397,10 @@ impl Relay {
             _ => (),
         }
         if let FromServer::Error(report) = &message {
+            if let Some(error) = self.session.take_refusal() {
+                let len = error.len();
+                return self.on_reply(&error, Frame { len, ..frame });
+            }
             if self.is_found_to_write(report) {
                 return self.lose_server(true, Session::on_write_found);
             }

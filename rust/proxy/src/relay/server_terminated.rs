@@ -28,6 +28,7 @@ pub struct Ended {
     only_reads: bool,
     pub(super) in_message: bool,
     was_idle: bool,
+    cause: Cause,
 }
 
 /// A statement this recent can't be the reason why somebody ended the session.
@@ -36,8 +37,10 @@ const MOMENT_S: f64 = 0.02;
 /// Why a session was ended, according to its error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    /// One of the session's own timeouts.
-    Own,
+    /// `idle_in_transaction_session_timeout`.
+    IdleTimeout,
+    /// `transaction_timeout`.
+    TransactionTimeout,
     /// A shutdown, or `pg_terminate_backend`.
     Unclear,
     /// A failure of the server.
@@ -47,8 +50,8 @@ enum Cause {
 fn cause(report: &Report) -> Cause {
     let is_panic = report.field(b'V') == Some(b"PANIC");
     match report.sqlstate() {
-        // idle_in_transaction_session_timeout, transaction_timeout
-        Some("25P03" | "25P04") if !is_panic => Cause::Own,
+        Some("25P03") if !is_panic => Cause::IdleTimeout,
+        Some("25P04") if !is_panic => Cause::TransactionTimeout,
         Some("57P01") if !is_panic => Cause::Unclear,
         _ => Cause::Server,
     }
@@ -71,7 +74,13 @@ impl Relay {
         let only_reads = self.only_reads();
         let flow = self.session.flow();
         let has_just_come = self.hub.now_s() - self.heard_s < MOMENT_S;
-        let was_idle = !flow.is_running() || (flow.status() == TxStatus::Open && has_just_come);
+        let was_idle = if cause == Cause::TransactionTimeout {
+            // Every other client gets the server's own error, so that it too sees this code.
+            let is_pinned = self.session.pins().next().is_some();
+            flow.is_at_rest() && !is_pinned
+        } else {
+            !flow.is_running() || (flow.status() == TxStatus::Open && has_just_come)
+        };
         let Some(in_message) = self.forget_server(true) else {
             return;
         };
@@ -82,8 +91,9 @@ impl Relay {
             only_reads,
             in_message,
             was_idle,
+            cause,
         }));
-        if cause == Cause::Own {
+        if cause != Cause::Unclear {
             return self.on_judged(true);
         }
         let (hub, events) = (Rc::clone(&self.hub), self.events_in.clone());
@@ -108,6 +118,8 @@ impl Relay {
         };
         let meaning = if !(goes_on && self.is_still_there(&ended)) {
             Session::on_server_lost
+        } else if ended.was_idle && ended.cause == Cause::TransactionTimeout {
+            Session::on_timed_out
         } else if ended.was_idle {
             // Keep the client's connection. Some drivers can't handle an error that answers no
             // request.
