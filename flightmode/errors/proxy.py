@@ -31,5 +31,5 @@ class SocketDirUnusable(ProxyError):
     """The proxy can't create its Unix socket in the directory that proxy.socket_dir names."""
 
     code = "FM703"
-    exit_status = 78
+    exit_status = 69
     hint = "sensible-editor flightmode.toml"

@@ -9,7 +9,7 @@ import pytest
 
 from flightmode.config import parse
 from flightmode.daemon import proxy as daemon
-from flightmode.errors import ConfigInvalid, SocketDirUnusable
+from flightmode.errors import ConfigInvalid, PortTaken, SocketDirUnusable
 from flightmode.proxy.settings import Places
 from flightmode.proxy.socket_dir import check_socket_dir, make_socket_dir, without_deleted
 from tests.unit.provision.test_plan import TEXT
@@ -36,8 +36,9 @@ def test_a_missing_directory_is_created_for_every_user_and_then_left_alone(tmp_p
 @pytest.mark.parametrize(("name", "why"), [("file/x", "not a directory"), ("x" * 99, "allows 107")])
 def test_an_impossible_path_is_refused(tmp_path: Path, name: str, why: str) -> None:
     (tmp_path / "file").touch()
-    with pytest.raises(SocketDirUnusable, match=f"{why}. Name a new directory"):
+    with pytest.raises(SocketDirUnusable, match=f"{why}. Name a new directory") as caught:
         make_socket_dir(tmp_path / name, 1)
+    assert caught.value.exit_status == PortTaken.exit_status == 69, "as for a TCP port"
 
 
 def test_the_hint_gives_away_only_a_missing_or_empty_directory(
