@@ -17,6 +17,7 @@ from flightmode.errors import AlreadyThere, ConfigInvalid, PlaceUnusable, Reques
 from flightmode.model.contact import SSH_PORT, SSH_USER
 from flightmode.model.member import OPERATOR, NodeKind
 from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.gitignore import ignore_secrets
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.pki import Authority, applications, make_secrets
 from flightmode.pki.files import APPS, CLIENTS, write_private, write_public
@@ -171,6 +172,7 @@ def _begin(
         raise ConfigInvalid("the command line", problems, hint="flightmode init --help") from None
     with _writing(directory):
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        ignore_secrets(directory)
         path.write_text(text)
     return config
 

@@ -12,16 +12,37 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config.app import Application
+from flightmode.config.databases import OWNER_SECRET
 from flightmode.errors import ProjectUnfit
+from flightmode.model import cache
 from flightmode.model.app import HOME
 from flightmode.model.plural import counted
 from flightmode.operations.app.package_lists import left_out
+from flightmode.pki.passwords import BOTH, SECRETS
+from flightmode.repository.settings import KEY, PASSPHRASE, SSH_KEY
 
 _LFS_POINTER: Final = b"version https://git-lfs.github.com/spec/"
 _SUBMODULE: Final = "160000 "
 _ON_THE_MACHINES: Final = (f"{HOME}/", "/usr/")
 """A link may lead here."""
-_OF_A_CLUSTER: Final = ("secrets/app", "ca.key")
+_OF_A_CLUSTER: Final = (
+    *(
+        f"secrets/{name}"
+        for name in (
+            *SECRETS,
+            f"app{BOTH}",
+            f"{OWNER_SECRET}*",
+            cache.SECRET,
+            PASSPHRASE,
+            KEY,
+            SSH_KEY,
+        )
+    ),
+    "ca.key",
+    "operator/client.key",
+    "tls/client.key",
+    "tls/node.key",
+)
 """Beside a flightmode.toml, paths with these ends show that the cluster's secrets are committed."""
 _LISTS_PACKAGES: Final = ("requirements.txt", "pyproject.toml")
 

@@ -15,6 +15,7 @@ from flightmode.model.floating import OWN_HOOK, SECRET
 from flightmode.model.member import NodeKind
 from flightmode.operations.credentials.certificates import issue
 from flightmode.operations.local.cluster_dir import ClusterDir, place
+from flightmode.operations.local.gitignore import ignore_secrets
 from flightmode.pki import (
     SECRETS,
     Authority,
@@ -50,6 +51,7 @@ def regain(here: ClusterDir, node: str, directory: Path) -> ClusterDir:
         read_secret(places.secrets_dir, name)
     try:
         make_directory(directory)
+        ignore_secrets(directory)
         for secret in sorted(places.secrets_dir.iterdir()):
             make_directory(directory / "secrets")
             write_private(directory / "secrets" / secret.name, secret.read_bytes())

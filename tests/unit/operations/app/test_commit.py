@@ -55,7 +55,13 @@ def test_half_a_project_is_refused(tmp_path: Path) -> None:
     ]
 
 
-@pytest.mark.parametrize("secret", ["cluster/secrets/app", "cluster/ca/ca.key"])
+@pytest.mark.parametrize(
+    "secret",
+    [
+        f"cluster/{each}"
+        for each in ("secrets/app", "ca/ca.key", "secrets/owner-a", "cache/ams/tls/client.key")
+    ],
+)
 def test_the_secrets_of_the_cluster_are_never_sent(tmp_path: Path, secret: str) -> None:
     commit(tmp_path, {"pyproject.toml": "", "cluster/flightmode.toml": "", "tests/ca.key": ""})
     pack(tmp_path, "HEAD", Application())
