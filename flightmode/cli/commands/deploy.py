@@ -15,7 +15,7 @@ from flightmode.cli.signals import run_cancellable
 from flightmode.errors import RequestWrong
 from flightmode.operations.app.commit import pack
 from flightmode.operations.app.deploy import Deployed, Deploys
-from flightmode.operations.checks.flight_guard import nobody_flies
+from flightmode.operations.checks.flight_guard import nobody_flies, nobody_is_known_to_fly
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 from flightmode.operations.local.progress import Caution
 
@@ -82,19 +82,28 @@ def rollback(
 ) -> None:
     """Go back to the application's previous release. This undoes no migration.
 
-    After an interrupted deploy, it goes back to the last release that all machines had.
+    After an interrupted deploy, it goes back to the last release that all machines had. If the
+    nodes or etcd don't answer, it skips the drains and the check for a flight, and says so.
     """
     deploys = Deploys(
         place(config), reporter(json=json, words=err), tuple(dict.fromkeys(without or ()))
     )
-    _run(deploys, deploys.rollback, json=json, during_flight=during_flight)
+    _run(deploys, deploys.rollback, json=json, during_flight=during_flight, is_urgent=True)
 
 
 def _run(
-    deploys: Deploys, work: Callable[[], Awaitable[Deployed]], *, json: bool, during_flight: bool
+    deploys: Deploys,
+    work: Callable[[], Awaitable[Deployed]],
+    *,
+    json: bool,
+    during_flight: bool,
+    is_urgent: bool = False,
 ) -> None:
     async def guarded() -> Deployed:
-        await nobody_flies(deploys.here, during_flight=during_flight)
+        guard = (
+            partial(nobody_is_known_to_fly, report=deploys.report) if is_urgent else nobody_flies
+        )
+        await guard(deploys.here, during_flight=during_flight)
         return await work()
 
     began_s = time.monotonic()

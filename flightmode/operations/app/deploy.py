@@ -17,6 +17,7 @@ from flightmode.operations.app.machines import Connect, Machines, by_ssh, on_eac
 from flightmode.operations.app.restart import bring_back
 from flightmode.operations.app.rollout import CHECK_S, Rollout
 from flightmode.operations.app.traffic import Traffic, traffic_of
+from flightmode.operations.app.without_nodes import optional_traffic_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.provision.app_environment import environment_file, environment_of
@@ -60,9 +61,12 @@ class Deploys:
             return await self._roll(Rollout(machines, traffic, packed.archive), packed.release)
 
     async def rollback(self) -> Deployed:
-        """Go back one release, or to the last complete one if a deploy was interrupted."""
+        """Go back one release, or to the last complete one if a deploy was interrupted.
+
+        It needs only the application's machines.
+        """
         self.refuse_without_app()
-        async with self._locked() as (machines, traffic):
+        async with self._locked(needs_nodes=False) as (machines, traffic):
             release = rule.release_before(machines.record)
             self.report(Caution(f"Going back to {release}. This undoes no migration."))
             return await self._roll(Rollout(machines, traffic), release, is_rollback=True)
@@ -151,7 +155,7 @@ class Deploys:
             )
 
     @asynccontextmanager
-    async def _locked(self) -> AsyncIterator[tuple[Machines, Traffic]]:
+    async def _locked(self, *, needs_nodes: bool = True) -> AsyncIterator[tuple[Machines, Traffic]]:
         names = possible_machines(self.here.config)
         if unknown := [each for each in self.without if each not in names]:
             text = f"{unknown[0]!r} runs no application; choose from: {', '.join(names)}"
@@ -160,7 +164,9 @@ class Deploys:
             raise RequestWrong("--without leaves no machine", hint="flightmode deploy --help")
         async with reached(self.here, self.connect, self.report, optional=self.without) as machines:
             machines.left_out = self.without
-            async with machines.locked(), traffic_of(self.here, machines) as traffic:
+            drains = traffic_of if needs_nodes else optional_traffic_of
+            async with machines.locked(), drains(self.here, machines) as traffic:
+                await traffic.refuse_without_nodes()
                 for name in await traffic.machines_besides(names):
                     text = f"{name} serves customers, but is not changed: it is no application"
                     self.report(Caution(f"{text} machine in {self.here.path}. Is that file old?"))

@@ -110,6 +110,8 @@ class Memory:
     problems: Mapping[str, str] = field(default_factory=dict)
     """The result of each machine's last check.  An empty text means healthy."""
     quiet: frozenset[str] = frozenset()
+    put_back: frozenset[str] = frozenset()
+    """Their drains stay in the record if a rollback could not end them."""
     switched: frozenset[str] = frozenset()
     taken_back: frozenset[str] = frozenset()
     has_held: bool = False
@@ -179,6 +181,7 @@ def after(memory: Memory, step: Step, problems: Mapping[str, str]) -> Memory:
             stale = () if is_back else memory.switched
             kept = {name: text for name, text in memory.problems.items() if name not in stale}
             memory = replace(memory, quiet=memory.quiet - names, problems=kept)
+            memory = replace(memory, put_back=memory.put_back | names)
         case Do.HOLD:
             memory = replace(memory, has_held=True)
     for name, problem in problems.items():
@@ -248,7 +251,7 @@ def _to_take_back(record: Record, machines: Sequence[Machine]) -> dict[str, str]
 
 
 def _undrain(done: Sequence[str], record: Record, memory: Memory) -> Step | None:
-    drained = [name for name in done if name in memory.quiet | record.drained]
+    drained = [name for name in done if name in memory.quiet | (record.drained - memory.put_back)]
     return Step(Do.UNDRAIN, (drained[0],)) if drained else None
 
 

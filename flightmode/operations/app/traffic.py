@@ -12,8 +12,19 @@ from typing import Final
 from flightmode.entry import drain as rules
 from flightmode.entry import wishes
 from flightmode.entry.drain import Wait
-from flightmode.entry.overview import entries_of
-from flightmode.errors import DeployUnfinished, DrainRefused, NoEntry, RequestWrong
+from flightmode.entry.overview import entries_of, knows_records
+from flightmode.errors import (
+    ConfigError,
+    DeployUnfinished,
+    DrainRefused,
+    FlightmodeError,
+    InterfaceError,
+    NodeUnreachable,
+    NoEntry,
+    RequestWrong,
+    StoreError,
+    StoreUnknown,
+)
 from flightmode.model.entry import REPORT_EVERY_S, Drain
 from flightmode.model.entry_overview import DRAIN_PATH, UNDRAIN_PATH, EntryOverview
 from flightmode.operations.app.machines import Machines
@@ -27,6 +38,8 @@ from flightmode.operations.local.progress import Caution
 _STORED_WITHIN_S: Final = 60.0
 FOLLOW_S: Final = 8 * REPORT_EVERY_S
 """How long the entries may take to follow a wish, or to notice a healthy application."""
+OF_THE_NODES: Final = (InterfaceError, StoreError, ConfigError)
+"""Failures to ask the nodes.  A ConfigError is about the operator's certificate."""
 
 
 class Traffic:
@@ -34,6 +47,31 @@ class Traffic:
 
     def __init__(self, cluster: Cluster | None, machines: Machines) -> None:
         self._cluster, self._machines, self._report = cluster, machines, machines.report
+
+    async def refuse_without_nodes(self) -> None:
+        """Raise NodeUnreachable if no drain can be made now.
+
+        Otherwise a deploy would find that out only after its migration.
+        """
+        if silence := await self._silence():
+            raise NodeUnreachable(
+                "no machine can be drained, so nothing was changed. Repair the nodes first, or go "
+                "back one release with `flightmode rollback`, which works without them.\n"
+                f"Cause: {silence.message}",
+                hint=silence.hint_text,
+            ) from silence
+
+    async def _silence(self) -> FlightmodeError | None:
+        """Return why the nodes can't record a drain, or None if they can."""
+        try:
+            seen = await self._overview()
+        except OF_THE_NODES as failure:
+            return failure
+        if seen is None or knows_records(seen):
+            return None
+        return StoreUnknown(
+            "etcd, which stores the drains, does not answer", hint="flightmode status"
+        )
 
     async def drained_by_user(self) -> frozenset[str]:
         """Return the machines whose drains must stay."""
@@ -161,11 +199,12 @@ class Traffic:
                 with suppress(RequestWrong):
                     body = {"machine": machine, "app_only": True, "is_behind": True}
                     await wish_for(cluster, DRAIN_PATH, body)
-            text = f"{machine} is drained, so no customer gets its old release."
+            self._report(Caution(f"{machine} is drained, so no customer gets its old release."))
         else:
-            text = (
-                f"{machine} can't be drained. When it is back, customers may get its old release."
-            )
+            self._not_held(machine)
+
+    def _not_held(self, machine: str) -> None:
+        text = f"{machine} can't be drained. When it is back, customers may get its old release."
         self._report(Caution(text))
 
     async def _drain(self, cluster: Cluster, seen: EntryOverview, machine: str) -> int:
@@ -205,12 +244,19 @@ class Traffic:
 
 @asynccontextmanager
 async def traffic_of(here: ClusterDir, machines: Machines) -> AsyncIterator[Traffic]:
+    """Return the drains of one run."""
+    async with nodes_of(here) as cluster:
+        yield Traffic(cluster, machines)
+
+
+@asynccontextmanager
+async def nodes_of(here: ClusterDir) -> AsyncIterator[Cluster | None]:
     """Connect to the nodes, if there is a web entry."""
     if not here.config.entry.domains:
-        yield Traffic(None, machines)
+        yield None
         return
     async with by_operator(here, here.tls(None, None)) as cluster:
-        yield Traffic(cluster, machines)
+        yield cluster
 
 
 def _can_drain(seen: EntryOverview, machine: str) -> bool:

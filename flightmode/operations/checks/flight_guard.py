@@ -3,10 +3,11 @@
 from pathlib import Path
 from typing import Final
 
-from flightmode.errors import FlightmodeError, RequestWrong
+from flightmode.errors import ConfigError, FlightmodeError, RequestWrong, StoreUnknown
 from flightmode.operations.clients.api import Answer
 from flightmode.operations.clients.requests import by_operator
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress import Caution, Report
 
 _SILENT: Final = "etcd, which stores the flight, does not answer"
 
@@ -21,26 +22,42 @@ async def nobody_flies(
     """
     if during_flight:
         return
-    silence, hint = _SILENT, "flightmode status"
+    unknown = await _refuse_flight(here, tls)
+    if unknown and here.config.people and not is_new:
+        text = (
+            "can't check whether the owner is flying, so nothing was changed. To repair the "
+            f"cluster anyway, add --during-flight. Cause: {unknown.message}"
+        )
+        raise RequestWrong(text, hint=unknown.hint_text)
+
+
+async def nobody_is_known_to_fly(here: ClusterDir, *, during_flight: bool, report: Report) -> None:
+    """Raise RequestWrong if the owner is flying.  In an emergency, a failed check only warns."""
+    if during_flight:
+        return
+    try:
+        unknown = await _refuse_flight(here, None)
+    except ConfigError as failure:
+        unknown = failure
+    if unknown and here.config.people:
+        report(Caution(f"Skipping the check whether the owner is flying. Cause: {unknown.message}"))
+
+
+async def _refuse_flight(here: ClusterDir, tls: Path | None) -> FlightmodeError | None:
+    """Raise RequestWrong if the owner is flying.  Return why that is unknown, if it is."""
     async with by_operator(here, here.tls(tls, None)) as cluster:
         try:
-            alerts = (await cluster.best("/alerts", lambda each: not _knows(each))).body
+            best = await cluster.best("/alerts", lambda each: not _knows(each))
         except FlightmodeError as failure:
-            alerts, silence, hint = None, failure.message, failure.hint_text
-    flight = None if alerts is None else alerts["flight"]
+            return failure
+    flight = best.body["flight"]
     if flight is not None and flight["landed_wall_s"] is None:
         text = (
             f"{flight['by']} is flying, so nobody could help if this goes wrong: wait for the "
             "landing, or add --during-flight"
         )
         raise RequestWrong(text, hint="flightmode land")
-    known = alerts is not None and alerts.get("flight_known", True)
-    if not known and here.config.people and not is_new:
-        text = (
-            "can't check whether the owner is flying, so nothing was changed. To repair the "
-            f"cluster anyway, add --during-flight. Cause: {silence}"
-        )
-        raise RequestWrong(text, hint=hint)
+    return None if _knows(best) else StoreUnknown(_SILENT, hint="flightmode status")
 
 
 def _knows(answer: Answer) -> bool:

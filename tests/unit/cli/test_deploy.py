@@ -1,16 +1,21 @@
 """Tests the command line of `deploy` and `rollback`."""
 
+import asyncio
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from flightmode.cli.commands import deploy
-from flightmode.errors import RequestWrong
+from flightmode.errors import NodeUnreachable, RequestWrong
 from flightmode.operations.app.commit import Packed
 from flightmode.operations.app.deploy import Deploys
+from flightmode.operations.checks import flight_guard
+from flightmode.operations.clients.api import Answer
 from tests.unit.commands import flightmode
-from tests.unit.operations.app.two_machines import Site
+from tests.unit.operations.app.two_machines import WITH_ENTRY, Site
 
 
 def test_the_verbs_wait_for_the_landing_and_print_json(
@@ -18,11 +23,12 @@ def test_the_verbs_wait_for_the_landing_and_print_json(
 ) -> None:
     site, path = Site(monkeypatch), tmp_path / "flightmode.toml"
 
-    async def nobody_flies(_: object, *, during_flight: bool) -> None:
+    async def nobody_flies(_: object, *, during_flight: bool, **__: object) -> None:
         if not during_flight:
             raise RequestWrong("jo is flying")
 
     monkeypatch.setattr(deploy, "nobody_flies", nobody_flies)
+    monkeypatch.setattr(deploy, "nobody_is_known_to_fly", nobody_flies)
     monkeypatch.setattr(deploy, "Deploys", partial(Deploys, connect=site.connect))
     monkeypatch.setattr(
         deploy, "pack", lambda _, rev, __: Packed(rev, rev, "", b"", "Not deployed")
@@ -39,3 +45,28 @@ def test_the_verbs_wait_for_the_landing_and_print_json(
     failed = flightmode(capsys, "deploy", *anyway, "--", "sh", "-c", "exit 1", "{host}")
     assert failed.status == 75
     assert failed.err.endswith("-- sh -c 'exit 1' '{host}'\n")
+
+
+def test_only_a_known_flight_stops_a_rollback(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site = Site(monkeypatch, WITH_ENTRY + "[people.jo]\n")
+
+    async def best(*_: object) -> Answer:
+        if not site.nodes_answer:
+            raise NodeUnreachable("no node answers")
+        return Answer("wit", 200, {"flight": {"by": "jo", "landed_wall_s": None}})
+
+    nodes = nullcontext(SimpleNamespace(best=best))
+    monkeypatch.setattr(flight_guard, "by_operator", lambda *_: nodes)
+    monkeypatch.setattr(deploy, "Deploys", partial(Deploys, connect=site.connect))
+    monkeypatch.setattr(deploy, "place", lambda _: site.here)
+    for release in "ab":
+        asyncio.run(site.deploy(release))
+    assert "jo is flying" in flightmode(capsys, "rollback").err
+    site.nodes_answer = False
+    assert "can't check whether" in flightmode(capsys, "deploy", "--", "true", "{host}").err
+    ran = flightmode(capsys, "rollback")
+    assert (ran.status, site.releases) == (0, ["a", "a"])
+    assert "Skipping the check whether the owner is flying" in ran.err
+    assert "Skipping the drains" in ran.err

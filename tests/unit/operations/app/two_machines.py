@@ -14,7 +14,7 @@ import pytest
 from flightmode.config import parse
 from flightmode.config.site import site_of
 from flightmode.entry import wishes as rules
-from flightmode.errors import HostUnreachable
+from flightmode.errors import HostUnreachable, NodeUnreachable, StoreUnknown
 from flightmode.model.entry import AppState, Drain, EntryReport, Wishes
 from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, HeardEntry
 from flightmode.operations.app import traffic
@@ -123,6 +123,10 @@ class Site:
         """Releases, machines, "RELEASE@MACHINE", "build" or "migrate"."""
         self.breaks_with_customers = self.silent = self.deaf = ""
         self.web_sockets = self.gaps = 0
+        self.nodes_answer = self.etcd_answers = True
+        self.records_ago_s = 0.0
+        self.nodes_fail_after = ""
+        """An event."""
         self.lives = -1
         """The number of changes after which the operator's computer is killed."""
         self.events, self.news = list[str](), list[News]()
@@ -160,6 +164,7 @@ class Site:
 
     def happened(self, event: str) -> None:
         self.events += [event] if event else []
+        self.nodes_answer &= not event or event != self.nodes_fail_after
         self.lives -= 1
         if self.lives == 0:
             raise Killed
@@ -180,13 +185,17 @@ class Site:
             for name in self.hosts
             if name not in self.silent
         )
-        return EntryOverview(self.web, self.wall_s, 60.0, heard, 0.0, 1, self.wishes)
+        return EntryOverview(self.web, self.wall_s, 60.0, heard, self.records_ago_s, 1, self.wishes)
 
     async def all(self, _: str) -> tuple[list[Answer], dict[str, object]]:
+        if not self.nodes_answer:
+            raise NodeUnreachable("no node answers")
         return [Answer("wit", 200, codec.to_data(self.seen()))], {}
 
     async def post_to(self, node: str, path: str, body: dict[str, Any]) -> Answer:
         assert self.web is not None
+        if not self.etcd_answers:
+            raise StoreUnknown("etcd does not answer")
         if path == DRAIN_PATH:
             self.wishes = rules.drain(self.wishes, Drain(**body, wall_s=self.wall_s), self.seen())
         else:
