@@ -38,6 +38,8 @@ from flightmode.api.routes.first_aid import Aid
 from flightmode.api.routes.jobs import JobRoutes
 from flightmode.api.routes.limits import limits_of
 from flightmode.api.routes.metrics import Metrics
+from flightmode.api.routes.passwords import PATH as PASSWORDS
+from flightmode.api.routes.passwords import Passwords
 from flightmode.api.routes.processes import PATH as PROCESSES
 from flightmode.api.routes.processes import Processes
 from flightmode.api.routes.proxy_reads import ForProxies
@@ -100,6 +102,8 @@ def make_app(
     beside: Beside | None = None,
     processes: Processes | None = None,
     inbox: Inbox | None = None,
+    *,
+    secrets_dir: Path | None = None,
 ) -> Starlette:
     """Build one node's ASGI application.
 
@@ -121,6 +125,7 @@ def make_app(
     proxies = ForProxies(records, cluster, note)
     linked = Linked(face, sources, access.token, access.people)
     homes: dict[str, object] = {CLIENTS: Clients(inbox), PROCESSES: releases}
+    homes[PASSWORDS] = Passwords(secrets_dir)
     homes |= dict.fromkeys((TRAFFIC_PATH, SITES_PATH, CAUSES_PATH), reports)
     homes |= dict.fromkeys((first_aid.PATH, first_aid.REPORT_PATH), Aid(face, sources))
     homes |= dict.fromkeys((each.path for each in ENTRY_ENDPOINTS), EntryRoutes(inbox.entries))

@@ -7,7 +7,7 @@ from pydantic import BaseModel
 from flightmode.api.endpoint import Endpoint
 from flightmode.api.entry_endpoints import ENTRY_ENDPOINTS
 from flightmode.api.report_endpoints import REPORT_ENDPOINTS
-from flightmode.api.routes import alerts, bodies, processes
+from flightmode.api.routes import alerts, bodies, passwords, processes
 from flightmode.api.routes.backups import BackupAccepted, Backups, BackupWish, RehearsalBody
 from flightmode.api.routes.consumers import ConsumersAnswer
 from flightmode.api.routes.jobs import JobsAnswer, RunsAnswer
@@ -323,6 +323,16 @@ ENDPOINTS: Final = (
         "The release that each process on this node runs, and each proxy that asks this node.",
         {200: "The releases."},
         processes.ProcessesAnswer,
+        admits=OWNER_OR_PROXY,
+    ),
+    Endpoint(
+        "GET",
+        passwords.PATH,
+        "passwords",
+        "The last change of a password that this node has got, and the unfinished ones.",
+        {200: "The changes, without any password."},
+        passwords.PasswordsAnswer,
+        live=True,
         admits=OWNER_OR_PROXY,
     ),
     _ask(

@@ -84,7 +84,17 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         site, records = site_of(config), EntryRecords(store, name)
         entries = None if site is None else Entries(site, records, mirror.now_s, mirror.wall_s)
         inbox = Inbox(mirror.now_s, expected, entries)
-        app = make_app(mirror, store, name, access, store.relay(name), beside, processes, inbox)
+        app = make_app(
+            mirror,
+            store,
+            name,
+            access,
+            store.relay(name),
+            beside,
+            processes,
+            inbox,
+            secrets_dir=places.secrets_dir,
+        )
         known = [node.host for node in config.nodes.values()]
         known += [app.host for app in config.provision.apps.values()]
         tls = server_context(places.tls_dir, client_required=False)

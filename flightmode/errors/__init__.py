@@ -48,7 +48,13 @@ from flightmode.errors.config import (
     FileUnsafe,
     PlaceUnusable,
 )
-from flightmode.errors.databases import DatabaseNotMade, ExtensionMissing, PasswordNotChanged
+from flightmode.errors.databases import (
+    DatabaseNotMade,
+    DirectoryOutdated,
+    ExtensionMissing,
+    PasswordChangeOpen,
+    PasswordNotChanged,
+)
 from flightmode.errors.deploy import (
     BuildFailed,
     DeployBusy,
@@ -211,6 +217,7 @@ __all__ = [
     "DatabaseNotMade",
     "DeployBusy",
     "DeployUnfinished",
+    "DirectoryOutdated",
     "DiskFillsSoon",
     "DiskSilent",
     "DnsChanged",
@@ -274,6 +281,7 @@ __all__ = [
     "NotifyError",
     "OrderFailed",
     "PagesDamaged",
+    "PasswordChangeOpen",
     "PasswordNotChanged",
     "PersonUnreached",
     "PlaceUnusable",

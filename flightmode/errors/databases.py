@@ -27,3 +27,19 @@ class PasswordNotChanged(ProvisionError):
     exit_status = 75
     retry = True
     hint = "flightmode passwords change"
+
+
+class DirectoryOutdated(ProvisionError):
+    """Another copy of the cluster's directory has changed a password. Use that copy."""
+
+    code = "FM813"
+    exit_status = 78
+    hint = "flightmode regain --help"
+
+
+class PasswordChangeOpen(ProvisionError):
+    """A change of a password is not finished, so the proxies still accept the old one."""
+
+    code = "FM814"
+    exit_status = 1
+    hint = "flightmode passwords finish"

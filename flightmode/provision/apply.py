@@ -15,7 +15,8 @@ from flightmode.provision.adopt_obstacles import obstacles
 from flightmode.provision.clock_check import SYNCHRONISED, Ahead, Clock, ours_is_wrong, right_ones
 from flightmode.provision.desired import File, Wanted
 from flightmode.provision.facts import Facts, read, script
-from flightmode.provision.forbidden_edits import ANOTHER_S, WHOSE
+from flightmode.provision.forbidden_edits import ANOTHER_S, WHOSE, is_another_s
+from flightmode.provision.outdated_copy import refuse_outdated_files
 from flightmode.provision.parameter_check import refusals
 from flightmode.provision.plan import Plan, Step, plan
 from flightmode.provision.release.host_build import look_at
@@ -64,7 +65,7 @@ async def plan_all(
     """Plan every host. Without a release, each host must have Flightmode and keeps its version.
 
     Raises HostUnfit with the problems of all hosts at once, including problems that one host causes
-    for another.
+    for another.  Raises DirectoryOutdated if a host has newer passwords.
     """
     found = await asyncio.gather(*(look(remotes[each.name], each) for each in hosts))
     right = right_ones([clock for _, clock in found])
@@ -97,6 +98,9 @@ async def plan_all(
     if any(ANOTHER_S in each.unfit for each in plans):
         text = "\n  ".join(("nothing was changed:", *problems, WHOSE))
         raise HostUnfit(text, hint="flightmode regain --help")
+    for each, facts in looked:
+        if not is_another_s(each, facts.authority):
+            refuse_outdated_files(each, facts.password_change)
     if problems:
         raise HostUnfit("\n  ".join(("nothing was changed:", *problems)))
     return plans

@@ -16,6 +16,7 @@ from flightmode.model.entry import Site
 from flightmode.model.floating import OWN_HOOK, SECRET
 from flightmode.model.member import NodeKind
 from flightmode.pki.files import APPS, CLIENTS
+from flightmode.pki.password_changes import CHANGES
 from flightmode.pki.passwords import BOTH
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision import entry_judge, entry_units
@@ -414,7 +415,9 @@ def unit_files(units: Mapping[str, str]) -> list[File]:
     ]
 
 
-_READ_ANEW = frozenset((OWN_HOOK, *(f"secrets/{name}" for name in (*OWN.values(), SECRET))))
+_READ_ANEW = frozenset(
+    (OWN_HOOK, *(f"secrets/{name}" for name in (*OWN.values(), SECRET, CHANGES)))
+)
 """Changes to these files take effect without a restart."""
 
 

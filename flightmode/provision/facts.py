@@ -17,6 +17,7 @@ from flightmode.provision.cache_facts import CacheFacts
 from flightmode.provision.desired import AGENT_S, AUTHORITY, KERNEL, TOML, Role, Wanted, outdated
 from flightmode.provision.entry_facts import EntryFacts
 from flightmode.provision.job_units import SETTINGS as JOBS
+from flightmode.provision.outdated_copy import LAST_CHANGE
 from flightmode.provision.processes import Running
 
 COMPLETE = ".complete"
@@ -120,6 +121,8 @@ class Facts:
     """The cluster name and PostgreSQL port in the host's own flightmode.toml, if it has one."""
     authority: bytes = b""
     """The PEM certificate of the CA that the host trusts.  Empty if it has none."""
+    password_change: str = ""
+    """The last change of a password that the host has got.  Empty if there was none."""
     above_data: Above = Above.THEIRS
     forwards: bool = True
     """Whether its sshd allows port forwarding."""
@@ -211,6 +214,7 @@ done
 {app_facts.SCRIPT}
 ! nft list table inet flightmode_firewall >/dev/null 2>&1 || echo firewall
 [ ! -s {AUTHORITY} ] || echo "authority $(base64 -w 0 {AUTHORITY})"
+echo "password $({LAST_CHANGE})"
 echo "end"
 """
 
@@ -346,6 +350,7 @@ def read(answer: str) -> Facts | None:
         serves=next(((major, home) for major, home in rows("serves", 2)), None),
         member_of=next(((name, int(port)) for name, port in rows("member", 2)), None),
         authority=_decoded(one("authority", "")),
+        password_change="".join(found.get("password", [])),
         above_data=Above(one("above", Above.THEIRS)),
         forwards="forwards" not in found,
         firewall="firewall" in found,

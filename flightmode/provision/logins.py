@@ -7,6 +7,8 @@ from flightmode.config import Config
 from flightmode.config.databases import APP, logins, owner_of, secret_of
 from flightmode.model.database_url import database_url
 from flightmode.pki import make_secrets, read_secret
+from flightmode.pki.files import make_directory
+from flightmode.pki.password_changes import CHANGES, changes_in, note_change
 from flightmode.pki.passwords import BOTH, old_and_new
 
 _ANYWHERE: Final = {"0.0.0.0": "127.0.0.1", "::": "::1", "*": "127.0.0.1"}
@@ -14,7 +16,9 @@ _ANYWHERE: Final = {"0.0.0.0": "127.0.0.1", "::": "::1", "*": "127.0.0.1"}
 
 def password_of(home: Path, role: str) -> str:
     """Return a role's password.  A new owner gets one now.  Raises FileMissing, FileUnsafe."""
-    if role != APP:
+    if role != APP and not (home / "secrets" / secret_of(role)).exists():
+        make_directory(home / "secrets")
+        note_change(home / "secrets", secret_of(role))
         make_secrets(home / "secrets", (secret_of(role),))
     return read_secret(home / "secrets", secret_of(role))
 
@@ -29,6 +33,8 @@ def files_of_logins(config: Config, home: Path) -> dict[str, bytes]:
         if (home / "secrets" / f"{name}{BOTH}").exists():
             both = old_and_new(home / "secrets", name) or ()
             files[f"secrets/{name}{BOTH}"] = "".join(f"{each}\n" for each in both).encode()
+    if changes := changes_in(home / "secrets"):
+        files[f"secrets/{CHANGES}"] = "".join(f"{each}\n" for each in changes).encode()
     return files
 
 

@@ -9,6 +9,7 @@ from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.show import as_json, err
 from flightmode.config.databases import owner_of
 from flightmode.operations.cache_url import cache_url_for
+from flightmode.operations.checks.outdated_copy import is_known_current
 from flightmode.operations.databases import default_database, shell_on_primary, url_for
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 from flightmode.postgres.settings import SUPERUSER
@@ -33,13 +34,16 @@ def url(
     """Print DATABASE_URL for an application's machine.
 
     The URL leads to the proxy on that machine, and contains the password of the database's owner.
-    The command prints nothing else, and contacts no machine.
+    The command prints nothing else on standard output. It refuses if the nodes report that another
+    copy of the cluster's directory has changed a password.
     """
     here = place(config)
     if cache:
         found = cache_url_for(here, machine, of_database=socket or database is not None)
     else:
         found = url_for(here, machine, database or default_database(here.config), socket=socket)
+        if not asyncio.run(is_known_current(here)):
+            err.print("No database node could confirm that this password is the newest.")
     if json:
         as_json({"url": found})
     else:

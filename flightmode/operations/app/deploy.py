@@ -9,7 +9,13 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
 from flightmode.config.site import possible_machines
-from flightmode.errors import DeployUnfinished, FlightmodeError, MachineLeftOut, RequestWrong
+from flightmode.errors import (
+    DeployUnfinished,
+    DirectoryOutdated,
+    FlightmodeError,
+    MachineLeftOut,
+    RequestWrong,
+)
 from flightmode.model.app import ENVIRONMENT
 from flightmode.operations.app import rule, scripts
 from flightmode.operations.app.commit import Packed
@@ -20,9 +26,11 @@ from flightmode.operations.app.traffic import Traffic, traffic_of
 from flightmode.operations.app.without_nodes import optional_traffic_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
+from flightmode.pki.password_changes import changes_in
 from flightmode.provision.app_environment import environment_file, environment_of
 from flightmode.provision.app_units import app_units
 from flightmode.provision.desired import UNITS
+from flightmode.provision.outdated_copy import LAST_CHANGE, refuse_outdated
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +104,13 @@ class Deploys:
         config = self.here.config
         try:
             variables = environment_of(config, self.here.path.absolute().parent)
+            known = changes_in(self.here.path.absolute().parent / "secrets")
+            for each in machines.present:
+                last = (await machines.remotes[each.name].run(LAST_CHANGE)).out.strip()
+                refuse_outdated(each.name, last, known)
+        except DirectoryOutdated as failure:
+            self.report(Caution(f"The machines keep their passwords, but {failure.message}"))
+            return
         except FlightmodeError as failure:
             self.report(f"The machines' settings were not compared: {failure.message}")
             return

@@ -26,6 +26,7 @@ from flightmode.operations.local.pending_changes import nothing_is_unfinished
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.rollout.port import Access
 from flightmode.pki.files import write_private
+from flightmode.pki.password_changes import note_change
 from flightmode.pki.passwords import BOTH, new_secret, old_and_new
 from flightmode.postgres.sql import scram_verifier
 from flightmode.provision import database_sql
@@ -166,7 +167,10 @@ class PasswordChange:
 
     async def _write(self, name: str, text: str) -> None:
         """Write a file of secrets/.  Database nodes have their own copies of `app`."""
-        await asyncio.to_thread(write_private, self._secrets / name, text)
+        path = self._secrets / name
+        if not path.exists() or path.read_text() != text:
+            await asyncio.to_thread(note_change, self._secrets, name)
+        await asyncio.to_thread(write_private, path, text)
         for node, each in self.here.config.nodes.items():
             if name == APP and each.kind is NodeKind.DATABASE:
                 copy = self._secrets.parent / "nodes" / node / "secrets" / name

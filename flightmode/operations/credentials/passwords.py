@@ -18,11 +18,13 @@ from flightmode.operations.local.pending_changes import nothing_is_unfinished
 from flightmode.operations.local.progress import Report
 from flightmode.operations.rollout.port import Access
 from flightmode.pki.files import write_private
+from flightmode.pki.password_changes import note_change
 from flightmode.pki.passwords import new_secret
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision.apply import drafted
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import ETC, File, Wanted
+from flightmode.provision.outdated_copy import LAST_CHANGE, PATH, refuse_outdated_files
 from flightmode.provision.parts import wanted
 from flightmode.remote.port import Remote
 
@@ -42,8 +44,11 @@ async def renew_passwords(
     config, toml = here.config, here.path.absolute()
     hosts = [wanted(config, name, bundle_of(config, toml, name)) for name in _databases(here)]
     async with access.remotes(here, hosts) as remotes:
+        for host in hosts:
+            refuse_outdated_files(host, (await remotes[host.name].run(LAST_CHANGE)).out.strip())
+        changes = await asyncio.to_thread(note_change, toml.parent / "secrets", "renewal")
         moves = await asyncio.gather(
-            *(drafted(_secrets(host, fresh), remotes[host.name]) for host in hosts)
+            *(drafted(_secrets(host, fresh, changes), remotes[host.name]) for host in hosts)
         )
         # Save them here first, so that after an interruption the next command installs them.
         await asyncio.to_thread(_keep, here, fresh)
@@ -66,10 +71,11 @@ async def _primary(here: ClusterDir, access: Access) -> str:
     return str(status["writes"])
 
 
-def _secrets(host: Wanted, fresh: Mapping[str, str]) -> list[File]:
-    """Return the host's password files with the new passwords."""
+def _secrets(host: Wanted, fresh: Mapping[str, str], changes: bytes) -> list[File]:
+    """Return the host's password files with the new passwords, and the list of changes."""
     places = {f"{ETC}/secrets/{name}": text.encode() for name, text in fresh.items()}
-    return [replace(file, content=places[file.path]) for file in host.files if file.path in places]
+    files = [replace(file, content=places[file.path]) for file in host.files if file.path in places]
+    return [*files, File(PATH, changes, files[0].owned)]
 
 
 def _keep(here: ClusterDir, fresh: Mapping[str, str]) -> None:

@@ -17,6 +17,7 @@ from flightmode.model.progress import Progress
 from flightmode.operations.checks.flight_guard import nobody_flies
 from flightmode.operations.checks.health import lacks, quiet, wait_until_healthy, wait_until_serving
 from flightmode.operations.checks.node_identity import nobody_has_forgotten, nobody_has_moved
+from flightmode.operations.checks.outdated_copy import is_known_current
 from flightmode.operations.checks.proxies_heard import wait_for_proxies
 from flightmode.operations.checks.releases import verify_release
 from flightmode.operations.clients.requests import Asking, by_operator, carry
@@ -237,6 +238,9 @@ async def _planned(
     lost: Collection[str] = (),
 ) -> AsyncIterator[_Planned]:
     known = await nobody_has_moved(here, lost)
+    if not any(_has_postgres(here, name) for name in names):
+        # A new machine knows no change of a password, so its own plan would notice nothing.
+        await is_known_current(here)
     config, toml = here.config, here.path.absolute()
     keep = to_keep(config, toml)
     hosts = [_with(wanted(config, n, bundle_of(config, toml, n)), extra.get(n, ())) for n in names]

@@ -154,9 +154,14 @@ def test_libpq_reads_every_part_of_a_url_as_it_was_given(host: str) -> None:
 
 
 def test_url_prints_the_owner_s_url_and_nothing_else(
-    here: ClusterDir, capsys: pytest.CaptureFixture[str]
+    here: ClusterDir, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    async def nobody_answers(_: ClusterDir) -> bool:
+        return False
+
+    monkeypatch.setattr("flightmode.cli.commands.databases.is_known_current", nobody_answers)
     ran = flightmode(capsys, "url", "web", "--database", "a b", "--config", here.path)
+    assert "No database node could confirm" in ran.err
     assert ran.out == f"postgresql://reports:{secret(here, 'owner-reports')}@127.0.0.1:6432/a%20b\n"
     with pytest.raises(RequestWrong, match="choose from: shop, a b"):
         ways_in.default_database(here.config)

@@ -8,6 +8,7 @@ from flightmode.errors import HostUnreachable, RequestWrong
 from flightmode.operations.credentials.passwords import renew_passwords
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.local.progress import ignore
+from flightmode.pki.password_changes import CHANGES
 from flightmode.postgres.system.password_files import OWN
 from tests.unit.commands import flightmode
 from tests.unit.operations.fake_cluster import World
@@ -22,7 +23,7 @@ def made(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Path:
 
 
 def secrets(home: Path) -> dict[str, str]:
-    return {str(path): path.read_text() for path in home.rglob("secrets/*")}
+    return {str(path): path.read_text() for path in home.rglob("secrets/*") if path.name != CHANGES}
 
 
 async def test_each_node_has_them_before_the_primary_goes_by_them(made: Path) -> None:

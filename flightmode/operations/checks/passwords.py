@@ -1,0 +1,32 @@
+"""The findings of `flightmode status` about changes of a password that were not finished."""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import asdict
+from http import HTTPStatus
+from typing import Any
+
+from flightmode.errors import FlightmodeError, PasswordChangeOpen, typed
+from flightmode.operations.clients.api import Cluster
+from flightmode.preflight.finding import Finding, Level
+
+
+async def password_findings(cluster: Cluster, nodes: Sequence[str]) -> list[dict[str, Any]]:
+    """Return the findings in the form of /status.  Older and silent nodes add none."""
+
+    async def ask(node: str) -> dict[str, str]:
+        try:
+            answer = await cluster.get(node, "/passwords")
+        except FlightmodeError:
+            return {}
+        return dict(answer.body["unfinished"]) if answer.status == HTTPStatus.OK else {}
+
+    told = await asyncio.gather(*map(ask, nodes))
+    found = []
+    for role in sorted({role for each in told for role in each}):
+        verb = "change" if any(each.get(role) == "change" for each in told) else "finish"
+        then = "Finish it when every client has the new one" if verb == "finish" else "Continue it"
+        what = f"The proxies accept two passwords of {role}: its change is not finished. {then}."
+        remedy = f"flightmode passwords {verb} {typed(role)}"
+        found.append(asdict(Finding(Level.WARNING, PasswordChangeOpen.code, what, remedy)))
+    return found

@@ -1,0 +1,31 @@
+"""Notices that a machine has newer passwords than the operator's directory.  Pure."""
+
+from collections.abc import Collection
+from typing import Final
+
+from flightmode.errors import DirectoryOutdated
+from flightmode.model.printable import printable
+from flightmode.pki.password_changes import CHANGES
+from flightmode.provision.desired import ETC, Wanted
+
+PATH: Final = f"{ETC}/secrets/{CHANGES}"
+LAST_CHANGE: Final = f"tail -n 1 {PATH} 2>/dev/null"
+"""A shell command.  It prints nothing on a machine that knows no change."""
+
+
+def refuse_outdated(machine: str, last: str, known: Collection[str]) -> None:
+    """Raise DirectoryOutdated unless the machine's `last` change is `known` to the directory."""
+    if last and last not in known:
+        raise DirectoryOutdated(
+            f"this copy of the cluster's directory has outdated passwords: {machine} has a change "
+            f"that secrets/{CHANGES} lacks ({printable(last)}).\n"
+            "Replace this directory with the copy that made that change. If that copy is lost, "
+            "run `flightmode regain` as root on a database node."
+        )
+
+
+def refuse_outdated_files(host: Wanted, last: str) -> None:
+    """Like `refuse_outdated`, with the list that the host would get.  A witness gets none."""
+    if any(file.path == f"{ETC}/secrets/app" for file in host.files):
+        content = next((file.content for file in host.files if file.path == PATH), b"")
+        refuse_outdated(host.name, last, content.decode().splitlines())

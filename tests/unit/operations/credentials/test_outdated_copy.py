@@ -1,0 +1,112 @@
+"""Tests a second copy of the cluster's directory, and `status` during a change of a password."""
+
+import asyncio
+import json
+import shutil
+import subprocess
+from contextlib import nullcontext
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from flightmode.api.routes.passwords import Passwords
+from flightmode.errors import DirectoryOutdated
+from flightmode.operations.checks import outdated_copy
+from flightmode.operations.checks.passwords import password_findings
+from flightmode.operations.clients.api import Answer
+from flightmode.operations.credentials.app_password import PasswordChange
+from flightmode.operations.credentials.passwords import renew_passwords
+from flightmode.operations.local.cluster_dir import ClusterDir, place
+from flightmode.operations.local.progress import ignore
+from flightmode.operations.nodes.reinstall import host_of
+from flightmode.pki import write_private
+from flightmode.provision.apply import plan_all
+from flightmode.provision.outdated_copy import LAST_CHANGE, PATH
+from flightmode.remote.port import Ran
+from tests.house.typable import is_a_command
+from tests.unit.commands import flightmode
+from tests.unit.operations.fake_cluster import Cut, Machine, World
+from tests.unit.operations.test_databases import Cluster, cluster, here, template
+
+__all__ = ["cluster", "here", "template"]
+
+
+@dataclass
+class Node:
+    """The API of a node that has the secrets of the last rollout."""
+
+    secrets: Path
+
+    async def get(self, node: str, _: str) -> Answer:
+        answer = await Passwords(self.secrets).passwords(cast("Any", None))
+        return Answer(node, 200, json.loads(bytes(answer.body)))
+
+    async def all(self, path: str) -> tuple[list[Answer], dict[str, object]]:
+        return [await self.get("ams", path)], {}
+
+
+def copy_of(here: ClusterDir, name: str) -> ClusterDir:
+    return place(shutil.copytree(here.path.parent, here.path.parents[1] / name) / here.path.name)
+
+
+def test_a_copy_that_has_missed_any_stage_is_refused(
+    here: ClusterDir,
+    cluster: Cluster,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    change, node = (
+        PasswordChange(here, cluster, "app", 1.0, ignore),
+        Node(here.path.parents[1] / "web"),
+    )
+    before = copy_of(here, "before")
+    asyncio.run(change.begin())
+    between = copy_of(here, "between")
+    asyncio.run(change.finish())
+    fake = Machine.run
+
+    async def run(self: Machine, command: str, **_: Any) -> Ran:
+        said = (await fake(self, command)).out
+        lines = "\n".join(each for each in command.splitlines() if LAST_CHANGE in each)
+        script = lines.replace(PATH, str(node.secrets / Path(PATH).name))
+        return Ran(0, await asyncio.to_thread(subprocess.getoutput, script) + f"\n{said}", "")
+
+    async def plan(copy: ClusterDir, name: str) -> None:
+        host = host_of(copy, name)
+        await plan_all(copy.config, [host], {name: Machine(World(alive={name}), host)}, None)
+
+    monkeypatch.setattr(Machine, "run", run)
+    monkeypatch.setattr(outdated_copy, "by_operator", lambda *_: nullcontext(node))
+    for old in (before, between):
+        with pytest.raises(DirectoryOutdated, match="fra has a change"):
+            asyncio.run(plan(old, "fra"))
+        with pytest.raises(DirectoryOutdated):
+            asyncio.run(renew_passwords(old, World(), wait_s=1.0, report=ignore))
+        ran = flightmode(capsys, "url", "--database", "shop", "--config", old.path)
+        assert (ran.status, ran.out, "FM813" in ran.err) == (78, "", True)
+    write_private(here.path.parent / "secrets" / "owner-reports", "by-hand\n")
+    asyncio.run(plan(here, "fra"))
+    ran = flightmode(capsys, "url", "--database", "shop", "--config", here.path)
+    assert (ran.status, ran.err) == (0, "")
+
+
+async def test_status_names_the_next_command_until_the_change_is_finished(
+    here: ClusterDir, cluster: Cluster
+) -> None:
+    async def remedies() -> list[str]:
+        node = cast("Any", Node(here.path.parents[1] / "web"))
+        found = [each["remedy"] for each in await password_findings(node, ["ams", "fra"])]
+        assert all(map(is_a_command, found))
+        return found
+
+    change = PasswordChange(here, cluster, "app", 1.0, ignore)
+    cluster.cut_at("rollout 2")
+    with pytest.raises(Cut):
+        await change.begin()
+    assert await remedies() == ["flightmode passwords change app"]
+    await change.begin()
+    assert await remedies() == ["flightmode passwords finish app"]
+    await change.finish()
+    assert await remedies() == []
