@@ -328,7 +328,12 @@ def let_be_off(nodes: Nodes, name: str, port: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "words", [("failover", "--accept-data-loss", "--yes"), ("pause", "--for", "15m"), ("reload",)]
+    "words",
+    [
+        ("failover", "--accept-data-loss", "--yes"),
+        pytest.param(("pause", "--for", "15m"), marks=pytest.mark.slow),
+        pytest.param(("reload",), marks=pytest.mark.slow),
+    ],
 )
 def test_what_is_asked_for_goes_past_a_first_node_whose_host_is_off(
     shell: Shell, nodes: Nodes, deaf: int, words: tuple[str, ...]
@@ -587,6 +592,7 @@ def test_why_tells_one_story_of_all_nodes(shell: Shell, nodes: Nodes) -> None:
     assert [each["rule"] for each in last] == ["following: rewind"]
 
 
+@pytest.mark.slow
 def test_why_says_whose_decisions_are_missing(shell: Shell, nodes: Nodes, deaf: int) -> None:
     decision = Decision("following: claim", "ams is silent", (), Memory(), 1.0)
     nodes.faces["fra"].tales = (told(WALL_S, decision),)

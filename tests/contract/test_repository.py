@@ -348,6 +348,7 @@ async def test_a_damaged_backup_is_flagged_and_only_named_backups_expire(scene: 
 
 
 @pytest.mark.parametrize("scene", ["directory"], indirect=True)
+@pytest.mark.slow
 async def test_a_backup_waits_for_a_spread_checkpoint_until_it_is_hurried(scene: Scene) -> None:
     """This holds even under a user's statement timeout.
 

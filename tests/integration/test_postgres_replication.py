@@ -146,6 +146,7 @@ async def test_a_copy_of_nobody_fails_and_leaves_what_was_there(machine: Machine
     assert (seen.run, seen.data and seen.data.unfinished) == (Run.STOPPED, None)
 
 
+@pytest.mark.slow
 async def test_a_lost_slot_is_told_and_a_new_copy_gets_a_new_one(machine: Machine) -> None:
     ams = await machine.primary(parameters=(*SMALL, ("wal_keep_size", "0")))
     await table(ams)
@@ -319,6 +320,7 @@ async def test_a_third_node_follows_the_new_primary(machine: Machine) -> None:
     assert renewed.data.timeline == 2, "also to an agent that has just come up"
 
 
+@pytest.mark.slow
 async def test_a_standby_starts_with_fewer_connections_than_its_primary(machine: Machine) -> None:
     """A lowered setting takes effect on the primary first. The standby must run meanwhile."""
     ams = await machine.primary()
@@ -381,6 +383,7 @@ async def test_a_rewind_from_nobody_touches_nothing(machine: Machine) -> None:
     assert await ams.left() == before
 
 
+@pytest.mark.slow
 async def test_a_rewind_from_a_server_that_hangs_is_given_up(machine: Machine) -> None:
     ams = await machine.primary()
     fra = await machine.standby("fra", ams)
@@ -530,6 +533,7 @@ def small_disk(at: Path, megabytes: int) -> Iterator[None]:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small disk needs root")
+@pytest.mark.slow
 async def test_a_full_disk_of_a_standby_does_not_stop_the_primary(machine: Machine) -> None:
     ams = await machine.primary()
     await table(ams)

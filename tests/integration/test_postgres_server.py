@@ -73,6 +73,7 @@ async def test_prepare_can_be_repeated_and_drops_slots_of_former_members(machine
 
 
 @also_timed(6.0)
+@pytest.mark.slow
 async def test_prepare_does_not_wait_for_a_users_open_transaction(
     machine: Machine, limit_s: float
 ) -> None:
@@ -320,6 +321,7 @@ async def test_what_waits_for_a_restart_is_told(machine: Machine) -> None:
     await ams.until("it is told", lambda seen: seen.pending_restart == ("max_connections",))
 
 
+@pytest.mark.slow
 async def test_what_waits_for_a_restart_grows_or_shrinks(machine: Machine) -> None:
     ams = await machine.primary()
     await ams.sql("ALTER SYSTEM SET max_connections = 15")
@@ -508,6 +510,7 @@ async def test_an_agent_that_has_just_been_started_writes_none_that_was_not_judg
     assert "work_mems" not in (ams.config.data_dir / settings.CONF).read_text()
 
 
+@pytest.mark.slow
 async def test_settings_that_postgres_takes_are_in_force_after_a_reload(machine: Machine) -> None:
     ams = await machine.primary()
     again = with_parameters(
@@ -522,6 +525,7 @@ async def test_settings_that_postgres_takes_are_in_force_after_a_reload(machine:
     ]
 
 
+@pytest.mark.slow
 async def test_a_setting_that_was_taken_out_and_waits_for_a_restart_is_no_error(
     machine: Machine,
 ) -> None:
@@ -555,6 +559,7 @@ async def test_a_first_start_says_which_setting_is_wrong(machine: Machine) -> No
     assert list(ams.config.socket_dir.iterdir()) == [], "nothing is left of judging"
 
 
+@pytest.mark.slow
 async def test_what_others_have_written_wrong_is_told_by_a_reload(machine: Machine) -> None:
     ams = await machine.primary()
     path = ams.config.data_dir / "postgresql.conf"

@@ -21,6 +21,12 @@ from simulator.run import Plan, Result, run
 from tests.simulation.stories import AT_S, began_s, gap_s, leaders, play, rules, states, story
 
 
+def _seeds(count: int, *, in_core: int) -> list[object]:
+    """Return the seeds from 1.  The later ones run in the extended tier."""
+    later = (pytest.param(seed, marks=pytest.mark.slow) for seed in range(in_core + 1, count + 1))
+    return [*range(1, in_core + 1), *later]
+
+
 def test_a_cluster_comes_up_in_mode_sync_and_stays_there() -> None:
     result = play(lasts_s=30.0)
     assert [state.mode for _, state in states(result)] == [Mode.SOLO, Mode.SYNC]
@@ -113,7 +119,7 @@ def test_a_killed_postmaster_is_handed_over_at_once() -> None:
     assert began_s(result, 2) < AT_S + 0.5
 
 
-@pytest.mark.parametrize("seed", range(1, 11))
+@pytest.mark.parametrize("seed", _seeds(10, in_core=3))
 def test_a_standby_takes_over_beside_the_last_processes_of_the_dead_primary(seed: int) -> None:
     """Their commits in progress may be acknowledged until the standby detaches, not later (I3)."""
     weather = replace(fair(), orphans=1.0)
@@ -125,7 +131,7 @@ def test_a_standby_takes_over_beside_the_last_processes_of_the_dead_primary(seed
 
 
 @pytest.mark.parametrize("etcd_slow_s", [0.0, 0.3])
-@pytest.mark.parametrize("seed", range(1, 11))
+@pytest.mark.parametrize("seed", _seeds(10, in_core=3))
 def test_a_postmaster_that_dies_under_a_look_is_handed_over_too(
     seed: int, etcd_slow_s: float
 ) -> None:
@@ -143,7 +149,7 @@ def test_a_postmaster_that_dies_under_a_look_is_handed_over_too(
 
 
 @pytest.mark.parametrize("lives_s", [0.01, 0.03, 0.06, 0.5])
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", _seeds(3, in_core=1))
 def test_a_standby_that_comes_and_goes_and_takes_nothing_is_lost(seed: int, lives_s: float) -> None:
     """Each WAL receiver dies before it writes anything.  Connecting alone is no sign of life."""
     fault = Fault(AT_S, "fail receivers", "fra", 15.0, amount=lives_s)
