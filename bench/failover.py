@@ -1,6 +1,6 @@
 """Measures how long clients can't write after each kind of fault.
 
-    ./dev bench failover [--namespaces] [--direct] [--times 10] [--only kill,power,etcd,…]
+    ./dev bench failover [--namespaces] [--direct] [--timeline] [--times 10] [--only kill,power,…]
 
 The clients connect through the proxy, as an application does.  With `--direct` they connect to the
 nodes and find the primary themselves, which shows the share of the cluster alone.
@@ -9,6 +9,8 @@ The write gap is the longest time in which no client gets a commit acknowledged.
 its median, its spread and every single figure, and the errors that clients of the proxy saw.  The
 faults take turns, so that a slow stretch of a shared machine affects them all.  It exits 1 if an
 acknowledged row is missing.
+
+With `--timeline` it also prints what the agents, PostgreSQL and the proxy did, and when.
 
 With `--namespaces` each node has its own network and disk (chaos/disks.py), as real hosts do.  On a
 shared disk, the old primary's rewind delays the new primary's commits for up to a second.
@@ -22,6 +24,7 @@ from tempfile import TemporaryDirectory
 from typing import Annotated
 
 import clean_exit
+import failover_timeline
 import typer
 from rich.console import Console
 from rich.table import Table
@@ -85,8 +88,8 @@ FAULTS = {
     "nothing": Rehearsal("nothing for a minute", nothing, None, fails_over=False, lasts_s=60.0),
 }
 GOALS_S = {
-    "kill": 0.4,
-    "switchover": 0.4,
+    "kill": 0.25,
+    "switchover": 0.3,
     "power": 2.0,
     "partition": 2.0,
     "hung": 8.0,
@@ -106,6 +109,7 @@ def main(
     only: Annotated[str, typer.Option(help="Comma-separated.")] = "kill,switchover,power",
     namespaces: Annotated[bool, typer.Option(help="Else three nodes on loopback.")] = False,
     direct: Annotated[bool, typer.Option(help="Connect to the nodes, without the proxy.")] = False,
+    timeline: Annotated[bool, typer.Option(help="Print each fault's steps.")] = False,
 ) -> None:
     """Write gaps of rehearsed failures."""
     chosen = [name.strip() for name in only.split(",")]
@@ -118,7 +122,7 @@ def main(
         lab: Lab = LoopbackLab(hosts)
         if namespaces:
             lab = ChaosLab(hosts, with_disks=NODES, logs=Path(logs))
-        gaps, verdict = asyncio.run(_measure(lab, chosen, times, clients))
+        gaps, verdict = asyncio.run(_measure(lab, chosen, times, clients, timeline))
     console = Console()
     console.print(_table(gaps, direct))
     if not direct:
@@ -132,7 +136,7 @@ def main(
 
 
 async def _measure(
-    lab: Lab, chosen: list[str], times: int, clients: int
+    lab: Lab, chosen: list[str], times: int, clients: int, timeline: bool
 ) -> tuple[dict[str, list[Result]], Verdict]:
     clock = SystemClock()
     results: dict[str, list[Result]] = {name: [] for name in chosen}
@@ -153,6 +157,9 @@ async def _measure(
                     result = await rehearse(FAULTS[name], stage)
                     results[name].append(result)
                     print(f"{turn + 1:3d} {name:12s} {result.gap_s:.3f} s", file=sys.stderr)
+                    if timeline:
+                        # Draw it now: a later power loss would take the logs' last lines.
+                        print(failover_timeline.timeline(cluster, result, clock), end="\n\n")
             await workload.stop()
             imbalance = await workload.imbalance()
             verdict = check(workload.history, await workload.rows(), imbalance=imbalance)
@@ -194,7 +201,7 @@ def _table(gaps: dict[str, list[Result]], direct: bool) -> Table:
         table.add_row(
             name,
             str(len(figures)),
-            f"{GOALS_S[name]:.1f}",
+            f"{GOALS_S[name]:g}",
             f"{statistics.median(figures):.3f}",
             f"{max(figures):.3f}",
             f"{min(figures):.3f}",

@@ -78,8 +78,11 @@ class ChaosLab(NamespaceLab):
     ) -> asyncio.subprocess.Process:
         preload = self.clocks.environment(host) if self.clocks else {}
         whole = {**(env or {}), **preload, **self.environment[host]}
-        where = self._logs / f"{host}-{log.name}"
-        return await super().spawn(host, argv, log=where, env=whole)
+        return await super().spawn(host, argv, log=self.moved(host, log), env=whole)
+
+    def moved(self, host: str, log: Path) -> Path:
+        """Return where a process's log really is: off its host's disk, which can fail."""
+        return self._logs / f"{host}-{log.name}"
 
     async def power_loss(self, host: str) -> None:
         """Kill the host's processes, and drop what they wrote but did not sync."""

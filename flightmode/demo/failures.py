@@ -12,7 +12,7 @@ from flightmode.demo.cluster.api_client import ask_for_switchover, until_well
 from flightmode.demo.cluster.cluster import DemoCluster, Picture
 from flightmode.demo.cluster.names import NODES, WITNESS
 from flightmode.demo.lab.kill import alive
-from flightmode.demo.load.ledger import Attempt, Outcome, write_gap
+from flightmode.demo.load.ledger import Attempt, Gap, Outcome, write_gap
 from flightmode.demo.load.proxied import Application, Seen, seen
 from flightmode.errors import RehearsalFailed
 from flightmode.model.server import Run
@@ -29,8 +29,12 @@ class Result:
     title: str
     before: str
     after: str
-    gap_s: float
-    """The longest time in which no client got a commit acknowledged."""
+    fault_s: float
+    """When the fault began, on the stage's clock."""
+    whole_s: float
+    """When the cluster was healthy again."""
+    gap: Gap
+    """The longest stretch in which no client got a commit acknowledged."""
     back_s: float
     """The time from the fault, or from its end, until the old primary was a promotable standby."""
     acknowledged: int
@@ -39,6 +43,10 @@ class Result:
     note: str = ""
     errors: Seen | None = None
     """What clients behind the proxy saw; None without a proxy."""
+
+    @property
+    def gap_s(self) -> float:
+        return self.gap.length_s
 
 
 class Writers(Protocol):
@@ -107,7 +115,9 @@ async def rehearse(rehearsal: Rehearsal, stage: Stage) -> Result:
         rehearsal.title,
         before,
         whole.state.leader,
-        gap.length_s,
+        fault_s,
+        ended_s,
+        gap,
         ended_s - healed_s,
         _count(window, Outcome.ACKNOWLEDGED),
         _count(window, Outcome.UNKNOWN),

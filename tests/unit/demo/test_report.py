@@ -6,7 +6,7 @@ from rich.console import Console
 
 from flightmode.demo.dropped_table import ROWS, Brought
 from flightmode.demo.failures import KILL, PARTITION, POWER, SWITCHOVER, Result
-from flightmode.demo.load.ledger import Verdict
+from flightmode.demo.load.ledger import Gap, Verdict
 from flightmode.demo.load.proxied import Seen
 from flightmode.demo.report import show
 from flightmode.demo.wrong_update import Undone
@@ -14,8 +14,9 @@ from flightmode.demo.wrong_update import Undone
 
 def test_all_of_it_can_be_read_on_a_terminal_of_80_columns() -> None:
     seen = Seen(0, 17, 12, ("connection lost: by mistake",))
+    times = (0.0, 120.0, Gap(0.0, 1.73), 112.1)
     results = [
-        Result(each.title, "ams", "fra", 1.73, 112.1, 12345, 16, 17, "fenced itself", seen)
+        Result(each.title, "ams", "fra", *times, 12345, 16, 17, "fenced itself", seen)
         for each in (SWITCHOVER, KILL, POWER, PARTITION)
     ]
     said = StringIO()
