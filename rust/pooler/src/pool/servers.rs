@@ -13,6 +13,9 @@ impl Pool {
     }
 
     /// Closes the servers whose node has lost its role. Marks those whose standby was promoted.
+    ///
+    /// A standby has no role between its claim and the end of its promotion. So while there is no
+    /// primary, the idle servers of former standbys stay: held clients then need no new login.
     pub(super) fn close_void(&mut self, acts: &mut Vec<Act>) {
         let (term, writable) = (self.topology.term, self.topology.writable());
         let topology = &self.topology;
@@ -21,6 +24,7 @@ impl Pool {
             let is_primarys = writable == Some(server.node);
             let stays = match server.primary_in {
                 Some(born) => is_primarys && born == term,
+                None if writable.is_none() && server.state == State::Idle => true,
                 None => is_primarys || topology.is_standby(server.node),
             };
             if !stays {

@@ -4,6 +4,7 @@ mod crowds;
 mod cut_off;
 mod parting;
 mod patience;
+mod promotion;
 
 use std::collections::{BTreeMap, BTreeSet};
 
