@@ -375,7 +375,7 @@ class SimPostgres:
             server.checkpoint()
         self._prepared = server.started
 
-    async def settle(self, within_s: float) -> None:
+    async def settle(self, within_s: float, held: Callable[[], bool] = lambda: False) -> None:
         await self._takes(within_s)
         self._running(PRIMARY)
 

@@ -5,7 +5,6 @@ was taken. If an action fails, the remaining actions are skipped, and the next i
 again.
 """
 
-import asyncio
 from dataclasses import dataclass
 from typing import assert_never
 
@@ -22,6 +21,7 @@ from flightmode.model.action import Action
 from flightmode.model.cluster import Mode, Outcome
 from flightmode.model.decision import Decision
 from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.planned_stop import Announcement
 from flightmode.model.server import Role
 from flightmode.model.view import JobKind, Renewed
 from flightmode.postgres.port import Postgres
@@ -84,7 +84,6 @@ class Executor:
         self._tracker = tracker
         self._jobs = jobs
         self._leases = leases
-        self._parting_told = asyncio.Event()
 
     async def act(self, decision: Decision, counted_s: float) -> tuple[Done, ...]:
         """Run the actions in order, and stop at the first failure.
@@ -160,7 +159,7 @@ class Executor:
                 work = self._start(action, counted_s)
                 self._jobs.begin(JobKind.START, action.term, work)
             case verbs.StopPostgres():
-                clock, told = self._hands.clock, self._parting_told
+                clock, told = self._hands.clock, self._hands.notice
                 work = stop_postgres(action, postgres, self._fence, clock, self._position_of, told)
                 self._jobs.begin(JobKind.STOP, action.term, work)
             case verbs.SetSyncNames():
@@ -237,11 +236,12 @@ class Executor:
     # -------------------------------------------------------------- the store
 
     async def _publish(self, action: verbs.Publish) -> None:
-        await self._hands.store.commit((), (Put(self._member_key, codec.dump(action.member)),))
-        if action.member.parting:
-            self._parting_told.set()
+        member = action.member
+        txn = await self._hands.store.commit((), (Put(self._member_key, codec.dump(member)),))
+        if member.parting:
+            self._hands.notice.announced(Announcement(member.term, txn.revision))
         else:
-            self._parting_told.clear()
+            self._hands.notice.withdrawn()
 
     async def _claim(self, action: verbs.SwapState) -> None:
         """Claim leadership, unless this node has promised not to since the view was taken (S6)."""

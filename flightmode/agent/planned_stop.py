@@ -1,7 +1,8 @@
 """A planned stop of PostgreSQL that cannot hang (S5).
 
 If clients should not notice the stop, the proxies are told first. They start no new transactions,
-and open transactions get a moment to finish. That moment begins when etcd has stored the notice.
+and open transactions get a moment to finish. That moment begins when the proxies have confirmed the
+notice, and it ends as soon as no transaction is open.
 
 A fast shutdown can wait forever for a walsender or the archiver. After `patience_s` the walsenders
 are terminated, and after another `patience_s` PostgreSQL is stopped as the fence would stop it. The
@@ -16,6 +17,7 @@ from contextlib import suppress
 import structlog
 
 from flightmode.agent.clock import Clock
+from flightmode.agent.stop_notice import StopNotice
 from flightmode.errors import AgentError, FenceUnreachable, PostgresError
 from flightmode.fence.port import Fence
 from flightmode.model.action import Sending, StopPostgres
@@ -26,8 +28,6 @@ _log = structlog.get_logger("agent.stopping")
 
 _POLL_S = 0.003
 _KILLED_AFTER_S = 5.0
-_TELLS_S = 2.0
-"""How long to wait for etcd to store the notice of a stop.  After that, the stop goes ahead."""
 _SENDS_S = 0.1
 """The interval between two checks of the WAL position of the node that takes over."""
 
@@ -45,20 +45,18 @@ async def stop_postgres(
     fence: Fence,
     clock: Clock,
     position_of: Callable[[str], Lsn] = lambda _: NOWHERE,
-    told: asyncio.Event | None = None,
+    notice: StopNotice | None = None,
 ) -> None:
     """Stop PostgreSQL, and wait until all its processes have exited.  Raises NotStopped.
 
     `position_of`: returns the LSN that a node last reported.  Only a switchover uses it.
-    `told`: set once the proxies can read that this primary is about to stop.
+    `notice`: tells whether the proxies know that this primary is about to stop.
     """
     if not action.fast:
         await _stop(fence, clock, "immediate", _KILLED_AFTER_S)
         return
     if action.settle_s > 0:
-        if told is not None:
-            await _until_told(told)
-        await _settled(postgres, action.settle_s)
+        await _settled(postgres, action.settle_s, notice)
     if await _stop_within(fence, clock, "fast", action.patience_s):
         return
     if action.sending is not None:
@@ -98,17 +96,11 @@ class _Target:
         return False
 
 
-async def _until_told(told: asyncio.Event) -> None:
+async def _settled(postgres: Postgres, within_s: float, notice: StopNotice | None) -> None:
+    if notice is not None:
+        await notice.until_known()
     try:
-        async with asyncio.timeout(_TELLS_S):
-            await told.wait()
-    except TimeoutError:
-        _log.info("the proxies may not know of this stop: etcd has not answered")
-
-
-async def _settled(postgres: Postgres, within_s: float) -> None:
-    try:
-        await postgres.settle(within_s)
+        await postgres.settle(within_s, lambda: notice is not None and notice.proxies_are_idle())
     except PostgresError as failure:
         # An unresponsive server must still be stopped.
         _log.info("not waiting for clients", why=str(failure))

@@ -1,9 +1,10 @@
 """The loop's interfaces to the outside world. The simulator passes its own."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from flightmode.agent.clock import Clock
 from flightmode.agent.etcd_upkeep import Keeper
+from flightmode.agent.stop_notice import StopNotice
 from flightmode.agent.survey import Surveyor
 from flightmode.fence.port import Fence
 from flightmode.heartbeat.port import Pulse
@@ -32,3 +33,5 @@ class Hands:
     """Keeps etcd below its quota.  With None, etcd's space is neither measured nor freed."""
     refilling: Refilling | None = None
     """Fetches WAL from the backups.  With None, a standby that lacks WAL must be cloned."""
+    notice: StopNotice = field(default_factory=StopNotice)
+    """Hears the proxies confirm a planned stop.  If nobody feeds it, no proxy is waited for."""

@@ -40,6 +40,7 @@ from flightmode.api.routes.limits import limits_of
 from flightmode.api.routes.metrics import Metrics
 from flightmode.api.routes.passwords import PATH as PASSWORDS
 from flightmode.api.routes.passwords import Passwords
+from flightmode.api.routes.planned_stop import PlannedStop
 from flightmode.api.routes.processes import PATH as PROCESSES
 from flightmode.api.routes.processes import Processes
 from flightmode.api.routes.proxy_reads import ForProxies
@@ -66,7 +67,7 @@ from flightmode.errors import (
     RequestWrong,
     StoreUnknown,
 )
-from flightmode.model import first_aid
+from flightmode.model import first_aid, planned_stop
 from flightmode.model.cluster import Request, RequestKind
 from flightmode.model.customers import CAUSES_PATH, SITES_PATH
 from flightmode.model.traffic import PATH as TRAFFIC_PATH
@@ -126,6 +127,7 @@ def make_app(
     linked = Linked(face, sources, access.token, access.people)
     homes: dict[str, object] = {CLIENTS: Clients(inbox), PROCESSES: releases}
     homes[PASSWORDS] = Passwords(secrets_dir)
+    homes[planned_stop.PATH] = PlannedStop(inbox)
     homes |= dict.fromkeys((TRAFFIC_PATH, SITES_PATH, CAUSES_PATH), reports)
     homes |= dict.fromkeys((first_aid.PATH, first_aid.REPORT_PATH), Aid(face, sources))
     homes |= dict.fromkeys((each.path for each in ENTRY_ENDPOINTS), EntryRoutes(inbox.entries))

@@ -3,11 +3,12 @@
 from typing import Final
 
 from flightmode.api.endpoint import Endpoint
-from flightmode.api.routes import alerts, first_aid, proxy_reports, traffic
+from flightmode.api.routes import alerts, first_aid, planned_stop, proxy_reports, traffic
 from flightmode.api.server.auth import OWNER, OWNER_OR_DEPUTY, OWNER_OR_PROXY, PROXIES
 from flightmode.model.customers import CAUSES_PATH, SITES_PATH
 from flightmode.model.first_aid import PATH as AID_PATH
 from flightmode.model.first_aid import REPORT_PATH as AID_REPORT_PATH
+from flightmode.model.planned_stop import PATH as STOP_PATH
 from flightmode.model.traffic import PATH as TRAFFIC_PATH
 
 _HEARD: Final = {204: "Received.", 400: "The report is incomplete."}
@@ -53,6 +54,16 @@ REPORT_ENDPOINTS: Final = (
         {200: "The reports."},
         traffic.TrafficAnswer,
         admits=OWNER_OR_PROXY,
+    ),
+    Endpoint(
+        "POST",
+        STOP_PATH,
+        "confirm_stop",
+        "For proxies: confirm to the leader that new transactions wait for its planned stop.",
+        _HEARD,
+        body=planned_stop.ConfirmationBody,
+        hears=True,
+        admits=PROXIES,
     ),
     Endpoint(
         "POST",

@@ -19,6 +19,7 @@ from flightmode.agent.journal import FileJournal
 from flightmode.agent.loop import Agent
 from flightmode.agent.observe import Identity
 from flightmode.agent.ports import Hands
+from flightmode.agent.stop_notice import StopNotice
 from flightmode.agent.survey import Surveyor
 from flightmode.api.server.socket import bind
 from flightmode.config import Config, etcd_endpoints, locations_of, policy_of
@@ -87,10 +88,11 @@ async def serve(
     mine = check_certificate(places.tls_dir, "node")
     ends_s = (mine.expires_wall_s, mine.authority_expires_wall_s)
     identity = Identity(me, machine_id(places.state_dir), __version__, *ends_s)
-    answering = Answering(Setup(config, node))
+    notice = StopNotice()
+    answering = Answering(Setup(config, node), notice.hear)
     reread = Rereading(read, config, node)
     async with (
-        _hands(config, me, places, clock, reread) as hands,
+        _hands(config, me, places, clock, reread, notice) as hands,
         contextlib.aclosing(answering),
     ):
         with Turn(places.state_dir) as turn:
@@ -161,7 +163,7 @@ async def _renew_once_more(agent: Agent) -> None:
 
 @contextlib.asynccontextmanager
 async def _hands(
-    config: Config, me: Node, places: Locations, clock: Clock, reread: Rereading
+    config: Config, me: Node, places: Locations, clock: Clock, reread: Rereading, notice: StopNotice
 ) -> AsyncIterator[Hands]:
     """Open the agent's real connections, and close them at the end.  PostgreSQL keeps running."""
     endpoints = etcd_endpoints(config)
@@ -180,7 +182,7 @@ async def _hands(
         keeper = Keeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
         name = config.cluster.name
         yield Hands(
-            clock, store, name, postgres, fence, placing, pulse, surveyor, keeper, refilling
+            clock, store, name, postgres, fence, placing, pulse, surveyor, keeper, refilling, notice
         )
     finally:
         if postgres is not None:

@@ -1,7 +1,8 @@
 """The process that serves an agent's API: `python -m flightmode.daemon.api LINK`.
 
 The agent starts it with one end of a socket pair, on which it reports that it has loaded.  It then
-receives the listening socket, and snapshots of the agent's state.  It ends with the agent.
+receives the listening socket, and snapshots of the agent's state.  It sends back the roster of the
+proxies, and ends with the agent.
 """
 
 import asyncio
@@ -26,7 +27,7 @@ from flightmode.api.server.https import ApiServer
 from flightmode.api.state.cache_report import follow_cache
 from flightmode.api.state.entries import Entries
 from flightmode.api.state.evidence import Inbox
-from flightmode.api.state.snapshot import Mirror, next_frame
+from flightmode.api.state.snapshot import Mirror, frame, next_frame
 from flightmode.api.state.steward_files import Beside
 from flightmode.config import Config, locations_of
 from flightmode.config.derive import Locations, api_url
@@ -48,6 +49,7 @@ _log = structlog.get_logger("api")
 
 _LESS = 5
 """Its nice value relative to the agent, whose decisions come first."""
+_BETWEEN_ROSTERS_S = 0.01
 _PR_SET_PDEATHSIG = 1
 
 
@@ -101,7 +103,7 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         door = Door.of(known, config.provision.api_clients)
         server = ApiServer(app, listening, tls, door, access.knows)
         serving = asyncio.create_task(server.run())
-        tasks = [asyncio.create_task(_beat(writer, serving, setup.beat_s))]
+        tasks = [asyncio.create_task(_beat(writer, serving, inbox, setup.beat_s))]
         peers = [api_url(config, each) for each in config.nodes if each != node]
         tasks.append(asyncio.create_task(ask_peers(inbox, peers, hasty_context(places.tls_dir))))
         if entries is not None:
@@ -161,11 +163,21 @@ def expected_of(config: Config, provisioned_s: float | None = None) -> Expected:
     )
 
 
-async def _beat(link: asyncio.StreamWriter, serving: asyncio.Task[None], every_s: float) -> None:
-    """Send signs of life.  Without them, the agent replaces this process."""
+async def _beat(
+    link: asyncio.StreamWriter, serving: asyncio.Task[None], inbox: Inbox, every_s: float
+) -> None:
+    """Send the roster after each change, and regularly as a sign of life.
+
+    Without those signs, the agent replaces this process.
+    """
     while not serving.done():
-        link.write(b".")
-        await asyncio.sleep(every_s)
+        inbox.roster_changed.clear()
+        link.write(frame(inbox.roster()))
+        # A proxy that floods this process must not keep the agent busy.
+        await asyncio.sleep(_BETWEEN_ROSTERS_S)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(every_s):
+                await inbox.roster_changed.wait()
 
 
 def _token(places: Locations) -> str | None:

@@ -8,8 +8,8 @@ import contextlib
 import socket
 import sys
 from collections import deque
-from collections.abc import AsyncIterator
-from dataclasses import dataclass, replace
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import Self
 
@@ -18,9 +18,10 @@ import structlog
 from flightmode.agent.act import Done
 from flightmode.agent.journal import FileJournal
 from flightmode.api.state.agent import Told, remember, told
-from flightmode.api.state.snapshot import TALES, Picture, frame
+from flightmode.api.state.snapshot import TALES, Picture, frame, next_frame
 from flightmode.config import Config
 from flightmode.model.decision import Decision
+from flightmode.model.planned_stop import Roster
 from flightmode.model.view import View
 
 _log = structlog.get_logger("daemon.telling")
@@ -107,11 +108,15 @@ def _shown(view: View, decision: Decision) -> tuple[object, ...]:
     )
 
 
+Hear = Callable[[Roster], None]
+"""Takes what the API process knows about the proxies."""
+
+
 class Answering:
     """Runs the API process, and replaces it when it dies or hangs."""
 
-    def __init__(self, setup: Setup) -> None:
-        self._setup = setup
+    def __init__(self, setup: Setup, hear: Hear = lambda _: None) -> None:
+        self._setup, self._hear = setup, hear
         self._loaded: _Process | None = None
 
     async def load(self) -> None:
@@ -136,8 +141,9 @@ class Answering:
             while True:
                 process, self._loaded = self._loaded or await _Process.start(), None
                 try:
-                    status = await process.answer(listening, self._setup, telling)
+                    status = await process.answer(listening, self._setup, telling, self._hear)
                 finally:
+                    self._hear(Roster())
                     await process.end()
                 _log.warning("the API exited: restarting it", status=status)
                 await asyncio.sleep(_AGAIN_S)
@@ -156,6 +162,7 @@ class _Process:
 
     process: asyncio.subprocess.Process
     link: socket.socket
+    loaded: asyncio.Event = field(default_factory=asyncio.Event)
 
     @classmethod
     async def start(cls) -> Self:
@@ -175,8 +182,11 @@ class _Process:
         """Wait until the process has loaded, or has died."""
         with contextlib.suppress(ConnectionError):
             await asyncio.get_running_loop().sock_recv(self.link, 1)
+        self.loaded.set()
 
-    async def answer(self, listening: socket.socket, setup: Setup, telling: Telling) -> int:
+    async def answer(
+        self, listening: socket.socket, setup: Setup, telling: Telling, hear: Hear
+    ) -> int:
         """Pass the socket and snapshots to the process until it dies,
         and return its exit status."""
         with contextlib.suppress(ConnectionError):
@@ -184,7 +194,9 @@ class _Process:
         heard, told = await asyncio.open_unix_connection(sock=self.link)
         told.transport.set_write_buffer_limits(high=0)
         feeding = asyncio.create_task(_feed(told, setup, telling))
-        watching = asyncio.create_task(self._kill_if_silent(heard, setup.beat_s))
+        spoke = asyncio.Event()
+        hearing = asyncio.create_task(self._hear(heard, hear, spoke))
+        watching = asyncio.create_task(self._kill_if_silent(spoke, setup.beat_s))
         try:
             return await self.process.wait()
         except asyncio.CancelledError:
@@ -193,10 +205,20 @@ class _Process:
             raise
         finally:
             feeding.cancel()
+            hearing.cancel()
             watching.cancel()
             told.close()
 
-    async def _kill_if_silent(self, heard: asyncio.StreamReader, beat_s: float) -> None:
+    async def _hear(self, heard: asyncio.StreamReader, hear: Hear, spoke: asyncio.Event) -> None:
+        """Pass each roster on, until the process ends.  One byte for "loaded" comes first."""
+        with contextlib.suppress(EOFError, ConnectionError):
+            if not self.loaded.is_set():
+                await heard.readexactly(1)
+            while True:
+                spoke.set()
+                hear(await next_frame(heard))
+
+    async def _kill_if_silent(self, spoke: asyncio.Event, beat_s: float) -> None:
         """Kill a hung API process.
 
         Counts missed beats, not seconds: a stall of the agent costs only one.
@@ -205,13 +227,11 @@ class _Process:
         while missed < _BEATS_MISSED:
             try:
                 async with asyncio.timeout(beat_s):
-                    if not await heard.read(_BEATS_MISSED):
-                        return
+                    await spoke.wait()
+                spoke.clear()
                 missed = 0
             except TimeoutError:
                 missed += 1
-            except ConnectionError:
-                return
         _log.warning("the API hangs: killing it")
         with contextlib.suppress(ProcessLookupError):
             self.process.kill()

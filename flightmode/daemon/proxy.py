@@ -27,10 +27,12 @@ from flightmode.daemon.proxy_takeover import (
     way_to_store,
 )
 from flightmode.errors import FlightmodeError, PortTaken, ProxySettingsWrong
+from flightmode.model.planned_stop import Confirmation
 from flightmode.pki import client_context, ends_wall_s, read_secret
 from flightmode.pki.files import check_private, make_directory, write_private
 from flightmode.pki.passwords import accepted
 from flightmode.proxy.cluster_watch import Watcher
+from flightmode.proxy.confirm_stop import Confirmer
 from flightmode.proxy.idle_probe import Prober, configured, knock, through
 from flightmode.proxy.log_limit import Telling
 from flightmode.proxy.metrics import registry
@@ -204,6 +206,8 @@ class Running:
         self._reporter = Reporter(
             self.data_path.stats, shards, self._nodes, self._prober.observe, _boottime_s
         )
+        process = self._reporter.process
+        self._confirmer = Confirmer(self.data_path.stats, shards, process, self._confirm)
 
     async def serve(self) -> None:
         """Serve until cancelled.  The caller must then call `end`."""
@@ -225,6 +229,7 @@ class Running:
                 tasks.create_task(self._place.offer())
                 tasks.create_task(self._inherit())
                 tasks.create_task(self._reporter.run())
+                tasks.create_task(self._confirmer.run())
                 tasks.create_task(self._prober.run())
         except asyncio.CancelledError:
             self._was_told_to_stop = True
@@ -286,9 +291,15 @@ class Running:
 
     def _on_news(self, news: News) -> None:
         self.data_path.topology(json.dumps(news.as_json()))
+        self._confirmer.on_news(news)
         if news.serving != self._serving:
             self._serving = news.serving
             self._prober.on_new_primary()
+
+    async def _confirm(self, leader: str, said: Confirmation) -> None:
+        # While a machine is being replaced, this flightmode.toml may not list the leader yet.
+        if leader in self.config.nodes:
+            await self._nodes.confirm(api_url(self.config, leader), said)
 
     async def _heed(self, watcher: Watcher) -> None:
         """Handle the data path's events.  If it doubts the primary, the watcher asks the store."""

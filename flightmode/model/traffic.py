@@ -132,3 +132,5 @@ class Traffic:
     probed: Probed = Probed()
     leaving: bool = False
     """Whether this is the last report of a proxy that was told to stop."""
+    confirms_stops: bool = False
+    """Whether this proxy confirms a planned stop of the primary, so the leader waits for it."""

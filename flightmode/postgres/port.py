@@ -5,6 +5,7 @@ processes: this interface only says *what* to start.  No method blocks the loop.
 in threads, programs in child processes, and every query has a deadline.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
@@ -133,9 +134,10 @@ class Postgres(Protocol):
     async def checkpoint(self) -> None:
         """CHECKPOINT, as fast as possible."""
 
-    async def settle(self, within_s: float) -> None:
+    async def settle(self, within_s: float, held: Callable[[], bool] = lambda: False) -> None:
         """Wait until no client has been in a transaction for `QUIET_S`; at most `within_s`.
 
+        `held` says whether the proxies hold all their clients.  Then one quiet look is enough.
         Commits that are under way then get a few seconds more.
         Raises ServerSilent, ServerUnwilling."""
 

@@ -462,9 +462,9 @@ class PostgresServer:
             started = str((await fetch(connection, queries.STARTED, within_s=_ACT_S))[0][0])
         self._prepared = f"{started} {Run.PRIMARY}"
 
-    async def settle(self, within_s: float) -> None:
+    async def settle(self, within_s: float, held: Callable[[], bool] = lambda: False) -> None:
         async with local(self._config) as connection:
-            await drain.settle(connection, within_s)
+            await drain.settle(connection, within_s, held)
 
     async def end_walsenders(self, keep: tuple[int, ...]) -> bool:
         return await in_thread(postmaster.end_walsenders, self._config, keep)

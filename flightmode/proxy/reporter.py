@@ -9,7 +9,7 @@ import os
 import secrets
 import ssl
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +17,7 @@ import aiohttp
 import structlog
 
 from flightmode.errors import FlightmodeError
+from flightmode.model import planned_stop
 from flightmode.model.traffic import EVERY_S, PATH, Probed, Queue, Sample, Traffic
 from flightmode.pki.tls_contexts import ClientFiles
 from flightmode.preflight.traffic_window import Window, advanced, traffic_of
@@ -28,6 +29,8 @@ _WITHIN_S: Final = 4.0
 """Less than `EVERY_S`, so that a dead node does not delay the next report."""
 _LAST_WITHIN_S: Final = 1.0
 """Clients may be waiting for the next process, so the last report gets less time."""
+_CONFIRMS_WITHIN_S: Final = 1.0
+"""Half of the time that the leader waits, so that a second attempt can still count."""
 
 
 class Nodes:
@@ -45,7 +48,7 @@ class Nodes:
         except (FlightmodeError, OSError) as wrong:
             whys: list[str | None] = [str(wrong)]
         else:
-            posts = (self._post(url, tls, body, within_s) for url in self._urls())
+            posts = (self._post(url + PATH, tls, body, within_s) for url in self._urls())
             whys = await asyncio.gather(*posts)
         was_heard, self._is_heard = self._is_heard, None in whys
         if was_heard and not self._is_heard:
@@ -53,6 +56,18 @@ class Nodes:
         elif self._is_heard and not was_heard:
             _log.info("a node takes this proxy's reports again")
         return self._is_heard
+
+    async def confirm(self, url: str, said: planned_stop.Confirmation) -> None:
+        """Confirm a planned stop to one node.  A failure is only logged."""
+        body = json.dumps(asdict(said)).encode()
+        try:
+            tls = self._tls.context()
+        except (FlightmodeError, OSError) as wrong:
+            why: str | None = str(wrong)
+        else:
+            why = await self._post(url + planned_stop.PATH, tls, body, _CONFIRMS_WITHIN_S)
+        if why is not None:
+            _log.info("the leader did not take the confirmation of its stop", why=why)
 
     async def close(self) -> None:
         """Close the connections.  May be repeated."""
@@ -69,7 +84,7 @@ class Nodes:
         try:
             async with (
                 asyncio.timeout(within_s),
-                self._session.post(f"{url}{PATH}", data=body, ssl=tls) as reply,
+                self._session.post(url, data=body, ssl=tls) as reply,
             ):
                 await reply.read()
         except (aiohttp.ClientError, OSError) as wrong:
@@ -94,7 +109,8 @@ class Reporter:
     ) -> None:
         self._stats, self._shards, self._nodes = stats, shards, nodes
         self._probed, self._now_s = probed, now_s
-        self._process = f"{os.getpid()}-{secrets.token_hex(3)}"
+        self.process = f"{os.getpid()}-{secrets.token_hex(3)}"
+        """The name of this process in its reports."""
         self._window = Window()
 
     async def run(self) -> None:
@@ -127,4 +143,4 @@ class Reporter:
         await self._nodes.post(body_of(last), _LAST_WITHIN_S)
 
     def _traffic(self) -> Traffic:
-        return replace(traffic_of(self._window), process=self._process)
+        return replace(traffic_of(self._window), process=self.process, confirms_stops=True)

@@ -103,6 +103,20 @@ async def test_a_planned_stop_waits_for_transactions_that_are_under_way(machine:
     await user.close()
 
 
+async def test_once_the_proxies_are_idle_a_planned_stop_waits_only_for_other_clients(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(settling, "QUIET_S", NEVER_S)
+    ams = await machine.primary()
+    async with await psycopg.AsyncConnection.connect(ams.client()) as user:
+        await user.execute("SELECT 1")
+        stop = asyncio.create_task(ams.server.settle(NEVER_S, lambda: True))
+        done, _ = await asyncio.wait({stop}, timeout=QUIET_S * 5)
+        assert not done, "a client that bypasses the proxies has a transaction open"
+        await user.commit()
+        await asyncio.wait_for(stop, WAIT_S)
+
+
 async def test_a_transaction_that_does_not_end_is_not_waited_for_longer(machine: Machine) -> None:
     ams = await machine.primary()
     user = await psycopg.AsyncConnection.connect(ams.client())

@@ -4,12 +4,16 @@ It stays in memory and never reaches etcd.  An application machine may be compro
 verdict is needed most while etcd is down.
 """
 
+import asyncio
 from collections.abc import Callable, Iterable
 from typing import Final
 
 from flightmode.api.state.entries import Entries
+from flightmode.api.state.roster import roster_of
+from flightmode.model import planned_stop
 from flightmode.model.cache import CacheReport
 from flightmode.model.customers import Causes, Sites
+from flightmode.model.planned_stop import Confirmation, Roster
 from flightmode.model.traffic import Traffic
 from flightmode.preflight.entry_facts import SiteFacts
 from flightmode.preflight.evidence import SILENT_S, Evidence, Expected, Heard
@@ -18,6 +22,7 @@ _SITES_S: Final = 45.0
 _CAUSES_S: Final = 15.0
 _FORGET_S: Final = 86400.0
 """A silent proxy that flightmode.toml does not list is forgotten after this time."""
+_ROSTER_S: Final = planned_stop.SILENT_S
 _MOST_PROCESSES: Final = 4
 """For each machine.  A faulty one must not fill this node's memory."""
 _MOST_MACHINES: Final = 200
@@ -39,6 +44,9 @@ class Inbox:
         self._proxies: dict[str, dict[str | None, tuple[float, Traffic | None]]] = {}
         self._sites: dict[str, tuple[float, Sites]] = {}
         self._causes: tuple[float, Causes] = (self._began_s, Causes())
+        self._confirmed: dict[tuple[str, str], tuple[float, Confirmation]] = {}
+        self.roster_changed = asyncio.Event()
+        """Set when a proxy has appeared, is leaving or has confirmed a stop."""
 
     def hear(self, heard: Heard) -> None:
         """Keep a proxy's sign of life, unless a newer one of that process is known."""
@@ -47,9 +55,24 @@ class Inbox:
         processes, at_s = self._proxies.get(heard.proxy, {}), self._now_s() - heard.ago_s
         process = None if heard.traffic is None else heard.traffic.process
         if process not in processes or processes[process][0] <= at_s:
+            is_new = process not in processes or at_s - processes[process][0] >= _ROSTER_S
+            if is_new or (heard.traffic is not None and heard.traffic.leaving):
+                self.roster_changed.set()
             known = (processes | {process: (at_s, heard.traffic)}).items()
             newest = sorted(known, key=lambda each: each[1][0])[-_MOST_PROCESSES:]
             self._proxies[heard.proxy] = dict(newest)
+
+    def hear_confirmation(self, proxy: str, said: Confirmation) -> None:
+        """Keep the confirmation of a process that reports here.  Nobody waits for any other."""
+        if said.process in self._proxies.get(proxy, {}):
+            self._confirmed[proxy, said.process] = self._now_s(), said
+            self.roster_changed.set()
+
+    def roster(self) -> Roster:
+        """Return the live proxies, with their recent confirmations."""
+        since_s = self._now_s() - _ROSTER_S
+        self._confirmed = {key: it for key, it in self._confirmed.items() if it[0] > since_s}
+        return roster_of(self.evidence(), {key: it[1] for key, it in self._confirmed.items()})
 
     def hear_sites(self, node: str, sites: Sites) -> None:
         self._sites[node] = self._now_s(), sites

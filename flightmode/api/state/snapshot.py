@@ -32,21 +32,21 @@ class Picture:
 
 
 def frame(value: object) -> bytes:
-    """Encode a message for the API process.
+    """Encode a message between the agent and its API process.
 
-    Pickle is safe here: it is our child, of the same version.
+    Pickle is safe here: they are parent and child, of the same version and the same user.
     """
     data = pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
     return _LENGTH.pack(len(data)) + data
 
 
 async def next_frame(reader: asyncio.StreamReader) -> Any:
-    """Read the next message.  Raises EOFError if the agent has ended."""
+    """Read the next message.  Raises EOFError if the other process has ended."""
     try:
         (length,) = _LENGTH.unpack(await reader.readexactly(_LENGTH.size))
         return pickle.loads(await reader.readexactly(length))
     except (asyncio.IncompleteReadError, ConnectionError) as ended:
-        raise EOFError("the agent has ended") from ended
+        raise EOFError("the other process has ended") from ended
 
 
 class Mirror:

@@ -6,6 +6,7 @@ a commit would leave the client unsure whether it has committed.
 """
 
 import asyncio
+from collections.abc import Callable
 from typing import Final, LiteralString
 
 from flightmode.postgres.port import QUIET_S
@@ -13,7 +14,7 @@ from flightmode.postgres.sql.connection import Connection, fetch
 
 COMMITS_S: Final = 3.0
 _ANSWERS_S = 5.0
-_POLL_S = 0.01
+_POLL_S = 0.005
 
 _AT_WORK: Final = """
 SELECT EXISTS (
@@ -34,24 +35,33 @@ SELECT EXISTS (
 """
 
 
-async def settle(connection: Connection, within_s: float) -> None:
+async def settle(connection: Connection, within_s: float, held: Callable[[], bool]) -> None:
     """See `Postgres.settle`."""
-    if await _gets_quiet(connection, within_s, _AT_WORK):
+    if await _gets_quiet(connection, within_s, held, _AT_WORK):
         return
     ((now,),) = await fetch(connection, "SELECT now()", within_s=_ANSWERS_S)
-    await _gets_quiet(connection, COMMITS_S, _COMMITTING, now)
+    await _gets_quiet(connection, COMMITS_S, held, _COMMITTING, now)
 
 
 async def _gets_quiet(
-    connection: Connection, within_s: float, query: LiteralString, *values: object
+    connection: Connection,
+    within_s: float,
+    held: Callable[[], bool],
+    query: LiteralString,
+    *values: object,
 ) -> bool:
-    """Poll until the query has found no session for `QUIET_S`.  Return False after `within_s`."""
+    """Poll until the query has found no session for `QUIET_S`.  Return False after `within_s`.
+
+    That time lets a statement arrive that a proxy has already sent.  It is not needed once the
+    proxies have said that there is none.
+    """
     now_s = asyncio.get_running_loop().time
     began_s = busy_s = now_s()
     while now_s() - began_s < within_s:
-        await asyncio.sleep(_POLL_S)
+        was_held = held()
         if (await fetch(connection, query, values, within_s=_ANSWERS_S))[0][0]:
             busy_s = now_s()
-        elif now_s() - busy_s >= QUIET_S:
+        elif was_held or now_s() - busy_s >= QUIET_S:
             return True
+        await asyncio.sleep(_POLL_S)
     return False

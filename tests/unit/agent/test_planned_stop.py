@@ -1,5 +1,7 @@
 """A planned stop first lets open transactions finish, if the action has a `settle_s`."""
 
+from collections.abc import Callable
+
 import pytest
 
 from flightmode.agent.planned_stop import stop_postgres
@@ -45,7 +47,7 @@ class Machine:
 
     # ------------------------------------------------------------------ Postgres
 
-    async def settle(self, within_s: float) -> None:
+    async def settle(self, within_s: float, held: Callable[[], bool]) -> None:
         self.happened.append(f"settle within {within_s:g} s")
         if not self.answers:
             raise ServerSilent("no answer")

@@ -25,7 +25,7 @@ ALL = {f"{each.method} {each.path}" for each in ENDPOINTS} - ENTRY
 PAGES = ("", "desk", "openapi.json", "requests/{id}", "acknowledge/{link}")
 STATE = ("status", "primary", "replica", "health", "metrics", "history", "why", "backups")
 STRANGER = {f"GET /{each}" for each in (*PAGES, *STATE)} | {"POST /acknowledge/{link}"}
-REPORTS = {"POST /traffic", "POST /clients"}
+REPORTS = {"POST /traffic", "POST /clients", "POST /planned-stop"}
 DEPUTY = {
     *("GET /first-aid", "POST /first-aid", "GET /entry", "GET /jobs"),
     *("GET /alerts", "GET /deeds", "POST /alerts/acknowledge"),
