@@ -7,6 +7,9 @@ from flightmode.model.decision import Decision
 from flightmode.model.memory import Memory
 from flightmode.model.view import JobKind, View
 
+AT_ONCE_S = 0.001
+"""The delay after a step of a failover that is usually complete once its action returns."""
+
 SOON_S = 0.02
 """The delay until the next iteration when a step is about to finish."""
 

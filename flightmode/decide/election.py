@@ -8,7 +8,7 @@ term, or another node changed the state first and nothing was lost.
 
 from dataclasses import replace
 
-from flightmode.decide.builders import SOON_S, answer
+from flightmode.decide.builders import AT_ONCE_S, SOON_S, answer
 from flightmode.decide.duplicate_name import namesake
 from flightmode.decide.etcd_restored import newer_elsewhere
 from flightmode.decide.host_loss import second_observer, silence_s, suspects
@@ -21,10 +21,6 @@ from flightmode.model.decision import Decision
 from flightmode.model.member import NodeKind
 from flightmode.model.server import Run
 from flightmode.model.view import View
-
-# The delay after a detach or a claim. The step is complete once its action returns, and no client
-# can write until the failover ends.
-_AT_ONCE_S = 0.001
 
 
 def election(view: View) -> Decision | None:
@@ -39,13 +35,13 @@ def election(view: View) -> Decision | None:
     if view.server.following is not None or view.server.receiver is not None:
         why = f"{reason}: detaching first, so that the old primary can't acknowledge more commits"
         # PostgreSQL stops a remaining WAL receiver in its own time: polling faster does not help.
-        wake_s = SOON_S if view.server.following is None else _AT_ONCE_S
+        wake_s = SOON_S if view.server.following is None else AT_ONCE_S
         return answer(view, "following: detach", why, Detach(view.memory.term), wake_s=wake_s)
     why = f"{reason}; detached at {view.server.position}: claiming the lead"
     actions: tuple[SwapState | FinishRequest, ...] = (_claim(view, reason, forced),)
     if forced is not None:
         actions = (*actions, FinishRequest(forced, True, f"{view.me.name} leads now"))
-    return answer(view, "following: claim", why, *actions, wake_s=_AT_ONCE_S)
+    return answer(view, "following: claim", why, *actions, wake_s=AT_ONCE_S)
 
 
 def paused(view: View) -> bool:

@@ -32,6 +32,8 @@ from flightmode.model.view import JobKind, View
 
 # A standby that should stream but has not for this long is reported as a problem.
 _ASTRAY_S = 30.0
+# A standby that has just started usually streams within this time.
+_CONNECTS_S = 1.0
 # Poll interval for the last WAL of a switchover: no client can write until this node sees it.
 _LAST_WAL_S = 0.005
 
@@ -182,6 +184,9 @@ def _settled(view: View) -> Decision:
     memory = replace(view.memory, astray_since_s=since_s)
     away_s = view.now_s - since_s
     why = f"standby of {state.leader}, not streaming for {away_s:.0f} s"
+    if away_s < _CONNECTS_S and view.me.name not in state.sync:
+        # The leader learns from this node's record that it streams, and only then starts counting.
+        wake_s = min(wake_s, 0.1)
     problem = None
     if away_s > _ASTRAY_S and _ready_leader(view) is not None:
         problem = f"FM610: {why} although the leader is up"

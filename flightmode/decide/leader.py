@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from flightmode.decide import switchover
 from flightmode.decide.builders import (
+    IDLE_S,
     SOON_S,
     answer,
     before,
@@ -55,7 +56,7 @@ from flightmode.model.view import JobKind, View
 
 _UP = (Run.PRIMARY, Run.STANDBY, Run.STARTING)
 # How long a new primary serves returning clients before it creates roles and slots.
-_CLIENTS_FIRST_S = 0.7
+_CLIENTS_FIRST_S = 0.3
 # A process that survives SIGKILL for this long is blocked on its disk.
 _DYING_S = 1.0
 
@@ -220,7 +221,8 @@ def _serving(view: View) -> Decision:
         why = "making sure that Flightmode's roles and a slot for each standby exist"
         prepare = Prepare(state_of(view).term, _slots(view))
         return answer(view, "leading: prepare", why, *fence, prepare)
-    return answer(view, "leading: serve", _how_it_serves(view), *fence)
+    wake_s = max(SOON_S, _clients_first_s(view) or IDLE_S)
+    return answer(view, "leading: serve", _how_it_serves(view), *fence, wake_s=wake_s)
 
 
 def _overruled(view: View, decision: Decision) -> Decision:
@@ -263,10 +265,15 @@ def _slots(view: View) -> tuple[str, ...]:
     return tuple(name for name in view.policy.databases if name != view.me.name)
 
 
+def _clients_first_s(view: View) -> float:
+    """How much longer a new primary only serves its returning clients; 0: no longer."""
+    since_s = view.memory.primary_since_s
+    return max(0.0, _CLIENTS_FIRST_S - (0.0 if since_s is None else view.now_s - since_s))
+
+
 def _unprepared(view: View) -> bool:
     """Whether roles or slots are missing. False at first, so that returning clients go first."""
-    since_s = view.memory.primary_since_s
-    if since_s is None or view.now_s - since_s < _CLIENTS_FIRST_S:
+    if _clients_first_s(view):
         return False
     have = {slot.name for slot in view.server.slots}
     return not view.server.prepared or not have.issuperset(_slots(view))

@@ -7,7 +7,7 @@ S7).
 
 from dataclasses import replace
 
-from flightmode.decide.builders import SOON_S, answer, while_waiting
+from flightmode.decide.builders import AT_ONCE_S, SOON_S, answer, while_waiting
 from flightmode.decide.etcd_restored import outdated
 from flightmode.decide.members import fresh
 from flightmode.decide.permission import (
@@ -52,7 +52,7 @@ def taking_over(view: View) -> Decision:
     promote = Promote(state.term, skipped(view, timeline))
     actions = (*fence_actions(view), *_recorded(view, promote, timeline), promote)
     why = f"this node leads term {state.term} ({state.reason}): promoting PostgreSQL"
-    return answer(view, "leading: promote", why, *actions, memory=memory, wake_s=SOON_S)
+    return answer(view, "leading: promote", why, *actions, memory=memory, wake_s=AT_ONCE_S)
 
 
 def _recorded(view: View, promote: Promote, timeline: int) -> tuple[SwapState, ...]:

@@ -215,9 +215,14 @@ def until_grown_s(view: View) -> float:
     """The delay until the next iteration, short while a candidate flushes the last WAL it needs.
 
     Until the leader sees that flush, losing the leader loses the commits that it acknowledges.
+    Before that, the delay ends when a standby has streamed for long enough.
     """
-    if state_of(view).mode is Mode.SYNC or view.server.sync_since is None or _proving(view):
+    if state_of(view).mode is Mode.SYNC or _proving(view):
         return IDLE_S
+    if view.server.sync_since is None:
+        stable_s = view.policy.stable_for_s
+        left = (watched.since_s + stable_s - view.now_s for watched in view.memory.watched)
+        return min((IDLE_S, *(max(SOON_S, left_s) for left_s in left if left_s > 0)))
     candidate = _candidate(view)
     if candidate is None or _holds_everything(view, candidate):
         return IDLE_S

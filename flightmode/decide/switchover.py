@@ -35,6 +35,9 @@ from flightmode.model.view import JobKind, View
 _STALE_S = 15.0
 # A standby's report that arrives this long after its connection ended reflects its final state.
 _LAST_WORD_S = 0.3
+# The delay while PostgreSQL stops. The end of that job wakes the loop, and each look before it only
+# makes the postmaster fork a process that refuses the login.
+_STOPS_S = 0.2
 
 
 def drive(view: View) -> Decision | None:
@@ -136,7 +139,7 @@ def _stop(view: View, request: Request, target: str) -> Decision:
     row = view.server.replica(target)
     most_s = view.policy.switchover_patience_s
     stop = planned_stop(view, None if row is None else Sending(target, row.pid, most_s))
-    return answer(view, "switchover: stop", why, stop, memory=memory, wake_s=SOON_S)
+    return answer(view, "switchover: stop", why, stop, memory=memory, wake_s=_STOPS_S)
 
 
 def _refused(view: View, request: Request, why: str) -> Decision:
@@ -169,7 +172,7 @@ def _until_stopped(view: View, request: Request) -> Decision:
     why = (
         f"waiting until PostgreSQL has stopped and {_target(view, request)} has the last of its WAL"
     )
-    return answer(view, "switchover: stopping", why, *fence_actions(view), wake_s=SOON_S)
+    return answer(view, "switchover: stopping", why, *fence_actions(view), wake_s=_STOPS_S)
 
 
 def stopped(view: View) -> Decision | None:

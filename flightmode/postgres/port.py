@@ -96,7 +96,7 @@ class Postgres(Protocol):
         """Point the running standby at `member` and reload."""
 
     async def promote(self, skipped: tuple[int, ...] = ()) -> None:
-        """Ask the standby to promote.  Doesn't wait: `observe` shows when it is a primary.
+        """Ask the standby to promote.  Waits only briefly: `observe` shows when it is a primary.
 
         The new timeline gets none of the `skipped` numbers, which follow the current one (B3).
         """

@@ -20,7 +20,7 @@ from flightmode.errors import (
 )
 from flightmode.model.lsn import Lsn
 from flightmode.model.server import FenceView, Role, Run, Server
-from flightmode.postgres import roles, settings
+from flightmode.postgres import new_primary, roles, settings
 from flightmode.postgres.conf import standby_minimums
 from flightmode.postgres.conf.file import ConfFile, Reread
 from flightmode.postgres.conf.hba import Access
@@ -431,6 +431,8 @@ class PostgresServer:
         finally:
             # Do this after a timeout too: the promotion may have begun, and may wait for readers.
             self._readers.make_way()
+        if self._looking is not None:
+            await new_primary.await_promotion(self._looking, _LOOK_S)
 
     async def _at_once(self, query: LiteralString) -> list[tuple[Any, ...]]:
         """Run a query on the open connection, if any: in a failover every millisecond counts.
@@ -447,19 +449,7 @@ class PostgresServer:
             await fetch(connection, queries.CHECKPOINT, within_s=None)
 
     async def prepare(self, slots: tuple[str, ...]) -> None:
-        async with local(self._config) as connection:
-            await roles.make_home(connection)
-            # Jobs run one at a time, so a wait for a user's transaction would block all others.
-            await fetch(connection, queries.STATEMENTS_END, within_s=_ACT_S)
-            await roles.make_slots(connection, slots)
-            await roles.make_roles(connection, self._config)
-            await fetch(connection, queries.STATEMENTS_LAST, within_s=_ACT_S)
-            rows = await fetch(connection, queries.TIMELINES, within_s=_ACT_S)
-            await in_thread(timeline_history.complete, self._config, rows[0][1])
-            if rows[0][0] != rows[0][1]:
-                # pg_rewind compares control files, so ours must show the new timeline.
-                await fetch(connection, queries.CHECKPOINT, within_s=None)
-            started = str((await fetch(connection, queries.STARTED, within_s=_ACT_S))[0][0])
+        started = await new_primary.prepare(self._config, slots)
         self._prepared = f"{started} {Run.PRIMARY}"
 
     async def settle(self, within_s: float, held: Callable[[], bool] = lambda: False) -> None:

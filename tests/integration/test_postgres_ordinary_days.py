@@ -186,6 +186,26 @@ async def test_a_rewind_that_is_refused_a_connection_touches_nothing(machine: Ma
     await ams.start(Role.STANDBY, fra)
 
 
+async def test_a_rewind_waits_for_the_source_to_grant_its_rights(machine: Machine) -> None:
+    """The checkpoint comes before the grants, and a rewind that fails costs a clone."""
+    ams = await machine.primary()
+    await ams.sql("REVOKE ALL ON FUNCTION pg_stat_file(text, boolean) FROM flightmode_rewind")
+    fra = await machine.standby("fra", ams)
+    await ams.stop(signal.SIGKILL)
+    await fra.server.promote()
+    await fra.until("it is a primary", is_primary)
+    await fra.server.checkpoint()
+    rewinding = asyncio.create_task(ams.server.rewind("fra"))
+    asked = (
+        "SELECT 1 FROM pg_stat_activity"
+        " WHERE usename = 'flightmode_rewind' AND query LIKE '%has_function_privilege%'"
+    )
+    await until(lambda: fra.sql(asked), "the rewind has asked for its rights")
+    await fra.server.prepare(("ams",))
+    await rewinding
+    await ams.start(Role.STANDBY, fra)
+
+
 async def test_a_client_that_reads_slowly_is_left_alone(machine: Machine) -> None:
     """pg_dump to a busy disk is one. A `tcp_user_timeout` of five seconds would disconnect it."""
     ams = await machine.primary()

@@ -25,11 +25,11 @@ def method(data_dir: Path, release: str | None = None, mounts: str | None = None
     if told is None or (int(told[1]), int(told[2])) < _REPORTS_SINCE:
         return "fsync"
     kinds = _kinds(_MOUNTS.read_text() if mounts is None else mounts)
-    usual = all(_kind_at(place, kinds) in _USUAL for place in _places(data_dir))
+    usual = all(_kind_at(place, kinds) in _USUAL for place in places(data_dir))
     return "syncfs" if usual else "fsync"
 
 
-def _places(data_dir: Path) -> list[Path]:
+def places(data_dir: Path) -> list[Path]:
     """Return the directories that PostgreSQL syncs (fd.c, SyncDataDirectory)."""
     return [
         each.resolve() for each in (data_dir, data_dir / "pg_wal", *data_dir.glob("pg_tblspc/*"))

@@ -26,7 +26,7 @@ from flightmode.errors import (
     typed,
 )
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.datadir import controldata, rewind_wal, tablespaces, timeline_history
+from flightmode.postgres.datadir import controldata, rewind_wal, sync, tablespaces, timeline_history
 from flightmode.postgres.settings import (
     MONITOR,
     REWIND,
@@ -48,7 +48,7 @@ _SOURCE_READY_S = 30.0
 _ANSWER_S = 5.0
 # The size query stats every file.
 _SIZE_S = 60.0
-_POLL_S = 0.05
+_POLL_S = 0.02
 
 
 async def initdb(config: PostgresConfig) -> None:
@@ -159,7 +159,11 @@ async def rewind(config: PostgresConfig, member: str) -> None:
     await in_thread(rewind_wal.keep, config.data_dir)
     # After a crash, pg_rewind recovers in single-user mode, which can't run as a standby.
     await in_thread(files.remove, config.data_dir / SIGNAL)
-    await run(config, commands.rewind(config, member))
+    at_once = await in_thread(sync.is_safe, config)
+    await run(config, commands.rewind(config, member, syncs=not at_once))
+    if at_once:
+        # The marker stays until this has succeeded, so a power loss before it leads to a clone.
+        await sync.at_once(config)
     control = controldata.fields(await run(config, commands.controldata(config)))
     if control["Database cluster state"] == "shut down":
         # pg_rewind found nothing to undo, but its crash recovery has written into the middle of a
@@ -191,15 +195,21 @@ def _put_back(config: PostgresConfig, member: str, control: dict[str, str]) -> N
 async def _source_ready(config: PostgresConfig, member: str) -> None:
     """Wait until the source's control file shows its new timeline, which pg_rewind compares.
 
-    A promoted server writes it at its next checkpoint.  `prepare` on the source requests one.
+    A promoted server writes it at its next checkpoint.  `prepare` on the source requests one, and
+    then restores our rights.  A rewind that began without them would fail, and cost a clone.
     """
-    until_s = time.monotonic() + _SOURCE_READY_S
-    while time.monotonic() < until_s:
-        ((told, written),) = await ask(config, member, queries.TIMELINES, _ANSWER_S)
-        if told == written:
-            return
-        await asyncio.sleep(_POLL_S)
-    raise SourceNotReady(f"{member} has written no checkpoint since it was promoted")
+    until_s, lacks = time.monotonic() + _SOURCE_READY_S, ""
+    async with remote(config, member, REWIND) as source:
+        while time.monotonic() < until_s:
+            ((told, written),) = await fetch(source, queries.TIMELINES, within_s=_ANSWER_S)
+            if told != written:
+                lacks = "has written no checkpoint since it was promoted"
+            elif (await fetch(source, queries.MAY_REWIND, within_s=_ANSWER_S))[0][0]:
+                return
+            else:
+                lacks = f"has not granted {REWIND} the functions that pg_rewind needs"
+            await asyncio.sleep(_POLL_S)
+    raise SourceNotReady(f"{member} {lacks}")
 
 
 def _beside(config: PostgresConfig, what: str) -> Path:

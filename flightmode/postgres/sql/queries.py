@@ -20,8 +20,8 @@ SELECT json_build_object(
      THEN greatest((SELECT timeline_id FROM pg_control_checkpoint()),
                    (SELECT min_recovery_end_timeline FROM pg_control_recovery()))
      ELSE ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int END,
-  'settings', (SELECT json_object_agg(name, setting) FROM pg_settings
-     WHERE name IN ('primary_conninfo', 'synchronous_standby_names')),
+  'settings', json_build_object('primary_conninfo', current_setting('primary_conninfo'),
+     'synchronous_standby_names', current_setting('synchronous_standby_names')),
   'segment', pg_size_bytes(current_setting('wal_segment_size')),
   'receiver', (SELECT json_build_object('status', status, 'host', sender_host,
        'flushed', flushed_lsn::text, 'timeline', received_tli,
@@ -95,6 +95,12 @@ releases none, and reloads when it starts to stream."""
 PROMOTE: Final = "SELECT pg_promote(false)"
 CHECKPOINT: Final = "CHECKPOINT"
 RECOVERS: Final = "SELECT pg_is_in_recovery()"
+WAKE_RECOVERY: Final = """
+SELECT pg_reload_conf() FROM pg_stat_activity
+WHERE backend_type = 'startup' AND wait_event = 'RecoveryRetrieveRetryInterval'
+"""
+"""Wakes a recovery that pauses before it looks for more WAL.  Returns a row if it did.  Recovery
+may begin that pause after it has noticed a promotion (xlogrecovery.c), and a reload ends it."""
 REPLAY_HALTED: Final = """
 SELECT CASE WHEN pg_is_in_recovery() THEN pg_get_wal_replay_pause_state() = 'paused' ELSE false END
 """
@@ -118,6 +124,13 @@ SELECT (SELECT timeline_id FROM pg_control_checkpoint()),
   ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int
 """
 """The control file's timeline and the one being written."""
+MAY_REWIND: Final = """
+SELECT bool_and(has_function_privilege(name, 'EXECUTE')) FROM unnest(ARRAY[
+  'pg_catalog.pg_ls_dir(text, boolean, boolean)', 'pg_catalog.pg_stat_file(text, boolean)',
+  'pg_catalog.pg_read_binary_file(text)',
+  'pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)']) AS name
+"""
+"""Whether this session's role may call the functions of `REWIND_GRANTS`."""
 
 ROLES: Final = """
 SELECT rolname, coalesce(shobj_description(oid, 'pg_authid'), ''), rolpassword

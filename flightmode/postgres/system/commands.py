@@ -103,10 +103,16 @@ def basebackup(
     )
 
 
-def rewind(config: PostgresConfig, member: str) -> tuple[str, ...]:
-    """Rewind this node against `member`.  pg_rewind runs crash recovery first if it has to."""
+def rewind(config: PostgresConfig, member: str, *, syncs: bool = True) -> tuple[str, ...]:
+    """Rewind this node against `member`.  pg_rewind runs crash recovery first if it has to.
+
+    Without `syncs`, the caller must make the directory durable.
+    """
+    # The planner overrates the query that lists the files, and would compile it for a long time.
+    source = conninfo(config, member, REWIND, dbname=SUPERUSER, options="-c jit=off")
     return (
         str(config.bin_dir / "pg_rewind"),
         f"--target-pgdata={config.data_dir}",
-        f"--source-server={conninfo(config, member, REWIND, dbname=SUPERUSER)}",
+        f"--source-server={source}",
+        *(() if syncs else ("--no-sync",)),
     )

@@ -50,6 +50,13 @@ def test_all_well_means_nothing_to_do():
     assert verbs(decide(leader())) in ([], ["ExtendFence"])
 
 
+def test_the_leader_wakes_when_a_new_standby_has_streamed_for_long_enough():
+    almost = watched(since_s=NOW_S - POLICY.stable_for_s + 0.1)
+    decision = decide(solo_leader(server=NO_NAMES, memory=memory(watched=(almost,), **OLD)))
+    assert "SetSyncNames" not in verbs(decision)
+    assert decision.wake_s == pytest.approx(0.1)
+
+
 class TestSomebodyElsesNames:
     """`ALTER SYSTEM SET synchronous_standby_names` overrides Flightmode's own setting (I2)."""
 
