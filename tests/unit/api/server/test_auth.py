@@ -33,7 +33,7 @@ DEPUTY = {
 }
 PROXY = {
     *("GET /alerts", "GET /deeds", "GET /readings", "GET /consumers", "GET /processes"),
-    *("GET /limits", "GET /jobs"),
+    *("GET /limits", "GET /jobs", "GET /passwords"),
     *("GET /clients", "GET /traffic", "POST /v3/kv/range", "POST /v3/watch", *REPORTS),
 }
 
