@@ -13,7 +13,6 @@
 //!   it still has its lock or temporary table.
 
 mod bound_set_config;
-mod calls;
 mod client_messages;
 mod command_complete;
 mod errors;
@@ -22,7 +21,6 @@ mod listen;
 mod lost_read;
 mod message_kinds;
 mod name_map;
-mod outcome;
 mod pins;
 mod recheck_pins;
 mod refused_settings;
@@ -177,7 +175,6 @@ pub struct Session {
     listening: Option<Box<Listening>>,
     /// What the client's statements have invalidated for other sessions.
     touched: Option<Box<Touched>>,
-    called: Option<Box<calls::Called>>,
     restoring: Option<Box<refused_settings::Restoring>>,
 }
 
@@ -208,7 +205,6 @@ impl Session {
             aftermath: None,
             listening: None,
             touched: None,
-            called: None,
             restoring: None,
         }
     }

@@ -11,7 +11,6 @@
 //! - [`client`]: clients' messages
 //! - [`server`]: servers' messages
 //! - [`report`]: the fields of errors and notices
-//! - [`row`]: the values and descriptions of a result
 //! - [`round`]: recognises the most common requests and answers as a whole
 //! - [`scram`]: both sides of SCRAM-SHA-256 and -PLUS, from passwords or from keys
 //!
@@ -28,7 +27,6 @@ pub mod frame;
 pub mod greeting;
 pub mod report;
 pub mod round;
-pub mod row;
 pub mod scram;
 pub mod server;
 pub mod startup;

@@ -85,15 +85,9 @@ impl Session {
         self.lose(on_write_found, false, ledger)
     }
 
-    pub(super) fn lose(
-        &mut self,
-        table: fn(Moment) -> Verdict,
-        again: bool,
-        ledger: &mut Ledger,
-    ) -> Lost {
+    fn lose(&mut self, table: fn(Moment) -> Verdict, again: bool, ledger: &mut Ledger) -> Lost {
         let was_failed = self.flow.status() == TxStatus::Failed;
-        let moment = self.moment();
-        self.called = None;
+        let is_between = self.flow.is_free() || self.has_only_prepared();
         let how = self.again();
         let is_left_open = self.is_left_open();
         let is_over = self.is_over_but_for_ready() && !is_left_open;
@@ -104,6 +98,11 @@ impl Session {
         }
         self.forget_under_way();
         self.listening = self.listening.take().filter(|one| !one.is_over());
+        let moment = if is_between {
+            Moment::Between
+        } else {
+            loss.moment
+        };
         if !self.pins.is_empty() {
             return Lost::End(self.farewell(moment));
         }

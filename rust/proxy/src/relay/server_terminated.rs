@@ -15,9 +15,8 @@ use flightmode_pooler::topology::NodeId;
 use flightmode_wire::report::Report;
 use flightmode_wire::server::TxStatus;
 
-use super::{replay, Phase, Relay};
+use super::{Phase, Relay};
 use crate::client_event::Event;
-use crate::recovery::Interrupted;
 use crate::server::lets_in;
 
 /// A session that the server has ended, while the reason is unknown.
@@ -30,8 +29,6 @@ pub struct Ended {
     pub(super) in_message: bool,
     was_idle: bool,
     cause: Cause,
-    /// Its unit, if that can be recovered after a shutdown.
-    unit: Option<Box<Interrupted>>,
 }
 
 /// A statement this recent can't be the reason why somebody ended the session.
@@ -70,7 +67,7 @@ impl Relay {
             .held()
             .and_then(|held| self.pool.node_of(held.id));
         let (Some(node), false, false) = (node, is_calm, cause == Cause::Server) else {
-            return replay::on_server_died(self, true);
+            return self.on_server_gone(true);
         };
         let mut farewell = Vec::new();
         report.write_error(&mut farewell);
@@ -84,10 +81,9 @@ impl Relay {
         } else {
             !flow.is_running() || (flow.status() == TxStatus::Open && has_just_come)
         };
-        let unit = (cause == Cause::Unclear)
-            .then(|| replay::interrupted(self, true))
-            .flatten();
-        let in_message = self.forget_server(true).unwrap_or(false);
+        let Some(in_message) = self.forget_server(true) else {
+            return;
+        };
         self.phase = Phase::ServerEnded(Box::new(Ended {
             farewell,
             node,
@@ -96,7 +92,6 @@ impl Relay {
             in_message,
             was_idle,
             cause,
-            unit,
         }));
         if cause != Cause::Unclear {
             return self.on_judged(true);
@@ -118,15 +113,10 @@ impl Relay {
         if !matches!(self.phase, Phase::ServerEnded(_)) {
             return;
         }
-        let Phase::ServerEnded(mut ended) = std::mem::replace(&mut self.phase, Phase::Idle) else {
+        let Phase::ServerEnded(ended) = std::mem::replace(&mut self.phase, Phase::Idle) else {
             return;
         };
-        let is_gone = !(goes_on && self.is_still_there(&ended));
-        if let Some(unit) = ended.unit.take().filter(|_| is_gone) {
-            return replay::recover(self, unit);
-        }
-        self.forget_in_flight();
-        let meaning = if is_gone {
+        let meaning = if !(goes_on && self.is_still_there(&ended)) {
             Session::on_server_lost
         } else if ended.was_idle && ended.cause == Cause::TransactionTimeout {
             Session::on_timed_out
