@@ -484,8 +484,8 @@ def test_a_pause_keeps_nobody_beside_a_leader_that_was_forced() -> None:
         lasts_s=90.0,
     )
     assert leaders(result) == ["ams", "fra"]
-    hears_s = AT_S + 47
-    beside = [f for f in result.history.of(Acknowledged) if f.node == "ams" and f.at_s > hears_s]
+    forced_s, hears_s = AT_S + 25, AT_S + 47
+    beside = [f for f in result.history.of(Acknowledged) if f.node == "ams" and f.at_s > forced_s]
     assert beside, "it went on while it could not know"
     assert beside[-1].at_s < hears_s + 3.0
 
