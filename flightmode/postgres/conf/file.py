@@ -16,9 +16,10 @@ from typing import Final, Protocol
 
 from flightmode.errors import SettingsRefused
 from flightmode.postgres import settings
-from flightmode.postgres.conf import recovery_sync_method, validate
+from flightmode.postgres.conf import validate
 from flightmode.postgres.conf.alter_system import LastWord
 from flightmode.postgres.conf.dry_run import AUTO, logical_slots
+from flightmode.postgres.datadir import recovery_sync_method
 from flightmode.postgres.datadir.free_space import keep_mb
 from flightmode.postgres.settings import Changing, PostgresConfig
 from flightmode.postgres.system import files

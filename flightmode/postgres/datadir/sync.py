@@ -3,7 +3,7 @@
 PostgreSQL's tools open and sync each file instead, which takes a second for a few thousand files.
 """
 
-from flightmode.postgres.conf import recovery_sync_method
+from flightmode.postgres.datadir import recovery_sync_method
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system.run import run
 from flightmode.postgres.system.threads import in_thread

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.postgres.conf.recovery_sync_method import method
+from flightmode.postgres.datadir.recovery_sync_method import method
 
 MOUNTS = """\
 22 1 254:0 / / rw,relatime shared:1 - {root} /dev/vda1 rw
