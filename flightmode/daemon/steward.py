@@ -23,6 +23,7 @@ from flightmode.errors import FlightmodeError
 from flightmode.machine.debian import DebianMachine
 from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY
 from flightmode.model.member import NodeKind
+from flightmode.model.origins import ORIGINS_DUTY
 from flightmode.model.pages import PAGES_DUTY
 from flightmode.model.staging import SOCKET
 from flightmode.pki.tls_contexts import hasty_context
@@ -103,11 +104,23 @@ def duties_of(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
         *others,
         *of_pages,
         *_of_first_aid(config, node, store),
+        *_of_origins(config, node),
         *_of_entry(config, node, store),
         *_of_jobs(config, node, store),
         *_of_cache(config, node),
         _measuring(config, node, store),
     )
+
+
+def _of_origins(config: "Config", node: str) -> tuple[Duty, ...]:
+    if config.nodes[node].kind is not NodeKind.DATABASE:
+        return ()
+    # A witness has little memory, and does not need these modules.
+    from flightmode.postgres.origins import Origins
+    from flightmode.steward.origins import EVERY_S, KeepOrigins
+
+    keep = KeepOrigins(Origins(postgres_config(config, node)))
+    return (Duty(ORIGINS_DUTY, Where.LEADER, EVERY_S, keep.work),)
 
 
 def _of_entry(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:

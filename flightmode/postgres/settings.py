@@ -16,6 +16,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flightmode.config.reserved import RESERVED_PARAMETERS
 from flightmode.model.server import NOT_OURS
+from flightmode.postgres import origin_room
 
 CONF: Final = "flightmode.conf"
 HBA: Final = "flightmode_hba.conf"
@@ -143,9 +144,8 @@ def conf(
     )
     settings["primary_slot_name"] = "" if following is None else name_of(config.name)
     lines = [f"{name} = {quoted(value)}" for name, value in settings.items()]
-    return "\n".join(
-        ["# Written by Flightmode at each change; edit flightmode.toml instead.", *lines, ""]
-    )
+    head = "# Written by Flightmode at each change; edit flightmode.toml instead."
+    return "\n".join([head, origin_room.remark(config.pg_major), *lines, ""])
 
 
 def _fixed(config: PostgresConfig, slot_keep_mb: int) -> dict[str, str]:
@@ -177,6 +177,9 @@ def _fixed(config: PostgresConfig, slot_keep_mb: int) -> dict[str, str]:
         "synchronous_commit": "on",
         "max_wal_senders": user.get("max_wal_senders", "10"),
         "max_replication_slots": user.get("max_replication_slots", "10"),
+        **origin_room.added(user, config.pg_major),
+        # After a failover, a proxy finds its commits by their timestamps and origins.
+        "track_commit_timestamp": user.get("track_commit_timestamp", "on"),
         "wal_keep_size": user.get("wal_keep_size", "256MB"),
         "max_slot_wal_keep_size": f"{slot_keep_mb}MB",
         # 5 s, the default, now and then costs a standby those 5 s at a switchover.
@@ -316,6 +319,14 @@ def parameters_of(conf_text: str) -> tuple[tuple[str, str], ...]:
     """
     lines = (line.partition(" = ") for line in conf_text.splitlines())
     return tuple((name, _unquoted(value)) for name, equals, value in lines if equals)
+
+
+def asked_in(conf_text: str, pg_major: int) -> tuple[tuple[str, str], ...]:
+    """Return parameters from which `conf` renders the settings of this flightmode.conf again."""
+    found = dict(parameters_of(conf_text))
+    if origin_room.remark(pg_major) in conf_text.splitlines():
+        found |= origin_room.subtracted(found, pg_major)
+    return tuple(found.items())
 
 
 def _unquoted(value: str) -> str:

@@ -8,6 +8,7 @@ from hashlib import sha256
 from flightmode.config import Config
 from flightmode.config.derive import parameters_of
 from flightmode.model.member import NodeKind
+from flightmode.postgres import origin_room
 from flightmode.postgres.conf import dry_run
 from flightmode.postgres.settings import least_of, quoted
 from flightmode.provision.desired import TOML, Role, Wanted
@@ -43,8 +44,9 @@ async def refusals(config: Config, wanted: Wanted, facts: Facts, remote: Remote)
 
 def question(config: Config, data_dir: str) -> dry_run.Question:
     """Build the dry run of the configured settings for a host's PostgreSQL."""
-    lines = (f"{name} = {quoted(value)}\n" for name, value in parameters_of(config))
-    major = config.cluster.postgres_major
+    major, parameters = config.cluster.postgres_major, dict(parameters_of(config))
+    parameters |= origin_room.added(parameters, major)
+    lines = (f"{name} = {quoted(value)}\n" for name, value in parameters.items())
     databases = [each for each in config.nodes.values() if each.kind is NodeKind.DATABASE]
     return dry_run.Question(
         program=f"{config.postgres.bin_dir or f'/usr/lib/postgresql/{major}/bin'}/postgres",

@@ -52,6 +52,9 @@ async def test_a_slot_that_is_there_keeps_what_it_needs(machine: Machine) -> Non
     assert await judged(ams) == ()
     (told,) = await judged(ams, wal_level="replica")
     assert told == 'wal_level: it has to be "logical" while there are logical slots: cdc'
+    if machine.flavour.major < 18:
+        assert await judged(ams, max_replication_slots="1") == (), "the origins' room holds slots"
+        return
     (told,) = await judged(ams, max_replication_slots="1")
     assert told.startswith("max_replication_slots: 1 is too low")
 

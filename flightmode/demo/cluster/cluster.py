@@ -16,6 +16,7 @@ from flightmode.config.derive import locations_of
 from flightmode.config.etcd import etcd_argv, initial_cluster
 from flightmode.demo.cluster.files import Setup, give_away, node_user, write_files
 from flightmode.demo.cluster.names import APP, DATABASES, NODES
+from flightmode.demo.cluster.origins import make_origins
 from flightmode.demo.cluster.sd_notify import Hearing
 from flightmode.demo.lab.commands import run_beside
 from flightmode.demo.lab.cpu_priority import prefer
@@ -296,6 +297,7 @@ class DemoCluster:
         """Create the application's database as an operator would: locally, as the superuser."""
         picture = await self.until(lambda picture: picture.whole, "a healthy cluster")
         await self.as_superuser(picture.state.leader, "CREATE DATABASE ledger OWNER app")
+        await make_origins(self.config, picture.state.leader, _SETTLE_S)
 
     async def as_superuser(self, name: str, *statements: str) -> None:
         """Run statements with psql on that node, as the superuser.  Raises RehearsalFailed."""

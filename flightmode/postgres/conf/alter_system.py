@@ -10,12 +10,12 @@ matter are verified after the reload, and written again if needed.
 """
 
 import time
-from collections.abc import Container
+from collections.abc import Iterable
 from typing import Final
 
 import structlog
 
-from flightmode.postgres import settings
+from flightmode.postgres import origin_room, settings
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import files
 
@@ -31,7 +31,7 @@ class LastWord:
         self._config = config
         self._taken_out: dict[str, float] = {}
 
-    def take(self, refused: Container[str] = ()) -> None:
+    def take(self, refused: Iterable[str] = ()) -> None:
         """Remove the overrides.
 
         Call it before writing flightmode.conf.  Takes effect at the next reload.
@@ -44,8 +44,10 @@ class LastWord:
         text = conf.read_text() if conf.exists() else ""
         files.write(self._config, conf, settings.with_include(text))
         text = auto.read_text() if auto.exists() else ""
-        names = settings.ours_in(text)
-        files.write(self._config, auto, settings.without_ours(text, refused))
+        # With less room, the server would die in recovery once the proxies use their origins.
+        low = origin_room.too_low_in(text, dict(self._config.parameters), self._config.pg_major)
+        names = (*settings.ours_in(text), *low)
+        files.write(self._config, auto, settings.without_ours(text, {*refused, *low}))
         if names:
             _log.warning(
                 "removed settings that Flightmode manages from postgresql.auto.conf", settings=names

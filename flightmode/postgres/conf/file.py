@@ -140,7 +140,7 @@ class ConfFile:
         if self._takes and began is not None:
             self._keep(self.config.parameters)
         elif not waits and not self._proven.exists() and self.path.exists():
-            self._keep(settings.parameters_of(self._text()))
+            self._keep(self._written())
 
     def _keep(self, parameters: tuple[tuple[str, str], ...]) -> None:
         files.write(self.config, self._proven, self._proof_of(parameters))
@@ -224,7 +224,7 @@ class ConfFile:
         config = self.config
         if not self._takes and self.path.exists():
             before = self._has_run_with() if self._failed == config.parameters else None
-            config = replace(config, parameters=before or settings.parameters_of(self._text()))
+            config = replace(config, parameters=before or self._written())
         config = replace(config, parameters=self._fitted(config.parameters))
         text = settings.conf(config, changing, keep_mb(config.data_dir), self.floors)
         files.write(config, self.path, text)
@@ -252,6 +252,10 @@ class ConfFile:
         async with self.writing:
             before = await in_thread(self.changing)
             await in_thread(self.write, change(before))
+
+    def _written(self) -> tuple[tuple[str, str], ...]:
+        """Return the parameters that the file was written with."""
+        return settings.asked_in(self._text(), self.config.pg_major)
 
     def _text(self) -> str:
         return self.path.read_text() if self.path.exists() else ""

@@ -26,13 +26,14 @@ from flightmode.errors import (
 )
 from flightmode.model.archive import Commit, Replay, Target
 from flightmode.model.lsn import NOWHERE
+from flightmode.postgres import origin_room
 from flightmode.postgres.datadir import rewind_wal, tablespaces
 from flightmode.postgres.datadir.exchange import Exchange
 from flightmode.postgres.restore import replay
 from flightmode.postgres.restore.queries import ask
 from flightmode.postgres.restore.spool import Serve, Spool
 from flightmode.postgres.restore.tables import Tables
-from flightmode.postgres.settings import SUPERUSER, PostgresConfig, ident, quoted
+from flightmode.postgres.settings import CONF, SUPERUSER, PostgresConfig, ident, quoted
 from flightmode.postgres.sql.raw_names import databases, entering
 from flightmode.postgres.system import files, postmaster
 from flightmode.postgres.system.run import run
@@ -213,6 +214,9 @@ class Scratch:
             "max_logical_replication_workers": "0",
             "cron.launch_active_jobs": "off",
         }
+        paths = (self.data_dir / each for each in ("postgresql.conf", CONF, "postgresql.auto.conf"))
+        texts = [path.read_text(errors="replace") for path in paths if path.exists()]
+        settings |= origin_room.for_restored(texts, dict(config.parameters), config.pg_major)
         overrule(config, {**settings, **replay.READABLE_LOG, **recovery})
 
     async def look_through(self) -> None:

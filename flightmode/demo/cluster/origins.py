@@ -1,0 +1,64 @@
+"""Gives a cluster in a lab its replication origins before the first client connects.
+
+The leader's steward would need a few seconds, and many labs run no steward.
+"""
+
+import asyncio
+import time
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.config.derive import locations_of
+from flightmode.demo.cluster.files import node_user
+from flightmode.demo.cluster.names import DATABASES
+from flightmode.errors import PostgresError, RehearsalFailed
+from flightmode.postgres.origins import Origins
+from flightmode.postgres.settings import Peer, PostgresConfig
+from flightmode.steward.origins import KeepOrigins
+
+_POLL_S: Final = 0.2
+
+
+async def make_origins(config: Config, leader: str, within_s: float) -> None:
+    """Run the steward's duty until nothing is left.  Raises RehearsalFailed."""
+    servers = {name: Origins(_server_of(config, name)) for name in DATABASES}
+    # The nodes admit only each other over the network, so ask each on its own socket.
+    keep = KeepOrigins(servers[leader], lambda name: servers[name].room(name))
+    until_s = time.monotonic() + within_s
+    while True:
+        try:
+            left = await keep.bring_about()
+        except PostgresError as failure:
+            # A steward may be creating them at the same moment.
+            left = (failure.message,)
+        if not left:
+            return
+        if time.monotonic() >= until_s:
+            text = f"could not create the replication origins: {'; '.join(left)}"
+            raise RehearsalFailed(text, hint="flightmode demo --keep")
+        await asyncio.sleep(_POLL_S)
+
+
+def _server_of(config: Config, name: str) -> PostgresConfig:
+    """Describe a node's server, as far as a connection to its socket needs it."""
+    places, user, nodes = locations_of(config, name), node_user(), config.nodes
+    assert config.postgres.bin_dir is not None
+    others = (each for each in DATABASES if each != name)
+    return PostgresConfig(
+        name=name,
+        host=nodes[name].host,
+        port=nodes[name].postgres_port,
+        data_dir=places.data_dir,
+        bin_dir=config.postgres.bin_dir,
+        socket_dir=places.socket_dir,
+        secrets_dir=places.secrets_dir,
+        log=places.postgres_log,
+        tls_dir=None,
+        peers=tuple(Peer(each, nodes[each].host, nodes[each].postgres_port) for each in others),
+        parameters=(),
+        hba=(),
+        user=user.pw_name,
+        uid=user.pw_uid,
+        gid=user.pw_gid,
+        pg_major=config.cluster.postgres_major,
+    )

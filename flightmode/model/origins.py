@@ -1,0 +1,61 @@
+"""The replication origins with which proxies mark commits, and the rule for creating them.  Pure.
+
+A server needs one place in shared memory for each origin that its WAL mentions.  Without it, the
+server dies in recovery.  So origins are only created once every known reader of the WAL has room.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+ORIGINS: Final = 128
+NAMES: Final = tuple(f"flightmode_{number}" for number in range(ORIGINS))
+ORIGINS_DUTY: Final = "origins"
+
+_OWN_SETTING_SINCE: Final = 18
+
+
+def room_setting(pg_major: int) -> str:
+    """Return the name of the setting that limits the origins in use."""
+    if pg_major >= _OWN_SETTING_SINCE:
+        return "max_active_replication_origins"
+    return "max_replication_slots"
+
+
+@dataclass(frozen=True, slots=True)
+class Room:
+    """What a running server reports.  Settings that wait for a restart don't count."""
+
+    places: int
+    """The value of `room_setting`."""
+    tracks_commits: bool
+    """The value of track_commit_timestamp."""
+    others: int
+    """How many origins are not ours.  Each subscription has one."""
+    strangers: tuple[str, ...]
+    """The physical slots and replication connections that belong to no node."""
+
+
+def obstacles(rooms: Mapping[str, Room | None], pg_major: int) -> tuple[str, ...]:
+    """Return why the origins can't be created yet.  Empty means that it is safe.
+
+    `rooms` has every database node.  None stands for one that could not be asked.
+    """
+    if not rooms:
+        return ("no database node is known",)
+    needed = ORIGINS + max((room.others for room in rooms.values() if room), default=0)
+    found = []
+    for name, room in sorted(rooms.items()):
+        if room is None:
+            found.append(f"PostgreSQL on {name} could not be asked")
+            continue
+        if room.places < needed:
+            runs = f"{name} runs with {room_setting(pg_major)} = {room.places}"
+            found.append(f"{runs}, and needs {needed}: type `flightmode config apply`")
+        if not room.tracks_commits:
+            found.append(f"{name} runs with track_commit_timestamp = off")
+        found += [
+            f"{each} on {name} may feed a standby outside the cluster, which may lack room"
+            for each in room.strangers
+        ]
+    return tuple(found)

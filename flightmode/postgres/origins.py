@@ -1,0 +1,112 @@
+"""Creates the proxies' replication origins on a primary, and lets every role use them."""
+
+import os
+from dataclasses import dataclass
+from typing import Final
+
+from flightmode.model.origins import NAMES, Room, room_setting
+from flightmode.postgres.datadir.create import remote
+from flightmode.postgres.limits.session import ask, session
+from flightmode.postgres.settings import MONITOR, PostgresConfig, name_of
+from flightmode.postgres.sql.connection import Connection, fetch, local
+from flightmode.postgres.wal import retention, user_archive
+
+_ANSWER_S: Final = 10.0
+
+_ROOM: Final = """
+SELECT current_setting(%s)::int, current_setting('track_commit_timestamp')::bool,
+  (SELECT count(*) FROM pg_replication_origin WHERE roname <> ALL (%s::text[])),
+  ARRAY(SELECT 'the slot ' || slot_name FROM pg_replication_slots
+        WHERE slot_type = 'physical' AND slot_name::text <> ALL (%s::text[])
+    UNION SELECT 'the connection ' || quote_literal(application_name) FROM pg_stat_replication AS r
+        WHERE application_name <> ALL (%s::text[])
+          AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid = r.pid AND datid IS NOT NULL)
+    ORDER BY 1)
+"""
+"""Only a logical consumer's connection has a database.  It replays no WAL."""
+_STOCK: Final = """
+SELECT pg_is_in_recovery(), pg_postmaster_start_time()::text,
+  (SELECT count(*) FROM pg_replication_origin WHERE roname = ANY (%s::text[]))
+"""
+_DATABASES: Final = """
+SELECT oid, namesend(datname) FROM pg_database
+WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate ORDER BY oid
+"""
+"""A session in a template would be in the way of CREATE DATABASE."""
+_CREATE: Final = """
+SELECT pg_replication_origin_create(name) FROM unnest(%s::text[]) AS name
+WHERE pg_replication_origin_oid(name) IS NULL
+"""
+_GRANTED: Final = """
+SELECT oid, bool_and(has_function_privilege('public', name, 'EXECUTE'))
+FROM pg_database, unnest(ARRAY['pg_replication_origin_session_setup(text)',
+  'pg_replication_origin_xact_setup(pg_lsn, timestamptz)']) AS name
+WHERE datname = current_database() GROUP BY oid
+"""
+_GRANT: Final = """
+GRANT EXECUTE ON FUNCTION pg_catalog.pg_replication_origin_session_setup(pg_catalog.text),
+  pg_catalog.pg_replication_origin_xact_setup(pg_catalog.pg_lsn, pg_catalog.timestamptz) TO PUBLIC
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Stock:
+    """What a primary has."""
+
+    started: str
+    """When its postmaster started."""
+    has_origins: bool
+    databases: dict[int, str]
+    """The databases that clients use, by OID.  The names are kept like file names."""
+
+
+class Origins:
+    """The origins of the local server.  Every call can raise PostgresError."""
+
+    def __init__(self, config: PostgresConfig) -> None:
+        self._config = config
+        self.pg_major = config.pg_major
+        self.nodes = (config.name, *(peer.name for peer in config.peers))
+
+    async def stock(self) -> Stock | None:
+        """Return what the server has, or None if it is a standby."""
+        async with local(self._config) as link:
+            ((recovers, started, count),) = await fetch(
+                link, _STOCK, (list(NAMES),), within_s=_ANSWER_S
+            )
+            rows = await fetch(link, _DATABASES, within_s=_ANSWER_S)
+        databases = {oid: os.fsdecode(name) for oid, name in rows}
+        return None if recovers else Stock(started, count == len(NAMES), databases)
+
+    async def room(self, node: str) -> Room:
+        """Ask the running server of one of `nodes`."""
+        if node == self._config.name:
+            async with local(self._config) as link:
+                return await self._room(link)
+        async with remote(self._config, node, MONITOR, options="-csearch_path=pg_catalog") as link:
+            return await self._room(link)
+
+    async def _room(self, link: Connection) -> Room:
+        ours = [name_of(node) for node in self.nodes]
+        slots = [*ours, retention.HOLD, user_archive.SLOT]
+        values = (room_setting(self.pg_major), list(NAMES), slots, ours)
+        ((places, tracks, others, strangers),) = await fetch(
+            link, _ROOM, values, within_s=_ANSWER_S
+        )
+        return Room(places, tracks, others, tuple(strangers))
+
+    async def create(self) -> None:
+        """Create the missing origins in one transaction.  Check `model.origins.obstacles` first."""
+        async with session(self._config) as link:
+            await fetch(link, _CREATE, (list(NAMES),), within_s=_ANSWER_S)
+
+    async def grant(self, database: str) -> int:
+        """Let every role of a database use origins.  May be repeated.
+
+        Returns the OID of the database that has this name now.
+        """
+        async with session(self._config, database) as link:
+            ((oid, granted),) = await ask(link, _GRANTED)
+            if not granted:
+                await ask(link, _GRANT)
+        return int(oid)

@@ -1,0 +1,74 @@
+"""The leader's duty `origins`: prepares the cluster for proxies that mark each commit."""
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Final
+
+import structlog
+
+from flightmode.errors import PostgresError
+from flightmode.model.member import NodeKind
+from flightmode.model.origins import ORIGINS, Room, obstacles
+from flightmode.postgres.origins import Origins
+from flightmode.steward.duty import DutyContext
+
+_log = structlog.get_logger("steward.origins")
+
+EVERY_S: Final = 4.0
+"""Less than the steward's tick, so that it runs at each one."""
+
+
+class KeepOrigins:
+    """Creates the origins once that is safe, and then grants their use in each database."""
+
+    def __init__(
+        self, server: Origins, room: Callable[[str], Awaitable[Room]] | None = None
+    ) -> None:
+        """`room` asks a node's server.  By default, `server` does that over the network."""
+        self._server, self._room = server, room or server.room
+        self._done: set[int] = set()
+        """The OIDs of the databases that have the grant."""
+        self._started = ""
+        """A server that has restarted may have been rewound or restored, and may lack grants."""
+        self._told: tuple[str, ...] = ()
+
+    async def work(self, context: DutyContext) -> None:
+        """Run one round, and log what is in the way when that changes.  Raises PostgresError."""
+        members = (each.name for each in context.members if each.kind is NodeKind.DATABASE)
+        left = await self.bring_about(members)
+        if left and left != self._told:
+            _log.warning("proxies can't mark every commit yet", why="; ".join(left))
+        self._told = left
+
+    async def bring_about(self, members: Iterable[str] = ()) -> tuple[str, ...]:
+        """Do what is possible now, and return why the rest is not.  Raises PostgresError.
+
+        `members` are the database nodes in etcd.  This node's flightmode.toml may lack a new one.
+        """
+        stock = await self._server.stock()
+        if stock is None:
+            return ("this node's PostgreSQL is not promoted yet",)
+        if not stock.has_origins:
+            rooms = {name: await self._room_of(name) for name in {*self._server.nodes, *members}}
+            if found := obstacles(rooms, self._server.pg_major):
+                return found
+            await self._server.create()
+            _log.info("created the replication origins of the proxies", count=ORIGINS)
+        self._done &= stock.databases.keys() if stock.started == self._started else set()
+        self._started, left = stock.started, []
+        for oid, name in stock.databases.items():
+            if oid in self._done:
+                continue
+            try:
+                self._done.add(await self._server.grant(name))
+            except PostgresError as failure:
+                left.append(f"the grant in the database {name!r} failed: {failure.message}")
+        return tuple(left)
+
+    async def _room_of(self, node: str) -> Room | None:
+        if node not in self._server.nodes:
+            return None
+        try:
+            return await self._room(node)
+        except PostgresError as failure:
+            _log.debug("could not ask a node for its room", node=node, why=failure.message)
+            return None
