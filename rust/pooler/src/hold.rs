@@ -130,6 +130,24 @@ pub fn on_write_found(moment: Moment) -> Verdict {
     }
 }
 
+/// The verdict when the new primary proves that the commit in flight has not happened.
+pub fn on_not_committed(moment: Moment) -> Verdict {
+    match moment {
+        Moment::Write | Moment::Commit => Verdict::Tell(rolled_back(TxStatus::Idle)),
+        other => on_server_lost(other),
+    }
+}
+
+/// The verdict when the new primary has the commit, and a part of the statement's answer is lost.
+/// No code says that, so it gets the one that no driver retries.
+pub fn on_committed_unanswered(_: Moment) -> Verdict {
+    Verdict::Tell(Failure {
+        message: "the statement has committed, but the server was lost before it answered".into(),
+        hint: "Do not run it again.",
+        ..unknown("the statement")
+    })
+}
+
 /// The error for a client that was held for its whole budget. `asked` is true if its statement had
 /// already been sent to a server once, and was waiting to be rerun.
 pub fn on_budget_over(asked: bool, held_s: f64) -> Failure {

@@ -31,6 +31,8 @@
 //! - [`pending_replies`]: tracks the outstanding replies
 //! - [`aborted_transaction`]: answers a client whose transaction a failover has aborted
 //! - [`transaction`]: what a client would lose with its server
+//! - [`replay`]: finds out whether an interrupted transaction has committed, or runs it again
+//! - [`routines`]: what the functions and triggers of a database can do
 //! - [`id_map`]: a map with a cheap hash
 
 #![forbid(unsafe_code)]
@@ -48,7 +50,9 @@ pub mod notices;
 pub mod pending_replies;
 pub mod pool;
 pub mod prepared;
+pub mod replay;
 pub mod route;
+pub mod routines;
 pub mod sequences;
 pub mod session;
 pub mod startup_parameters;

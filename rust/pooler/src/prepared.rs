@@ -258,6 +258,8 @@ pub struct Prepared {
     most: usize,
     /// How many statements have leaked on the server, because an error skipped their Close.
     left_open: usize,
+    /// Whether the server has the proxy's own statement (see `replay::commit`).
+    pub has_token: bool,
     /// A statement under a client's own name was sent, and its DEALLOCATE has not completed.
     pub has_stand_in: bool,
 }
@@ -273,6 +275,7 @@ impl Prepared {
             rounds: 0,
             most: most.max(1),
             left_open: 0,
+            has_token: false,
             has_stand_in: false,
         }
     }
@@ -353,6 +356,19 @@ impl Prepared {
         self.known.clear();
         self.by_use.clear();
         self.spare.clear();
+        self.has_token = false;
+    }
+
+    /// Lists the statements with their names on the server.
+    pub fn names(&self) -> impl Iterator<Item = (&str, StatementId)> {
+        self.known.iter().map(|(id, (name, _))| (&**name, *id))
+    }
+
+    /// Keeps only these statements, for a server that takes the place of a lost one.
+    pub fn retain(&mut self, has: impl Fn(&[u8]) -> bool) {
+        self.known.retain(|_, (name, _)| has(name.as_bytes()));
+        self.by_use.retain(|_, id| self.known.contains_key(id));
+        self.has_token = false;
     }
 
     fn evict(&mut self) -> Option<Rc<str>> {

@@ -13,6 +13,7 @@
 //!   it still has its lock or temporary table.
 
 mod bound_set_config;
+mod calls;
 mod client_messages;
 mod command_complete;
 mod errors;
@@ -21,6 +22,7 @@ mod listen;
 mod lost_read;
 mod message_kinds;
 mod name_map;
+mod outcome;
 mod pins;
 mod recheck_pins;
 mod refused_settings;
@@ -175,6 +177,7 @@ pub struct Session {
     listening: Option<Box<Listening>>,
     /// What the client's statements have invalidated for other sessions.
     touched: Option<Box<Touched>>,
+    called: Option<Box<calls::Called>>,
     restoring: Option<Box<refused_settings::Restoring>>,
 }
 
@@ -205,6 +208,7 @@ impl Session {
             aftermath: None,
             listening: None,
             touched: None,
+            called: None,
             restoring: None,
         }
     }

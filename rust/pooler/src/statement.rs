@@ -5,15 +5,20 @@
 //! the session, and an unusual statement may write. A mistake in that direction costs a server. A
 //! mistake in the other direction costs data.
 
+mod calls;
 mod read_only;
 mod set;
 pub mod set_config;
 mod transaction_modes;
 
+use std::rc::Rc;
+
 use crate::invalidation::{touch, Touch};
 use crate::lexer::{tokens, Token, Unreadable};
 use crate::listen_client::{given_up, named, Channel};
 use crate::transaction::Effect;
+pub use calls::state_in_body;
+use calls::{add_calls, DATA};
 use read_only::{effect, effect_of_setting};
 use set::{reset, set, sets_until_the_end};
 use set_config::Calls;
@@ -109,19 +114,56 @@ pub struct Statement {
     pub chains: bool,
 }
 
+/// Classified SQL.
+pub struct Read {
+    pub statements: Vec<Statement>,
+    /// The functions that it calls, except for the harmless built-in ones.
+    pub calls: Vec<Rc<[u8]>>,
+    /// It is one statement that only reads or changes rows, so it can't commit by itself.
+    pub is_data: bool,
+    pub has_parameters: bool,
+}
+
 /// Classifies each statement of the SQL, in order. Empty SQL has none.
 pub fn read(sql: &[u8], standard_strings: bool) -> Result<Vec<Statement>, Unreadable> {
+    Ok(read_all(sql, standard_strings)?.statements)
+}
+
+/// Like `read`, with what is known about the SQL as a whole.
+pub fn read_all(sql: &[u8], standard_strings: bool) -> Result<Read, Unreadable> {
     let all = tokens(sql, standard_strings)?;
+    let (mut statements, mut calls, mut is_data) = (Vec::new(), Vec::new(), false);
     if has_sql_body(&all) {
         // The lexer can't tell where the body ends, so the statements can't be separated.
-        return Ok(vec![Statement {
+        statements.push(Statement {
             said: Said::Pins(Pin::Unreadable),
             effect: Effect::MayWrite,
             chains: false,
-        }]);
+        });
+    } else {
+        for words in pieces(&all) {
+            let one = read_one(words);
+            if one.effect == Effect::MayWrite {
+                add_calls(words, &mut calls);
+            }
+            let is_plain = matches!(one.said, Said::Other | Said::Notify | Said::SetLocalUnseen);
+            is_data = statements.is_empty() && is_plain && words[0].is_any(&DATA);
+            statements.push(one);
+        }
     }
+    let is_parameter = |token: &Token| matches!(token, Token::Parameter(_));
+    Ok(Read {
+        statements,
+        calls,
+        is_data,
+        has_parameters: is_data && all.iter().any(is_parameter),
+    })
+}
+
+/// Splits tokens into statements.
+pub fn pieces<'w, 'a>(all: &'w [Token<'a>]) -> impl Iterator<Item = &'w [Token<'a>]> {
     let mut depth = 0usize;
-    let pieces = all.split(|token| {
+    let pieces = all.split(move |token| {
         match token {
             Token::Sign(b'(') => depth += 1,
             Token::Sign(b')') => depth = depth.saturating_sub(1),
@@ -131,10 +173,7 @@ pub fn read(sql: &[u8], standard_strings: bool) -> Result<Vec<Statement>, Unread
         }
         false
     });
-    Ok(pieces
-        .filter(|piece| !piece.is_empty())
-        .map(read_one)
-        .collect())
+    pieces.filter(|piece| !piece.is_empty())
 }
 
 /// Whether the SQL has a `BEGIN ATOMIC a; b; END` body, whose semicolons end no statement.
@@ -143,7 +182,8 @@ fn has_sql_body(all: &[Token]) -> bool {
         .any(|pair| pair[0].is("begin") && pair[1].is("atomic"))
 }
 
-fn read_one(words: &[Token]) -> Statement {
+/// Classifies one statement, which has at least one token.
+pub fn read_one(words: &[Token]) -> Statement {
     // Skip the leading parentheses of `(SELECT …) UNION (SELECT …)`.
     let opened = |token: &&Token| **token == Token::Sign(b'(');
     let words = match &words[words.iter().take_while(opened).count()..] {

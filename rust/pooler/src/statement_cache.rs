@@ -21,7 +21,7 @@ use crate::aborted_transaction::{exit_by, Exit};
 use crate::lexer::{is_in_word, Unreadable};
 use crate::notices::with_warnings;
 use crate::sequences::names_value;
-use crate::statement::{read, Said, Statement};
+use crate::statement::{read_all, Said, Statement};
 use crate::transaction::Effect;
 
 /// The number of entries in one generation.
@@ -39,6 +39,10 @@ pub struct Text {
     pub deafens: bool,
     /// It may call `lastval()` or `currval()` (see `sequences`).
     pub asks_value: bool,
+    /// The functions that it calls and that may be a user's (see `routines`).
+    pub calls: Vec<Rc<[u8]>>,
+    /// It is one statement that can run in a group after a token (see `replay::commit`).
+    pub is_data: bool,
 }
 
 impl Text {
@@ -53,7 +57,15 @@ impl Text {
             exit: None,
             deafens: false,
             asks_value: false,
+            calls: Vec::new(),
+            is_data: false,
         }
+    }
+
+    /// The most that any of its statements can do.
+    pub fn effect(&self) -> Effect {
+        let effects = self.statements.iter().map(|one| one.effect);
+        effects.max().unwrap_or(Effect::ReadOnly)
     }
 }
 
@@ -92,20 +104,27 @@ pub fn queried(sql: &[u8], standard_strings: bool) -> Result<Rc<Text>, Unreadabl
 }
 
 fn read_prepared(sql: &[u8], standard_strings: bool) -> Result<Text, Unreadable> {
-    let mut statements = read(sql, standard_strings)?;
+    let read = read_all(sql, standard_strings)?;
+    let mut statements = read.statements;
     let exit = exit_by(&statements);
     statements.truncate(1);
     Ok(Text {
         statements,
         exit,
+        calls: read.calls,
+        is_data: read.is_data,
         deafens: with_warnings(sql, standard_strings).is_some(),
         asks_value: names_value(sql),
     })
 }
 
 fn read_queried(sql: &[u8], standard_strings: bool) -> Result<Text, Unreadable> {
+    let read = read_all(sql, standard_strings)?;
     Ok(Text {
-        statements: read(sql, standard_strings)?,
+        statements: read.statements,
+        calls: read.calls,
+        // In a simple query, a parameter is another error than in a group.
+        is_data: read.is_data && !read.has_parameters,
         exit: None,
         deafens: with_warnings(sql, standard_strings).is_some(),
         asks_value: names_value(sql),

@@ -239,12 +239,10 @@ impl Unit {
         self.too_large = true;
     }
 
-    /// Ends the unit because its server is lost, and returns what is known about it.
-    ///
-    /// A read that was not kept can't be rerun. It is reported like a read whose answer was partly
-    /// seen.
-    pub fn on_server_lost(mut self, ledger: &mut Ledger) -> Loss {
-        let moment = match (self.stage, self.effect) {
+    /// What the unit is doing. A read that was not kept can't be rerun, so it is reported like a
+    /// read whose answer was partly seen.
+    pub fn moment(&self) -> Moment {
+        match (self.stage, self.effect) {
             (Stage::Open, _) => Moment::Transaction,
             (Stage::Leaving, _) | (Stage::Ending, Effect::ReadOnly) => Moment::HarmlessEnd,
             (Stage::Ending, _) => Moment::Commit,
@@ -253,7 +251,12 @@ impl Unit {
             (Stage::Alone, _) => Moment::Read {
                 seen: self.seen || self.too_large,
             },
-        };
+        }
+    }
+
+    /// Ends the unit because its server is lost, and returns what is known about it.
+    pub fn on_server_lost(mut self, ledger: &mut Ledger) -> Loss {
+        let moment = self.moment();
         let kept = self.forget(ledger);
         let sent = if self.too_large {
             Err(NotKept::TooLarge)

@@ -39,6 +39,7 @@ async fn cancel_here(hub: &Rc<Hub>, key: &CancelKey) -> bool {
     let found = hub.clients.borrow().iter().find_map(|(id, entry)| {
         let fits = CancelKey::new(id.0 as u32, &entry.secret).is_some_and(|own| own == *key);
         fits.then(|| {
+            entry.at.is_cancelled.set(true);
             let (pool, events) = (Rc::clone(&entry.pool), entry.events.clone());
             let of_server = entry.at.key.borrow().clone();
             let own_server = entry.replicates.then_some(events);

@@ -12,9 +12,22 @@ pub struct Granted {
     pub stale_s: Option<f64>,
 }
 
+/// Why a task returns no server (see `recovery`).
+#[derive(Clone, Copy, Debug)]
+pub enum Failed {
+    /// No commit with a token was in flight.
+    Lost,
+    NotCommitted,
+    /// It has committed, and its answer is lost.
+    Unanswered,
+    Unknown,
+}
+
 /// An event for one client.
 pub enum Event {
     Granted(Granted),
+    /// A task that has worked for the client is done.
+    Returned(Result<Granted, Failed>),
     /// The server must not be used any more.
     Void(ServerId),
     /// The server has not answered for seconds. Check whether its host is alive.

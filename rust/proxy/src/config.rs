@@ -39,6 +39,20 @@ pub struct Config {
     pub ignore_startup: Vec<String>,
     #[serde(default)]
     pub proxy_protocol: bool,
+    #[serde(default)]
+    pub replay: Replay,
+}
+
+/// What the proxy does for a transaction whose server is lost.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Replay {
+    #[default]
+    Off,
+    /// Find out whether it has committed.
+    Outcome,
+    /// Also run it again.
+    Full,
 }
 
 /// An address to listen on.
@@ -127,6 +141,7 @@ pub enum PoolMode {
 #[serde(deny_unknown_fields, default)]
 pub struct Database {
     pub pool_mode: Option<PoolMode>,
+    pub replay: Option<Replay>,
     pub pool_size: usize,
     pub min_pool_size: usize,
     pub reserve: usize,
@@ -148,6 +163,7 @@ impl Default for Database {
     fn default() -> Self {
         Self {
             pool_mode: None,
+            replay: None,
             pool_size: 20,
             min_pool_size: 0,
             reserve: 0,
@@ -166,6 +182,7 @@ impl Default for Database {
 #[serde(deny_unknown_fields, default)]
 pub struct User {
     pub pool_mode: Option<PoolMode>,
+    pub replay: Option<Replay>,
     pub max_connections: usize,
     /// The maximum number of the user's servers, over all databases. 0 means no limit.
     pub max_servers: usize,
@@ -391,6 +408,12 @@ impl Config {
             size.unwrap_or(database.pool_size),
             reserve.unwrap_or(database.reserve),
         )
+    }
+
+    /// The replay mode of this user in a database.
+    pub fn replay_of(&self, database: &Database, user: &str) -> Replay {
+        let of_user = self.users.get(user).and_then(|user| user.replay);
+        of_user.or(database.replay).unwrap_or(self.replay)
     }
 
     /// The pool mode of this user in a database.

@@ -4,6 +4,7 @@
 //! shards.
 
 mod listeners;
+mod replay;
 mod show;
 mod stats;
 mod table;
@@ -39,7 +40,7 @@ const DRAIN_WITHIN_S: f64 = 60.0;
 const HELP: &str = "
   SHOW HELP|POOLS|CLIENTS|SERVERS|STATS|DATABASES|USERS|CONFIG|TOPOLOGY
   SHOW STATS_TOTALS|STATS_AVERAGES|TOTALS
-  SHOW LISTENERS|LISTS|MEM|STATE|VERSION
+  SHOW LISTENERS|LISTS|MEM|REPLAY|STATE|VERSION
   PAUSE [db]      wait for running work, then close the servers; clients wait
   RESUME [db]
   RECONNECT [db]  replace each server once it is idle

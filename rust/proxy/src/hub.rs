@@ -22,6 +22,7 @@ use flightmode_pooler::id_map::ByNumber;
 use flightmode_pooler::pool::admin::Seen;
 use flightmode_pooler::pool::{Act, ClientId, Limits, Pool, ServerId};
 use flightmode_pooler::prepared::Catalog;
+use flightmode_pooler::replay::tape::Used;
 use flightmode_pooler::topology::{Change, NodeId, Standby, Topology};
 use flightmode_pooler::transaction::Ledger;
 use flightmode_wire::scram::Credential;
@@ -42,6 +43,7 @@ use crate::loaded_config::Fresh;
 use crate::login_refusal::Barred;
 use crate::memory::Memory;
 use crate::notify_subscribers::Audience;
+use crate::replay_state::ReplayState;
 use crate::server::{self, Identity, Server, Target};
 use crate::server_parameters::Variants;
 use crate::stats::{Counts, Holds, Logins};
@@ -102,6 +104,7 @@ pub struct PoolOf {
     pub counts: Counts,
     pub periods: Periods,
     pub audience: Audience,
+    pub replay: ReplayState,
 }
 
 /// The shared state of one shard.
@@ -112,6 +115,7 @@ pub struct Hub {
     pub topology: RefCell<Topology>,
     pub pools: RefCell<BTreeMap<PoolKey, Rc<PoolOf>>>,
     pub ledger: RefCell<Ledger>,
+    pub taped: Used,
     pub catalog: RefCell<Catalog>,
     /// Boxed, because a hash table can have twice as many slots as entries.
     pub clients: RefCell<ByNumber<ClientId, Box<Entry>>>,
@@ -167,6 +171,8 @@ pub struct Whereabouts {
     /// That server's cancel key.
     pub key: RefCell<Option<Rc<CancelKey>>>,
     pub pace: Pace,
+    /// A cancel request has come for its current statement, which must not be replayed then.
+    pub is_cancelled: Cell<bool>,
 }
 
 impl Whereabouts {
@@ -243,6 +249,7 @@ impl Hub {
             topology: RefCell::default(),
             pools: RefCell::default(),
             ledger: RefCell::new(Ledger::new(KEPT_BY_UNIT, KEPT_IN_ALL)),
+            taped: Used::default(),
             catalog: RefCell::default(),
             clients: RefCell::default(),
             operators: RefCell::default(),
@@ -288,7 +295,7 @@ impl Hub {
     pub fn memory_used(&self) -> usize {
         let clients = self.clients.borrow().len();
         let of_texts = self.catalog.borrow().bytes();
-        let of_units = self.ledger.borrow().used();
+        let of_units = self.ledger.borrow().used() + self.taped.get();
         self.memory.used(clients, of_units + of_texts)
     }
 
@@ -359,7 +366,9 @@ impl Hub {
             counts: Counts::default(),
             periods: Periods::new(self.now_s()),
             audience: Audience::default(),
+            replay: ReplayState::default(),
         });
+        pool.replay.mode.set(config.replay_of(&database, &key.user));
         pool.take_identity(&database, self);
         self.pools.borrow_mut().insert(key, Rc::clone(&pool));
         tokio::task::spawn_local(pools::keep_time(Rc::clone(self), Rc::clone(&pool)));

@@ -37,6 +37,10 @@ impl<T> Clone for Sender<T> {
 }
 
 impl<T> Sender<T> {
+    pub fn is_closed(&self) -> bool {
+        self.0.borrow().is_closed
+    }
+
     /// Queues a value. Returns it as the error if the receiver is closed.
     pub fn send(&self, value: T) -> Result<(), T> {
         let mut inner = self.0.borrow_mut();

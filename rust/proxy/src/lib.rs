@@ -10,6 +10,7 @@
 //!   checks
 //! - `console`: the admin console; `replication`: replication clients
 //! - `relay`: relays one client's messages; `client_reader`: buffers its input
+//! - `recovery`: replaces a lost server within a transaction, by `recorder`, `origin`, `replay_state`
 //! - `cancel`: cancel requests; `prepared`: prepared statements; `snapshot`: the current state
 //! - `notify_connection`: the shared LISTEN connection of a pool; [`probe`]: a trial login
 //! - `hub`: a shard's shared state; carries out the actions of `pooler::pool` and of operators
@@ -49,10 +50,14 @@ mod net;
 mod notify_connection;
 mod notify_queue;
 mod notify_subscribers;
+mod origin;
 mod pending_logins;
 mod prepared;
 pub mod probe;
+mod recorder;
+mod recovery;
 mod relay;
+mod replay_state;
 mod replication;
 mod server;
 mod server_parameters;

@@ -14,6 +14,7 @@ mod notifications;
 mod outcome;
 mod phase;
 mod read_only_error;
+mod replay;
 mod retry_read;
 mod sequences;
 mod server_lost;
@@ -131,7 +132,10 @@ impl Relay {
 
     /// Does all work that is possible without waiting. Returns whether the relay continues.
     fn turn(&mut self) -> bool {
-        self.take_from_server();
+        if replay::sift(self) {
+            self.take_from_server();
+        }
+        replay::note_rest(self);
         self.take_from_client();
         if self.phase.has_round() {
             // Only the round's answer is still to come.
@@ -165,7 +169,7 @@ impl Relay {
             }
             Woken::OutOfPatience => return false,
             Woken::Rested => self.on_rested(),
-            Woken::ServerGone => self.on_server_gone(true),
+            Woken::ServerGone => replay::on_server_died(self, true),
             Woken::Event(Event::Doubt) if self.stream.tcp().is_some_and(is_client_lost) => {
                 return false
             }
@@ -340,16 +344,17 @@ impl Relay {
         }
         match event {
             Event::Granted(granted) => self.on_granted(granted, None),
+            Event::Returned(result) => replay::on_returned(self, result),
             Event::Void(id) => {
                 if self.phase.held().is_some_and(|held| held.id == id) {
-                    self.on_server_gone(false);
+                    replay::on_server_died(self, false);
                 }
             }
             Event::Doubt => {
                 self.note_progress();
                 let stream = self.phase.held().map(|held| &held.server.stream);
                 if stream.and_then(Stream::tcp).is_some_and(is_lost) {
-                    self.on_server_gone(true);
+                    replay::on_server_died(self, true);
                 }
             }
             Event::Expired => self.on_expired(),
@@ -374,8 +379,10 @@ impl Relay {
 
     /// Drops an event. A granted server goes back to the pool.
     fn refuse_event(&self, event: Event) {
-        if let Event::Granted(Granted { id, server, .. }) = event {
-            self.pool.checkin(&self.hub, id, server);
+        match event {
+            Event::Granted(Granted { id, server, .. }) => self.pool.checkin(&self.hub, id, server),
+            Event::Returned(Ok(Granted { id, .. })) => self.pool.lost(&self.hub, id),
+            _ => (),
         }
     }
 
@@ -446,7 +453,10 @@ impl Relay {
     /// Returns the server to the pool, unless something binds it to this client.
     fn give_back(&mut self) {
         let is_open = |held: &Held| matches!(held.work, Work::Open);
-        if !self.phase.held().is_some_and(is_open) || self.asks_what_is_left() {
+        if !self.phase.held().is_some_and(is_open)
+            || replay::looks_up(self)
+            || self.asks_what_is_left()
+        {
             return;
         }
         if !self.may_give_back() || self.source.has_whole() || self.unlistens() {
@@ -458,7 +468,8 @@ impl Relay {
 
     /// Whether another client could use the server now, possibly after an UNLISTEN.
     fn may_give_back(&self) -> bool {
-        let is_free = self.session.may_release() && !self.source.is_inside();
+        let is_free =
+            self.session.may_release() && !self.session.has_called() && !self.source.is_inside();
         let is_open = |held: &Held| matches!(held.work, Work::Open) && held.is_quiet();
         is_free && self.phase.held().is_some_and(is_open) && !self.session.settings().has_strays()
     }

@@ -3,6 +3,8 @@
 //! Rules: every wait has a deadline, and no message from a server makes the proxy buffer more than
 //! the table in `wire::frame` allows.
 
+mod own_query;
+
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -29,7 +31,9 @@ use crate::login_backoff::Patience;
 use crate::login_refusal::ConnectError;
 use crate::net::buffers::lend;
 use crate::net::stream::{read, read_now, write_now, Stream};
+use crate::recorder::Recorder;
 use crate::session_baseline::{self, Ground};
+pub use own_query::Answer;
 
 /// A node's address and TLS settings.
 #[derive(Clone)]
@@ -72,6 +76,8 @@ pub struct Server {
     pub last_client: Option<ClientId>,
     /// Its baseline at login (see `session_baseline`). `None` if it could not be asked.
     pub ground: Option<Box<Ground>>,
+    /// Set unless replay is off.
+    pub recorder: Option<Box<Recorder>>,
 }
 
 /// Connects and logs in. `usual` is the timeout for connecting, and also for the login unless the
@@ -344,6 +350,7 @@ async fn log_in(
         last_client: None,
         ends: false,
         ground: None,
+        recorder: None,
     })
 }
 
@@ -490,6 +497,9 @@ impl Server {
         self.stream.flush().await?;
         self.unsent.clear();
         let rules = Rules::new(Talker::Server, Stage::Session);
+        if let Some(recorder) = &mut self.recorder {
+            self.unread.extend_from_slice(&recorder.commit.take_raw());
+        }
         let (mut left, mut owed) = (inside, ready);
         loop {
             let length = left.min(self.unread.len());

@@ -81,6 +81,7 @@ fn look(hub: &Rc<Hub>) {
                 leave(*id, entry, "25P03", words);
             }
             Doing::Running if is_over(times.query_s, for_s) && entry.at.pace.strike() => {
+                entry.at.is_cancelled.set(true);
                 let key = entry.at.key.borrow().clone();
                 if let (Some(server), Some(key)) = (entry.at.server.get(), key) {
                     let (hub, id, pool) = (Rc::clone(hub), *id, Rc::clone(&entry.pool));

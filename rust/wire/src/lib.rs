@@ -11,6 +11,7 @@
 //! - [`client`]: clients' messages
 //! - [`server`]: servers' messages
 //! - [`report`]: the fields of errors and notices
+//! - [`row`]: the values and descriptions of a result
 //! - [`round`]: recognises the most common requests and answers as a whole
 //! - [`scram`]: both sides of SCRAM-SHA-256 and -PLUS, from passwords or from keys
 //!
@@ -27,6 +28,7 @@ pub mod frame;
 pub mod greeting;
 pub mod report;
 pub mod round;
+pub mod row;
 pub mod scram;
 pub mod server;
 pub mod startup;

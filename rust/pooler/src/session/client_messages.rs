@@ -179,6 +179,7 @@ impl Session {
 
     fn on_running(&mut self, step: Step, text: Rc<Text>) -> Effect {
         let mut effect = Effect::ReadOnly;
+        self.note_calls(&text);
         let before = self.pins;
         for statement in &text.statements {
             match &statement.said {

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use flightmode_wire::round::Way;
 use flightmode_wire::server::TxStatus;
 
-use super::{Effect, Ledger, Reading, Said, Session, Statement};
+use super::{Ledger, Reading, Said, Session, Statement};
 use crate::statement_cache::Text;
 
 /// A request on the fast path: its statements, and the transaction status expected after it.
@@ -74,6 +74,7 @@ impl Session {
         ledger: &mut Ledger,
     ) {
         let text = &round.text;
+        self.note_calls(text);
         if let Way::Unnamed(_) = way {
             self.statements.insert(b"", Rc::clone(text));
         }
@@ -87,9 +88,7 @@ impl Session {
         if way == Way::Query && text.statements.first().is_some_and(begins) {
             self.unit.on_begin_sent();
         }
-        let effects = text.statements.iter().map(|one| one.effect);
-        let effect = effects.max().unwrap_or(Effect::ReadOnly);
-        self.unit.on_sent(said, effect, ledger);
+        self.unit.on_sent(said, text.effect(), ledger);
         self.unit.on_seen();
         let others = text.statements.iter().filter(|one| one.said != Said::Other);
         for one in others {

@@ -85,9 +85,15 @@ impl Session {
         self.lose(on_write_found, false, ledger)
     }
 
-    fn lose(&mut self, table: fn(Moment) -> Verdict, again: bool, ledger: &mut Ledger) -> Lost {
+    pub(super) fn lose(
+        &mut self,
+        table: fn(Moment) -> Verdict,
+        again: bool,
+        ledger: &mut Ledger,
+    ) -> Lost {
         let was_failed = self.flow.status() == TxStatus::Failed;
-        let is_between = self.flow.is_free() || self.has_only_prepared();
+        let moment = self.moment();
+        self.called = None;
         let how = self.again();
         let is_left_open = self.is_left_open();
         let is_over = self.is_over_but_for_ready() && !is_left_open;
@@ -98,11 +104,6 @@ impl Session {
         }
         self.forget_under_way();
         self.listening = self.listening.take().filter(|one| !one.is_over());
-        let moment = if is_between {
-            Moment::Between
-        } else {
-            loss.moment
-        };
         if !self.pins.is_empty() {
             return Lost::End(self.farewell(moment));
         }

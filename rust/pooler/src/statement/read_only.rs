@@ -42,7 +42,7 @@ pub fn effect_of_setting(words: &[Token]) -> Effect {
 }
 
 /// Whether the token at `at` is no call, or calls a known function that changes nothing.
-fn is_harmless_call(words: &[Token], at: usize) -> bool {
+pub(super) fn is_harmless_call(words: &[Token], at: usize) -> bool {
     let is_called = words.get(at + 1) == Some(&Token::Sign(b'('));
     if !is_called {
         return true;

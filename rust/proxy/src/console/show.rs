@@ -8,6 +8,7 @@ use flightmode_pooler::pool::ClientId;
 use serde_json::Value;
 
 use super::listeners::{listeners, LISTENERS};
+use super::replay::{replay, REPLAY};
 use super::table::Type::{Float, Int, Text};
 use super::table::{ago, Cell, Columns, Row, Table};
 use crate::activity::Doing;
@@ -32,6 +33,7 @@ pub async fn table(hub: &Rc<Hub>, what: &str) -> Option<Table> {
         "clients" => (SOCKETS, shards.ask(clients).await.concat()),
         "servers" => (SOCKETS, shards.ask(servers).await.concat()),
         "listeners" => (LISTENERS, shards.ask(listeners).await.concat()),
+        "replay" => (REPLAY, shards.ask(replay).await.concat()),
         "config" => (CONFIG, config(&hub.config())),
         "version" => (
             &[("version", Text)] as Columns,

@@ -92,7 +92,9 @@ impl Hub {
         let acts = pool.machine.borrow_mut().set_limits(limits, now_s);
         pool.carry_out(self, acts);
         let before = pool.identity.borrow().database.clone();
-        if pool.take_identity(&database, self) || moved {
+        let replay = config.replay_of(&database, &pool.key.user);
+        let records_otherwise = pool.replay.mode.replace(replay) != replay;
+        if pool.take_identity(&database, self) || moved || records_otherwise {
             let acts = pool.machine.borrow_mut().reconnect(now_s);
             pool.carry_out(self, acts);
         }

@@ -5,6 +5,10 @@ use super::{
     Opened, PoolOf, Rc, Seen, Server, ServerId, SWEEP_S,
 };
 use crate::client_event::Granted;
+use crate::config::Replay;
+use crate::login_refusal::ConnectError;
+use crate::origin;
+use crate::recorder::Recorder;
 
 impl PoolOf {
     /// Updates the credential, database and settings for new servers. Returns whether the database
@@ -40,6 +44,12 @@ impl PoolOf {
     pub fn carry_out(self: &Rc<Self>, hub: &Rc<Hub>, acts: Vec<Act>) {
         self.act(hub, acts);
         self.tick.notify_one();
+    }
+
+    /// Replaces all servers. Busy ones finish their transactions first.
+    pub fn renew(self: &Rc<Self>, hub: &Rc<Hub>) {
+        let acts = self.machine.borrow_mut().reconnect(hub.now_s());
+        self.carry_out(hub, acts);
     }
 
     /// Wakes the timer task if it would sleep past `due_s`.
@@ -261,7 +271,17 @@ async fn open(hub: Rc<Hub>, pool: Rc<PoolOf>, id: ServerId, node: NodeId) {
     let identity = pool.identity.borrow().clone();
     let config = hub.config();
     let within = config.times.server_connect();
-    match server::connect_for_pool(&target, &identity, within, config.max_prepared).await {
+    let login = async {
+        let most = config.max_prepared;
+        let mut server = server::connect_for_pool(&target, &identity, within, most).await?;
+        if pool.replay.mode.get() != Replay::Off {
+            server.recorder = Some(Recorder::new(Rc::clone(&hub.taped)));
+            let check = async { Ok(origin::check(&mut server, hub.now_s()).await?) };
+            target.patience.with(within, check).await?;
+        }
+        Ok::<_, ConnectError>(server)
+    };
+    match login.await {
         Ok(mut server) => {
             pool.note_reported(&mut server);
             *pool.failure.borrow_mut() = None;

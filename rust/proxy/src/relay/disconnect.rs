@@ -69,7 +69,7 @@ impl Relay {
             Phase::Waiting(_) => self.phase = Phase::Idle,
             Phase::Idle | Phase::Skipping => (),
             // The event concerns a wait that has already ended.
-            Phase::Serving(_) | Phase::ServerEnded(_) | Phase::Ending(_) => return,
+            Phase::Serving(_) | Phase::Lent(_) | Phase::ServerEnded(_) | Phase::Ending(_) => return,
         }
         self.held_since_s = None;
         self.on_told();
@@ -88,6 +88,7 @@ impl Relay {
         self.was_held_s = 0.0;
         self.stale_plans = 0;
         self.reruns = 0;
+        self.at.is_cancelled.set(false);
     }
 
     /// Answers a message with an error, without a server. The rest of its group is skipped.
@@ -177,7 +178,8 @@ impl Relay {
     pub fn on_terminate(&mut self) {
         self.on_hung_up();
         self.to_client.clear();
-        let is_clean = self.session.flow().is_free() && self.session.pins().next().is_none();
+        let has_state = self.session.pins().next().is_some() || self.session.has_called();
+        let is_clean = self.session.flow().is_free() && !has_state;
         let is_quiet = |held: &Held| {
             held.server.has_sent() && held.listens != Listens::Yes && !held.is_settling()
         };

@@ -21,7 +21,7 @@ use flightmode_wire::frame::{Frame, Rules, Stage, Talker, HEADER};
 use flightmode_wire::report::Report;
 use flightmode_wire::server::{FromServer, TxStatus};
 
-use super::{Phase, Relay, Unconfirmed};
+use super::{replay, Phase, Relay, Unconfirmed};
 use crate::client_reader::{needs_server, Next};
 use crate::config::PoolMode;
 use crate::net::buffers::{lend, release};
@@ -41,14 +41,14 @@ impl Relay {
     /// Processes as much of the client's input as possible.
     pub fn take_from_client(&mut self) {
         let has_nothing = self.source.is_empty() && !self.session.settings().has_strays();
-        if has_nothing || self.begin_round() {
+        if has_nothing || replay::is_committing(&self.phase) || self.begin_round() {
             return;
         }
         let limit = self.limit();
         let owed_much = self.owes_much(limit);
         // The current message.
         let mut raw = BytesMut::new();
-        while self.phase.takes() && self.has_room(limit) {
+        while self.phase.takes() && self.has_room(limit) && !replay::is_committing(&self.phase) {
             if self.source.is_inside() {
                 if !self.take_part() {
                     break;
@@ -75,7 +75,7 @@ impl Relay {
             raw.clear();
             release(&mut raw);
         }
-        if !owed_much && self.owes_much(limit) {
+        if !owed_much && self.owes_much(limit) && !replay::is_committing(&self.phase) {
             // The server may buffer the replies that we wait for until it gets a Flush.
             self.send_ours(&FromClient::Flush);
         }
@@ -131,6 +131,9 @@ impl Relay {
         }
         self.take(length, raw);
         self.on_message(raw);
+        if matches!(tag, b'S' | b'Q') {
+            replay::mark(self);
+        }
         true
     }
 
@@ -203,6 +206,9 @@ impl Relay {
     }
 
     fn forward(&mut self, bytes: &[u8]) {
+        if let Some(recorder) = replay::recorder(&mut self.phase) {
+            recorder.on_sent(bytes, self.session.settings().shared());
+        }
         if let Some(held) = self.phase.held_mut() {
             let unsent = &mut held.server.unsent;
             if unsent.is_empty() {
@@ -294,6 +300,9 @@ impl Relay {
                 if forward {
                     self.to_client.extend_from_slice(&rest[..length]);
                 }
+                if let Some(recorder) = &mut held.server.recorder {
+                    recorder.on_seen(&rest[..length]);
+                }
                 at += length;
                 held.passing = (left > length).then_some((left - length, forward));
                 continue;
@@ -328,6 +337,9 @@ impl Relay {
                     _ => frame.len,
                 };
                 at += length;
+                if let Some(recorder) = replay::recorder(&mut self.phase) {
+                    recorder.on_seen(&rest[..length]);
+                }
                 match self.session.on_passing(frame.tag) {
                     Some(true) if self.unconfirmed() != Unconfirmed::Told => {
                         self.to_client.extend_from_slice(&rest[..length]);
@@ -357,7 +369,7 @@ impl Relay {
         let body = frame.and_then(|frame| bytes.get(HEADER..frame.len));
         match body.map(Report::read) {
             Some(Ok(report)) => self.on_farewell(&report),
-            _ => self.on_server_gone(true),
+            _ => replay::on_server_died(self, true),
         }
     }
 

@@ -98,7 +98,7 @@ impl Relay {
         };
         let is_at_work = matches!(
             self.phase,
-            Phase::Waiting(_) | Phase::ServerEnded(_) | Phase::Ending(_)
+            Phase::Waiting(_) | Phase::Lent(_) | Phase::ServerEnded(_) | Phase::Ending(_)
         );
         let is_between = !is_at_work
             && self.session.flow().is_free()

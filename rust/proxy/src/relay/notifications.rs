@@ -202,7 +202,7 @@ impl Relay {
         let hears = match &self.phase {
             Phase::Idle | Phase::Waiting(_) => true,
             Phase::Serving(held) => held.passing.is_none(),
-            Phase::Skipping | Phase::ServerEnded(_) | Phase::Ending(_) => false,
+            Phase::Skipping | Phase::Lent(_) | Phase::ServerEnded(_) | Phase::Ending(_) => false,
         };
         if hears && self.session.flow().is_free() && !self.session.is_in_aftermath() {
             self.give_up_channels();

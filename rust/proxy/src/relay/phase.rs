@@ -31,6 +31,8 @@ pub enum Phase {
     Skipping,
     /// The client has a server.
     Serving(Held),
+    /// A task has the client's server, or looks for one in place of a lost one (see `replay`).
+    Lent(Listens),
     /// The server has ended the session. Nothing is relayed until the reason is known.
     ServerEnded(Box<Ended>),
     /// The client gets its last output. If it does not read, the proxy disconnects it when this
@@ -180,7 +182,7 @@ impl Phase {
         match self {
             Self::Idle | Self::Waiting(_) | Self::Skipping => true,
             Self::Serving(held) => !held.is_settling(),
-            Self::ServerEnded(_) | Self::Ending(_) => false,
+            Self::Lent(_) | Self::ServerEnded(_) | Self::Ending(_) => false,
         }
     }
 

@@ -68,18 +68,22 @@ impl Relay {
     pub fn forget_server(&mut self, found: bool) -> Option<bool> {
         let held = self.phase.take_held()?;
         let (is_unused, in_message) = (held.is_settling(), held.has_part());
-        self.at.on_parted();
         drop(held.server);
-        self.statements.on_server_lost(&self.hub);
-        self.source.forget_part();
-        if let Some(hearing) = &mut self.hearing {
-            hearing.on_server_lost();
-        }
+        self.forget_in_flight();
         match (found, is_unused) {
             (true, true) => self.pool.lost_unused(&self.hub, held.id),
             (true, false) => self.pool.lost(&self.hub, held.id),
             (false, _) => (),
         }
         Some(in_message)
+    }
+
+    pub(super) fn forget_in_flight(&mut self) {
+        self.at.on_parted();
+        self.statements.on_server_lost(&self.hub);
+        self.source.forget_part();
+        if let Some(hearing) = &mut self.hearing {
+            hearing.on_server_lost();
+        }
     }
 }

@@ -15,8 +15,9 @@ use flightmode_pooler::topology::NodeId;
 use flightmode_wire::report::Report;
 use flightmode_wire::server::TxStatus;
 
-use super::{Phase, Relay};
+use super::{replay, Phase, Relay};
 use crate::client_event::Event;
+use crate::recovery::Interrupted;
 use crate::server::lets_in;
 
 /// A session that the server has ended, while the reason is unknown.
@@ -29,6 +30,8 @@ pub struct Ended {
     pub(super) in_message: bool,
     was_idle: bool,
     cause: Cause,
+    /// Its unit, if that can be recovered after a shutdown.
+    unit: Option<Box<Interrupted>>,
 }
 
 /// A statement this recent can't be the reason why somebody ended the session.
@@ -67,7 +70,7 @@ impl Relay {
             .held()
             .and_then(|held| self.pool.node_of(held.id));
         let (Some(node), false, false) = (node, is_calm, cause == Cause::Server) else {
-            return self.on_server_gone(true);
+            return replay::on_server_died(self, true);
         };
         let mut farewell = Vec::new();
         report.write_error(&mut farewell);
@@ -81,9 +84,10 @@ impl Relay {
         } else {
             !flow.is_running() || (flow.status() == TxStatus::Open && has_just_come)
         };
-        let Some(in_message) = self.forget_server(true) else {
-            return;
-        };
+        let unit = (cause == Cause::Unclear)
+            .then(|| replay::interrupted(self, true))
+            .flatten();
+        let in_message = self.forget_server(true).unwrap_or(false);
         self.phase = Phase::ServerEnded(Box::new(Ended {
             farewell,
             node,
@@ -92,6 +96,7 @@ impl Relay {
             in_message,
             was_idle,
             cause,
+            unit,
         }));
         if cause != Cause::Unclear {
             return self.on_judged(true);
@@ -113,10 +118,15 @@ impl Relay {
         if !matches!(self.phase, Phase::ServerEnded(_)) {
             return;
         }
-        let Phase::ServerEnded(ended) = std::mem::replace(&mut self.phase, Phase::Idle) else {
+        let Phase::ServerEnded(mut ended) = std::mem::replace(&mut self.phase, Phase::Idle) else {
             return;
         };
-        let meaning = if !(goes_on && self.is_still_there(&ended)) {
+        let is_gone = !(goes_on && self.is_still_there(&ended));
+        if let Some(unit) = ended.unit.take().filter(|_| is_gone) {
+            return replay::recover(self, unit);
+        }
+        self.forget_in_flight();
+        let meaning = if is_gone {
             Session::on_server_lost
         } else if ended.was_idle && ended.cause == Cause::TransactionTimeout {
             Session::on_timed_out

@@ -225,6 +225,7 @@ impl Relay {
                     Event::Ahead(_)
                     | Event::Void(_)
                     | Event::Judged(_)
+                    | Event::Returned(_)
                     | Event::Move
                     | Event::Mail
                     | Event::Doubt,

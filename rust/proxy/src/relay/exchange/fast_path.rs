@@ -12,7 +12,8 @@
 use std::io::ErrorKind;
 
 use bytes::{Buf, BytesMut};
-use flightmode_pooler::session::Plain;
+use flightmode_pooler::session::{Plain, Session};
+use flightmode_pooler::transaction::Effect;
 use flightmode_wire::client::FromClient;
 use flightmode_wire::frame::{Rules, Stage, Talker, HEADER};
 use flightmode_wire::round::{renamed, tag_of, Asked, Way};
@@ -22,6 +23,7 @@ use crate::config::PoolMode;
 use crate::net::buffers::{lend, release};
 use crate::net::stream::{hear, read_now, write_now};
 use crate::relay::{Held, Phase, Relay, Right, Woken, Work};
+use crate::server::Server;
 
 /// A request that was sent to the server, or is about to be, and that the session has not recorded.
 pub struct Round {
@@ -100,7 +102,7 @@ impl Relay {
             self.get_server_for(Some(plain.text.asks_value));
         }
         let is_to_go = !self.phase.is_settling() && self.session.reading() == reading;
-        if !is_to_go || !self.send_round(&asked) {
+        if !is_to_go || !self.send_round(&asked, &plain) {
             return false;
         }
         if let Some(held) = self.phase.held_mut() {
@@ -139,13 +141,14 @@ impl Relay {
     }
 
     /// Sends the request. Returns false if there is no server, or it lacks the prepared statement.
-    fn send_round(&mut self, asked: &Asked) -> bool {
+    fn send_round(&mut self, asked: &Asked, plain: &Plain) -> bool {
         let Some(held) = self.phase.held_mut() else {
             return false;
         };
         let (server, said) = (&mut *held.server, &self.source.unread[..]);
         if asked.way != Way::Named {
-            server.send(said);
+            held.has_unnamed &= asked.way != Way::Query;
+            send(server, said, &self.session, plain);
             return true;
         }
         let id = self.statements.find(&said[asked.words.clone()]);
@@ -160,7 +163,7 @@ impl Relay {
         for part in [&front, name.as_bytes(), rest] {
             bytes.extend_from_slice(part);
         }
-        server.send(&bytes);
+        send(server, &bytes, &self.session, plain);
         bytes.clear();
         release(&mut bytes);
         true
@@ -187,6 +190,9 @@ impl Relay {
         self.session
             .on_round(&round.plain, round.way, &round.said, tag, &mut ledger);
         drop(ledger);
+        if let Some(recorder) = &mut held.server.recorder {
+            recorder.on_seen(unread);
+        }
         if self.to_client.is_empty() {
             let sent = write_now(&self.stream, unread);
             self.pool.counts.on_sent(sent);
@@ -231,6 +237,7 @@ impl Relay {
         };
         let unsent = |held: &Held| held.server.unsent.len();
         let left = self.phase.held().map_or(0, unsent);
+        let recorder = (self.phase.held_mut()).and_then(|held| held.server.recorder.take());
         let rules = Rules::new(Talker::Client, Stage::Session);
         while let Ok(Some(frame)) = rules.peek(&said) {
             // Skip the check of statement pooling, because the server already has these messages.
@@ -242,7 +249,24 @@ impl Relay {
         // Recording has queued the messages again. Drop those copies.
         if let Some(held) = self.phase.held_mut() {
             held.server.unsent.truncate(left);
+            held.server.recorder = recorder;
         }
         release(&mut said);
     }
+}
+
+/// Sends and records a request, with a token if it commits.
+fn send(server: &mut Server, said: &[u8], session: &Session, plain: &Plain) {
+    let Some(recorder) = &mut server.recorder else {
+        return server.send(said);
+    };
+    recorder.on_sent(said, session.settings().shared());
+    let Some(kind) = session.committing_round(plain) else {
+        recorder.is_unmarked |=
+            plain.after == TxStatus::Idle && plain.text.effect() == Effect::MayWrite;
+        return server.send(said);
+    };
+    lend(&mut server.unsent);
+    server.unsent.extend_from_slice(said);
+    recorder.mark(kind, &mut server.unsent, &mut server.prepared);
 }

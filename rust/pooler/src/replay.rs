@@ -1,0 +1,60 @@
+//! Lets a transaction outlive its server: finds out whether it has committed, or runs it again.
+//!
+//! All of this happens below the session, on the bytes between the proxy and a server. The session
+//! does not notice that another server gives the rest of the answer.
+//!
+//! - [`tape`]: records what a unit has sent and seen
+//! - [`commit`]: puts a token into a commit record, and holds the answer until the commit is over
+//! - [`script`]: reads a tape, and decides whether it may run again
+//! - [`generated`]: makes a replayed INSERT keep the keys that the client has seen
+//! - [`reason`]: why a transaction is not covered
+//!
+//! Rules
+//! - A unit runs again only if it provably has not committed, and never can.
+//! - It goes on only if each answer that the client has seen is the same, byte for byte.
+//! - Its commit is sent only after that comparison.
+//! - What is not known to stay inside the transaction is never run again.
+//!
+//! docs/explanation/replay.md has the proof.
+
+pub mod commit;
+pub mod generated;
+pub mod reason;
+pub mod script;
+pub mod tape;
+
+use flightmode_wire::client::FromClient;
+use flightmode_wire::frame::{Rules, Stage, Talker, HEADER};
+
+/// The setting by which a session or a transaction opts out.
+pub const SETTING: &str = "flightmode.replay";
+
+/// Whether this value of [`SETTING`] forbids a replay. A value that is misspelled does.
+pub fn opts_out(value: &[u8]) -> bool {
+    !value.is_empty() && !value.eq_ignore_ascii_case(b"full") && !value.eq_ignore_ascii_case(b"on")
+}
+
+/// Iterates over the complete messages at the start of `bytes`.
+pub fn messages(talker: Talker, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let rules = Rules::new(talker, Stage::Session);
+    std::iter::from_fn(move || {
+        let frame = rules.peek(bytes).ok()??;
+        let (message, rest) = bytes.split_at_checked(frame.len)?;
+        bytes = rest;
+        Some(message)
+    })
+}
+
+/// Iterates over the messages that were sent to a server.
+pub fn requests(sent: &[u8]) -> impl Iterator<Item = FromClient<'_>> {
+    messages(Talker::Client, sent).filter_map(|raw| FromClient::read(raw[0], &raw[HEADER..]).ok())
+}
+
+/// Writes a moment as an SQL expression. `micros` counts from the year 2000, as Postgres does.
+pub fn moment(kind: &str, micros: i64) -> String {
+    let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
+    format!(
+        "('2000-01-01 00:00:00+00'::pg_catalog.{kind} OPERATOR(pg_catalog.+) \
+         '{seconds} seconds {rest} microseconds'::pg_catalog.interval)"
+    )
+}

@@ -1,0 +1,341 @@
+//! Sends a request that commits together with its token, and holds its answer until it is over.
+//!
+//! The *token* is a moment in microseconds. With the server's replication origin, it goes into the
+//! commit record, where a new primary can find it. The statement that sets it is in the same group
+//! as the commit. So it costs no round trip, and nothing commits if it fails.
+//!
+//! A write outside a transaction gets a Flush before its Sync. Its answer then reaches the proxy
+//! before the commit begins, and is there if the commit is found later. A simple query has no such
+//! place, so it is sent in the extended protocol.
+
+use bytes::BytesMut;
+use flightmode_wire::client::{Bind, FromClient, Object, Parse};
+use flightmode_wire::frame::{Rules, Stage, Talker, HEADER};
+use flightmode_wire::report::Report;
+use flightmode_wire::server::{FromServer, TxStatus};
+
+use super::requests;
+
+/// The name of the token's statement and portal.
+const NAME: &[u8] = b"fm_token";
+/// Sets the token. It fails if the database has a logical slot, whose name is no position: a
+/// consumer that filters by origin would skip the transaction.
+const SQL: &[u8] = b"SELECT pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()), \
+    EXISTS (SELECT FROM pg_catalog.pg_publication), \
+    pg_catalog.pg_replication_origin_xact_setup(COALESCE((\
+    SELECT slot_name::pg_catalog.text::pg_catalog.pg_lsn \
+    FROM pg_catalog.pg_get_replication_slots() \
+    WHERE datoid OPERATOR(pg_catalog.=) $2 LIMIT 1), '0/1'), $1)";
+/// `timestamptz` and `oid`.
+const TYPES: &[u8] = &[0, 0, 4, 160, 0, 0, 0, 26];
+const SYNC: &[u8] = b"S\0\0\0\x04";
+const FLUSH: &[u8] = b"H\0\0\0\x04";
+/// A longer answer is not held.
+const MOST_HELD: usize = 256 << 10;
+/// A buffer up to this size serves the next commit too.
+const REUSED: usize = 4 << 10;
+
+/// The kind of request that commits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// The COMMIT of a transaction block.
+    Commit,
+    /// Statements outside a transaction block.
+    Alone,
+}
+
+/// What the token's statement needs.
+#[derive(Clone, Copy, Debug)]
+pub struct Token {
+    pub micros: i64,
+    pub database: u32,
+    /// Whether the server has the statement.
+    pub is_prepared: bool,
+}
+
+/// What the token's statement has returned.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Facts {
+    /// No later transaction gets a lower ID.
+    pub floor: u64,
+    pub has_publication: bool,
+}
+
+/// The state after some of the server's output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    Waits,
+    /// The whole answer is released.
+    Over(Facts),
+    /// The token's statement has failed, so the request did not run.
+    Refused {
+        was_cancelled: bool,
+    },
+}
+
+/// A request that commits, from when it is sent until it is answered.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
+pub struct Commit {
+    /// Its kind and token. `None` if no such request is in flight.
+    sent: Option<(Kind, i64)>,
+    is_query: bool,
+    /// The COMMIT as the session has sent it. Empty for `Kind::Alone`.
+    request: Vec<u8>,
+    /// How many of the request's messages have no complete reply yet.
+    unanswered: usize,
+    facts: Facts,
+    has_token: bool,
+    has_failed: bool,
+    /// The server's output that was not looked at yet.
+    raw: Vec<u8>,
+    held: Vec<u8>,
+    /// The warning that no standby has confirmed the commit.
+    warning: Vec<u8>,
+    /// The answer was too long to hold, so the client has a part of it.
+    is_streaming: bool,
+    /// The bytes that remain of a long message that is released in parts.
+    passing: usize,
+}
+
+impl Commit {
+    /// The kind and token of the request in flight.
+    pub fn in_flight(&self) -> Option<(Kind, i64)> {
+        self.sent
+    }
+
+    /// Whether the client has received a part of the answer.
+    pub fn is_partly_seen(&self) -> bool {
+        self.is_streaming
+    }
+
+    /// Appends what the server gets in place of `request`, which is one query or one whole group.
+    pub fn send(&mut self, kind: Kind, token: Token, request: &[u8], out: &mut Vec<u8>) {
+        self.reset();
+        self.sent = Some((kind, token.micros));
+        self.is_query = request.first() == Some(&b'Q');
+        write_token(token, out);
+        if self.is_query {
+            write_as_group(&request[HEADER..request.len() - 1], out);
+            self.unanswered = 4;
+        } else {
+            out.extend_from_slice(&request[..request.len() - SYNC.len()]);
+            let all = super::messages(Talker::Client, request);
+            self.unanswered = all.filter(|raw| !matches!(raw[0], b'H' | b'S')).count();
+        }
+        match kind {
+            Kind::Commit => self.request.extend_from_slice(request),
+            Kind::Alone => out.extend_from_slice(FLUSH),
+        }
+        out.extend_from_slice(SYNC);
+    }
+
+    /// Takes the server's output from `unread[from..]`, and puts back what the session may see.
+    pub fn sift(&mut self, unread: &mut BytesMut, from: usize) -> Progress {
+        let mut raw = std::mem::take(&mut self.raw);
+        raw.extend_from_slice(&unread[from..]);
+        unread.truncate(from);
+        let (mut at, mut progress) = (0, Progress::Waits);
+        while progress == Progress::Waits && at < raw.len() {
+            let Some((length, next)) = self.take(&raw[at..], unread) else {
+                break;
+            };
+            (at, progress) = (at + length, next);
+        }
+        raw.drain(..at);
+        if let Progress::Over(_) = progress {
+            unread.extend_from_slice(&raw);
+            raw.clear();
+            self.reset();
+        }
+        raw.shrink_to(REUSED);
+        self.raw = raw;
+        progress
+    }
+
+    /// Takes what a lost server had still sent. It may complete the held answer.
+    pub fn on_last_output(&mut self, output: &[u8]) {
+        let mut raw = std::mem::take(&mut self.raw);
+        raw.extend_from_slice(output);
+        let mut unseen = BytesMut::new();
+        let all = super::messages(Talker::Server, &raw);
+        for message in all.take_while(|message| message[0] != b'Z') {
+            if self.is_streaming || self.held.len() + message.len() > MOST_HELD {
+                return;
+            }
+            self.take(message, &mut unseen);
+        }
+    }
+
+    /// Gives up the output that was not looked at, for a caller that discards the answer.
+    pub fn take_raw(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.raw)
+    }
+
+    /// The whole answer, given that the request has committed. `None` if a part of it was lost.
+    pub fn answer(&self) -> Option<Vec<u8>> {
+        if !self.request.is_empty() {
+            return Some(answer_to(&self.request, b"COMMIT"));
+        }
+        let is_whole = self.unanswered == 0 && !self.has_failed && !self.is_streaming;
+        let mut answer = is_whole.then(|| self.held.clone())?;
+        FromServer::ReadyForQuery(TxStatus::Idle).write(&mut answer);
+        Some(answer)
+    }
+
+    /// Handles the first message of `rest`, and returns the bytes used. `None` if it is incomplete.
+    fn take(&mut self, rest: &[u8], out: &mut BytesMut) -> Option<(usize, Progress)> {
+        if self.passing > 0 {
+            let length = self.passing.min(rest.len());
+            out.extend_from_slice(&rest[..length]);
+            self.passing -= length;
+            return Some((length, Progress::Waits));
+        }
+        let Ok(frame) = Rules::new(Talker::Server, Stage::Session).peek(rest) else {
+            // The session reports it, and gives the server up.
+            out.extend_from_slice(rest);
+            return Some((rest.len(), Progress::Waits));
+        };
+        let frame = frame?;
+        let is_bulk = self.has_token && matches!(frame.tag, b'D' | b'N');
+        if is_bulk && (self.is_streaming || self.held.len() + frame.len > MOST_HELD) {
+            self.is_streaming = true;
+            out.extend_from_slice(&self.held);
+            self.held.clear();
+            if frame.tag == b'D' || frame.len > MOST_HELD {
+                self.passing = frame.len;
+                return Some((0, Progress::Waits));
+            }
+        }
+        let message = rest.get(..frame.len)?;
+        Some((frame.len, self.on_message(message, out)))
+    }
+
+    fn on_message(&mut self, message: &[u8], out: &mut BytesMut) -> Progress {
+        let (tag, body) = (message[0], &message[HEADER..]);
+        let report = matches!(tag, b'E' | b'N').then(|| Report::read(body).ok());
+        match (tag, report.flatten()) {
+            // If the server is lost next, the commit is confirmed on the new primary.
+            (b'N', Some(report)) if report.is_unconfirmed_commit() => {
+                self.warning = message.to_vec();
+            }
+            (b'E', Some(report)) if report.is_fatal() => out.extend_from_slice(message),
+            (b'N' | b'S' | b'A', _) => out.extend_from_slice(message),
+            (b'E', report) if !self.has_token => {
+                let was_cancelled = report.is_some_and(|one| one.sqlstate() == Some("57014"));
+                return Progress::Refused { was_cancelled };
+            }
+            (b'D', _) if !self.has_token => self.facts = read_facts(body).unwrap_or_default(),
+            (_, _) if !self.has_token => self.has_token = tag == b'C',
+            (b'Z', _) => {
+                for part in [&self.warning[..], &self.held, message] {
+                    out.extend_from_slice(part);
+                }
+                return Progress::Over(self.facts);
+            }
+            _ => self.hold(message),
+        }
+        Progress::Waits
+    }
+
+    fn hold(&mut self, message: &[u8]) {
+        let tag = message[0];
+        if matches!(tag, b'1' | b'2' | b'3' | b'n' | b'T' | b'C' | b's' | b'I') {
+            self.unanswered = self.unanswered.saturating_sub(1);
+        }
+        if tag == b'E' && self.is_query && self.unanswered == 0 {
+            // The commit has failed. A simple query gets no tag then.
+            let last = super::messages(Talker::Server, &self.held).last();
+            let length = self.held.len() - last.map_or(0, <[u8]>::len);
+            self.held.truncate(length);
+        }
+        self.has_failed |= tag == b'E';
+        if !(self.is_query && matches!(tag, b'1' | b'2' | b'n')) {
+            self.held.extend_from_slice(message);
+        }
+    }
+
+    fn reset(&mut self) {
+        for buffer in [&mut self.request, &mut self.held, &mut self.warning] {
+            buffer.clear();
+            buffer.shrink_to(REUSED);
+        }
+        self.sent = None;
+        (self.has_token, self.has_failed, self.is_streaming) = (false, false, false);
+        self.facts = Facts::default();
+    }
+}
+
+fn write_token(token: Token, out: &mut Vec<u8>) {
+    if !token.is_prepared {
+        FromClient::Close(Object::Statement(NAME)).write(out);
+        let (name, sql, types) = (NAME, SQL, TYPES);
+        Parse { name, sql, types }.write(out);
+    }
+    // One format, binary, for the two values and for the results.
+    let mut values = *b"\0\x01\0\x01\0\x02\0\0\0\x08........\0\0\0\x04....\0\x01\0\x01";
+    values[10..18].copy_from_slice(&token.micros.to_be_bytes());
+    values[22..26].copy_from_slice(&token.database.to_be_bytes());
+    let (portal, statement, values) = (NAME, NAME, &values[..]);
+    let bind = Bind {
+        portal,
+        statement,
+        values,
+    };
+    FromClient::Bind(bind).write(out);
+    let max_rows = 0;
+    FromClient::Execute { portal, max_rows }.write(out);
+}
+
+fn write_as_group(sql: &[u8], out: &mut Vec<u8>) {
+    /// Bind, Describe and Execute of the unnamed portal, with results as text.
+    const RUN: &[u8] = b"B\0\0\0\x0c\0\0\0\0\0\0\0\0D\0\0\0\x06P\0E\0\0\0\x09\0\0\0\0\0";
+    let (name, types) = (&[][..], &[][..]);
+    Parse { name, sql, types }.write(out);
+    out.extend_from_slice(RUN);
+}
+
+fn read_facts(row: &[u8]) -> Option<Facts> {
+    Some(Facts {
+        floor: u64::from_be_bytes(row.get(6..14)?.try_into().ok()?),
+        has_publication: *row.get(18)? != 0,
+    })
+}
+
+/// The answer of a server to a request that only ends a transaction, with this command tag.
+pub fn answer_to(request: &[u8], tag: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    let (done, ready) = (
+        FromServer::CommandComplete(tag),
+        FromServer::ReadyForQuery(TxStatus::Idle),
+    );
+    for message in requests(request) {
+        let replies: &[FromServer] = match message {
+            FromClient::Query(_) => &[done.clone(), ready.clone()],
+            FromClient::Parse(_) => &[FromServer::ParseComplete],
+            FromClient::Bind(_) => &[FromServer::BindComplete],
+            FromClient::Close(_) => &[FromServer::CloseComplete],
+            FromClient::Describe(Object::Portal(_)) => &[FromServer::NoData],
+            FromClient::Describe(Object::Statement(_)) => &[
+                FromServer::ParameterDescription(&[0, 0]),
+                FromServer::NoData,
+            ],
+            FromClient::Execute { .. } => std::slice::from_ref(&done),
+            FromClient::Sync => std::slice::from_ref(&ready),
+            _ => &[],
+        };
+        replies.iter().for_each(|reply| reply.write(&mut out));
+    }
+    out
+}
+
+/// Whether `answer_to` fits this request: it has one statement, and ends with its query or Sync.
+pub fn is_one_statement(request: &[u8]) -> bool {
+    let tags = super::messages(Talker::Client, request).map(|raw| raw[0]);
+    // A Close makes room for a statement. It may come anywhere.
+    let tags: Vec<u8> = tags.filter(|tag| *tag != b'C').collect();
+    let forms: [&[u8]; 7] = [
+        b"Q", b"BES", b"BDES", b"PBES", b"PBDES", b"PDBES", b"PDBDES",
+    ];
+    forms.contains(&&tags[..])
+}

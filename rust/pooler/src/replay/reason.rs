@@ -1,0 +1,65 @@
+//! Why a client notices the loss of its server, in the words of `SHOW REPLAY`.
+
+/// Why a transaction is not replayed, or its outcome is not known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    OutcomeOnly,
+    OptedOut,
+    TooLarge,
+    Statement,
+    Effects,
+    SessionState,
+    Pipelined,
+    NoOrigin,
+    Consumers,
+    Differs,
+    Cancelled,
+    Timeout,
+    TooOften,
+    AnswerLost,
+    NoRecord,
+}
+
+impl Reason {
+    /// Its name, and what it means for a user.
+    pub fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Self::OutcomeOnly => ("outcome_only", "proxy.replay is \"outcome\""),
+            Self::OptedOut => ("opted_out", "the client has set flightmode.replay"),
+            Self::TooLarge => ("too_large", "its statements and answers exceed 1 MiB"),
+            Self::Statement => (
+                "statement",
+                "it has DDL, COPY, CALL, DO or another statement that is never replayed",
+            ),
+            Self::Effects => (
+                "outside_effects",
+                "a function, trigger or table may have effects outside the transaction",
+            ),
+            Self::SessionState => (
+                "session_state",
+                "the client listens, reads from a standby, or is pinned to its server",
+            ),
+            Self::Pipelined => (
+                "pipelined",
+                "its commit was sent together with other statements",
+            ),
+            Self::NoOrigin => (
+                "no_origin",
+                "the server had no replication origin: run `flightmode upgrade`",
+            ),
+            Self::Consumers => (
+                "logical_replication",
+                "the database has a publication or a logical slot",
+            ),
+            Self::Differs => ("differs", "the new primary gave another answer"),
+            Self::Cancelled => ("cancelled", "its statement was cancelled"),
+            Self::Timeout => ("timeout", "it did not get done within hold_for"),
+            Self::TooOften => ("too_often", "its server was lost again and again"),
+            Self::AnswerLost => ("answer_lost", "it committed, but its answer was lost"),
+            Self::NoRecord => (
+                "no_commit_times",
+                "the new primary could not tell: see the proxy's log",
+            ),
+        }
+    }
+}

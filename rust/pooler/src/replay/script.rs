@@ -1,0 +1,204 @@
+//! Reads the statements of a tape, and decides whether they may run again.
+//!
+//! The SQL is read only after a server is lost, or for a sample. So this costs a transaction
+//! nothing.
+
+use std::collections::BTreeMap;
+
+use flightmode_wire::client::{FromClient, Object};
+
+use super::commit::is_one_statement;
+use super::reason::Reason;
+use super::tape::{Exchange, Tape};
+use super::{requests, SETTING};
+use crate::lexer::{tokens, Token};
+use crate::routines::Routines;
+use crate::statement::{pieces, read_one, Said, Statement};
+use crate::transaction::Effect;
+
+/// The first words of the statements that stay inside their transaction.
+const ALLOWED: [&str; 22] = [
+    "select",
+    "insert",
+    "update",
+    "delete",
+    "merge",
+    "with",
+    "values",
+    "table",
+    "truncate",
+    "lock",
+    "begin",
+    "start",
+    "savepoint",
+    "release",
+    "set",
+    "reset",
+    "show",
+    "notify",
+    "declare",
+    "fetch",
+    "move",
+    "close",
+];
+
+/// The SQL and the parameter types of a prepared statement.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Source {
+    pub sql: Vec<u8>,
+    pub types: Vec<u8>,
+}
+
+/// Prepared statements, by their names on the server.
+pub type Sources = BTreeMap<Vec<u8>, Source>;
+
+/// A tape that was read.
+#[derive(Debug)]
+pub struct Script<'a> {
+    pub exchanges: Vec<Exchange<'a>>,
+    /// Each statement that was sent to run, with the number of its exchange.
+    statements: Vec<(usize, Statement, Vec<Token<'a>>)>,
+}
+
+impl<'a> Script<'a> {
+    /// Reads a tape. `prepared` has the statements that the server had before.
+    pub fn read(tape: &'a Tape, prepared: &'a Sources, standard: bool) -> Result<Self, Reason> {
+        let exchanges = tape.exchanges().ok_or(Reason::TooLarge)?;
+        let mut parsed: BTreeMap<&[u8], &[u8]> = BTreeMap::new();
+        let mut statements = Vec::new();
+        for (at, exchange) in exchanges.iter().enumerate() {
+            for message in requests(exchange.sent) {
+                let sql = match message {
+                    FromClient::Query(sql) => sql,
+                    FromClient::Parse(parse) => {
+                        parsed.insert(parse.name, parse.sql);
+                        continue;
+                    }
+                    FromClient::Bind(bind) => {
+                        let before = prepared.get(bind.statement).map(|one| &one.sql[..]);
+                        let found = parsed.get(bind.statement).copied().or(before);
+                        found.ok_or(Reason::Statement)?
+                    }
+                    FromClient::FunctionCall(_) => return Err(Reason::Statement),
+                    _ => continue,
+                };
+                let words = tokens(sql, standard).map_err(|_| Reason::Statement)?;
+                statements.extend(pieces(&words).map(|one| (at, read_one(one), one.to_vec())));
+            }
+        }
+        Ok(Self {
+            exchanges,
+            statements,
+        })
+    }
+
+    /// The last request, if it is only a ROLLBACK that has no reply yet. No server is needed to
+    /// answer it.
+    pub fn rollback(&self) -> Option<&'a [u8]> {
+        let last = self.exchanges.last()?;
+        let is_plain = !last.is_over && last.answers().count() == 0 && is_one_statement(last.sent);
+        (is_plain && self.ends_with(&Said::Rollback) && self.is_in_one_block()).then_some(last.sent)
+    }
+
+    /// Whether the last exchange has one statement, which ends the transaction in this way.
+    fn ends_with(&self, said: &Said) -> bool {
+        let last = self.exchanges.len().saturating_sub(1);
+        let mut all = self.statements.iter().filter(|(at, ..)| *at == last);
+        let is_it = |one: &Statement| one.said == *said && !one.chains;
+        matches!((all.next(), all.next()), (Some((_, one, _)), None) if is_it(one))
+    }
+
+    /// Whether all statements are in one transaction block, which only the last exchange may end.
+    pub fn is_in_one_block(&self) -> bool {
+        let ends = |(_, one, _): &&(usize, Statement, _)| {
+            matches!(
+                one.said,
+                Said::Commit | Said::Rollback | Said::PrepareTransaction
+            )
+        };
+        let ends_last = self.ends_with(&Said::Commit) || self.ends_with(&Said::Rollback);
+        let begins = self
+            .statements
+            .first()
+            .is_some_and(|(_, one, _)| one.said == Said::Begin && one.effect == Effect::ReadOnly);
+        begins
+            && self.statements.iter().filter(ends).count() == usize::from(ends_last)
+            && self.has_surely_begun()
+    }
+
+    /// Whether the BEGIN has succeeded, or nothing can have run if it has failed.
+    fn has_surely_begun(&self) -> bool {
+        let answers = self.exchanges.iter().flat_map(Exchange::answers);
+        let mut ready = answers.filter(|message| message[0] == b'Z');
+        if let Some(first) = ready.next() {
+            return first.last() != Some(&b'I');
+        }
+        let sent = self.exchanges.iter().flat_map(|one| requests(one.sent));
+        let ends_group = |one: &FromClient| matches!(one, FromClient::Sync | FromClient::Query(_));
+        sent.skip_while(|one| !ends_group(one)).count() <= 1
+    }
+
+    /// Whether a COMMIT is among the statements.
+    pub fn commits(&self) -> bool {
+        let mut all = self.statements.iter();
+        all.any(|(_, one, _)| one.said == Said::Commit)
+    }
+
+    /// Why the statements must not run again, judging by their SQL.
+    pub fn exclusion(&self) -> Option<Reason> {
+        let is_allowed = |(_, one, words): &(usize, Statement, Vec<Token>)| match one.said {
+            Said::Commit | Said::Rollback | Said::RollbackTo(_) | Said::Deallocate(None) => true,
+            Said::Pins(_) | Said::Unpins(_) | Said::Listen(_) => false,
+            _ => {
+                let first = words.iter().find(|token| **token != Token::Sign(b'('));
+                first.is_some_and(|first| first.is_any(&ALLOWED))
+            }
+        };
+        // This finds the name also where it is a parameter of `set_config`.
+        let names_setting = |exchange: &Exchange| {
+            let mut all = exchange.sent.windows(SETTING.len());
+            all.any(|part| part.eq_ignore_ascii_case(SETTING.as_bytes()))
+        };
+        let in_words = |(.., words): &(usize, Statement, Vec<Token>)| {
+            words.iter().any(|token| match token {
+                Token::Text(text) => text.eq_ignore_ascii_case(SETTING.as_bytes()),
+                token => token.is_name(SETTING),
+            }) || (words.windows(3))
+                .any(|of| of[0].is_name("flightmode") && of[2].is_name("replay"))
+        };
+        if self.exchanges.iter().any(names_setting) || self.statements.iter().any(in_words) {
+            Some(Reason::OptedOut)
+        } else {
+            (!self.statements.iter().all(is_allowed)).then_some(Reason::Statement)
+        }
+    }
+
+    /// Whether a statement may have an effect that no rollback undoes. One that hides what it runs,
+    /// such as DO, may if anything in the database has.
+    pub fn has_effects(&self, routines: &Routines) -> bool {
+        self.statements.iter().any(|(.., words)| {
+            let hides = words[0].is_any(&["do", "execute"]);
+            routines.has_effects(words) || (hides && routines.has_any_effects())
+        })
+    }
+}
+
+/// The prepared statements that `sent` uses without parsing them first.
+pub fn unparsed(sent: &[u8]) -> Vec<&[u8]> {
+    let (mut parsed, mut used) = (Vec::new(), Vec::new());
+    for message in requests(sent) {
+        let name = match message {
+            FromClient::Parse(parse) => {
+                parsed.push(parse.name);
+                continue;
+            }
+            FromClient::Bind(bind) => bind.statement,
+            FromClient::Describe(Object::Statement(name)) => name,
+            _ => continue,
+        };
+        if !parsed.contains(&name) && !used.contains(&name) {
+            used.push(name);
+        }
+    }
+    used
+}

@@ -1,0 +1,176 @@
+//! Records the bytes that one unit has sent to its server, and those that it has seen.
+//!
+//! An *exchange* runs from one moment without outstanding replies to the next. The answers are kept
+//! whole: a copy is cheaper than a hash, has no collisions, and has the keys of `generated`.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use flightmode_wire::frame::{Talker, HEADER};
+use flightmode_wire::report::Report;
+
+use super::messages;
+
+/// The bytes that one tape, and all tapes of a shard, may hold.
+pub const MOST: usize = 1 << 20;
+pub const MOST_IN_ALL: usize = 64 << 20;
+/// A buffer up to this size serves the next unit too.
+const REUSED: usize = 16 << 10;
+
+/// The bytes that all tapes of a shard hold.
+pub type Used = Rc<Cell<usize>>;
+
+/// The recording of one unit.
+#[derive(Debug)]
+pub struct Tape {
+    sent: Vec<u8>,
+    seen: Vec<u8>,
+    /// The lengths of `sent` and `seen` at the end of each exchange.
+    ends: Vec<(usize, usize)>,
+    /// The bytes of the exchange in flight. They are counted also when nothing is kept.
+    in_flight: (usize, usize),
+    is_too_large: bool,
+    used: Used,
+}
+
+/// Some messages, and the replies to them that the session has seen.
+#[derive(Clone, Copy, Debug)]
+pub struct Exchange<'a> {
+    pub sent: &'a [u8],
+    pub seen: &'a [u8],
+    /// Whether all replies have come.
+    pub is_over: bool,
+}
+
+impl<'a> Exchange<'a> {
+    /// The replies that a replay must repeat.
+    pub fn answers(&self) -> impl Iterator<Item = &'a [u8]> {
+        messages(Talker::Server, self.seen).filter(|message| is_answer(message))
+    }
+}
+
+/// Whether a server's message answers a request. Notices, parameters and notifications don't, nor
+/// does the error that ends the session.
+pub fn is_answer(message: &[u8]) -> bool {
+    match message[0] {
+        b'N' | b'S' | b'A' => false,
+        b'E' => !Report::read(&message[HEADER..]).is_ok_and(|report| report.is_fatal()),
+        _ => true,
+    }
+}
+
+impl Tape {
+    pub fn new(used: Used) -> Self {
+        Self {
+            sent: Vec::new(),
+            seen: Vec::new(),
+            ends: Vec::new(),
+            in_flight: (0, 0),
+            is_too_large: false,
+            used,
+        }
+    }
+
+    /// Whether the unit has sent nothing yet.
+    pub fn is_blank(&self) -> bool {
+        self.sent.is_empty() && !self.is_too_large
+    }
+
+    pub fn on_sent(&mut self, bytes: &[u8]) {
+        self.in_flight.0 += bytes.len();
+        if self.takes(bytes.len()) {
+            self.sent.extend_from_slice(bytes);
+        }
+    }
+
+    pub fn on_seen(&mut self, bytes: &[u8]) {
+        if self.is_blank() {
+            return;
+        }
+        self.in_flight.1 += bytes.len();
+        if self.takes(bytes.len()) {
+            self.seen.extend_from_slice(bytes);
+        }
+    }
+
+    /// Ends the exchange in flight, because no reply is outstanding.
+    pub fn on_rest(&mut self) {
+        let (sent, _) = std::mem::take(&mut self.in_flight);
+        if sent > 0 && !self.is_too_large {
+            self.ends.push((self.sent.len(), self.seen.len()));
+        }
+    }
+
+    /// Whether the exchange in flight has this many bytes, and no reply yet.
+    pub fn has_only_sent(&self, length: usize) -> bool {
+        self.in_flight == (length, 0)
+    }
+
+    /// Whether an earlier exchange may have run a statement.
+    pub fn has_executed(&self) -> bool {
+        let runs = |message: &[u8]| matches!(message[0], b'E' | b'Q' | b'F');
+        let until = self.ends.last().map_or(0, |(sent, _)| *sent);
+        match self.is_too_large {
+            true => !self.ends.is_empty(),
+            false => messages(Talker::Client, &self.sent[..until]).any(runs),
+        }
+    }
+
+    /// All exchanges, in order. `None` if the unit was too large to keep.
+    pub fn exchanges(&self) -> Option<Vec<Exchange<'_>>> {
+        if self.is_too_large {
+            return None;
+        }
+        let last = (self.in_flight.0 > 0).then_some((self.sent.len(), self.seen.len()));
+        let mut from = (0, 0);
+        let all = self.ends.iter().copied().chain(last).enumerate();
+        let cut = |(at, to): (usize, (usize, usize))| {
+            let from = std::mem::replace(&mut from, to);
+            Exchange {
+                sent: &self.sent[from.0..to.0],
+                seen: &self.seen[from.1..to.1],
+                is_over: at < self.ends.len(),
+            }
+        };
+        Some(all.map(cut).collect())
+    }
+
+    /// Makes the tape ready for the next unit.
+    pub fn clear(&mut self) {
+        self.forget();
+        self.ends.clear();
+        self.ends.shrink_to(REUSED / 16);
+        self.in_flight = (0, 0);
+        self.is_too_large = false;
+    }
+
+    /// Counts more bytes, or gives the recording up if they don't fit.
+    fn takes(&mut self, more: usize) -> bool {
+        if self.is_too_large {
+            return false;
+        }
+        let in_all = self.used.get() + more;
+        if self.sent.len() + self.seen.len() + more > MOST || in_all > MOST_IN_ALL {
+            self.forget();
+            self.is_too_large = true;
+            return false;
+        }
+        self.used.set(in_all);
+        true
+    }
+
+    fn forget(&mut self) {
+        let held = self.sent.len() + self.seen.len();
+        self.used.set(self.used.get() - held);
+        for buffer in [&mut self.sent, &mut self.seen] {
+            buffer.clear();
+            buffer.shrink_to(REUSED);
+        }
+    }
+}
+
+impl Drop for Tape {
+    fn drop(&mut self) {
+        self.forget();
+    }
+}

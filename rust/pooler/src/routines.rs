@@ -1,0 +1,121 @@
+//! Knows what the functions and tables of a database can do besides changing rows.
+//!
+//! A statement's SQL does not show what its functions, triggers and views do. So the proxy reads
+//! their bodies from the catalog. It needs that to pin a client whose function leaves state in the
+//! session, and to refuse a replay.
+//!
+//! Rule: err on the safe side. Objects with the same name count as one, whatever their schema, and
+//! a body uses everything that it names.
+
+use std::collections::HashMap;
+
+use crate::lexer::{tokens, Token};
+use crate::statement::{state_in_body, Pin};
+
+/// The query whose rows `Routines::new` takes.
+pub const QUESTION: &str = include_str!("routines.sql");
+/// The name of what every statement may use: operators, casts and domains.
+const EVERYTHING: &[u8] = b"*";
+
+/// The pins that a function can cause. Each has one bit, and `EFFECT` has the next.
+const PINS: [Pin; 4] = [
+    Pin::AdvisoryLock,
+    Pin::Setting,
+    Pin::Temporary,
+    Pin::Function,
+];
+const EFFECT: u8 = 1 << PINS.len();
+
+/// The names that can do more than change rows.
+#[derive(Debug, Default)]
+pub struct Routines {
+    traits: HashMap<Vec<u8>, u8>,
+    has_any_effects: bool,
+}
+
+impl Routines {
+    /// Reads the rows of [`QUESTION`], and follows each use to its end.
+    pub fn new<'a>(rows: impl Iterator<Item = [&'a [u8]; 3]>) -> Self {
+        let mut users: HashMap<Vec<u8>, Vec<Vec<u8>>> = HashMap::new();
+        let (mut found, mut has_any_effects) = (Vec::new(), false);
+        for [kind, name, text] in rows {
+            let name = key(name);
+            match kind {
+                b"u" => users.entry(key(text)).or_default().push(name),
+                b"b" => {
+                    let words = tokens(text, true);
+                    let own = words.as_deref().map_or(EFFECT, traits_of);
+                    for used in words.iter().flatten().filter_map(Token::name) {
+                        users.entry(key(&used)).or_default().push(name.clone());
+                    }
+                    has_any_effects |= own & EFFECT != 0;
+                    found.push((name, own));
+                }
+                _ => {
+                    has_any_effects |= kind == b"o";
+                    // Only the bodies of SQL-standard functions name these without a text.
+                    let own = traits_of(&[Token::Word(&name), Token::Sign(b'(')]);
+                    found.push((name, own | EFFECT));
+                }
+            }
+        }
+        let mut traits: HashMap<Vec<u8>, u8> = HashMap::new();
+        while let Some((name, more)) = found.pop() {
+            if more & !traits.get(&name).unwrap_or(&0) != 0 {
+                let all = users.get(&name).into_iter().flatten();
+                found.extend(all.map(|user| (user.clone(), more)));
+                *traits.entry(name).or_default() |= more;
+            }
+        }
+        Self {
+            traits,
+            has_any_effects,
+        }
+    }
+
+    /// Whether this statement may have an effect that no rollback undoes.
+    pub fn has_effects(&self, words: &[Token]) -> bool {
+        let mut names = words.iter().filter_map(Token::name);
+        self.traits.contains_key(EVERYTHING) || names.any(|name| self.of(&name) != 0)
+    }
+
+    /// Whether any function or table of a user may have such an effect.
+    pub fn has_any_effects(&self) -> bool {
+        self.has_any_effects
+    }
+
+    /// The pins that a call of this function needs.
+    pub fn pins(&self, function: &[u8]) -> impl Iterator<Item = Pin> {
+        let traits = self.of(function);
+        PINS.into_iter().filter(move |pin| traits & bit(*pin) != 0)
+    }
+
+    fn of(&self, name: &[u8]) -> u8 {
+        let found = match name {
+            name if name.is_ascii() => self.traits.get(&name[..name.len().min(63)]),
+            name => self.traits.get(&key(name)),
+        };
+        found.copied().unwrap_or(0)
+    }
+}
+
+/// A name as the server stores it. Names that are not ASCII count as one, because the client's
+/// encoding decides about their bytes.
+fn key(name: &[u8]) -> Vec<u8> {
+    match name.is_ascii() {
+        true => name[..name.len().min(63)].to_vec(),
+        false => vec![0x80],
+    }
+}
+
+fn bit(pin: Pin) -> u8 {
+    let at = PINS.iter().position(|known| *known == pin);
+    at.map_or(0, |at| 1 << at)
+}
+
+/// What a body does by itself. Dynamic SQL could do anything.
+fn traits_of(words: &[Token]) -> u8 {
+    let is_unknown = words.iter().any(|word| word.is_any(&["execute", "copy"]));
+    let pins = state_in_body(words).into_iter().map(bit);
+    pins.fold(if is_unknown { EFFECT } else { 0 }, |all, one| all | one)
+}

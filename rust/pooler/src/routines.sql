@@ -1,0 +1,57 @@
+-- Lists what the functions and tables of a database can do. Each row is a kind, a name and a text:
+--   x  the name may have effects outside its transaction
+--   o  the same, for an object that a user has made
+--   b  the text is the body of the function with that name
+--   u  the name uses the function or table that the text names
+-- The name * stands for every statement. This query takes no lock on a user's table.
+SET LOCAL search_path = pg_catalog, pg_temp;
+SET LOCAL statement_timeout = 0;
+SET LOCAL jit = off;
+WITH functions AS (
+    SELECT p.oid, proname::text AS name, provolatile = 'v' AS is_volatile, lanname, lanpltrusted,
+        p.oid >= 16384 AS is_users, prosrc, prosqlbody, prorettype, proargtypes
+    FROM pg_proc p JOIN pg_language l ON l.oid = prolang
+    WHERE p.oid >= 16384 OR provolatile = 'v'
+), tables AS (
+    SELECT oid, relname::text AS name, relkind FROM pg_class
+    WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'f')
+), trees (owner, tree) AS (
+    SELECT ev_class, concat(ev_qual, ev_action) FROM pg_rewrite WHERE ev_class >= 16384
+    UNION ALL SELECT adrelid, adbin::text FROM pg_attrdef
+    UNION ALL SELECT conrelid, conbin::text FROM pg_constraint WHERE oid >= 16384
+    UNION ALL SELECT polrelid, concat(polqual, polwithcheck) FROM pg_policy
+    UNION ALL SELECT tgrelid, tgqual::text FROM pg_trigger
+    UNION ALL SELECT 0, typdefaultbin::text FROM pg_type WHERE typdefaultbin IS NOT NULL
+    UNION ALL SELECT oid, prosqlbody::text FROM functions WHERE is_users
+    UNION ALL SELECT oid, proargdefaults::text FROM pg_proc
+        WHERE oid >= 16384 AND pronargdefaults > 0
+), uses (owner, used) AS (
+    SELECT owner, found[1]::oid FROM trees,
+        regexp_matches(tree, ':(?:funcid|opfuncid|aggfnoid|winfnoid|relid) ([0-9]+)', 'g') AS found
+    UNION SELECT tgrelid, tgfoid FROM pg_trigger WHERE NOT tgisinternal
+    UNION SELECT inhparent, inhrelid FROM pg_inherits
+    UNION SELECT confrelid, conrelid FROM pg_constraint
+        WHERE confdeltype IN ('c', 'n', 'd') OR confupdtype IN ('c', 'n', 'd')
+    UNION SELECT aggfnoid::oid, unnest(ARRAY[aggtransfn, aggfinalfn]::oid[]) FROM pg_aggregate
+        WHERE aggfnoid::oid >= 16384
+    UNION SELECT 0, oprcode::oid FROM pg_operator WHERE oid >= 16384
+    UNION SELECT 0, castfunc FROM pg_cast WHERE oid >= 16384
+), names AS (
+    SELECT oid, name FROM functions UNION ALL SELECT oid, name FROM tables UNION ALL SELECT 0, '*'
+)
+SELECT DISTINCT CASE WHEN is_users THEN 'o' ELSE 'x' END, name, '' FROM functions
+WHERE NOT (is_users AND lanname IN ('sql', 'plpgsql'))
+    AND (is_volatile OR lanname NOT IN ('c', 'internal'))
+    AND NOT 'internal'::regtype = ANY (proargtypes)
+    AND (is_users OR prorettype <> 'trigger'::regtype)
+    AND NOT (lanname IN ('c', 'internal', 'sql') AND name ~ ('^(nextval|random|random_normal'
+        '|array_(sample|shuffle)|gen_random_(uuid|bytes)|gen_salt|uuidv[47]|uuid_generate_v(1|1mc|4)'
+        '|pgp_(sym|pub)_encrypt(_bytea)?|moddatetime|clock_timestamp|timeofday|pg_sleep.*|pg_notify'
+        '|set_config|pg_(try_)?advisory_xact_lock(_shared)?|pg_.*_size|pg_is_in_recovery)$'))
+UNION ALL SELECT 'o', name, '' FROM tables WHERE relkind = 'f'
+UNION ALL SELECT 'b', name, CASE WHEN prosqlbody IS NULL THEN prosrc
+        WHEN prosqlbody::text ~ ':funcid 2078 ' THEN 'set_config' ELSE '' END
+    FROM functions WHERE is_users AND lanname IN ('sql', 'plpgsql')
+UNION ALL SELECT DISTINCT 'u', a.name, b.name
+    FROM uses JOIN names a ON a.oid = owner JOIN names b ON b.oid = used
+    WHERE a.name <> b.name AND used <> 0

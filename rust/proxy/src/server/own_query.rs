@@ -1,0 +1,106 @@
+//! Runs the proxy's own queries on a server that no client is using.
+
+use std::future::poll_fn;
+use std::io;
+use std::task::{ready, Poll};
+
+use bytes::Bytes;
+use flightmode_wire::client::FromClient;
+use flightmode_wire::frame::{Rules, Stage, Talker, HEADER};
+use flightmode_wire::row::{values, Row};
+use flightmode_wire::server::FromServer;
+
+use super::Server;
+use crate::net::stream::{read, write};
+
+/// The rows of an own query, or its error.
+#[derive(Default)]
+pub struct Answer {
+    rows: Vec<Bytes>,
+    pub description: Option<Bytes>,
+    pub error: Option<String>,
+}
+
+impl Answer {
+    pub fn rows(&self) -> impl Iterator<Item = Row<'_>> {
+        self.rows.iter().filter_map(|row| values(&row[HEADER..]))
+    }
+
+    /// The last row as texts, if nothing has failed and it has `N` values. NULL is empty.
+    pub fn last<const N: usize>(&self) -> Option<[String; N]> {
+        let row = self.rows().last().filter(|_| self.error.is_none())?;
+        let text = |value: Option<&[u8]>| String::from_utf8_lossy(value.unwrap_or_default()).into();
+        let texts: Vec<String> = row.into_iter().map(text).collect();
+        texts.try_into().ok()
+    }
+}
+
+impl Server {
+    pub fn queue(&mut self, message: &FromClient) {
+        let mut bytes = Vec::new();
+        message.write(&mut bytes);
+        self.unsent.extend_from_slice(&bytes);
+    }
+
+    /// Sends what is queued, and returns the next message that answers a request. A commit that no
+    /// standby has confirmed counts as a lost server.
+    pub async fn next_answer(&mut self) -> io::Result<Bytes> {
+        loop {
+            let raw = self.next_message().await?;
+            match FromServer::read(raw[0], &raw[HEADER..]).map_err(io::Error::other)? {
+                FromServer::ParameterStatus { name, value } => self.on_status(name, value),
+                FromServer::Error(report) | FromServer::Notice(report)
+                    if report.is_fatal() || report.is_unconfirmed_commit() =>
+                {
+                    return Err(io::ErrorKind::ConnectionAborted.into());
+                }
+                FromServer::Notice(_) | FromServer::Notification { .. } => (),
+                _ => return Ok(raw),
+            }
+        }
+    }
+
+    async fn next_message(&mut self) -> io::Result<Bytes> {
+        let rules = Rules::new(Talker::Server, Stage::Session);
+        poll_fn(|cx| loop {
+            write(&mut self.stream, &mut self.unsent, cx)?;
+            match rules.peek(&self.unread).map_err(io::Error::other)? {
+                Some(frame) if self.unread.len() >= frame.len => {
+                    return Poll::Ready(Ok(self.unread.split_to(frame.len).freeze()));
+                }
+                _ if ready!(read(&mut self.stream, &mut self.unread, cx))? == 0 => {
+                    return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+                }
+                _ => (),
+            }
+        })
+        .await
+    }
+
+    /// Runs a simple query.
+    pub async fn ask(&mut self, sql: impl AsRef<[u8]>) -> io::Result<Answer> {
+        self.queue(&FromClient::Query(sql.as_ref()));
+        self.answer_until(b"Z").await
+    }
+
+    /// Reads up to a message with one of these tags.
+    pub async fn answer_until(&mut self, last: &[u8]) -> io::Result<Answer> {
+        let mut answer = Answer::default();
+        loop {
+            let raw = self.next_answer().await?;
+            let tag = raw[0];
+            match FromServer::read(tag, &raw[HEADER..]) {
+                Ok(FromServer::Error(report)) => {
+                    let words = report.field(b'M').unwrap_or_default();
+                    answer.error = Some(String::from_utf8_lossy(words).into());
+                }
+                _ if tag == b'D' => answer.rows.push(raw),
+                _ if tag == b'T' => answer.description = Some(raw.slice(HEADER..)),
+                _ => (),
+            }
+            if last.contains(&tag) {
+                return Ok(answer);
+            }
+        }
+    }
+}
