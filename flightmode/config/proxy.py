@@ -9,6 +9,7 @@ from flightmode.config.patterns import HBA_FROM, LINE, LISTEN, TEXT, Line, Setti
 from flightmode.config.section import Location, Section, seconds
 
 PoolMode = Literal["transaction", "session", "statement"]
+ReplayMode = Literal["off", "outcome", "full"]
 
 SOCKET_DIR: Final = "/run/flightmode-proxy"
 """The value of `proxy.socket_dir` that messages and the docs suggest."""
@@ -25,6 +26,7 @@ class ProxyPool(Section):
     """Pool settings for one database. Settings that you omit come from [proxy]."""
 
     pool_mode: PoolMode | None = Field(default=None, description="See `proxy.pool_mode`.")
+    replay: ReplayMode | None = Field(default=None, description="See `proxy.replay`.")
     pool_size: int | None = Field(
         default=None, ge=1, le=10_000, description="See `proxy.pool_size`."
     )
@@ -81,6 +83,7 @@ class ProxyUser(Section):
     """Limits for one user."""
 
     pool_mode: PoolMode | None = Field(default=None, description="See `proxy.pool_mode`.")
+    replay: ReplayMode | None = Field(default=None, description="See `proxy.replay`.")
     max_connections: int = Field(
         default=0,
         ge=0,
@@ -192,6 +195,12 @@ class Proxy(Section):
         default="transaction",
         description="When a server connection returns to the pool: after each transaction, "
         "statement, or session.",
+    )
+    replay: ReplayMode = Field(
+        default="full",
+        description="What the proxy does for a transaction whose server is lost. `outcome`: it "
+        "finds out whether the transaction has committed. `full`: it also runs the transaction "
+        "again, if that is safe. A user's setting overrides the database's.",
     )
     pool_size: int = Field(
         default=20, ge=1, le=10_000, description="Server connections for each database and user."
@@ -343,3 +352,9 @@ class Proxy(Section):
         description="Which clients may connect. Without a rule, users with a password may connect "
         "from this machine, and over TLS from other machines.",
     )
+
+    def uses_origins(self) -> bool:
+        """Whether `replay` is on for any client."""
+        pools = [each.replay or self.replay for each in self.databases.values()] or [self.replay]
+        users = [each.replay or "off" for each in self.users.values()]
+        return any(mode != "off" for mode in (*pools, *users))

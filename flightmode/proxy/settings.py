@@ -57,6 +57,7 @@ def settings_of(
             "query": _auth_query(proxy),
             "salt_file": None if salt_file is None else str(salt_file),
         },
+        "replay": proxy.replay,
         "max_prepared": proxy.max_prepared,
         "proxy_protocol": proxy.proxy_protocol,
         "admin": {
@@ -111,6 +112,7 @@ def _databases(proxy: Proxy) -> dict[str, Settings]:
     return {
         name: {key: _own_or(common, pool, key) for key in _OF_ALL}
         | {
+            "replay": pool.replay,
             "dbname": pool.dbname,
             "settings": pool.settings,
             "query_wait_s": pool.query_wait_s,

@@ -7,6 +7,7 @@ import pytest
 
 from flightmode.config import parse
 from flightmode.config.proxy import Proxy
+from flightmode.errors import FlightmodeError
 from flightmode.pki import make_secrets
 from flightmode.proxy.settings import Places, settings_of
 
@@ -72,6 +73,7 @@ def test_a_pool_of_its_own_takes_what_it_does_not_say_from_the_others() -> None:
             "min_pool_size": 2,
             "reserve": 3,
             "max_db_connections": 40,
+            "replay": None,
             "dbname": None,
             "settings": {},
             "query_wait_s": None,
@@ -85,6 +87,7 @@ def test_a_pool_of_its_own_takes_what_it_does_not_say_from_the_others() -> None:
             "min_pool_size": 0,
             "reserve": 0,
             "max_db_connections": 4,
+            "replay": None,
             "dbname": None,
             "settings": {"statement_timeout": "5s"},
             "query_wait_s": None,
@@ -107,6 +110,7 @@ def test_a_database_may_have_a_user_and_a_user_may_have_limits_of_its_own() -> N
     assert told.items() <= databases["app"].items()
     assert users["bob"] == {
         "pool_mode": None,
+        "replay": None,
         "max_connections": 0,
         "max_servers": 2,
         "pool_size": 1,
@@ -116,6 +120,40 @@ def test_a_database_may_have_a_user_and_a_user_may_have_limits_of_its_own() -> N
         "idle_in_transaction_s": None,
         "query_s": None,
     }
+
+
+def test_replay_is_full_unless_the_proxy_a_database_or_a_user_sets_it() -> None:
+    assert settings()["replay"] == "full"
+    made = settings(
+        '[proxy]\nreplay = "outcome"\n[proxy.databases.app]\nreplay = "off"\n'
+        '[proxy.users.bob]\nreplay = "full"\n'
+    )
+    databases, users = made["databases"], made["users"]
+    assert isinstance(databases, dict)
+    assert isinstance(users, dict)
+    modes = (made["replay"], databases["app"]["replay"], users["bob"]["replay"])
+    assert modes == ("outcome", "off", "full")
+
+
+@pytest.mark.parametrize("table", ["proxy", "proxy.databases.app", "proxy.users.bob"])
+@pytest.mark.parametrize("value", ['"on"', "true"])
+def test_a_wrong_replay_mode_is_refused_with_the_choices(table: str, value: str) -> None:
+    with pytest.raises(FlightmodeError, match=rf"{table}\.replay.*off.*outcome.*full"):
+        parse(f"{NODES}[{table}]\nreplay = {value}\n")
+
+
+@pytest.mark.parametrize(
+    ("toml", "uses"),
+    [
+        ("", True),
+        ('[proxy]\nreplay = "off"\n[proxy.users.bob]\n[proxy.databases.app]\n', False),
+        ('[proxy]\nreplay = "off"\n[proxy.users.bob]\nreplay = "outcome"\n', True),
+        ('[proxy]\nreplay = "off"\n[proxy.databases.app]\nreplay = "full"\n', True),
+        ('[proxy.databases.app]\nreplay = "off"\n', False),
+    ],
+)
+def test_origins_are_needed_if_any_client_has_replay(toml: str, uses: bool) -> None:
+    assert parse(NODES + toml).proxy.uses_origins() is uses
 
 
 def test_limits_of_clients_and_the_header_of_a_balancer_reach_the_data_path() -> None:
@@ -168,6 +206,7 @@ def numbers(value: object) -> list[object]:
 ELSEWHERE = {"metrics_port", "stop_grace_s", "users_file", "tls_cert", "tls_key", "tls_client_ca"}
 TABLES = {"databases", "users", "hba", "auth_query"}
 TEXTS = {"host": "127.0.0.9", "socket_dir": "/run/elsewhere", "pool_mode": "session"}
+TEXTS |= {"replay": "outcome"}
 
 
 @pytest.mark.parametrize("key", sorted(set(Proxy.model_fields) - ELSEWHERE - TABLES))
