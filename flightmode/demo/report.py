@@ -1,12 +1,15 @@
 """What the demo prints at the end."""
 
+from collections import Counter
+from collections.abc import Sequence
+
 from rich.console import Console
 from rich.table import Table
 
 from flightmode.demo.dropped_table import ROWS, Brought
 from flightmode.demo.failures import Result
 from flightmode.demo.load.ledger import Row, Verdict
-from flightmode.demo.load.proxied import Seen
+from flightmode.demo.load.proxied import Fault, Seen
 from flightmode.demo.wrong_update import Undone
 from flightmode.model.plural import counted
 
@@ -32,8 +35,6 @@ def show(
         f"{verdict.unknown} unknown ({verdict.unknown_present} of them committed), "
         f"{verdict.rejected} refused"
     )
-    for line in _unpromised(results):
-        console.print(f"[red]{line}[/red]", highlight=False)
     if verdict.sound:
         console.print("[green]Every acknowledged row is there, once; the accounts add up.[/green]")
         return
@@ -47,6 +48,19 @@ def show(
             console.print(f"[red]{what}: {counted(len(rows), 'row')}: {_some(rows)}[/red]")
     if verdict.imbalance:
         console.print(f"[red]The accounts are off by {verdict.imbalance}.[/red]")
+
+
+def show_errors(console: Console, faults: Sequence[Fault]) -> None:
+    """Print what errors the clients saw during the whole demo, the most frequent first."""
+    if not faults:
+        console.print("[green]No client saw an error.[/green]")
+        return
+    console.print(f"[red]Clients saw {counted(len(faults), 'error')}, and should see none:[/red]")
+    kinds = Counter(
+        f"{each.who}, {each.sqlstate or 'connection lost'}: {each.message}" for each in faults
+    )
+    for text, count in kinds.most_common(_SHOWN):
+        console.print(f"  {count} x {text}", style="red", markup=False, highlight=False)
 
 
 def _table(results: list[Result]) -> Table:
@@ -75,8 +89,8 @@ def _errors(seen: list[Seen]) -> dict[str, list[str]]:
     """What clients behind the proxy were told."""
     return {
         "errors of idle clients": [_none(each.between) for each in seen],
-        "rolled back (40001)": [str(each.rolled_back) for each in seen],
-        "unknown (08007)": [str(each.not_known) for each in seen],
+        "rolled back (40001)": [_none(each.rolled_back) for each in seen],
+        "unknown (08007)": [_none(each.not_known) for each in seen],
         "other errors": [_none(len(each.others)) for each in seen],
     }
 
@@ -84,17 +98,6 @@ def _errors(seen: list[Seen]) -> dict[str, list[str]]:
 def _none(count: int) -> str:
     """Format a count that must be zero, in red if it is not."""
     return f"[red]{count}[/red]" if count else "0"
-
-
-def _unpromised(results: list[Result]) -> list[str]:
-    """What clients saw that the proxy promises they will not."""
-    told = []
-    for each in results:
-        if each.errors is not None and not each.errors.as_promised:
-            errors = counted(each.errors.between, "error")
-            told.append(f"{each.title}: {errors} between transactions")
-            told += [f"  {error}" for error in each.errors.others[:_SHOWN]]
-    return told
 
 
 def _some(rows: tuple[Row, ...]) -> str:

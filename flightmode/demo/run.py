@@ -30,8 +30,8 @@ from flightmode.demo.lab.run_record import records
 from flightmode.demo.lab.sweep import sweep
 from flightmode.demo.live_view import LivePicture, tell
 from flightmode.demo.load.ledger import check
-from flightmode.demo.load.proxied import Application
-from flightmode.demo.report import show
+from flightmode.demo.load.proxied import Application, seen
+from flightmode.demo.report import show, show_errors
 from flightmode.demo.wrong_update import MISTAKE, update_and_undo
 from flightmode.errors import ProgramMissing, RehearsalFailed
 from flightmode.model.plural import counted
@@ -161,8 +161,9 @@ async def _demo(lab: Lab, console: Console, wanted: Wanted) -> bool:
                 workload.history, await workload.rows(), imbalance=await workload.imbalance()
             )
     show(console, results, verdict, brought, undone)
-    promised = all(each.errors is None or each.errors.as_promised for each in results)
-    return verdict.sound and promised and brought.whole
+    # This includes the errors between the rehearsals.
+    show_errors(console, workload.faults)
+    return verdict.sound and seen(workload.faults).unnoticed and brought.whole
 
 
 def _tell_kept(console: Console, lab: Lab, typed: str) -> None:

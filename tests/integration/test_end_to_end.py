@@ -57,7 +57,7 @@ async def test_a_cluster_survives_three_failures_and_restores_a_table() -> None:
                 assert result.after != result.before
                 assert result.acknowledged > 0
                 assert result.errors is not None
-                assert result.errors.as_promised, clients.faults
+                assert result.errors.unnoticed, clients.faults
             restored = await drop_and_restore(cluster, clock)
             written = len(clients.history)
             undone = await update_and_undo(cluster, clock)

@@ -57,6 +57,14 @@ class Seen:
     def as_promised(self) -> bool:
         return self.between == 0 and not self.others
 
+    @property
+    def unnoticed(self) -> bool:
+        """Whether replay has hidden the failure from every client.
+
+        Each writer has its own accounts, so no 40001 can come from a true conflict.
+        """
+        return self.as_promised and self.rolled_back == self.not_known == 0
+
 
 def seen(faults: Iterable[Fault]) -> Seen:
     """Group the errors.  A writer's error other than 40001 or 08007 is a broken promise."""

@@ -7,8 +7,8 @@ from rich.console import Console
 from flightmode.demo.dropped_table import ROWS, Brought
 from flightmode.demo.failures import KILL, PARTITION, POWER, SWITCHOVER, Result
 from flightmode.demo.load.ledger import Gap, Verdict
-from flightmode.demo.load.proxied import Seen
-from flightmode.demo.report import show
+from flightmode.demo.load.proxied import Fault, Seen
+from flightmode.demo.report import show, show_errors
 from flightmode.demo.wrong_update import Undone
 
 
@@ -26,3 +26,12 @@ def test_all_of_it_can_be_read_on_a_terminal_of_80_columns() -> None:
     assert "…" not in text
     for cell in ("ams -> fra", "1.73 s", "112.1 s", "12345", "12"):
         assert text.count(f" {cell} ") >= 4, cell
+
+
+def test_each_kind_of_error_is_named_once() -> None:
+    said = StringIO()
+    show_errors(Console(file=said, width=80), [Fault(1.0, "writer", "08007", "in [doubt]")] * 2)
+    assert said.getvalue().splitlines() == [
+        "Clients saw 2 errors, and should see none:",
+        "  2 x writer, 08007: in [doubt]",
+    ]

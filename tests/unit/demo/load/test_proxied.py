@@ -16,6 +16,12 @@ def test_the_two_truthful_answers_are_counted_apart() -> None:
     assert found.as_promised
 
 
+def test_a_failure_is_unnoticed_only_without_any_error() -> None:
+    assert seen([]).unnoticed
+    for who, state in (("writer", "40001"), ("writer", "08007"), ("writer", ""), ("idle", "57P01")):
+        assert not seen([Fault(1.0, who, state, "")]).unnoticed
+
+
 def test_an_error_between_transactions_breaks_the_promise_whatever_it_is() -> None:
     for who in ("idle", "new"):
         found = seen([Fault(1.0, who, "40001", "rolled back")])
