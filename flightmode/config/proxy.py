@@ -358,3 +358,8 @@ class Proxy(Section):
         pools = [each.replay or self.replay for each in self.databases.values()] or [self.replay]
         users = [each.replay or "off" for each in self.users.values()]
         return any(mode != "off" for mode in (*pools, *users))
+
+    def names_replay(self) -> bool:
+        """Whether the file has the key `replay` anywhere.  Version 0.1.0 refuses it."""
+        tables = (self, *self.databases.values(), *self.users.values())
+        return any("replay" in each.model_fields_set for each in tables)

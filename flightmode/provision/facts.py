@@ -123,6 +123,8 @@ class Facts:
     """The PEM certificate of the CA that the host trusts.  Empty if it has none."""
     password_change: str = ""
     """The last change of a password that the host has got.  Empty if there was none."""
+    predates_replay: bool = False
+    """Whether the installed release refuses the key `proxy.replay`."""
     above_data: Above = Above.THEIRS
     forwards: bool = True
     """Whether its sshd allows port forwarding."""
@@ -212,11 +214,15 @@ done
 {entry_facts.script(wanted)}
 {cache_facts.script(wanted)}
 {app_facts.SCRIPT}
+[ ! -e {CURRENT} ] || grep -qs ReplayMode {_PROXY_KEYS} || echo unreplayed
 ! nft list table inet flightmode_firewall >/dev/null 2>&1 || echo firewall
 [ ! -s {AUTHORITY} ] || echo "authority $(base64 -w 0 {AUTHORITY})"
 echo "password $({LAST_CHANGE})"
 echo "end"
 """
+
+
+_PROXY_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/proxy.py"
 
 
 def _paths(wanted: Wanted) -> Iterable[str]:
@@ -351,6 +357,7 @@ def read(answer: str) -> Facts | None:
         member_of=next(((name, int(port)) for name, port in rows("member", 2)), None),
         authority=_decoded(one("authority", "")),
         password_change="".join(found.get("password", [])),
+        predates_replay="unreplayed" in found,
         above_data=Above(one("above", Above.THEIRS)),
         forwards="forwards" not in found,
         firewall="firewall" in found,

@@ -68,6 +68,8 @@ def plan(
         unfit += ("runs a release that knows no [entry]: run `flightmode provision` instead",)
     if config.app.command and facts.app.flightmode_predates and facts.release == release != "":
         unfit += ("runs a release that knows no [app]: run `flightmode provision` instead",)
+    if config.proxy.names_replay() and facts.predates_replay and facts.release == release:
+        unfit += ("runs a release that knows no proxy.replay: run `flightmode upgrade` instead",)
     unfit += tuple(cache_plan.reasons_against(config, wanted, facts, release))
     if unfit:
         return Plan(wanted.name, unfit, ())

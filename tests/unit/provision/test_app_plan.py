@@ -88,6 +88,14 @@ def test_an_older_flightmode_gets_no_settings_that_it_can_t_read() -> None:
     assert "knows no [app]" in planned(PLAIN, found).unfit[0]
 
 
+def test_an_older_flightmode_gets_no_replay_key() -> None:
+    old = replace(has(PLAIN), predates_replay=True)
+    named = f'{PLAIN}\n[proxy.users.bob]\nreplay = "full"\n'
+    assert "knows no proxy.replay" in planned(named, old).unfit[0]
+    assert planned(PLAIN, old).unfit == planned(named, has(PLAIN)).unfit == ()
+    assert planned(named, replace(old, release="older")).unfit == (), "it gets the new release"
+
+
 def test_a_node_s_proxy_belongs_to_the_application_too() -> None:
     ams = host(PLAIN, "ams")
     assert ams.entry_ports == {6432: PROXY}
