@@ -11,13 +11,12 @@ from flightmode.postgres.datadir import timeline_history
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import queries
 from flightmode.postgres.sql.connection import Connection, fetch, local
+from flightmode.postgres.sql.end_blocking_queries import USUAL_PROMOTION_S
 from flightmode.postgres.system.threads import in_thread
 
 _log = structlog.get_logger("postgres.promotion")
 
 _ACT_S = 5.0
-_USUALLY_S = 0.15
-"""Most promotions end within this time.  The loop must not wait longer: it has to renew."""
 _POLL_S = 0.004
 
 
@@ -26,7 +25,7 @@ async def await_promotion(connection: Connection, answers_s: float) -> None:
 
     These queries cost far less than a round of the loop, so they can run more often.
     """
-    until_s, woken = time.monotonic() + _USUALLY_S, False
+    until_s, woken = time.monotonic() + USUAL_PROMOTION_S, False
     try:
         while time.monotonic() < until_s:
             await asyncio.sleep(_POLL_S)

@@ -18,8 +18,8 @@ _log = structlog.get_logger("postgres.readers")
 
 _ACT_S = 5.0
 _POLL_S = 0.05
-_USUALLY_S = 0.2
-"""Most promotions end within this time.  A new session before then would only slow them down."""
+USUAL_PROMOTION_S = 0.15
+"""Most promotions end within this time.  The agent's loop waits no longer: it has to renew."""
 
 
 class Readers:
@@ -36,7 +36,8 @@ class Readers:
             self._going = asyncio.create_task(self._end_those_in_the_way())
 
     async def _end_those_in_the_way(self) -> None:
-        await asyncio.sleep(_USUALLY_S)
+        # A new session would only slow down an ordinary promotion.
+        await asyncio.sleep(USUAL_PROMOTION_S)
         try:
             async with local(self._config) as connection:
                 while (await fetch(connection, queries.RECOVERS, within_s=_ACT_S))[0][0]:

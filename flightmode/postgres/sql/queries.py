@@ -124,12 +124,15 @@ SELECT (SELECT timeline_id FROM pg_control_checkpoint()),
   ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int
 """
 """The control file's timeline and the one being written."""
-MAY_REWIND: Final = """
-SELECT bool_and(has_function_privilege(name, 'EXECUTE')) FROM unnest(ARRAY[
-  'pg_catalog.pg_ls_dir(text, boolean, boolean)', 'pg_catalog.pg_stat_file(text, boolean)',
-  'pg_catalog.pg_read_binary_file(text)',
-  'pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)']) AS name
-"""
+_REWIND_FUNCTIONS: Final = (
+    "pg_catalog.pg_ls_dir(text, boolean, boolean)",
+    "pg_catalog.pg_stat_file(text, boolean)",
+    "pg_catalog.pg_read_binary_file(text)",
+    "pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)",
+)
+MAY_REWIND: Final = "SELECT " + " AND ".join(
+    f"has_function_privilege('{name}', 'EXECUTE')" for name in _REWIND_FUNCTIONS
+)
 """Whether this session's role may call the functions of `REWIND_GRANTS`."""
 
 ROLES: Final = """
@@ -206,11 +209,7 @@ MAKE_HOME: Final = "CREATE DATABASE postgres TEMPLATE template0"
 """Uses template0, because we may be connected to template1, and then it can't be copied."""
 
 REWIND_GRANTS: Final = (
-    "GRANT EXECUTE ON FUNCTION pg_catalog.pg_ls_dir(text, boolean, boolean) TO flightmode_rewind",
-    "GRANT EXECUTE ON FUNCTION pg_catalog.pg_stat_file(text, boolean) TO flightmode_rewind",
-    "GRANT EXECUTE ON FUNCTION pg_catalog.pg_read_binary_file(text) TO flightmode_rewind",
-    "GRANT EXECUTE ON FUNCTION pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)"
-    " TO flightmode_rewind",
+    *(f"GRANT EXECUTE ON FUNCTION {name} TO flightmode_rewind" for name in _REWIND_FUNCTIONS),
     "GRANT CONNECT ON DATABASE postgres TO flightmode_rewind, flightmode_monitor",
 )
 """The rights that pg_rewind needs without a superuser (manual, pg_rewind, Notes), and CONNECT, in
