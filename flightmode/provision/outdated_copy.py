@@ -9,12 +9,19 @@ from flightmode.pki.password_changes import CHANGES
 from flightmode.provision.desired import ETC, Wanted
 
 PATH: Final = f"{ETC}/secrets/{CHANGES}"
-LAST_CHANGE: Final = f"tail -n 1 {PATH} 2>/dev/null"
+_UNREADABLE: Final = "unreadable"
+LAST_CHANGE: Final = f"[ ! -e {PATH} ] || tail -n 1 {PATH} 2>/dev/null || echo {_UNREADABLE}"
 """A shell command.  It prints nothing on a machine that knows no change."""
 
 
 def refuse_outdated(machine: str, last: str, known: Collection[str]) -> None:
     """Raise DirectoryOutdated unless the machine's `last` change is `known` to the directory."""
+    if last == _UNREADABLE:
+        raise DirectoryOutdated(
+            "it is unknown whether this copy of the cluster's directory has the newest passwords: "
+            f"{machine} can't read {PATH}.\n"
+            "Repair that file. If you are sure that this copy is the newest, remove the file."
+        )
     if last and last not in known:
         raise DirectoryOutdated(
             f"this copy of the cluster's directory has outdated passwords: {machine} has a change "

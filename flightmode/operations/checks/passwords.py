@@ -9,17 +9,27 @@ from typing import Any
 from flightmode.errors import FlightmodeError, PasswordChangeOpen, typed
 from flightmode.operations.clients.api import Cluster
 from flightmode.preflight.finding import Finding, Level
+from flightmode.preflight.shortfalls import Unseen
 
 
 async def password_findings(cluster: Cluster, nodes: Sequence[str]) -> list[dict[str, Any]]:
-    """Return the findings in the form of /status.  Older and silent nodes add none."""
+    """Return the findings in the form of /status.  Older nodes add none."""
+    unseen = []
 
     async def ask(node: str) -> dict[str, str]:
         try:
             answer = await cluster.get(node, "/passwords")
-        except FlightmodeError:
-            return {}
-        return dict(answer.body["unfinished"]) if answer.status == HTTPStatus.OK else {}
+        except FlightmodeError as failure:
+            why = failure.message
+        else:
+            if answer.status == HTTPStatus.OK:
+                return dict(answer.body["unfinished"])
+            if answer.status == HTTPStatus.NOT_FOUND:
+                return {}
+            why = f"HTTP {answer.status}"
+        what = f"It is unknown whether {node} has an unfinished change of a password: {why}."
+        unseen.append(asdict(Unseen.found(what, node)))
+        return {}
 
     told = await asyncio.gather(*map(ask, nodes))
     found = []
@@ -29,4 +39,4 @@ async def password_findings(cluster: Cluster, nodes: Sequence[str]) -> list[dict
         what = f"The proxies accept two passwords of {role}: its change is not finished. {then}."
         remedy = f"flightmode passwords {verb} {typed(role)}"
         found.append(asdict(Finding(Level.WARNING, PasswordChangeOpen.code, what, remedy)))
-    return found
+    return [*found, *unseen]

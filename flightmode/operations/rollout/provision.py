@@ -238,9 +238,9 @@ async def _planned(
     lost: Collection[str] = (),
 ) -> AsyncIterator[_Planned]:
     known = await nobody_has_moved(here, lost)
-    if not any(_has_postgres(here, name) for name in names):
-        # A new machine knows no change of a password, so its own plan would notice nothing.
-        await is_known_current(here)
+    # A new machine knows no change of a password, so its own plan would notice nothing.
+    if not any(_has_postgres(here, name) for name in names) and not await is_known_current(here):
+        report(Caution("No database node could confirm that these passwords are the newest."))
     config, toml = here.config, here.path.absolute()
     keep = to_keep(config, toml)
     hosts = [_with(wanted(config, n, bundle_of(config, toml, n)), extra.get(n, ())) for n in names]

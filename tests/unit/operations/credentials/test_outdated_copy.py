@@ -8,11 +8,12 @@ from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 
 from flightmode.api.routes.passwords import Passwords
-from flightmode.errors import DirectoryOutdated
+from flightmode.errors import DirectoryOutdated, NodeUnreachable
 from flightmode.operations.checks import outdated_copy
 from flightmode.operations.checks.passwords import password_findings
 from flightmode.operations.clients.api import Answer
@@ -23,7 +24,7 @@ from flightmode.operations.local.progress import ignore
 from flightmode.operations.nodes.reinstall import host_of
 from flightmode.pki import write_private
 from flightmode.provision.apply import plan_all
-from flightmode.provision.outdated_copy import LAST_CHANGE, PATH
+from flightmode.provision.outdated_copy import LAST_CHANGE, PATH, refuse_outdated
 from flightmode.remote.port import Ran
 from tests.house.typable import is_a_command
 from tests.unit.commands import flightmode
@@ -110,3 +111,18 @@ async def test_status_names_the_next_command_until_the_change_is_finished(
     assert await remedies() == ["flightmode passwords finish app"]
     await change.finish()
     assert await remedies() == []
+
+
+async def test_a_node_that_does_not_tell_its_passwords_is_unknown_unless_it_is_older() -> None:
+    nodes = AsyncMock()
+    nodes.get.side_effect = [NodeUnreachable("late"), Answer("b", 500, {}), Answer("c", 404, {})]
+    found = await password_findings(nodes, ["a", "b", "c"])
+    assert [(each["code"], each["node"]) for each in found] == [("FM680", "a"), ("FM680", "b")]
+
+
+def test_a_list_that_can_not_be_read_is_refused_and_a_missing_one_is_not(tmp_path: Path) -> None:
+    command = LAST_CHANGE.replace(PATH, str(tmp_path / "changes"))
+    refuse_outdated("fra", subprocess.getoutput(command), ())
+    (tmp_path / "changes").mkdir()
+    with pytest.raises(DirectoryOutdated, match="fra can't read"):
+        refuse_outdated("fra", subprocess.getoutput(command), ())
