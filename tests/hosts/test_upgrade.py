@@ -14,6 +14,7 @@ import psycopg
 import pytest
 
 from chaos.storage import BUCKET
+from flightmode.model.origins import ORIGINS
 from flightmode.pki import applications, write_private
 from tests.hosts.machines import (
     APP,
@@ -78,6 +79,21 @@ def everything_runs_the_new_release(me: Founder, old: str) -> None:
     until_blocking(lambda: not_current(me), "every process is current", equals=set())
     assert not applications.reaches_etcd(me.home, APP)
     assert me.hosts.ssh("wit", "ls /etc/flightmode/secrets").split() == ["api-token", "heartbeat"]
+
+
+def the_proxies_have_their_origins(me: Founder) -> None:
+    """Both servers run with the new settings, and have the origins and the grants."""
+    query = (
+        "SELECT count(*), current_setting('track_commit_timestamp'), "
+        "current_setting('max_replication_slots'), has_function_privilege('app', "
+        "'pg_replication_origin_session_setup(text)', 'EXECUTE') FROM pg_replication_origin"
+    )
+    psql = f'runuser -u postgres -- psql -h /run/flightmode/postgres -XqAt ledger -c "{query}"'
+    until_blocking(
+        lambda: {me.hosts.ssh(name, f"cd / && {psql}").strip() for name in ("ams", "fra")},
+        "the origins exist",
+        equals={f"{ORIGINS}|on|{ORIGINS + 10}|t"},
+    )
 
 
 @contextmanager
@@ -206,6 +222,7 @@ async def test_an_upgrade_disconnects_nobody(commit: str) -> None:
         assert "rewind" not in me.hosts.ssh("wit", "ls /etc/flightmode/secrets")
         a_new_proxy_that_dies_takes_nobody_along(me, conninfo)
         found.undisturbed(PAUSE_S)
+        the_proxies_have_their_origins(me)
 
 
 def strands_the_proxy(me: Founder) -> None:
@@ -242,3 +259,4 @@ async def test_an_upgrade_replaces_a_stranded_proxy() -> None:
 
         found = await under_load(conninfo, "with a stranded proxy", change)
         found.undisturbed(PAUSE_S)
+        the_proxies_have_their_origins(me)
