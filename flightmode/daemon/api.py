@@ -27,6 +27,7 @@ from flightmode.api.server.https import ApiServer
 from flightmode.api.state.cache_report import follow_cache
 from flightmode.api.state.entries import Entries
 from flightmode.api.state.evidence import Inbox
+from flightmode.api.state.origins_report import follow_origins
 from flightmode.api.state.snapshot import Mirror, frame, next_frame
 from flightmode.api.state.steward_files import Beside
 from flightmode.config import Config, locations_of
@@ -110,6 +111,8 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
             tasks.append(asyncio.create_task(entries.follow()))
         if expected.has_cache:
             tasks.append(asyncio.create_task(follow_cache(inbox, store, name)))
+        if expected.uses_origins:
+            tasks.append(asyncio.create_task(follow_origins(inbox, store, name)))
         try:
             while True:
                 mirror.take(await next_frame(reader))
@@ -160,6 +163,7 @@ def expected_of(config: Config, provisioned_s: float | None = None) -> Expected:
         provisioned_s,
         tuple(name for name, host in hosts.items() if site and domain_of(host) in site.domains),
         has_cache=config.cache.memory_mb is not None,
+        uses_origins=config.proxy.uses_origins(),
     )
 
 

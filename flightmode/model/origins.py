@@ -36,6 +36,22 @@ class Room:
     """The physical slots and replication connections that belong to no node."""
 
 
+@dataclass(frozen=True, slots=True)
+class OriginsReport:
+    """What the duty `origins` has found.  It is only written when it changes."""
+
+    since_wall_s: float
+    """When `is_ready` last changed."""
+    obstacles: tuple[str, ...] = ()
+    """Why origins or grants are missing."""
+    failure: str = ""
+    """Why the steward could not look."""
+
+    @property
+    def is_ready(self) -> bool:
+        return not self.obstacles and not self.failure
+
+
 def obstacles(rooms: Mapping[str, Room | None], pg_major: int) -> tuple[str, ...]:
     """Return why the origins can't be created yet.  Empty means that it is safe.
 

@@ -16,6 +16,7 @@ from flightmode.preflight import (
     entry_dns,
     entry_floating,
     nodes,
+    origins,
     standby,
 )
 from flightmode.preflight.customers import verdict
@@ -57,6 +58,7 @@ NEEDS: Final[tuple[Need, ...]] = (
     nodes.certificates_last,
     nodes.clocks_agree,
     nodes.nothing_waits_for_a_restart,
+    origins.commits_can_be_marked,
     nodes.everything_was_seen,
     entries.there_is_a_second_entry,
     entry_dns.two_nodes_probe,

@@ -5,6 +5,7 @@ from typing import Final
 
 from flightmode.model.cache import CacheReport
 from flightmode.model.customers import Causes, Sites
+from flightmode.model.origins import OriginsReport
 from flightmode.model.traffic import Traffic
 from flightmode.preflight.entry_facts import SiteFacts
 
@@ -26,6 +27,8 @@ class Expected:
     entry_sites: tuple[str, ...] = ()
     """Those of `sites` that the web entry serves."""
     has_cache: bool = False
+    uses_origins: bool = False
+    """Whether `proxy.replay` is on for any client."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +56,7 @@ class Evidence:
     entry: SiteFacts | None = None
     """None in a cluster without a web entry."""
     cache: CacheReport | None = None
+    origins: OriginsReport | None = None
 
     def reports(self) -> tuple[tuple[str, Traffic], ...]:
         """Return the fresh reports, each with its proxy's name."""

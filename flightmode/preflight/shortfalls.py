@@ -266,6 +266,13 @@ class ProxyCutOff(Shortfall):
     hint = "flightmode provision"
 
 
+class OriginsMissing(Shortfall):
+    """Replay is on, but the proxies lack the replication origins with which they mark commits."""
+
+    code = "FM674"
+    hint = "flightmode explain FM674"
+
+
 # --------------------------------------------------------------------- what nobody has seen
 
 

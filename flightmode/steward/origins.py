@@ -1,13 +1,14 @@
 """The leader's duty `origins`: prepares the cluster for proxies that mark each commit."""
 
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
 from typing import Final
 
 import structlog
 
 from flightmode.errors import PostgresError
 from flightmode.model.member import NodeKind
-from flightmode.model.origins import ORIGINS, Room, obstacles
+from flightmode.model.origins import ORIGINS, ORIGINS_DUTY, OriginsReport, Room, obstacles
 from flightmode.postgres.origins import Origins
 from flightmode.steward.duty import DutyContext
 
@@ -32,12 +33,17 @@ class KeepOrigins:
         self._told: tuple[str, ...] = ()
 
     async def work(self, context: DutyContext) -> None:
-        """Run one round, and log what is in the way when that changes.  Raises PostgresError."""
+        """Run one round, and report what is in the way.  Raises PostgresError, StoreError."""
         members = (each.name for each in context.members if each.kind is NodeKind.DATABASE)
-        left = await self.bring_about(members)
+        try:
+            left = await self.bring_about(members)
+        except PostgresError as failure:
+            await _publish(context, OriginsReport(context.wall_s, failure=failure.message))
+            raise
         if left and left != self._told:
             _log.warning("proxies can't mark every commit yet", why="; ".join(left))
         self._told = left
+        await _publish(context, OriginsReport(context.wall_s, left))
 
     async def bring_about(self, members: Iterable[str] = ()) -> tuple[str, ...]:
         """Do what is possible now, and return why the rest is not.  Raises PostgresError.
@@ -72,3 +78,11 @@ class KeepOrigins:
         except PostgresError as failure:
             _log.debug("could not ask a node for its room", node=node, why=failure.message)
             return None
+
+
+async def _publish(context: DutyContext, report: OriginsReport) -> None:
+    stored = await context.reports.report(OriginsReport, ORIGINS_DUTY)
+    if stored is not None and stored.is_ready == report.is_ready:
+        report = replace(report, since_wall_s=min(stored.since_wall_s, report.since_wall_s))
+    if report != stored:
+        await context.reports.publish(report)

@@ -13,6 +13,7 @@ from flightmode.api.state.roster import roster_of
 from flightmode.model import planned_stop
 from flightmode.model.cache import CacheReport
 from flightmode.model.customers import Causes, Sites
+from flightmode.model.origins import OriginsReport
 from flightmode.model.planned_stop import Confirmation, Roster
 from flightmode.model.traffic import Traffic
 from flightmode.preflight.entry_facts import SiteFacts
@@ -40,6 +41,7 @@ class Inbox:
         """`entries` is None in a cluster without a web entry."""
         self.entries = entries
         self.cache: CacheReport | None = None
+        self.origins: OriginsReport | None = None
         self._now_s, self._expected, self._began_s = now_s, expected or Expected(), now_s()
         self._proxies: dict[str, dict[str | None, tuple[float, Traffic | None]]] = {}
         self._sites: dict[str, tuple[float, Sites]] = {}
@@ -92,6 +94,7 @@ class Inbox:
             causes if now_s - causes_s < _CAUSES_S else Causes(),
             None if self.entries is None else SiteFacts(self.entries.overview()),
             self.cache,
+            self.origins,
         )
 
     def misses_a_proxy(self) -> bool:

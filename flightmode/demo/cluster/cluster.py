@@ -297,7 +297,7 @@ class DemoCluster:
         """Create the application's database as an operator would: locally, as the superuser."""
         picture = await self.until(lambda picture: picture.whole, "a healthy cluster")
         await self.as_superuser(picture.state.leader, "CREATE DATABASE ledger OWNER app")
-        await make_origins(self.config, picture.state.leader, _SETTLE_S)
+        await make_origins(self.config, self._store, picture.state.leader, _SETTLE_S)
 
     async def as_superuser(self, name: str, *statements: str) -> None:
         """Run statements with psql on that node, as the superuser.  Raises RehearsalFailed."""

@@ -12,15 +12,18 @@ from flightmode.config.derive import locations_of
 from flightmode.demo.cluster.files import node_user
 from flightmode.demo.cluster.names import DATABASES
 from flightmode.errors import PostgresError, RehearsalFailed
+from flightmode.model.origins import ORIGINS_DUTY, OriginsReport
 from flightmode.postgres.origins import Origins
 from flightmode.postgres.settings import Peer, PostgresConfig
 from flightmode.steward.origins import KeepOrigins
+from flightmode.store import codec, keys
+from flightmode.store.port import Put, Store
 
 _POLL_S: Final = 0.2
 
 
-async def make_origins(config: Config, leader: str, within_s: float) -> None:
-    """Run the steward's duty until nothing is left.  Raises RehearsalFailed."""
+async def make_origins(config: Config, store: Store, leader: str, within_s: float) -> None:
+    """Do the steward's duty until nothing is left, and report that.  Raises RehearsalFailed."""
     servers = {name: Origins(_server_of(config, name)) for name in DATABASES}
     # The nodes admit only each other over the network, so ask each on its own socket.
     keep = KeepOrigins(servers[leader], lambda name: servers[name].room(name))
@@ -32,6 +35,8 @@ async def make_origins(config: Config, leader: str, within_s: float) -> None:
             # A steward may be creating them at the same moment.
             left = (failure.message,)
         if not left:
+            key = keys.report(config.cluster.name, ORIGINS_DUTY)
+            await store.commit((), (Put(key, codec.dump(OriginsReport(time.time()))),))
             return
         if time.monotonic() >= until_s:
             text = f"could not create the replication origins: {'; '.join(left)}"

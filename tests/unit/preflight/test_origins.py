@@ -1,0 +1,89 @@
+"""The way from the steward's duty `origins` to a finding."""
+
+import asyncio
+from dataclasses import replace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from flightmode.api.state.evidence import Inbox
+from flightmode.api.state.findings import findings_at
+from flightmode.api.state.origins_report import follow_origins
+from flightmode.config import parse
+from flightmode.daemon.api import expected_of
+from flightmode.errors import PostgresError
+from flightmode.model.origins import ORIGINS_DUTY, OriginsReport, Room
+from flightmode.postgres.origins import Stock
+from flightmode.preflight.evidence import Evidence
+from flightmode.steward.origins import KeepOrigins
+from flightmode.store import codec, keys
+from flightmode.store.port import Put
+from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.unit.config.test_parsing import GOOD
+from tests.unit.views import WALL_S, view
+from tests.wait import until
+
+STUCK = OriginsReport(WALL_S - 61, ("fra runs with track_commit_timestamp = off",))
+BLIND = OriginsReport(WALL_S - 61, failure="no answer")
+
+
+def found(report: OriginsReport | None, listened_s: float = 61, mode: str = "full") -> list[str]:
+    config, about = parse(GOOD), view("wit")
+    config = config.model_copy(update={"proxy": config.proxy.model_copy(update={"replay": mode})})
+    evidence = Evidence(expected_of(config), listened_s, origins=report)
+    findings = findings_at(about, about.now_s, evidence)
+    return [f"{each.code} {each.what}" for each in findings if "origins" in each.what]
+
+
+@pytest.mark.parametrize(
+    ("report", "code", "end"),
+    [
+        (STUCK, "FM674", "fra runs with track_commit_timestamp = off"),
+        (BLIND, "FM680", "no answer"),
+        (None, "FM680", "no steward has reported on them"),
+    ],
+)
+def test_missing_and_unknown_origins_are_findings_unless_replay_is_off(
+    report: OriginsReport | None, code: str, end: str
+) -> None:
+    (told,) = found(report)
+    assert (told[:5], told[-len(end) :]) == (code, end)
+    assert found(report, mode="off") == []
+
+
+def test_ready_origins_and_a_short_wait_are_no_finding() -> None:
+    assert found(OriginsReport(0.0)) == []
+    assert found(replace(STUCK, since_wall_s=WALL_S - 5)) == found(None, listened_s=5) == []
+
+
+async def test_the_steward_publishes_each_change_and_since_when_something_is_wrong() -> None:
+    server, reports = AsyncMock(nodes=("ams",), pg_major=15), AsyncMock()
+    keep, published = KeepOrigins(server), list[OriginsReport]()
+    reports.report.side_effect = lambda *_: published[-1] if published else None
+    reports.publish.side_effect = published.append
+
+    async def work(wall_s: float) -> None:
+        await keep.work(Mock(wall_s=wall_s, members=(), reports=reports))
+
+    server.stock.return_value = Stock("then", has_origins=False, databases={})
+    server.room.return_value = Room(10, tracks_commits=True, others=0, strangers=())
+    await work(1.0)
+    await work(2.0)
+    server.stock.side_effect = PostgresError("no answer")
+    with pytest.raises(PostgresError):
+        await work(3.0)
+    server.stock.side_effect = None
+    server.room.return_value = Room(138, tracks_commits=True, others=0, strangers=())
+    await work(4.0)
+    await work(5.0)
+    stuck, blind, ready = published
+    assert (stuck.since_wall_s, "flightmode config apply" in stuck.obstacles[0]) == (1.0, True)
+    assert (blind, ready) == (OriginsReport(1.0, failure="no answer"), OriginsReport(4.0))
+
+
+async def test_the_report_reaches_the_api() -> None:
+    store, inbox = MemoryStore(MemoryCluster()), Inbox(lambda: 0.0)
+    await store.commit((), (Put(keys.report("shop", ORIGINS_DUTY), codec.dump(STUCK)),))
+    following = asyncio.create_task(follow_origins(inbox, store, "shop"))
+    await until(lambda: inbox.evidence().origins, equals=STUCK)
+    following.cancel()
