@@ -5,6 +5,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from functools import partial
 
 from flightmode.config.schema import Postgres
 from flightmode.model.processes import AGAIN as AGAIN
@@ -305,17 +306,19 @@ def _listed(words: Iterable[str]) -> str:
     return " ".join(shlex.quote(word) for word in words)
 
 
+def _rows(found: Mapping[str, list[str]], kind: str, columns: int) -> list[list[str]]:
+    """Split the lines of one kind.  Missing columns are empty; the last may have spaces."""
+    split = (rest.split(None, columns - 1) for rest in found.get(kind, []))
+    return [[*words, *[""] * (columns - len(words))] for words in split]
+
+
 def read(answer: str) -> Facts | None:
     """Parse the script's output.  Returns None if it was truncated."""
     lines = [line.strip() for line in answer.splitlines() if line.strip()]
     if not lines or lines[-1] != "end":
         return None
     found = _by_kind(lines)
-
-    def rows(kind: str, columns: int) -> list[list[str]]:
-        """Split the lines of one kind.  Missing columns are empty; the last may have spaces."""
-        split = (rest.split(None, columns - 1) for rest in found.get(kind, []))
-        return [[*words, *[""] * (columns - len(words))] for words in split]
+    rows = partial(_rows, found)
 
     def one(kind: str, default: str) -> str:
         return next((word for (word, _) in rows(kind, 2)), "") or default
