@@ -1,6 +1,8 @@
 """Counts the proxy's instructions per transaction with valgrind.
 
-    ./dev bench instructions        (FLIGHTMODE_SERVE names another build)
+    ./dev bench instructions [--replay off,full] [--modes simple,…]
+
+FLIGHTMODE_SERVE names another build.
 
 Unlike times, the figures are nearly the same on a busy machine: they show whether a change of the
 data path costs something.
@@ -9,34 +11,52 @@ data path costs something.
 import os
 import re
 import subprocess
-import sys
 from pathlib import Path
+from typing import Annotated
 
 import clean_exit
 import proxy_load as load
+import typer
 from postgres_servers import BIN, HOST, give
-from proxy import BLOCK, stage
+from proxy import BLOCK, WRITES, stage
 from proxy_peers import Flightmode, Front, flightmode_binary
 
 MODES = ("simple", "extended", "prepared")
+SCRIPTS = {
+    "one statement": ["-S"],
+    "BEGIN to COMMIT": ["-f", str(BLOCK)],
+    **{kind: ["-f", str(script)] for kind, script in WRITES.items()},
+}
 FEW, MANY = 200, 1200
 """Transactions of two runs: what the proxy does besides is in both, and falls out."""
 COUNTED = re.compile(r"Collected : (\d+)")
 
 
-def main() -> None:
+def main(
+    replay: Annotated[str, typer.Option(help="Comma-separated.")] = "off,full",
+    modes: Annotated[str, typer.Option(help="Comma-separated.")] = ",".join(MODES),
+) -> None:
+    """Instructions per transaction.  A percentage compares with the first value of --replay."""
     with stage() as (_, front):
         counting = _counting(front, flightmode_binary())
-        for mode in MODES:
-            for what, script in (
-                ("one statement", ["-S"]),
-                ("BEGIN to COMMIT", ["-f", str(BLOCK)]),
-            ):
-                few, many = (
-                    _count(front, counting, "-M", mode, *script, "-t", str(transactions))
-                    for transactions in (FEW, MANY)
-                )
-                sys.stdout.write(f"{what}, {mode}: {(many - few) / (MANY - FEW):,.0f}\n")
+        for mode in modes.split(","):
+            for what, script in SCRIPTS.items():
+                counts = {
+                    each: _per_transaction(front, counting, each, "-M", mode, *script)
+                    for each in replay.split(",")
+                }
+                print(f"{what}, {mode}: {_compared(counts)}", flush=True)
+
+
+def _compared(counts: dict[str, float]) -> str:
+    (name, first), *others = counts.items()
+    more = [f"{each} {count:,.0f} ({count / first - 1:+.1%})" for each, count in others]
+    return ", ".join([f"replay {name} {first:,.0f}", *more])
+
+
+def _per_transaction(front: Front, counting: Path, replay: str, *how: str) -> float:
+    few, many = (_count(front, counting, replay, *how, "-t", str(each)) for each in (FEW, MANY))
+    return (many - few) / (MANY - FEW)
 
 
 def _counting(front: Front, serve: Path) -> Path:
@@ -49,9 +69,9 @@ def _counting(front: Front, serve: Path) -> Path:
     return program
 
 
-def _count(front: Front, counting: Path, *how: str) -> int:
+def _count(front: Front, counting: Path, replay: str, *how: str) -> int:
     """The instructions of a proxy that serves one client, from its start to its end."""
-    proxy = Flightmode(front, program=counting)
+    proxy = Flightmode(front, program=counting, replay=replay)
     try:
         proxy.start()
         address = ["-h", HOST, "-p", str(proxy.port), "-U", "postgres", "postgres"]

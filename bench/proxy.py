@@ -1,11 +1,13 @@
 """Measures our proxy's cost beside PgBouncer's, taking turns in one run on one machine.
 
-    ./dev bench proxy [--rounds 5] [--seconds 3] [--pgbouncer PATH] [--only cost,tps,…] [--quick]
+    ./dev bench proxy [--rounds 5] [--seconds 3] [--pgbouncer PATH] [--only tps,writes,…] [--quick]
 
 Every figure of every contestant is taken once in each round, in an order that changes from
 round to round.  A cell shows the median and, in brackets, the least and the most of the
 rounds; a ratio is the median of the ratios within a round.  `--pgbouncer` names a second
 PgBouncer, built from its newest source (the one of Debian has no prepared statements).
+
+Flightmode takes part twice: with replay "full", and with replay off.  The goals are for the first.
 """
 
 import datetime
@@ -21,6 +23,7 @@ from pathlib import Path
 from typing import Annotated
 
 import clean_exit
+import origins
 import proxy_load as load
 import typer
 from cryptography import x509
@@ -32,9 +35,14 @@ from rich.console import Console
 from rich.table import Table
 
 MODES = ("simple", "extended", "prepared")
-GROUPS = ("latency", "tps", "blocks", "fairness", "syscalls", "logins", "idle")
+GROUPS = ("latency", "tps", "blocks", "writes", "fairness", "syscalls", "logins", "idle")
 BLOCK = Path(__file__).with_name("block.sql")
-OURS, OLD, NEW, DIRECT = "Flightmode", "PgBouncer 1.18", "PgBouncer HEAD", "direct"
+WRITES = {
+    "a lone write": BLOCK.with_name("write.sql"),
+    "writing BEGIN to COMMIT": BLOCK.with_name("write_block.sql"),
+}
+OURS, OFF = "Flightmode", "replay off"
+OLD, NEW, DIRECT = "PgBouncer 1.18", "PgBouncer HEAD", "direct"
 
 
 @dataclass(frozen=True)
@@ -106,7 +114,7 @@ def main(
     groups = [name.strip() for name in only.split(",")]
     with _bed(pgbouncer, ours) as bed:
         _measure(bed, plan, groups, rounds)
-    Console(width=None if sys.stdout.isatty() else 200).print(_table(plan))
+    Console(width=None if sys.stdout.isatty() else 260).print(_table(plan))
 
 
 @contextmanager
@@ -115,7 +123,8 @@ def _bed(newer: Path | None, ours: bool) -> Iterator[Bed]:
     if newer is not None:
         makers[NEW] = lambda front: PgBouncer(front, program=newer, name=NEW)
     if ours:
-        makers[OURS] = Flightmode
+        makers[OFF] = lambda front: Flightmode(front, replay="off")
+        makers[OURS] = lambda front: Flightmode(front, replay="full")
     if not PGBOUNCER.exists():
         raise SystemExit("PgBouncer is not installed: ./dev bench proxy installs it")
     with stage() as (server, front):
@@ -124,14 +133,15 @@ def _bed(newer: Path | None, ours: bool) -> Iterator[Bed]:
 
 @contextmanager
 def stage() -> Iterator[tuple[Server, Front]]:
-    """A server with pgbench's tables, and what a contestant is to do with it."""
+    """A server with pgbench's tables and origins, and what a contestant is to do with it."""
     with room("fm-bench-") as base, ExitStack() as stack:
         make_certificate(base)
-        server = Server(base, "ams")
+        server = Server(base, "ams", settings=origins.settings())
         server.create()
         stack.callback(server.kill)
         server.start()
         _fill(server)
+        origins.create(server)
         secrets = {"postgres": load.Keys.of(load.PASSWORD).secret(), "admin": "admin"}
         yield server, Front(base, {"ams": server.port}, "ams", secrets=secrets)
 
@@ -170,6 +180,9 @@ def _measure(bed: Bed, plan: Plan, groups: list[str], rounds: int) -> None:
     names = list(bed.makers)
     with ExitStack() as stack:
         plain = {name: stack.enter_context(bed.running(name)) for name in names}
+        for name, peer in plain.items():
+            if origins.marks_commits(peer.port) != (name == OURS):
+                raise SystemExit(f"{name}: commits must carry tokens with replay, and only then")
         for turn in range(rounds):
             print(f"round {turn + 1} of {rounds}", file=sys.stderr)
             order = names[turn % len(names) :] + names[: turn % len(names)]
@@ -216,16 +229,30 @@ def _blocks(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
     """Five statements in one transaction: here a proxy has more to carry and less to decide."""
     for mode in MODES:
         for name in _able(peers, mode):
-            _cost(plan, name, peers[name], mode, 8, script=BLOCK)
+            _cost(plan, name, peers[name], mode, 8, BLOCK, "BEGIN to COMMIT, ")
+
+
+def _writes(bed: Bed, plan: Plan, peers: dict[str, Peer]) -> None:
+    """With replay, each of these commits carries a token."""
+    for kind, script in WRITES.items():
+        for mode in MODES:
+            for name in _able(peers, mode):
+                _cost(plan, name, peers[name], mode, 8, script, f"{kind}, ")
 
 
 def _cost(
-    plan: Plan, name: str, there: Peer, mode: str, clients: int, *, script: Path | None = None
+    plan: Plan,
+    name: str,
+    there: Peer,
+    mode: str,
+    clients: int,
+    script: Path | None = None,
+    kind: str = "",
 ) -> None:
     run = load.pgbench(
         there.port, there.pids, mode=mode, clients=clients, seconds=plan.seconds, script=script
     )
-    what = f"{clients} clients, {'BEGIN to COMMIT, ' if script else ''}{mode}"
+    what = f"{clients} clients, {kind}{mode}"
     plan.note(f"tps, {what}", MORE, name, run.tps)
     plan.note(f"CPU per transaction, {what} (us)", LESS, name, run.cpu_us)
 
@@ -292,6 +319,7 @@ STEPS = {
     "latency": _latency,
     "tps": _tps,
     "blocks": _blocks,
+    "writes": _writes,
     "fairness": _fairness,
     "syscalls": _syscalls,
     "logins": _logins,
@@ -305,15 +333,17 @@ STEPS = {
 def _table(plan: Plan) -> Table:
     table = Table(title="the proxy beside PgBouncer", title_justify="left")
     table.add_column("figure")
-    shown = [name for name in (DIRECT, OLD, NEW, OURS) if any(name in f for f in _rows(plan))]
-    for heading in ("goal", *shown, "ratio to 1.18", "ratio to HEAD", "met"):
+    everybody = (DIRECT, OLD, NEW, OFF, OURS)
+    shown = [name for name in everybody if any(name in f for f in _rows(plan))]
+    for heading in ("goal", *shown, "ratio to 1.18", "ratio to HEAD", "met", "on / off"):
         table.add_column(heading, justify="right")
     for figure, numbers in plan.found.items():
         goal = plan.goals.get(figure)
         cells = [_cell(numbers.get(name, [])) for name in shown]
         ratios = [_ratios(numbers, other) for other in (OLD, NEW)]
         met = _met(goal, numbers, ratios)
-        table.add_row(figure, str(goal or ""), *cells, *map(_cell, ratios), met)
+        of_replay = _cell(_ratios(numbers, OFF))
+        table.add_row(figure, str(goal or ""), *cells, *map(_cell, ratios), met, of_replay)
     return table
 
 

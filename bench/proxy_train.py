@@ -16,7 +16,7 @@ from pathlib import Path
 
 import proxy_load as load
 from postgres_servers import BIN, HOST
-from proxy import BLOCK, stage
+from proxy import BLOCK, WRITES, stage
 from proxy_peers import Flightmode, Front
 
 SHIPPED = Path(__file__).with_name("installed_proxy.py")
@@ -39,7 +39,7 @@ def main(counts: Path) -> None:
 @contextmanager
 def _running(front: Front) -> Iterator[Flightmode]:
     """It writes its counts as it ends by itself."""
-    peer = Flightmode(front, program=SHIPPED)
+    peer = Flightmode(front, program=SHIPPED, replay="full")
     try:
         peer.start()
         yield peer
@@ -59,7 +59,8 @@ def _transactions(peer: Flightmode) -> None:
         for clients in CLIENTS:
             each = str(12_800 // clients)
             _pgbench(peer, "-n", "-S", "-M", mode, "-c", str(clients), "-t", each)
-        _pgbench(peer, "-n", "-f", str(BLOCK), "-M", mode, "-c", "8", "-t", "400")
+        for script in (BLOCK, *WRITES.values()):
+            _pgbench(peer, "-n", "-f", str(script), "-M", mode, "-c", "8", "-t", "400")
         # Transactions with several statements that write.
         _pgbench(peer, "-n", "-M", mode, "-c", "8", "-t", "200")
 

@@ -33,7 +33,7 @@ SELECT oid, namesend(datname) FROM pg_database
 WHERE datallowconn AND datconnlimit <> -2 AND NOT datistemplate ORDER BY oid
 """
 """A session in a template would be in the way of CREATE DATABASE."""
-_CREATE: Final = """
+CREATE: Final = """
 SELECT pg_replication_origin_create(name) FROM unnest(%s::text[]) AS name
 WHERE pg_replication_origin_oid(name) IS NULL
 """
@@ -43,7 +43,7 @@ FROM pg_database, unnest(ARRAY['pg_replication_origin_session_setup(text)',
   'pg_replication_origin_xact_setup(pg_lsn, timestamptz)']) AS name
 WHERE datname = current_database() GROUP BY oid
 """
-_GRANT: Final = """
+GRANT: Final = """
 GRANT EXECUTE ON FUNCTION pg_catalog.pg_replication_origin_session_setup(pg_catalog.text),
   pg_catalog.pg_replication_origin_xact_setup(pg_catalog.pg_lsn, pg_catalog.timestamptz) TO PUBLIC
 """
@@ -98,7 +98,7 @@ class Origins:
     async def create(self) -> None:
         """Create the missing origins in one transaction.  Check `model.origins.obstacles` first."""
         async with session(self._config) as link:
-            await fetch(link, _CREATE, (list(NAMES),), within_s=_ANSWER_S)
+            await fetch(link, CREATE, (list(NAMES),), within_s=_ANSWER_S)
 
     async def grant(self, database: str) -> int:
         """Let every role of a database use origins.  May be repeated.
@@ -108,5 +108,5 @@ class Origins:
         async with session(self._config, database) as link:
             ((oid, granted),) = await ask(link, _GRANTED)
             if not granted:
-                await ask(link, _GRANT)
+                await ask(link, GRANT)
         return int(oid)

@@ -51,7 +51,9 @@ def bench(name: str, *arguments: str, **environment: str) -> str:
 
 
 def test_the_bench_of_costs_measures_both_sides_in_one_run():
-    printed = bench("proxy", "--only", "latency,syscalls,logins,idle")
+    printed = bench("proxy", "--only", "latency,writes,syscalls,logins,idle")
+    assert "CPU per transaction, 8 clients, a lone write, simple" in printed
+    assert ("replay off" in printed) == OURS
     assert "added p50, 1 client, simple" in printed
     assert ("Flightmode" in printed) == OURS
     assert "PgBouncer 1.18" in printed
