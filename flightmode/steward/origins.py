@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 import structlog
+from structlog.typing import FilteringBoundLogger
 
 from flightmode.errors import PostgresError
 from flightmode.model.member import NodeKind
@@ -22,10 +23,13 @@ class KeepOrigins:
     """Creates the origins once that is safe, and then grants their use in each database."""
 
     def __init__(
-        self, server: Origins, room: Callable[[str], Awaitable[Room]] | None = None
+        self,
+        server: Origins,
+        room: Callable[[str], Awaitable[Room]] | None = None,
+        log: FilteringBoundLogger = _log,
     ) -> None:
         """`room` asks a node's server.  By default, `server` does that over the network."""
-        self._server, self._room = server, room or server.room
+        self._server, self._room, self._log = server, room or server.room, log
         self._done: set[int] = set()
         """The OIDs of the databases that have the grant."""
         self._started = ""
@@ -41,7 +45,7 @@ class KeepOrigins:
             await _publish(context, OriginsReport(context.wall_s, failure=failure.message))
             raise
         if left and left != self._told:
-            _log.warning("proxies can't mark every commit yet", why="; ".join(left))
+            self._log.warning("proxies can't mark every commit yet", why="; ".join(left))
         self._told = left
         await _publish(context, OriginsReport(context.wall_s, left))
 
@@ -58,7 +62,7 @@ class KeepOrigins:
             if found := obstacles(rooms, self._server.pg_major):
                 return found
             await self._server.create()
-            _log.info("created the replication origins of the proxies", count=ORIGINS)
+            self._log.info("created the replication origins of the proxies", count=ORIGINS)
         self._done &= stock.databases.keys() if stock.started == self._started else set()
         self._started, left = stock.started, []
         for oid, name in stock.databases.items():
@@ -76,7 +80,7 @@ class KeepOrigins:
         try:
             return await self._room(node)
         except PostgresError as failure:
-            _log.debug("could not ask a node for its room", node=node, why=failure.message)
+            self._log.debug("could not ask a node for its room", node=node, why=failure.message)
             return None
 
 

@@ -7,6 +7,8 @@ import asyncio
 import time
 from typing import Final
 
+import structlog
+
 from flightmode.config import Config
 from flightmode.config.derive import locations_of
 from flightmode.demo.cluster.files import node_user
@@ -25,8 +27,9 @@ _POLL_S: Final = 0.2
 async def make_origins(config: Config, store: Store, leader: str, within_s: float) -> None:
     """Do the steward's duty until nothing is left, and report that.  Raises RehearsalFailed."""
     servers = {name: Origins(_server_of(config, name)) for name in DATABASES}
+    silent = structlog.wrap_logger(structlog.ReturnLogger())
     # The nodes admit only each other over the network, so ask each on its own socket.
-    keep = KeepOrigins(servers[leader], lambda name: servers[name].room(name))
+    keep = KeepOrigins(servers[leader], lambda name: servers[name].room(name), silent)
     until_s = time.monotonic() + within_s
     while True:
         try:
