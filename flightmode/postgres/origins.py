@@ -40,11 +40,13 @@ WHERE pg_replication_origin_oid(name) IS NULL
 _GRANTED: Final = """
 SELECT oid, bool_and(has_function_privilege('public', name, 'EXECUTE'))
 FROM pg_database, unnest(ARRAY['pg_replication_origin_session_setup(text)',
+  'pg_replication_origin_session_reset()',
   'pg_replication_origin_xact_setup(pg_lsn, timestamptz)']) AS name
 WHERE datname = current_database() GROUP BY oid
 """
 GRANT: Final = """
 GRANT EXECUTE ON FUNCTION pg_catalog.pg_replication_origin_session_setup(pg_catalog.text),
+  pg_catalog.pg_replication_origin_session_reset(),
   pg_catalog.pg_replication_origin_xact_setup(pg_catalog.pg_lsn, pg_catalog.timestamptz) TO PUBLIC
 """
 

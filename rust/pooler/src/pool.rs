@@ -5,7 +5,7 @@
 //!
 //! Rules
 //! - Clients that the same node can serve are served in strict FIFO order. A freed server goes to
-//!   the first of them at once.
+//!   the first of them at once. Only a transaction that has lost its server jumps the queue.
 //! - A server serves one client at a time, and no new client while a cancel request for it is in
 //!   flight.
 //! - A server that was opened to a primary is closed when that primary's term ends. A server that

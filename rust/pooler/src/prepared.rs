@@ -245,6 +245,13 @@ pub struct Preparation {
     pub close: Option<Rc<str>>,
 }
 
+/// Which of the proxy's own statements a server has (see `replay`).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Own {
+    pub has_token: bool,
+    pub has_watch: bool,
+}
+
 /// The prepared statements on one server.
 #[derive(Debug)]
 pub struct Prepared {
@@ -258,8 +265,7 @@ pub struct Prepared {
     most: usize,
     /// How many statements have leaked on the server, because an error skipped their Close.
     left_open: usize,
-    /// Whether the server has the proxy's own statement (see `replay::commit`).
-    pub has_token: bool,
+    pub own: Own,
     /// A statement under a client's own name was sent, and its DEALLOCATE has not completed.
     pub has_stand_in: bool,
 }
@@ -275,7 +281,7 @@ impl Prepared {
             rounds: 0,
             most: most.max(1),
             left_open: 0,
-            has_token: false,
+            own: Own::default(),
             has_stand_in: false,
         }
     }
@@ -356,7 +362,7 @@ impl Prepared {
         self.known.clear();
         self.by_use.clear();
         self.spare.clear();
-        self.has_token = false;
+        self.own = Own::default();
     }
 
     /// Lists the statements with their names on the server.
@@ -368,7 +374,7 @@ impl Prepared {
     pub fn retain(&mut self, has: impl Fn(&[u8]) -> bool) {
         self.known.retain(|_, (name, _)| has(name.as_bytes()));
         self.by_use.retain(|_, id| self.known.contains_key(id));
-        self.has_token = false;
+        self.own = Own::default();
     }
 
     fn evict(&mut self) -> Option<Rc<str>> {

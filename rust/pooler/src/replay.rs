@@ -5,6 +5,7 @@
 //!
 //! - [`tape`]: records what a unit has sent and seen
 //! - [`commit`]: puts a token into a commit record, and holds the answer until the commit is over
+//! - [`origin`]: takes the replication origin that a token needs, and watches for consumers
 //! - [`script`]: reads a tape, and decides whether it may run again
 //! - [`generated`]: makes a replayed INSERT keep the keys that the client has seen
 //! - [`reason`]: why a transaction is not covered
@@ -19,6 +20,7 @@
 
 pub mod commit;
 pub mod generated;
+pub mod origin;
 pub mod reason;
 pub mod script;
 pub mod tape;
@@ -26,8 +28,7 @@ pub mod tape;
 use flightmode_wire::client::FromClient;
 use flightmode_wire::frame::{Rules, Stage, Talker, HEADER};
 
-/// The setting by which a session or a transaction opts out.
-pub const SETTING: &str = "flightmode.replay";
+pub use crate::routines::SETTING;
 
 /// Whether this value of [`SETTING`] forbids a replay. A value that is misspelled does.
 pub fn opts_out(value: &[u8]) -> bool {

@@ -8,10 +8,13 @@
 //! a body uses everything that it names.
 
 use std::collections::HashMap;
+use std::rc::Rc;
 
 use crate::lexer::{tokens, Token};
 use crate::statement::{state_in_body, Pin};
 
+/// The setting by which a session or a transaction opts out of replays.
+pub const SETTING: &str = "flightmode.replay";
 /// The query whose rows `Routines::new` takes.
 pub const QUESTION: &str = include_str!("routines.sql");
 /// The name of what every statement may use: operators, casts and domains.
@@ -73,10 +76,9 @@ impl Routines {
         }
     }
 
-    /// Whether this statement may have an effect that no rollback undoes.
-    pub fn has_effects(&self, words: &[Token]) -> bool {
-        let mut names = words.iter().filter_map(Token::name);
-        self.traits.contains_key(EVERYTHING) || names.any(|name| self.of(&name) != 0)
+    /// Whether a statement with this name in it may have an effect that no rollback undoes.
+    pub fn has_effects(&self, name: &[u8]) -> bool {
+        self.traits.contains_key(EVERYTHING) || self.of(name) != 0
     }
 
     /// Whether any function or table of a user may have such an effect.
@@ -88,6 +90,13 @@ impl Routines {
     pub fn pins(&self, function: &[u8]) -> impl Iterator<Item = Pin> {
         let traits = self.of(function);
         PINS.into_iter().filter(move |pin| traits & bit(*pin) != 0)
+    }
+
+    /// Whether a call of any of these functions needs a pin.
+    pub fn pins_any(&self, functions: &[Rc<[u8]>]) -> bool {
+        functions
+            .iter()
+            .any(|name| self.pins(name).next().is_some())
     }
 
     fn of(&self, name: &[u8]) -> u8 {
@@ -113,9 +122,20 @@ fn bit(pin: Pin) -> u8 {
     at.map_or(0, |at| 1 << at)
 }
 
-/// What a body does by itself. Dynamic SQL could do anything.
+/// Whether SQL has the name of [`SETTING`], however it is quoted.
+pub fn names_setting(words: &[Token]) -> bool {
+    let is_it = |token: &Token| match token {
+        Token::Text(text) => text.eq_ignore_ascii_case(SETTING.as_bytes()),
+        token => token.is_name(SETTING),
+    };
+    words.iter().any(is_it)
+        || (words.windows(3)).any(|of| of[0].is_name("flightmode") && of[2].is_name("replay"))
+}
+
+/// What a body does by itself. Dynamic SQL could do anything, and a body may opt out.
 fn traits_of(words: &[Token]) -> u8 {
-    let is_unknown = words.iter().any(|word| word.is_any(&["execute", "copy"]));
+    let is_unknown =
+        words.iter().any(|word| word.is_any(&["execute", "copy"])) || names_setting(words);
     let pins = state_in_body(words).into_iter().map(bit);
     pins.fold(if is_unknown { EFFECT } else { 0 }, |all, one| all | one)
 }

@@ -4,9 +4,8 @@
 --   b  the text is the body of the function with that name
 --   u  the name uses the function or table that the text names
 -- The name * stands for every statement. This query takes no lock on a user's table.
-SET LOCAL search_path = pg_catalog, pg_temp;
-SET LOCAL statement_timeout = 0;
-SET LOCAL jit = off;
+-- The planner can't estimate the lists below, and a nested loop over two of them takes minutes.
+SET LOCAL enable_nestloop = off;
 WITH functions AS (
     SELECT p.oid, proname::text AS name, provolatile = 'v' AS is_volatile, lanname, lanpltrusted,
         p.oid >= 16384 AS is_users, prosrc, prosqlbody, prorettype, proargtypes

@@ -192,6 +192,8 @@ pub fn read_one(words: &[Token]) -> Statement {
     };
     let said = said(words);
     let effect = match &said {
+        // Drivers send these to reset a session. They change no data.
+        Said::Unpins(Pin::AdvisoryLock | Pin::HeldCursor) => Effect::ReadOnly,
         Said::Other | Said::Notify | Said::Unpins(_) | Said::SetLocalUnseen => effect(words),
         Said::Pins(_)
         | Said::MayUnpin(_)

@@ -1,6 +1,7 @@
 //! The events that a shard sends to a client's task, through its `inbox`.
 
 use flightmode_pooler::pool::ServerId;
+use flightmode_pooler::statement::Pin;
 
 use crate::server::Server;
 
@@ -21,6 +22,8 @@ pub enum Failed {
     /// It has committed, and its answer is lost.
     Unanswered,
     Unknown,
+    /// A function has left state in the lost session.
+    Pinned(Pin),
 }
 
 /// An event for one client.

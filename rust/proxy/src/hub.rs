@@ -44,6 +44,7 @@ use crate::login_refusal::Barred;
 use crate::memory::Memory;
 use crate::notify_subscribers::Audience;
 use crate::replay_state::ReplayState;
+use crate::routines;
 use crate::server::{self, Identity, Server, Target};
 use crate::server_parameters::Variants;
 use crate::stats::{Counts, Holds, Logins};
@@ -105,6 +106,7 @@ pub struct PoolOf {
     pub periods: Periods,
     pub audience: Audience,
     pub replay: ReplayState,
+    pub routines: routines::Known,
 }
 
 /// The shared state of one shard.
@@ -367,6 +369,7 @@ impl Hub {
             periods: Periods::new(self.now_s()),
             audience: Audience::default(),
             replay: ReplayState::default(),
+            routines: routines::Known::default(),
         });
         pool.replay.mode.set(config.replay_of(&database, &key.user));
         pool.take_identity(&database, self);

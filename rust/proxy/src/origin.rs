@@ -1,72 +1,119 @@
-//! Gives a server a replication origin, under which its commits carry tokens.
+//! Knows a server's process and replication origin, and when to check them (see `replay::origin`).
 
 use std::io;
 
+use flightmode_pooler::replay::origin::{take_answer, Answer, Check, Found, Unchecked};
 use flightmode_pooler::replay::reason::Reason;
 
-use crate::recorder::Backend;
 use crate::server::Server;
 
-/// Takes a free origin, unless the server has one or the database has logical consumers. The first
-/// token keeps a standby from recording commits without a time.
-const TAKE: &str = "DO $$
-DECLARE one record;
-BEGIN
-    IF pg_is_in_recovery() OR NOT current_setting('track_commit_timestamp')::bool
-        OR NOT has_function_privilege('pg_replication_origin_xact_setup(pg_lsn, timestamptz)', 'execute')
-        OR CONSUMERS THEN RETURN; END IF;
-    FOR one IN SELECT * FROM pg_replication_origin WHERE starts_with(roname, 'flightmode_')
-        ORDER BY random()
-    LOOP BEGIN
-        PERFORM pg_replication_origin_session_setup(one.roname);
-        PERFORM pg_replication_origin_xact_setup('0/1', now());
-        PERFORM set_config('flightmode.origin', one.roident::text, true);
-        RETURN;
-    EXCEPTION WHEN object_in_use THEN NULL; WHEN OTHERS THEN RETURN;
-    END; END LOOP;
-END $$;";
-const CONSUMERS: &str = "(EXISTS (SELECT FROM pg_publication) \
-    OR EXISTS (SELECT FROM pg_replication_slots WHERE database = current_database()))";
-const FACTS: &str = "SELECT pid, \
-    (extract(epoch FROM backend_start) * 1000000)::int8 - 946684800000000, datid, \
-    pg_snapshot_xmax(pg_current_snapshot()), current_setting('flightmode.origin', true), \
-    pg_is_in_recovery(), CONSUMERS FROM pg_stat_get_activity(pg_backend_pid())";
+const WHO: &str = "SELECT pid, \
+    (extract(epoch FROM backend_start) * 1000000)::int8 - 946684800000000, datid \
+    FROM pg_stat_get_activity(pg_backend_pid())";
+/// A server with an origin looks for consumers at least this often, while it is used.
+const WATCH_EVERY_S: f64 = 1.0;
+/// One without an origin tries this often to get one.
+const TAKE_EVERY_S: f64 = 10.0;
 
-/// Asks the server who it is, and takes an origin if it has none. Returns whether its origin must
-/// no longer be used, because a logical consumer could skip its transactions.
-pub async fn check(server: &mut Server, now_s: f64) -> io::Result<bool> {
-    let Some(had) = server.recorder.as_ref().map(|one| one.backend.origin) else {
-        return Ok(false);
+/// What a server has said about itself.
+#[derive(Clone, Copy, Debug)]
+pub struct Backend {
+    /// Its pid, and when it started.
+    pub process: Option<(u32, i64)>,
+    pub database: u32,
+    pub origin: Result<u32, Reason>,
+    /// None of its later transactions gets a lower ID. It changes only between two units.
+    pub floor: u64,
+    /// Its settings forbade a replay when it was last checked. Only a sample relies on that.
+    pub opts_out: bool,
+    /// When it last answered a check as a primary.
+    checked_s: f64,
+}
+
+impl Backend {
+    pub const UNKNOWN: Self = Self {
+        process: None,
+        database: 0,
+        origin: Err(Reason::NoOrigin),
+        floor: 0,
+        opts_out: false,
+        checked_s: f64::MIN,
     };
-    let take = if had.is_ok() { "" } else { TAKE };
-    let sql = format!(
-        "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL ROLE NONE; \
-         SET LOCAL statement_timeout = 0; SET LOCAL flightmode.origin = ''; {take} {FACTS}"
-    );
-    let row = server
-        .ask(sql.replace("CONSUMERS", CONSUMERS))
-        .await?
-        .last();
-    let read = |[pid, started, database, floor, origin, standby, consumers]: [String; 7]| {
-        let lacking = match consumers == "t" {
+
+    pub fn is_due(&self, now_s: f64) -> bool {
+        let every_s = self.origin.map_or(TAKE_EVERY_S, |_| WATCH_EVERY_S);
+        now_s >= self.checked_s + every_s
+    }
+
+    /// Takes the result of a check. Returns whether the server is fit for further clients.
+    pub fn on_checked(
+        &mut self,
+        check: Check,
+        found: Result<Found, Unchecked>,
+        now_s: f64,
+    ) -> bool {
+        let Ok(found) = found else {
+            // A refused `Take` has got nothing. After any other failure, the origin is in doubt.
+            let is_known = (check, found) == (Check::Take, Err(Unchecked::Refused));
+            if is_known {
+                self.checked_s = now_s;
+            }
+            return is_known;
+        };
+        (self.floor, self.opts_out, self.checked_s) = (found.floor, found.opts_out, now_s);
+        let lacking = match found.has_consumers {
             true => Reason::Consumers,
             false => Reason::NoOrigin,
         };
-        let backend = Backend {
-            process: Some((pid.parse().ok()?, started.parse().ok()?)),
-            database: database.parse().ok()?,
-            origin: had.or(origin.parse().map_err(|_| lacking)),
-            floor: floor.parse().ok()?,
-            // A standby's session tries again as soon as it writes.
-            checked_s: if standby == "t" { f64::MIN } else { now_s },
-        };
-        Some((backend, had.is_ok() && consumers == "t"))
+        match check {
+            Check::Take => self.origin = found.origin.ok_or(lacking),
+            Check::Watch { gives_up: true, .. } if found.has_consumers => {
+                self.origin = Err(lacking);
+            }
+            Check::Watch { .. } => (),
+        }
+        !(found.has_consumers && self.origin.is_ok())
+    }
+}
+
+/// Asks a new server who it is, and takes an origin if `takes` is true.
+pub async fn introduce(server: &mut Server, takes: bool, now_s: f64) -> io::Result<()> {
+    let read = |[pid, started, database]: [String; 3]| {
+        let process = (pid.parse().ok()?, started.parse().ok()?);
+        Some((process, database.parse().ok()?))
     };
-    let Some(recorder) = &mut server.recorder else {
-        return Ok(false);
+    let who = server.ask_as_login(WHO).await?.last().and_then(read);
+    let (Some((process, database)), Some(recorder)) = (who, &mut server.recorder) else {
+        return Ok(());
     };
-    recorder.backend.checked_s = now_s;
-    let (backend, is_barred) = row.and_then(read).unwrap_or((recorder.backend, false));
-    recorder.backend = backend;
-    Ok(is_barred)
+    (recorder.backend.process, recorder.backend.database) = (Some(process), database);
+    match takes {
+        true => take(server, now_s).await,
+        false => Ok(()),
+    }
+}
+
+/// Takes an origin for a primary that has none, and waits for the result.
+pub async fn take(server: &mut Server, now_s: f64) -> io::Result<()> {
+    let lacks = |backend: Backend| backend.process.is_some() && backend.origin.is_err();
+    if server.is_standby
+        || !server
+            .recorder
+            .as_ref()
+            .is_some_and(|one| lacks(one.backend))
+    {
+        return Ok(());
+    }
+    let (mut request, mut output) = (Vec::new(), bytes::BytesMut::new());
+    Check::Take.write(&mut request);
+    server.unsent.extend_from_slice(&request);
+    let found = loop {
+        output.extend_from_slice(&server.next_answer().await?);
+        if let Answer::Over(found) = take_answer(&mut output) {
+            break found;
+        }
+    };
+    let is_fit = (server.recorder.as_mut())
+        .is_none_or(|recorder| recorder.backend.on_checked(Check::Take, found, now_s));
+    (is_fit.then_some(())).ok_or(io::Error::other("its replication origin is in doubt"))
 }

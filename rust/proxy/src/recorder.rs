@@ -8,58 +8,65 @@ use bytes::BytesMut;
 use flightmode_pooler::guc::Values;
 use flightmode_pooler::prepared::Prepared;
 use flightmode_pooler::replay::commit::{Commit, Kind, Token};
-use flightmode_pooler::replay::reason::Reason;
+use flightmode_pooler::replay::origin::Check;
 use flightmode_pooler::replay::tape::{Tape, Used};
 
-/// What a server has said about itself (see `origin`).
-#[derive(Clone, Copy, Debug)]
-pub struct Backend {
-    /// Its pid, and when it started.
-    pub process: Option<(u32, i64)>,
-    pub database: u32,
-    pub origin: Result<u32, Reason>,
-    /// None of its later transactions gets a lower ID. It changes only between two units.
-    pub floor: u64,
-    pub checked_s: f64,
+use crate::origin::Backend;
+
+/// A buffer up to this size serves the next request too.
+const REUSED: usize = 4 << 10;
+
+/// How a unit has sent its commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Committed {
+    NotYet,
+    WithToken,
+    WithoutToken,
 }
 
 pub struct Recorder {
     pub backend: Backend,
     pub tape: Tape,
     pub commit: Commit,
+    /// The check whose answer comes first in the server's output.
+    pub check: Option<Check>,
     /// The client's settings when the unit began.
     pub settings: Rc<Values>,
     /// The bytes in the server's `unread` that `commit` has released.
     pub released: usize,
-    /// Whether the unit has sent a commit with a token, and one without.
-    pub is_marked: bool,
-    pub is_unmarked: bool,
+    pub committed: Committed,
+    /// The previous unit has committed without a token, so this one may too.
+    pub follows_unmarked: bool,
+    /// The unit has run nothing, and its server has got none of the exchange in flight.
+    pub is_fresh: bool,
+    scratch: Vec<u8>,
 }
 
 impl Recorder {
     pub fn new(used: Used) -> Box<Self> {
         Box::new(Self {
-            backend: Backend {
-                process: None,
-                database: 0,
-                origin: Err(Reason::NoOrigin),
-                floor: 0,
-                checked_s: f64::MIN,
-            },
+            backend: Backend::UNKNOWN,
             tape: Tape::new(used),
             commit: Commit::default(),
+            check: None,
             settings: Rc::default(),
             released: 0,
-            is_marked: false,
-            is_unmarked: false,
+            committed: Committed::NotYet,
+            follows_unmarked: false,
+            is_fresh: false,
+            scratch: Vec::new(),
         })
     }
 
     pub fn on_sent(&mut self, bytes: &[u8], settings: &Rc<Values>) {
         if self.tape.is_blank() {
-            self.settings = Rc::clone(settings);
-            (self.is_marked, self.is_unmarked) = (false, false);
+            if !Rc::ptr_eq(&self.settings, settings) {
+                self.settings = Rc::clone(settings);
+            }
+            self.follows_unmarked = self.committed == Committed::WithoutToken;
+            self.committed = Committed::NotYet;
         }
+        self.is_fresh |= self.tape.has_only_sent(0) && !self.tape.has_executed();
         self.tape.on_sent(bytes);
     }
 
@@ -68,34 +75,45 @@ impl Recorder {
         self.tape.on_seen(bytes);
     }
 
-    /// Puts a token before the request in `unsent`. Returns false if the server has no origin.
-    pub fn mark(&mut self, kind: Kind, unsent: &mut BytesMut, prepared: &mut Prepared) -> bool {
-        if self.backend.origin.is_err() {
-            self.is_unmarked = true;
-            return false;
-        }
+    /// Puts a token before the request in `unsent`, if the server has an origin.
+    pub fn mark(&mut self, kind: Kind, unsent: &mut BytesMut, prepared: &mut Prepared) {
+        let Ok(origin) = self.backend.origin else {
+            self.committed = Committed::WithoutToken;
+            return;
+        };
         let token = Token {
             micros: next_token(),
+            origin,
             database: self.backend.database,
             // If its Parse fails, the server is given up.
-            is_prepared: std::mem::replace(&mut prepared.has_token, true),
+            is_prepared: std::mem::replace(&mut prepared.own.has_token, true),
         };
-        let mut bytes = Vec::with_capacity(unsent.len() + 128);
-        self.commit.send(kind, token, unsent, &mut bytes);
-        unsent.clear();
-        unsent.extend_from_slice(&bytes);
-        (self.released, self.is_marked) = (0, true);
-        true
+        self.commit.send(kind, token, unsent, &mut self.scratch);
+        self.replace(unsent);
+        (self.released, self.committed) = (0, Committed::WithToken);
     }
 
-    /// Whether `origin::check` is due. A commit with a token checks for consumers by itself.
-    pub fn is_due(&self, now_s: f64) -> bool {
-        let every_s = if self.backend.origin.is_ok() {
-            1.0
-        } else {
-            10.0
+    /// Puts a check before the messages in `unsent`.
+    pub fn check_first(&mut self, unsent: &mut BytesMut, prepared: &mut Prepared) {
+        let check = match self.backend.origin {
+            Ok(_) => Check::Watch {
+                micros: next_token(),
+                gives_up: self.commit.in_flight().is_none(),
+                is_prepared: std::mem::replace(&mut prepared.own.has_watch, true),
+            },
+            Err(_) => Check::Take,
         };
-        self.is_unmarked && now_s >= self.backend.checked_s + every_s
+        check.write(&mut self.scratch);
+        self.scratch.extend_from_slice(unsent);
+        self.replace(unsent);
+        self.check = Some(check);
+    }
+
+    fn replace(&mut self, unsent: &mut BytesMut) {
+        unsent.clear();
+        unsent.extend_from_slice(&self.scratch);
+        self.scratch.clear();
+        self.scratch.shrink_to(REUSED);
     }
 }
 
@@ -104,6 +122,23 @@ fn next_token() -> i64 {
     static LAST: AtomicI64 = AtomicI64::new(0);
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = since.unwrap_or_default().as_micros() as i64 - 946_684_800_000_000;
-    LAST.fetch_max(now - 1, Ordering::Relaxed);
-    LAST.fetch_add(1, Ordering::Relaxed) + 1
+    after(&LAST, now)
+}
+
+/// The next token is even, because the odd number after it has a meaning (see `replay::commit`).
+fn after(last: &AtomicI64, now: i64) -> i64 {
+    last.fetch_max((now & !1) - 2, Ordering::Relaxed);
+    last.fetch_add(2, Ordering::Relaxed) + 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_even_and_never_repeats_when_the_clock_steps() {
+        let last = AtomicI64::new(0);
+        let tokens = [101, 101, 102, 7, 7, 5000].map(|now| after(&last, now));
+        assert_eq!(tokens, [100, 102, 104, 106, 108, 5000]);
+    }
 }

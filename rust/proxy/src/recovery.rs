@@ -5,33 +5,30 @@
 
 mod outcome;
 mod rerun;
+mod task;
 
-use std::future::Future;
 use std::io;
 use std::rc::Rc;
-use std::time::Duration;
 
 use flightmode_pooler::guc::{Settings, Values};
-use flightmode_pooler::pool::{ClientId, ServerId};
 use flightmode_pooler::prepared::Prepared;
 use flightmode_pooler::replay::commit::{answer_to, Kind};
 use flightmode_pooler::replay::reason::Reason;
-use flightmode_pooler::replay::script::{Script, Sources};
+use flightmode_pooler::replay::script::{Script, Sources, Uses};
 use flightmode_pooler::replay::{opts_out, SETTING};
-use flightmode_pooler::route::Wish;
 
-use crate::client_event::{Event, Failed, Granted};
+use crate::client_event::{Failed, Granted};
 use crate::config::Replay;
-use crate::hub::{Hub, PoolOf, Whereabouts};
 use crate::prepared::set_all;
 use crate::recorder::Recorder;
-use crate::server::Server;
-use crate::{inbox, origin, replay_state};
-use outcome::Doubt;
+use crate::replay_state::Fate;
+use crate::server::{self, Server, CANCEL_WITHIN};
+use crate::{origin, routines};
+pub use task::Task;
+use task::TICK;
 
-/// How often a waiting task looks at its server, its client and the clock.
-const TICK: Duration = Duration::from_millis(20);
-const MOST_RUNS: u32 = 3;
+/// How often the statements that had succeeded may begin to run again.
+const MOST_RUNS: u32 = 2;
 
 /// A unit whose server is lost.
 pub struct Interrupted {
@@ -41,17 +38,17 @@ pub struct Interrupted {
     pub standard_strings: bool,
     /// The client's settings if the unit commits.
     pub settings: Rc<Values>,
+    /// The functions that it has called.
+    pub called: Vec<Rc<[u8]>>,
+    pub lost_s: f64,
+    /// False if its last request has lost too many servers.
+    pub may_run: bool,
 }
 
-/// The client for which a task works.
-pub struct Task {
-    pub hub: Rc<Hub>,
-    pub pool: Rc<PoolOf>,
-    pub client: ClientId,
-    pub wish: Wish,
-    pub at: Rc<Whereabouts>,
-    pub events: inbox::Sender<Event>,
-    pub deadline_s: f64,
+impl Interrupted {
+    fn script(&self) -> Result<Script<'_>, Reason> {
+        Script::read(&self.recorder.tape, &self.sources, self.standard_strings)
+    }
 }
 
 /// What the attempts so far have established.
@@ -60,6 +57,9 @@ struct Known {
     failed: Failed,
     runs: u32,
 }
+
+/// The result of an attempt. An I/O error means that another server may be tried.
+type Attempt<T> = io::Result<Result<T, Reason>>;
 
 impl Task {
     /// Recovers the unit, and sends the client the result.
@@ -71,100 +71,93 @@ impl Task {
         let mut known = Known { failed, runs: 0 };
         let reason = loop {
             let Some(mut granted) = self.server().await else {
-                break Reason::Timeout;
+                break match self.at.is_cancelled.get() {
+                    true => Reason::Cancelled,
+                    false => Reason::Timeout,
+                };
             };
-            let attempt = self.attempt(&mut granted.server, &mut unit, &mut known);
-            let done = self.watched(granted.id, attempt).await;
-            if let Ok(Ok(result)) = done {
-                self.pool.replay.count(result, None);
+            let runs = known.runs;
+            let attempt = self.attempt(&mut granted, &mut unit, &mut known);
+            let done = tokio::select! {
+                done = attempt => done,
+                () = self.is_abandoned() => Err(io::ErrorKind::TimedOut.into()),
+            };
+            if let Ok(Ok(fate)) = done {
+                self.pool.replay.count(fate, None, 1);
+                self.show(&granted);
                 // Its statements may have been parsed under other settings than they are shared for.
                 if granted.server.prepared.names().next().is_some() {
                     self.pool.machine.borrow_mut().close_after(granted.id);
                 }
                 return self.give(Ok(granted), false);
             }
-            self.at.on_parted();
-            self.pool.lost(&self.hub, granted.id);
+            let has_run = known.runs > runs;
+            self.discard(granted, has_run);
             match done {
                 Ok(Err(reason)) => break reason,
+                // An operator may have ended the replay on purpose.
+                Err(wrong) if has_run && wrong.kind() == io::ErrorKind::Interrupted => {
+                    break Reason::Cancelled
+                }
                 _ if known.runs >= MOST_RUNS => break Reason::TooOften,
                 _ => tokio::time::sleep(TICK).await,
             }
         };
-        let result = match known.failed {
-            Failed::Lost | Failed::NotCommitted => "retry",
-            Failed::Unknown | Failed::Unanswered => "unknown",
+        let fate = match known.failed {
+            Failed::Lost | Failed::NotCommitted => Fate::Retry,
+            Failed::Unknown | Failed::Unanswered | Failed::Pinned(_) => Fate::Unknown,
         };
-        self.pool.replay.count(result, Some(reason));
+        self.pool.replay.count(fate, Some(reason), 1);
         self.give(Err(known.failed), false);
     }
 
-    /// Sends the client its server. If it has left, a server that `is_clean` returns to the pool.
-    pub fn give(&self, result: Result<Granted, Failed>, is_clean: bool) {
-        if let Err(Event::Returned(Ok(granted))) = self.events.send(Event::Returned(result)) {
-            match is_clean {
-                true => self.pool.checkin(&self.hub, granted.id, granted.server),
-                false => self.pool.lost(&self.hub, granted.id),
-            }
-        }
+    /// Lets a cancel request reach this server.
+    fn show(&self, granted: &Granted) {
+        self.at.server.set(Some(granted.id));
+        self.at.key.borrow_mut().clone_from(&granted.server.key);
     }
 
-    /// Runs `work` until it ends, the pool drops its server, or the deadline has passed.
-    pub async fn watched<T>(
-        &self,
-        id: ServerId,
-        work: impl Future<Output = io::Result<T>>,
-    ) -> io::Result<T> {
-        let watch = async {
-            while self.pool.node_of(id).is_some() && self.hub.now_s() < self.deadline_s {
-                tokio::time::sleep(TICK).await;
-            }
-        };
-        let done = tokio::select! {
-            done = work => done?,
-            () = watch => return Err(io::ErrorKind::TimedOut.into()),
-        };
-        let is_there = self.pool.node_of(id).is_some();
-        is_there
-            .then_some(done)
-            .ok_or(io::ErrorKind::TimedOut.into())
-    }
-
-    /// Waits for a server on the primary. `None` after the deadline, or if the client has left.
-    async fn server(&self) -> Option<Granted> {
-        let (sender, mut events) = inbox::inbox();
-        let wait_s = self.deadline_s - self.hub.now_s();
-        if wait_s <= 0.0 || self.events.is_closed() {
-            return None;
-        }
-        let (hub, client) = (&self.hub, self.client);
-        let mut granted = self.pool.checkout(hub, client, &sender, self.wish, wait_s);
-        while granted.is_none() {
-            match tokio::time::timeout(TICK, events.recv()).await {
-                Ok(Some(Event::Granted(found))) => granted = Some(found),
-                Ok(Some(Event::Ahead(_))) => (),
-                Err(_) if !self.events.is_closed() || !events.is_empty() => (),
-                _ => {
-                    self.pool.leave(client);
-                    return None;
+    /// Closes the server of a failed attempt. A statement that runs there is cancelled, because it
+    /// holds locks.
+    fn discard(&self, Granted { id, server, .. }: Granted, has_run: bool) {
+        self.at.on_parted();
+        let target = (self.pool.node_of(id)).and_then(|node| self.hub.target_of(node));
+        self.pool.lost(&self.hub, id);
+        if let (true, Some(target), Some(key)) = (has_run, target, server.key.clone()) {
+            tokio::task::spawn_local(async move {
+                if let Err(wrong) = server::cancel(&target, &key, CANCEL_WITHIN).await {
+                    tracing::debug!("could not cancel a replay: {wrong}");
                 }
-            }
+            });
         }
-        // A cancel request now reaches this server.
-        granted.inspect(|granted| {
-            self.at.server.set(Some(granted.id));
-            self.at.key.borrow_mut().clone_from(&granted.server.key);
-        })
     }
 
-    /// Tries one server. An I/O error means that another may be tried.
+    /// Tries one server.
     async fn attempt(
         &self,
-        server: &mut Server,
+        granted: &mut Granted,
         unit: &mut Interrupted,
         known: &mut Known,
-    ) -> io::Result<Result<&'static str, Reason>> {
-        let (backend, commit) = (unit.recorder.backend, unit.recorder.commit.in_flight());
+    ) -> Attempt<Fate> {
+        let id = granted.id;
+        let work = self.resolve(&mut granted.server, unit, known);
+        match self.watched(id, work).await? {
+            Ok(None) => self.show(granted),
+            Ok(Some(fate)) => return Ok(Ok(fate)),
+            Err(reason) => return Ok(Err(reason)),
+        }
+        let work = self.replay(&mut granted.server, unit, known);
+        self.watched(id, work).await
+    }
+
+    /// Finds out what became of the unit. `None`: it has left no trace, and never will.
+    async fn resolve(
+        &self,
+        server: &mut Server,
+        unit: &Interrupted,
+        known: &mut Known,
+    ) -> Attempt<Option<Fate>> {
+        let (backend, commit) = (unit.recorder.backend, &unit.recorder.commit);
         if let Some(error) = server.ask("DISCARD ALL").await?.error {
             return Err(io::Error::other(error));
         }
@@ -173,47 +166,59 @@ impl Task {
         if !outcome::fence(server, pid, started).await? {
             return Ok(Err(Reason::NoRecord));
         }
-        let script = Script::read(&unit.recorder.tape, &unit.sources, unit.standard_strings);
+        let at = (&*self.hub, &*self.pool);
+        let routines = routines::read_since(at, server, unit.lost_s, &unit.called).await?;
+        let pins = |name: &Rc<[u8]>| routines.as_ref()?.pins(name).next();
+        if let Some(pin) = unit.called.iter().find_map(pins) {
+            // The client must learn that it has lost a lock or a setting.
+            known.failed = Failed::Pinned(pin);
+            return Ok(Err(Reason::SessionState));
+        }
+        let script = unit.script();
         if let Some(request) = script.as_ref().ok().and_then(Script::rollback) {
             let answer = answer_to(request, b"ROLLBACK");
-            return carry(server, &unit.recorder.settings, &answer, "rolled_back").await;
+            return carry(server, &unit.recorder.settings, &answer, Fate::RolledBack).await;
         }
-        if let (Some((_, token)), Ok(origin)) = (commit, backend.origin) {
-            let floor = backend.floor;
-            let doubt = Doubt {
-                origin,
-                token,
-                floor,
-            };
-            let Some(has_committed) = outcome::has_committed(server, doubt).await? else {
-                return Ok(Err(Reason::NoRecord));
-            };
-            if has_committed {
-                known.failed = Failed::Unanswered;
-                return match unit.recorder.commit.answer() {
-                    Some(answer) => carry(server, &unit.settings, &answer, "committed").await,
-                    None => Ok(Err(Reason::AnswerLost)),
-                };
+        if let Some((_, token)) = commit.in_flight() {
+            match outcome::has_committed(server, token, backend.floor).await? {
+                None => return Ok(Err(Reason::NoRecord)),
+                Some(false) => (),
+                Some(true) => {
+                    known.failed = Failed::Unanswered;
+                    return match commit.answer() {
+                        Some(answer) => {
+                            carry(server, &unit.settings, &answer, Fate::Committed).await
+                        }
+                        None => Ok(Err(Reason::AnswerLost)),
+                    };
+                }
             }
         }
-        let Some(routines) = replay_state::read(server).await? else {
-            return Ok(Err(Reason::Effects));
-        };
         // A foreign server commits before this one does. So "absent" is not the whole outcome.
-        let has_effects = match &script {
-            Ok(script) => script.has_effects(&routines),
-            Err(_) => routines.has_any_effects(),
-        };
-        if has_effects {
+        let uses = script.map_or(Uses::Anything, |script| script.uses());
+        if routines.is_none_or(|routines| uses.has_effects(&routines)) {
             return Ok(Err(Reason::Effects));
-        } else if commit.is_some() {
+        } else if commit.in_flight().is_some() {
             known.failed = Failed::NotCommitted;
         }
-        let script = match script.and_then(|script| self.allowed(script, unit)) {
+        Ok(Ok(None))
+    }
+
+    /// Runs a unit that has left no trace again, if it may.
+    async fn replay(
+        &self,
+        server: &mut Server,
+        unit: &mut Interrupted,
+        known: &mut Known,
+    ) -> Attempt<Fate> {
+        let script = match unit.script().and_then(|script| self.allowed(script, unit)) {
             Ok(script) => script,
             Err(reason) => return Ok(Err(reason)),
         };
-        origin::check(server, self.hub.now_s()).await?;
+        let now_s = self.hub.now_s();
+        if self.pool.replay.takes_origins(now_s) {
+            origin::take(server, now_s).await?;
+        }
         if let Err(reason) = settle(server, &unit.recorder.settings).await? {
             return Ok(Err(reason));
         }
@@ -223,12 +228,16 @@ impl Task {
             return Ok(Err(Reason::OptedOut));
         }
         known.runs += 1;
-        let Some(parsed) = rerun::run(server, &script, unit).await? else {
+        let parsed = rerun::run(server, &script, unit).await?;
+        if self.at.is_cancelled.get() {
+            return Ok(Err(Reason::Cancelled));
+        }
+        let Some(parsed) = parsed else {
             return Ok(Err(Reason::Differs));
         };
         unit.prepared.retain(|name| parsed.contains_key(name));
-        hand_over(server, unit, commit.map(|(kind, _)| kind));
-        Ok(Ok("replayed"))
+        hand_over(server, unit);
+        Ok(Ok(Fate::Replayed))
     }
 
     fn allowed<'a>(&self, script: Script<'a>, unit: &Interrupted) -> Result<Script<'a>, Reason> {
@@ -238,6 +247,8 @@ impl Task {
             Err(Reason::OutcomeOnly)
         } else if self.at.is_cancelled.get() {
             Err(Reason::Cancelled)
+        } else if !unit.may_run {
+            Err(Reason::TooOften)
         } else if commit.is_partly_seen() {
             // Its commit would be under way before the answers are compared.
             Err(Reason::TooLarge)
@@ -250,20 +261,20 @@ impl Task {
 }
 
 /// Moves the unit's recording to its new server, and gives a queued commit a new token.
-fn hand_over(server: &mut Server, unit: &mut Interrupted, commit: Option<Kind>) {
+fn hand_over(server: &mut Server, unit: &mut Interrupted) {
     std::mem::swap(&mut server.prepared, &mut unit.prepared);
     let Some(recorder) = &mut server.recorder else {
         return;
     };
     std::mem::swap(&mut recorder.tape, &mut unit.recorder.tape);
     recorder.settings = Rc::clone(&unit.recorder.settings);
-    if let Some(kind) = commit {
+    if let Some((kind, _)) = unit.recorder.commit.in_flight() {
         recorder.mark(kind, &mut server.unsent, &mut server.prepared);
     }
 }
 
 /// Applies a client's settings to a server that has none.
-async fn settle(server: &mut Server, values: &Rc<Values>) -> io::Result<Result<(), Reason>> {
+async fn settle(server: &mut Server, values: &Rc<Values>) -> Attempt<()> {
     let changes = Settings::new(Rc::clone(values)).changes_from(&Values::new());
     for sql in set_all(&changes) {
         if server.ask(sql).await?.error.is_some() {
@@ -279,11 +290,11 @@ async fn carry(
     server: &mut Server,
     values: &Rc<Values>,
     answer: &[u8],
-    result: &'static str,
-) -> io::Result<Result<&'static str, Reason>> {
+    fate: Fate,
+) -> Attempt<Option<Fate>> {
     let settled = settle(server, values).await?;
     let after = server.unread.split();
     server.unread.extend_from_slice(answer);
     server.unread.extend_from_slice(&after);
-    Ok(settled.map(|()| result))
+    Ok(settled.map(|()| Some(fate)))
 }

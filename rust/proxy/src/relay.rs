@@ -48,7 +48,7 @@ use crate::prepared::Statements;
 use crate::server;
 use exchange::Round;
 pub use notifications::{Hearing, Listens, OnGap};
-pub use phase::{Held, Phase, Right, Timer, Unconfirmed, Waiting, Work};
+pub use phase::{Held, Phase, Right, Terms, Timer, Unconfirmed, Waiting, Work};
 pub use server_terminated::Ended;
 pub use startup::{about, relay_of};
 pub use takeover::{check, unpack, Entering};
@@ -76,6 +76,7 @@ pub struct Relay {
     pub stale_plans: u32,
     /// How often the current statement was rerun because its server was lost.
     pub reruns: u32,
+    pub reread: Option<Box<replay::Reread>>,
     /// The server that the client used last.
     pub last_server: Option<ServerId>,
     pub at: Rc<Whereabouts>,
@@ -141,6 +142,7 @@ impl Relay {
             // Only the round's answer is still to come.
             return true;
         }
+        replay::check_first(self);
         self.give_back();
         if self.hearing.is_some() {
             self.send_notifications();
@@ -169,7 +171,7 @@ impl Relay {
             }
             Woken::OutOfPatience => return false,
             Woken::Rested => self.on_rested(),
-            Woken::ServerGone => replay::on_server_died(self, true),
+            Woken::ServerGone => replay::on_hung_up(self),
             Woken::Event(Event::Doubt) if self.stream.tcp().is_some_and(is_client_lost) => {
                 return false
             }
@@ -395,11 +397,7 @@ impl Relay {
 
     /// `asks_value`: whether the statement calls `lastval()` or `currval()`, if that is known.
     fn on_granted(&mut self, granted: Granted, asks_value: Option<bool>) {
-        let Granted {
-            id,
-            mut server,
-            stale_s,
-        } = granted;
+        let (id, mut server, stale_s) = (granted.id, granted.server, granted.stale_s);
         let waited_s = self.on_waited();
         if waited_s > 0.0 && self.stream.socket().is_some_and(has_hung_up) {
             // The client has given up, and may have sent the same statement again elsewhere.
@@ -430,19 +428,13 @@ impl Relay {
             right = Right::OnlyReads;
             changes.push(self.keep_from_writing(id));
         }
-        let mut held = Held {
-            id,
-            server,
-            work: Work::Open,
-            passing: None,
-            has_unnamed: false,
+        let terms = Terms {
             is_stale: stale_s.is_some(),
-            undoes: changes.iter().any(|(_, value)| value.is_none()),
             right,
-            listens: Listens::No,
-            unconfirmed: Unconfirmed::No,
-            ground: None,
+            ..Terms::USUAL
         };
+        let mut held = Held::new(id, server, terms);
+        held.undoes = changes.iter().any(|(_, value)| value.is_none());
         if !changes.is_empty() {
             held.server.settings = Rc::clone(self.session.settings().shared());
         }

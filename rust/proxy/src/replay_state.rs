@@ -1,89 +1,119 @@
-//! What a pool knows for replays and pins: its mode, its database's functions, and its counts.
+//! A pool's replay mode, and its counts for `SHOW REPLAY`.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, HashSet};
-use std::io;
-use std::rc::Rc;
+use std::collections::BTreeMap;
 
 use flightmode_pooler::replay::reason::Reason;
-use flightmode_pooler::routines::{Routines, QUESTION};
+use serde::{Serialize, Serializer};
 
 use crate::config::Replay;
-use crate::server::Server;
 
-/// A change of a function that does not pass through this proxy is noticed within this time.
-const FRESH_S: f64 = 30.0;
-const MOST_NAMES: usize = 4096;
+/// Each of a pool's first units is judged. After them, one in `EVERY` is. A prime number does not
+/// fall into step with an application's cycle.
+const FIRST: u64 = 1000;
+const EVERY: u64 = 61;
+/// No origin is taken for this long after a server has refused to use one.
+const BARRED_S: f64 = 60.0;
 
-/// What a client got after the loss of its server, and why it was not more.
-pub type Outcome = (&'static str, Option<Reason>);
+/// What became of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fate {
+    /// It has ended normally. It would have run again after the loss of its server, or not.
+    Covered,
+    NotCovered,
+    /// Its server was lost, and its client has noticed nothing.
+    Replayed,
+    Committed,
+    RolledBack,
+    /// Its server was lost, and its client got 40001, or 08007.
+    Retry,
+    Unknown,
+}
+
+impl Fate {
+    /// Its name, and what it means for a user.
+    pub fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Covered => ("covered", "it would run again after a failover"),
+            Self::NotCovered => ("not_covered", "it would not run again"),
+            Self::Replayed => ("replayed", "it lost its server, and ran again"),
+            Self::Committed => ("committed", "it lost its server, and its commit was found"),
+            Self::RolledBack => ("rolled_back", "it lost its server while it rolled back"),
+            Self::Retry => ("retry", "it lost its server, and got 40001"),
+            Self::Unknown => ("unknown", "it lost its server, and got 08007"),
+        }
+    }
+
+    /// Whether it is counted from samples of all transactions.
+    pub fn is_sampled(self) -> bool {
+        matches!(self, Self::Covered | Self::NotCovered)
+    }
+}
+
+/// How many transactions had each fate, and why it was no better.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Fates(pub BTreeMap<(Fate, Option<Reason>), u64>);
+
+impl Fates {
+    pub fn add(&mut self, other: &Self) {
+        for (key, more) in &other.0 {
+            *self.0.entry(*key).or_default() += more;
+        }
+    }
+}
+
+impl Serialize for Fates {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(|((fate, reason), count)| {
+            let reason = reason.map_or("", |reason| reason.words().0);
+            serde_json::json!({"result": fate.words().0, "reason": reason, "count": count})
+        }))
+    }
+}
 
 #[derive(Default)]
 pub struct ReplayState {
     pub mode: Cell<Replay>,
-    routines: RefCell<Rc<Routines>>,
-    /// When `routines` were asked for, and the pool's `stale_plans` then.
-    read_at: Cell<Option<(f64, u64)>>,
-    /// The functions that clients had called before that.
-    called: RefCell<HashSet<Rc<[u8]>>>,
-    pub counts: RefCell<BTreeMap<Outcome, u64>>,
+    pub fates: RefCell<Fates>,
+    /// A sample needs a newer reading of the catalog.
+    pub wants_routines: Cell<bool>,
+    units: Cell<u64>,
+    barred_until_s: Cell<Option<f64>>,
 }
 
 impl ReplayState {
-    pub fn routines(&self) -> Rc<Routines> {
-        Rc::clone(&self.routines.borrow())
+    pub fn count(&self, fate: Fate, reason: Option<Reason>, more: u64) {
+        *self.fates.borrow_mut().0.entry((fate, reason)).or_default() += more;
     }
 
-    /// Whether `routines` is recent, and has had the chance to see these functions.
-    pub fn knows<'a>(
-        &self,
-        mut names: impl Iterator<Item = &'a Rc<[u8]>>,
-        now: (f64, u64),
-    ) -> bool {
-        let is_fresh = |(at_s, changes)| now.0 < at_s + FRESH_S && changes == now.1;
-        let called = self.called.borrow();
-        self.read_at.get().is_some_and(is_fresh) && names.all(|name| called.contains(name))
-    }
-
-    /// Reads the catalog again, for a client that has called `names`. If the server refuses, the
-    /// old knowledge stays until the next try.
-    pub async fn refresh(
-        &self,
-        server: &mut Server,
-        names: &[Rc<[u8]>],
-        now: (f64, u64),
-    ) -> io::Result<()> {
-        if let Some(routines) = read(server).await? {
-            *self.routines.borrow_mut() = Rc::new(routines);
+    /// Notes the end of a unit. If it is to be judged, returns how many units it stands for.
+    pub fn on_unit(&self) -> Option<u64> {
+        let before = self.units.replace(self.units.get() + 1);
+        match before.checked_sub(FIRST) {
+            None => Some(1),
+            Some(later) => (later % EVERY == EVERY - 1).then_some(EVERY),
         }
-        self.read_at.set(Some(now));
-        let mut called = self.called.borrow_mut();
-        if called.len() > MOST_NAMES {
-            called.clear();
-        }
-        called.extend(names.iter().cloned());
-        Ok(())
     }
 
-    pub fn count(&self, result: &'static str, reason: Option<Reason>) {
-        *self
-            .counts
-            .borrow_mut()
-            .entry((result, reason))
-            .or_default() += 1;
+    pub fn bar_origins(&self, now_s: f64) {
+        self.barred_until_s.set(Some(now_s + BARRED_S));
+    }
+
+    pub fn takes_origins(&self, now_s: f64) -> bool {
+        (self.barred_until_s.get()).is_none_or(|until_s| now_s >= until_s)
     }
 }
 
-/// Reads what the functions and tables of a server's database can do.
-pub async fn read(server: &mut Server) -> io::Result<Option<Routines>> {
-    let answer = server.ask(QUESTION).await?;
-    if let Some(error) = &answer.error {
-        tracing::warn!("can't read the functions of the database: {error}");
-        return Ok(None);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_samples_stand_for_all_units() {
+        let state = ReplayState::default();
+        let units = FIRST + 5 * EVERY;
+        let weights: Vec<u64> = (0..units).filter_map(|_| state.on_unit()).collect();
+        assert_eq!(weights.len() as u64, FIRST + 5);
+        assert_eq!(weights.iter().sum::<u64>(), units);
     }
-    let rows = answer.rows().filter_map(|row| match row[..] {
-        [Some(kind), Some(name), Some(text)] => Some([kind, name, text]),
-        _ => None,
-    });
-    Ok(Some(Routines::new(rows)))
 }

@@ -33,7 +33,7 @@ use crate::net::buffers::lend;
 use crate::net::stream::{read, read_now, write_now, Stream};
 use crate::recorder::Recorder;
 use crate::session_baseline::{self, Ground};
-pub use own_query::Answer;
+pub use own_query::{Answer, AS_LOGIN};
 
 /// A node's address and TLS settings.
 #[derive(Clone)]
@@ -497,10 +497,11 @@ impl Server {
         self.stream.flush().await?;
         self.unsent.clear();
         let rules = Rules::new(Talker::Server, Stage::Session);
+        let (mut left, mut owed) = (inside, ready);
         if let Some(recorder) = &mut self.recorder {
             self.unread.extend_from_slice(&recorder.commit.take_raw());
+            owed += usize::from(recorder.check.is_some());
         }
-        let (mut left, mut owed) = (inside, ready);
         loop {
             let length = left.min(self.unread.len());
             self.unread.advance(length);

@@ -37,6 +37,7 @@ pub fn of(hub: &Rc<Hub>) -> Stats {
             paused: machine.is_paused(),
             failure: pool.failure.borrow().clone(),
             errors: pool.counts.errors.borrow().clone(),
+            replay: pool.replay.fates.borrow().clone(),
             sums,
             recent_s,
             recent,

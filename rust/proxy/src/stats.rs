@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use crate::config::PoolMode;
 pub use crate::error_counts::{ErrorCount, ErrorCounts};
+pub use crate::replay_state::Fates;
 use crate::stats_periods::Totals;
 
 /// The upper bounds of the histogram buckets, in seconds. One more bucket holds longer times.
@@ -246,6 +247,7 @@ pub struct PoolStats {
     pub oldest_statement_s: f64,
     /// The errors that clients got after their login.
     pub errors: ErrorCounts,
+    pub replay: Fates,
     pub paused: bool,
     /// Why the last login to a server failed, if it did.
     pub failure: Option<String>,
@@ -287,6 +289,7 @@ impl PoolStats {
         self.clients_stalled += other.clients_stalled;
         self.oldest_statement_s = self.oldest_statement_s.max(other.oldest_statement_s);
         self.errors.add(&other.errors);
+        self.replay.add(&other.replay);
         self.paused |= other.paused;
         if other.failure.is_some() {
             self.failure.clone_from(&other.failure);

@@ -30,6 +30,14 @@ pub struct Seen {
 }
 
 impl Pool {
+    /// Moves a waiting client to the head of the queue, because its transaction has begun already.
+    pub fn put_first(&mut self, client: ClientId) {
+        let at = self.queue.iter().rposition(|one| one.client == client);
+        if let Some(waiter) = at.and_then(|at| self.queue.remove(at)) {
+            self.queue.push_front(waiter);
+        }
+    }
+
     pub fn census(&self) -> Census {
         let mut census = Census::default();
         for server in self.servers.values() {

@@ -9,23 +9,24 @@
 //! place, so it is sent in the extended protocol.
 
 use bytes::BytesMut;
-use flightmode_wire::client::{Bind, FromClient, Object, Parse};
+use flightmode_wire::client::{FromClient, Object, Parse};
 use flightmode_wire::frame::{Rules, Stage, Talker, HEADER};
 use flightmode_wire::report::Report;
 use flightmode_wire::server::{FromServer, TxStatus};
 
+use super::origin::{execute, prepare};
 use super::requests;
 
 /// The name of the token's statement and portal.
 const NAME: &[u8] = b"fm_token";
-/// Sets the token. It fails if the database has a logical slot, whose name is no position: a
-/// consumer that filters by origin would skip the transaction.
-const SQL: &[u8] = b"SELECT pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()), \
-    EXISTS (SELECT FROM pg_catalog.pg_publication), \
-    pg_catalog.pg_replication_origin_xact_setup(COALESCE((\
+/// Sets the token, or its blurred form. It fails if the database has a logical slot, whose name is
+/// no position: a consumer that filters by origin would skip the transaction.
+const SQL: &[u8] = b"SELECT pg_catalog.pg_replication_origin_xact_setup(COALESCE((\
     SELECT slot_name::pg_catalog.text::pg_catalog.pg_lsn \
     FROM pg_catalog.pg_get_replication_slots() \
-    WHERE datoid OPERATOR(pg_catalog.=) $2 LIMIT 1), '0/1'), $1)";
+    WHERE datoid OPERATOR(pg_catalog.=) $2 LIMIT 1), '0/1'), \
+    CASE WHEN pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.=) '0' THEN $1 \
+    ELSE $1 OPERATOR(pg_catalog.+) '00:00:00.000001'::pg_catalog.interval END)";
 /// `timestamptz` and `oid`.
 const TYPES: &[u8] = &[0, 0, 4, 160, 0, 0, 0, 26];
 const SYNC: &[u8] = b"S\0\0\0\x04";
@@ -47,18 +48,21 @@ pub enum Kind {
 /// What the token's statement needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Token {
+    /// An even number.
     pub micros: i64,
+    pub origin: u32,
     pub database: u32,
     /// Whether the server has the statement.
     pub is_prepared: bool,
 }
 
-/// What the token's statement has returned.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Facts {
-    /// No later transaction gets a lower ID.
-    pub floor: u64,
-    pub has_publication: bool,
+impl Token {
+    /// The time that a server with temporary objects sets instead. When such a server ends, it
+    /// drops them in a commit of its own, which carries its last token. So this time proves nothing,
+    /// but its absence does.
+    pub fn blurred(self) -> i64 {
+        self.micros + 1
+    }
 }
 
 /// The state after some of the server's output.
@@ -66,11 +70,20 @@ pub struct Facts {
 pub enum Progress {
     Waits,
     /// The whole answer is released.
-    Over(Facts),
+    Over,
     /// The token's statement has failed, so the request did not run.
-    Refused {
-        was_cancelled: bool,
-    },
+    Refused(Refusal),
+}
+
+/// Why the token's statement has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// It was cancelled, or this server no longer has its origin.
+    Once,
+    /// The database has a logical slot.
+    Slot,
+    /// It would fail on the next server too.
+    Lasting,
 }
 
 /// A request that commits, from when it is sent until it is answered.
@@ -78,16 +91,15 @@ pub enum Progress {
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Commit {
     /// Its kind and token. `None` if no such request is in flight.
-    sent: Option<(Kind, i64)>,
+    sent: Option<(Kind, Token)>,
     is_query: bool,
     /// The COMMIT as the session has sent it. Empty for `Kind::Alone`.
     request: Vec<u8>,
     /// How many of the request's messages have no complete reply yet.
     unanswered: usize,
-    facts: Facts,
     has_token: bool,
     has_failed: bool,
-    /// The server's output that was not looked at yet.
+    /// The server's output that was not read yet.
     raw: Vec<u8>,
     held: Vec<u8>,
     /// The warning that no standby has confirmed the commit.
@@ -100,7 +112,7 @@ pub struct Commit {
 
 impl Commit {
     /// The kind and token of the request in flight.
-    pub fn in_flight(&self) -> Option<(Kind, i64)> {
+    pub fn in_flight(&self) -> Option<(Kind, Token)> {
         self.sent
     }
 
@@ -112,7 +124,7 @@ impl Commit {
     /// Appends what the server gets in place of `request`, which is one query or one whole group.
     pub fn send(&mut self, kind: Kind, token: Token, request: &[u8], out: &mut Vec<u8>) {
         self.reset();
-        self.sent = Some((kind, token.micros));
+        self.sent = Some((kind, token));
         self.is_query = request.first() == Some(&b'Q');
         write_token(token, out);
         if self.is_query {
@@ -143,7 +155,7 @@ impl Commit {
             (at, progress) = (at + length, next);
         }
         raw.drain(..at);
-        if let Progress::Over(_) = progress {
+        if progress == Progress::Over {
             unread.extend_from_slice(&raw);
             raw.clear();
             self.reset();
@@ -167,7 +179,7 @@ impl Commit {
         }
     }
 
-    /// Gives up the output that was not looked at, for a caller that discards the answer.
+    /// Gives up the output that was not read, for a caller that discards the answer.
     pub fn take_raw(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.raw)
     }
@@ -222,16 +234,18 @@ impl Commit {
             (b'E', Some(report)) if report.is_fatal() => out.extend_from_slice(message),
             (b'N' | b'S' | b'A', _) => out.extend_from_slice(message),
             (b'E', report) if !self.has_token => {
-                let was_cancelled = report.is_some_and(|one| one.sqlstate() == Some("57014"));
-                return Progress::Refused { was_cancelled };
+                return Progress::Refused(match report.as_ref().and_then(Report::sqlstate) {
+                    Some("57014" | "55000") => Refusal::Once,
+                    Some("22P02") => Refusal::Slot,
+                    _ => Refusal::Lasting,
+                });
             }
-            (b'D', _) if !self.has_token => self.facts = read_facts(body).unwrap_or_default(),
             (_, _) if !self.has_token => self.has_token = tag == b'C',
             (b'Z', _) => {
                 for part in [&self.warning[..], &self.held, message] {
                     out.extend_from_slice(part);
                 }
-                return Progress::Over(self.facts);
+                return Progress::Over;
             }
             _ => self.hold(message),
         }
@@ -262,29 +276,18 @@ impl Commit {
         }
         self.sent = None;
         (self.has_token, self.has_failed, self.is_streaming) = (false, false, false);
-        self.facts = Facts::default();
     }
 }
 
 fn write_token(token: Token, out: &mut Vec<u8>) {
     if !token.is_prepared {
-        FromClient::Close(Object::Statement(NAME)).write(out);
-        let (name, sql, types) = (NAME, SQL, TYPES);
-        Parse { name, sql, types }.write(out);
+        prepare(NAME, SQL, TYPES, out);
     }
     // One format, binary, for the two values and for the results.
     let mut values = *b"\0\x01\0\x01\0\x02\0\0\0\x08........\0\0\0\x04....\0\x01\0\x01";
     values[10..18].copy_from_slice(&token.micros.to_be_bytes());
     values[22..26].copy_from_slice(&token.database.to_be_bytes());
-    let (portal, statement, values) = (NAME, NAME, &values[..]);
-    let bind = Bind {
-        portal,
-        statement,
-        values,
-    };
-    FromClient::Bind(bind).write(out);
-    let max_rows = 0;
-    FromClient::Execute { portal, max_rows }.write(out);
+    execute(NAME, &values, out);
 }
 
 fn write_as_group(sql: &[u8], out: &mut Vec<u8>) {
@@ -293,13 +296,6 @@ fn write_as_group(sql: &[u8], out: &mut Vec<u8>) {
     let (name, types) = (&[][..], &[][..]);
     Parse { name, sql, types }.write(out);
     out.extend_from_slice(RUN);
-}
-
-fn read_facts(row: &[u8]) -> Option<Facts> {
-    Some(Facts {
-        floor: u64::from_be_bytes(row.get(6..14)?.try_into().ok()?),
-        has_publication: *row.get(18)? != 0,
-    })
 }
 
 /// The answer of a server to a request that only ends a transaction, with this command tag.

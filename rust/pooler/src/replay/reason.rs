@@ -41,11 +41,11 @@ impl Reason {
             ),
             Self::Pipelined => (
                 "pipelined",
-                "its commit was sent together with other statements",
+                "its commit was sent together with other statements, or in parts",
             ),
             Self::NoOrigin => (
                 "no_origin",
-                "the server had no replication origin: run `flightmode upgrade`",
+                "the server had no replication origin: run `flightmode preflight`",
             ),
             Self::Consumers => (
                 "logical_replication",

@@ -3,7 +3,7 @@
 //! The SQL is read only after a server is lost, or for a sample. So this costs a transaction
 //! nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use flightmode_wire::client::{FromClient, Object};
 
@@ -12,7 +12,7 @@ use super::reason::Reason;
 use super::tape::{Exchange, Tape};
 use super::{requests, SETTING};
 use crate::lexer::{tokens, Token};
-use crate::routines::Routines;
+use crate::routines::{names_setting, Routines};
 use crate::statement::{pieces, read_one, Said, Statement};
 use crate::transaction::Effect;
 
@@ -155,31 +155,61 @@ impl<'a> Script<'a> {
             }
         };
         // This finds the name also where it is a parameter of `set_config`.
-        let names_setting = |exchange: &Exchange| {
+        let in_bytes = |exchange: &Exchange| {
             let mut all = exchange.sent.windows(SETTING.len());
             all.any(|part| part.eq_ignore_ascii_case(SETTING.as_bytes()))
         };
-        let in_words = |(.., words): &(usize, Statement, Vec<Token>)| {
-            words.iter().any(|token| match token {
-                Token::Text(text) => text.eq_ignore_ascii_case(SETTING.as_bytes()),
-                token => token.is_name(SETTING),
-            }) || (words.windows(3))
-                .any(|of| of[0].is_name("flightmode") && of[2].is_name("replay"))
-        };
-        if self.exchanges.iter().any(names_setting) || self.statements.iter().any(in_words) {
+        let in_words = |(.., words): &(usize, Statement, Vec<Token>)| names_setting(words);
+        if self.exchanges.iter().any(in_bytes) || self.statements.iter().any(in_words) {
             Some(Reason::OptedOut)
         } else {
             (!self.statements.iter().all(is_allowed)).then_some(Reason::Statement)
         }
     }
 
-    /// Whether a statement may have an effect that no rollback undoes. One that hides what it runs,
-    /// such as DO, may if anything in the database has.
+    /// The functions and tables that the statements may use.
+    pub fn uses(&self) -> Uses {
+        let mut names = BTreeSet::new();
+        for (_, one, words) in &self.statements {
+            if words[0].is_any(&["do", "execute"]) {
+                return Uses::Anything;
+            } else if one.effect != Effect::ReadOnly || matches!(one.said, Said::SetConfig(_)) {
+                names.extend(words.iter().filter_map(Token::name));
+            }
+        }
+        Uses::Names(names)
+    }
+
+    /// Whether no statement reads or changes a table.
+    pub fn touches_nothing(&self) -> bool {
+        let mut all = self.statements.iter();
+        all.all(|(_, one, _)| one.effect == Effect::ReadOnly || one.said == Said::Commit)
+    }
+
+    /// Whether the statements only seem to read, outside of a transaction block.
+    pub fn is_lone_read(&self) -> bool {
+        let mut all = self.statements.iter();
+        all.all(|(_, one, _)| one.effect != Effect::MayWrite && one.said != Said::Begin)
+    }
+}
+
+/// The functions and tables that some statements may use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Uses {
+    /// The statements hide what they run, as DO does, or could not be read.
+    Anything,
+    Names(BTreeSet<Vec<u8>>),
+}
+
+impl Uses {
+    pub const NOTHING: Self = Self::Names(BTreeSet::new());
+
+    /// Whether they may have an effect that no rollback undoes.
     pub fn has_effects(&self, routines: &Routines) -> bool {
-        self.statements.iter().any(|(.., words)| {
-            let hides = words[0].is_any(&["do", "execute"]);
-            routines.has_effects(words) || (hides && routines.has_any_effects())
-        })
+        match self {
+            Self::Anything => routines.has_any_effects(),
+            Self::Names(names) => names.iter().any(|name| routines.has_effects(name)),
+        }
     }
 }
 

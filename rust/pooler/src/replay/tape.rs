@@ -96,7 +96,7 @@ impl Tape {
     /// Ends the exchange in flight, because no reply is outstanding.
     pub fn on_rest(&mut self) {
         let (sent, _) = std::mem::take(&mut self.in_flight);
-        if sent > 0 && !self.is_too_large {
+        if sent > 0 && (!self.is_too_large || self.ends.is_empty()) {
             self.ends.push((self.sent.len(), self.seen.len()));
         }
     }
@@ -106,14 +106,13 @@ impl Tape {
         self.in_flight == (length, 0)
     }
 
-    /// Whether an earlier exchange may have run a statement.
+    /// Whether an earlier exchange may have bound or run a statement.
     pub fn has_executed(&self) -> bool {
-        let runs = |message: &[u8]| matches!(message[0], b'E' | b'Q' | b'F');
-        let until = self.ends.last().map_or(0, |(sent, _)| *sent);
-        match self.is_too_large {
-            true => !self.ends.is_empty(),
-            false => messages(Talker::Client, &self.sent[..until]).any(runs),
-        }
+        let runs = |message: &[u8]| matches!(message[0], b'B' | b'E' | b'Q' | b'F');
+        let Some((until, _)) = self.ends.last() else {
+            return false;
+        };
+        self.is_too_large || messages(Talker::Client, &self.sent[..*until]).any(runs)
     }
 
     /// All exchanges, in order. `None` if the unit was too large to keep.

@@ -44,4 +44,9 @@ impl Session {
             self.doubt(pin);
         }
     }
+
+    /// Pins the client for a reason that only the caller knows.
+    pub fn pin(&mut self, pin: Pin) {
+        self.pins.insert(pin);
+    }
 }

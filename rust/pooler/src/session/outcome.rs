@@ -5,11 +5,18 @@ use flightmode_wire::server::TxStatus;
 use super::{Effect, Ledger, Lost, Plain, Said, Session, Text};
 use crate::hold::{on_committed_unanswered, on_not_committed, Moment};
 use crate::replay::commit::Kind;
+use crate::replay::{opts_out, SETTING};
 
 impl Session {
     /// Whether another server could take the place of this client's.
     pub fn is_portable(&self) -> bool {
         self.pins.is_empty() && self.listening.is_none() && !self.lacks_settings()
+    }
+
+    /// Whether the client has opted out of replays for its whole session.
+    pub fn opts_out(&self) -> bool {
+        let value = self.settings.shared().get(SETTING.as_bytes());
+        value.is_some_and(|value| opts_out(value))
     }
 
     /// What the client is doing, for the table in `hold`.

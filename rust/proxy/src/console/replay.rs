@@ -1,10 +1,8 @@
-//! SHOW REPLAY: what became of the transactions whose server was lost.
+//! SHOW REPLAY: which transactions are covered, and what became of those whose server was lost.
 
-use std::rc::Rc;
-
-use super::table::Type::{Int, Text};
+use super::table::Type::{Float, Int, Text};
 use super::table::{Columns, Row};
-use crate::hub::Hub;
+use crate::stats::Stats;
 
 pub const REPLAY: Columns = &[
     ("database", Text),
@@ -12,21 +10,30 @@ pub const REPLAY: Columns = &[
     ("result", Text),
     ("reason", Text),
     ("count", Int),
+    ("percent", Float),
     ("meaning", Text),
 ];
 
-/// One row for each pool, result and reason on this shard.
-pub fn replay(hub: &Rc<Hub>) -> Vec<Row> {
+/// One row for each pool, result and reason. The commonest reason of a result comes first.
+pub fn replay(stats: &Stats) -> Vec<Row> {
     let mut rows = Vec::new();
-    for pool in hub.all_pools() {
-        for ((result, reason), count) in &*pool.replay.counts.borrow() {
-            let (reason, meaning) = reason.map_or(("", ""), |reason| reason.words());
+    for pool in &stats.pools {
+        let mut fates: Vec<_> = pool.replay.0.iter().collect();
+        fates.sort_by_key(|((fate, _), count)| (*fate, std::cmp::Reverse(**count)));
+        for ((fate, reason), count) in &fates {
+            let alike = fates
+                .iter()
+                .filter(|((of, _), _)| of.is_sampled() == fate.is_sampled());
+            let all: u64 = alike.map(|(_, count)| **count).sum();
+            let (result, meaning) = fate.words();
+            let (reason, meaning) = reason.map_or(("", meaning), |reason| reason.words());
             rows.push(vec![
-                pool.key.database.as_str().into(),
-                pool.key.user.as_str().into(),
-                (*result).into(),
+                pool.database.as_str().into(),
+                pool.user.as_str().into(),
+                result.into(),
                 reason.into(),
-                (*count).into(),
+                (**count).into(),
+                ((**count as f64 * 1000.0 / all as f64).round() / 10.0).into(),
                 meaning.into(),
             ]);
         }

@@ -33,7 +33,7 @@ pub async fn table(hub: &Rc<Hub>, what: &str) -> Option<Table> {
         "clients" => (SOCKETS, shards.ask(clients).await.concat()),
         "servers" => (SOCKETS, shards.ask(servers).await.concat()),
         "listeners" => (LISTENERS, shards.ask(listeners).await.concat()),
-        "replay" => (REPLAY, shards.ask(replay).await.concat()),
+        "replay" => (REPLAY, replay(&shards.stats().await)),
         "config" => (CONFIG, config(&hub.config())),
         "version" => (
             &[("version", Text)] as Columns,

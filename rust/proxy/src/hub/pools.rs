@@ -276,7 +276,9 @@ async fn open(hub: Rc<Hub>, pool: Rc<PoolOf>, id: ServerId, node: NodeId) {
         let mut server = server::connect_for_pool(&target, &identity, within, most).await?;
         if pool.replay.mode.get() != Replay::Off {
             server.recorder = Some(Recorder::new(Rc::clone(&hub.taped)));
-            let check = async { Ok(origin::check(&mut server, hub.now_s()).await?) };
+            let (now_s, server) = (hub.now_s(), &mut server);
+            let takes = pool.replay.takes_origins(now_s);
+            let check = async { Ok(origin::introduce(server, takes, now_s).await?) };
             target.patience.with(within, check).await?;
         }
         Ok::<_, ConnectError>(server)

@@ -160,7 +160,7 @@ impl Relay {
 
     /// Sends the client the parameters in which this server differs. Call it only after the
     /// settings are applied: some drivers disconnect if the encoding changes even briefly.
-    fn tell_reported(&mut self) {
+    pub(super) fn tell_reported(&mut self) {
         let Some(held) = self.phase.held() else {
             return;
         };

@@ -88,6 +88,7 @@ impl Relay {
         self.was_held_s = 0.0;
         self.stale_plans = 0;
         self.reruns = 0;
+        self.reread = None;
         self.at.is_cancelled.set(false);
     }
 

@@ -55,7 +55,7 @@ impl Relay {
                 }
                 continue;
             }
-            if self.waits_for_reread() || self.puts_back() {
+            if self.waits_for_reread() || self.puts_back() || replay::vets_reread(self) {
                 break;
             }
             match self.source.next() {

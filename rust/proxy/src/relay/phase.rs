@@ -7,6 +7,7 @@
 //!    |  Sync           an error |                 | the server ends its session
 //!    +------- Skipping <--------+                 +--> ServerEnded --> Idle or Ending
 //!
+//!   Serving --> Lent --> Serving or Idle: a task reads the catalog, or replaces a lost server
 //!   any phase --> Ending: the client is being disconnected or has quit, and has no server
 //! ```
 
@@ -32,7 +33,7 @@ pub enum Phase {
     /// The client has a server.
     Serving(Held),
     /// A task has the client's server, or looks for one in place of a lost one (see `replay`).
-    Lent(Listens),
+    Lent(Terms),
     /// The server has ended the session. Nothing is relayed until the reason is known.
     ServerEnded(Box<Ended>),
     /// The client gets its last output. If it does not read, the proxy disconnects it when this
@@ -70,6 +71,22 @@ pub struct Held {
     pub ground: Option<Box<Ground>>,
 }
 
+/// The conditions under which a client has its server. They last while a task has that server.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms {
+    pub is_stale: bool,
+    pub right: Right,
+    pub listens: Listens,
+}
+
+impl Terms {
+    pub const USUAL: Self = Self {
+        is_stale: false,
+        right: Right::Writes,
+        listens: Listens::No,
+    };
+}
+
 /// What a server does for its client.
 pub enum Work {
     /// The proxy is applying the client's settings, or does not know yet that the server accepts
@@ -101,6 +118,30 @@ pub enum Unconfirmed {
 }
 
 impl Held {
+    pub fn new(id: ServerId, server: Box<Server>, terms: Terms) -> Self {
+        Self {
+            id,
+            server,
+            work: Work::Open,
+            passing: None,
+            has_unnamed: false,
+            is_stale: terms.is_stale,
+            undoes: false,
+            right: terms.right,
+            listens: terms.listens,
+            unconfirmed: Unconfirmed::No,
+            ground: None,
+        }
+    }
+
+    pub fn terms(&self) -> Terms {
+        Terms {
+            is_stale: self.is_stale,
+            right: self.right,
+            listens: self.listens,
+        }
+    }
+
     /// Whether no data is pending in either direction.
     pub fn is_quiet(&self) -> bool {
         let server = &self.server;

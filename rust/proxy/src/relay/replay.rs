@@ -1,22 +1,28 @@
-//! Connects a relay to `recorder` and `recovery`: records its unit, and lends its server to a task.
+//! Connects a relay to its server's `recorder`: adds tokens and checks, and hides their answers.
+//!
+//! - `loss`: hands a unit whose server is lost to `recovery`
+//! - `lookup`: lends the server to a task that reads the catalog
+//! - `sample`: judges some units for `SHOW REPLAY`
 
-use std::rc::Rc;
+mod lookup;
+mod loss;
+mod sample;
 
 use flightmode_pooler::hold::Moment;
-use flightmode_pooler::prepared::Prepared;
-use flightmode_pooler::replay::commit::Progress;
-use flightmode_pooler::replay::reason::Reason;
-use flightmode_pooler::replay::script::{Script, Source, Sources};
-use flightmode_pooler::route::{Target, Wish};
-use flightmode_pooler::session::Session;
+use flightmode_pooler::replay::commit::{Progress, Refusal};
+use flightmode_pooler::replay::origin::{take_answer, Answer, Check, Unchecked};
+use flightmode_pooler::session::Plain;
+use flightmode_pooler::transaction::Effect;
+use flightmode_wire::server::TxStatus;
 
-use super::{Held, Listens, Phase, Relay, Right, Unconfirmed, Work, MOST_RERUNS};
-use crate::client_event::{Failed, Granted};
-use crate::config::Replay;
-use crate::net::stream::read_now;
-use crate::origin;
-use crate::recorder::Recorder;
-use crate::recovery::{Interrupted, Task};
+use super::{Held, Phase, Relay, Right};
+use crate::net::buffers::lend;
+use crate::recorder::{Committed, Recorder};
+pub use lookup::{looks_up, vets_reread, Reread};
+pub use loss::{interrupted, on_hung_up, on_returned, on_server_died, recover};
+
+/// A server that has made temporary objects can't prove a commit. It is replaced at this age.
+const TEMPORARY_FOR_S: f64 = 10.0;
 
 /// The recorder of the client's server. The proxy's own queries before a unit are not recorded.
 pub fn recorder(phase: &mut Phase) -> Option<&mut Recorder> {
@@ -39,49 +45,164 @@ pub fn mark(relay: &mut Relay) {
     let Some(recorder) = &mut server.recorder else {
         return;
     };
+    let moment = relay.session.moment();
     let is_whole = recorder.tape.has_only_sent(server.unsent.len()) && server.unread.is_empty();
-    let is_first = relay.session.moment() == Moment::Commit || !recorder.tape.has_executed();
+    let is_first = moment == Moment::Commit || !recorder.tape.has_executed();
     match relay.session.committing().filter(|_| is_whole && is_first) {
         Some(kind) if relay.hearing.is_none() && held.right == Right::Writes => {
-            let is_query = server.unsent.first() == Some(&b'Q');
-            held.has_unnamed &= !is_query;
+            held.has_unnamed &= server.unsent.first() != Some(&b'Q');
             recorder.mark(kind, &mut server.unsent, &mut server.prepared);
         }
-        _ => {
-            recorder.is_unmarked |= matches!(relay.session.moment(), Moment::Write | Moment::Commit)
+        _ if matches!(moment, Moment::Write | Moment::Commit) => {
+            recorder.committed = Committed::WithoutToken;
+        }
+        _ => (),
+    }
+}
+
+/// Puts a check before the first messages of a unit, if one is needed. Call it before they are sent.
+pub fn check_first(relay: &mut Relay) {
+    if !recorder(&mut relay.phase).is_some_and(|one| std::mem::take(&mut one.is_fresh)) {
+        return;
+    }
+    let flow = relay.session.flow();
+    // The rest of an open group may write.
+    let may_write =
+        flow.is_in_group() || matches!(relay.session.moment(), Moment::Write | Moment::Commit);
+    let is_wanted = |held: &Held| needs_check(relay, held, may_write);
+    if flow.is_skipping() || !relay.phase.held().is_some_and(is_wanted) {
+        return;
+    }
+    if let Some(server) = relay.phase.held_mut().map(|held| &mut *held.server) {
+        if let Some(recorder) = &mut server.recorder {
+            recorder.check_first(&mut server.unsent, &mut server.prepared);
         }
     }
 }
 
-/// Holds the answer to a commit back. Returns whether the server has output for the session.
+/// A server with an origin is checked before each unit that is likely to commit without a token.
+fn needs_check(relay: &Relay, held: &Held, may_write: bool) -> bool {
+    let Some(recorder) = &held.server.recorder else {
+        return false;
+    };
+    if relay.session.flow().status() != TxStatus::Idle || held.server.is_standby {
+        return false;
+    }
+    let (backend, now_s) = (&recorder.backend, relay.hub.now_s());
+    let is_portable = relay.session.is_portable() && relay.hearing.is_none();
+    if backend.origin.is_err() {
+        let may_take = is_portable && backend.process.is_some();
+        return may_take && backend.is_due(now_s) && relay.pool.replay.takes_origins(now_s);
+    }
+    let is_unmarked = may_write && recorder.commit.in_flight().is_none();
+    is_unmarked || !is_portable || recorder.follows_unmarked || backend.is_due(now_s)
+}
+
+/// Records and sends a request on the fast path, with its token and check.
+pub fn send_round(relay: &mut Relay, said: &[u8], plain: &Plain) {
+    let Some(server) = relay.phase.held_mut().map(|held| &mut *held.server) else {
+        return;
+    };
+    let Some(recorder) = &mut server.recorder else {
+        return server.send(said);
+    };
+    recorder.on_sent(said, relay.session.settings().shared());
+    let is_fresh = std::mem::take(&mut recorder.is_fresh);
+    let may_write = plain.after == TxStatus::Idle && plain.text.effect() == Effect::MayWrite;
+    if let Some(kind) = relay.session.committing_round(plain) {
+        lend(&mut server.unsent);
+        server.unsent.extend_from_slice(said);
+        recorder.mark(kind, &mut server.unsent, &mut server.prepared);
+    } else if may_write {
+        recorder.committed = Committed::WithoutToken;
+    }
+    let is_wanted = |held: &Held| needs_check(relay, held, may_write);
+    let checks = is_fresh && relay.phase.held().is_some_and(is_wanted);
+    let Some(server) = relay.phase.held_mut().map(|held| &mut *held.server) else {
+        return;
+    };
+    if let (true, Some(recorder)) = (checks, &mut server.recorder) {
+        if server.unsent.is_empty() {
+            lend(&mut server.unsent);
+            server.unsent.extend_from_slice(said);
+        }
+        recorder.check_first(&mut server.unsent, &mut server.prepared);
+    } else if server.unsent.is_empty() {
+        server.send(said);
+    }
+}
+
+/// Hides the answer to a check, and holds that to a commit back. Returns whether the server has
+/// output for the session.
 pub fn sift(relay: &mut Relay) -> bool {
+    let is_busy = |one: &Recorder| one.check.is_some() || one.commit.in_flight().is_some();
+    if !recorder(&mut relay.phase).is_some_and(|one| is_busy(one)) {
+        return true;
+    }
+    if !ends_check(relay) {
+        return false;
+    }
     let Some(server) = relay.phase.held_mut().map(|held| &mut *held.server) else {
         return true;
     };
     let Some(recorder) = (server.recorder.as_mut()).filter(|one| one.commit.in_flight().is_some())
     else {
-        return true;
+        return !server.unread.is_empty();
     };
     let progress = recorder.commit.sift(&mut server.unread, recorder.released);
     recorder.released = server.unread.len();
-    match progress {
-        Progress::Waits => !server.unread.is_empty(),
-        Progress::Over(facts) => {
-            recorder.backend.floor = recorder.backend.floor.max(facts.floor);
-            if facts.has_publication {
-                relay.pool.renew(&relay.hub);
-            }
-            true
-        }
-        Progress::Refused { was_cancelled } => {
-            if !was_cancelled {
-                relay.pool.renew(&relay.hub);
-            }
-            relay.catch_up();
-            on_server_died(relay, true);
-            false
+    let Progress::Refused(refusal) = progress else {
+        return !server.unread.is_empty();
+    };
+    match refusal {
+        Refusal::Once => (),
+        Refusal::Slot => relay.pool.renew(&relay.hub),
+        Refusal::Lasting => give_origins_up(relay),
+    }
+    relay.catch_up();
+    on_server_died(relay, true);
+    false
+}
+
+/// Takes the answer to the check in flight. Returns false if more of it must come first.
+fn ends_check(relay: &mut Relay) -> bool {
+    let Some(Held { id, server, .. }) = relay.phase.held_mut() else {
+        return true;
+    };
+    let Some((check, recorder)) =
+        (server.recorder.as_mut()).and_then(|one| Some((one.check?, one)))
+    else {
+        return true;
+    };
+    let answer = take_answer(&mut server.unread);
+    if answer != Answer::Incomplete {
+        recorder.check = None;
+    }
+    let Answer::Over(found) = answer else {
+        return answer == Answer::Ended;
+    };
+    let (id, now_s) = (*id, relay.hub.now_s());
+    let is_fit = recorder.backend.on_checked(check, found, now_s);
+    let is_old = |born_s| now_s >= born_s + TEMPORARY_FOR_S;
+    let is_blurred = recorder.backend.origin.is_ok()
+        && found.is_ok_and(|found| found.has_temporary)
+        && relay.pool.born_of(id).is_some_and(is_old);
+    if !is_fit || is_blurred {
+        relay.pool.machine.borrow_mut().close_after(id);
+    }
+    if check != Check::Take && found.is_err() {
+        server.prepared.own.has_watch = false;
+        if found == Err(Unchecked::Refused) {
+            give_origins_up(relay);
         }
     }
+    true
+}
+
+/// Replaces the pool's servers with ones that have no origin.
+fn give_origins_up(relay: &Relay) {
+    relay.pool.replay.bar_origins(relay.hub.now_s());
+    relay.pool.renew(&relay.hub);
 }
 
 /// Ends the exchange, or the whole unit, if no reply is outstanding.
@@ -90,230 +211,18 @@ pub fn note_rest(relay: &mut Relay) {
     if flow.is_running() || relay.phase.has_round() {
         return;
     }
-    match recorder(&mut relay.phase) {
-        Some(recorder) if flow.is_free() => recorder.tape.clear(),
-        Some(recorder) => recorder.tape.on_rest(),
-        None => (),
-    }
-}
-
-/// Handles a server that is gone: recovers its unit, or applies the table in `hold`.
-pub fn on_server_died(relay: &mut Relay, found: bool) {
-    match interrupted(relay, found) {
-        Some(unit) => recover(relay, unit),
-        None => relay.on_server_gone(found),
-    }
-}
-
-/// Takes the lost server from the client, if its unit may be recovered. The session stays as it is.
-pub fn interrupted(relay: &mut Relay, found: bool) -> Option<Box<Interrupted>> {
-    relay.session.pin_for_calls(&relay.pool.replay.routines());
-    let held = relay.phase.held().filter(|held| !held.is_settling())?;
-    let recorder = held.server.recorder.as_ref()?;
-    let result = match relay.session.moment() {
-        Moment::Between | Moment::Read { .. } => return None,
-        Moment::Transaction | Moment::HarmlessEnd => "retry",
-        Moment::Write | Moment::Commit => "unknown",
-    };
-    let catalog = relay.hub.catalog.borrow();
-    let source = |(name, id): (&str, _)| {
-        let content = catalog.content(id)?;
-        let (sql, types) = (content.sql.clone(), content.types.clone());
-        Some((name.as_bytes().to_vec(), Source { sql, types }))
-    };
-    let sources: Sources = held.server.prepared.names().filter_map(source).collect();
-    drop(catalog);
-    if let Err(reason) = is_recoverable(relay, held, recorder, &sources) {
-        relay.pool.replay.count(result, Some(reason));
-        return None;
-    }
-    let Held { id, mut server, .. } = relay.phase.take_held()?;
-    let mut recorder = server.recorder.take()?;
-    if recorder.commit.in_flight().is_some() {
-        server.unread.clear();
-        while read_now(&mut server.stream, &mut server.unread).is_ok_and(|length| length > 0) {}
-        recorder.commit.on_last_output(&server.unread);
-    }
-    relay.at.on_parted();
-    if found {
-        relay.pool.lost(&relay.hub, id);
-    }
-    Some(Box::new(Interrupted {
-        recorder,
-        prepared: std::mem::replace(&mut server.prepared, Prepared::new(1)),
-        sources,
-        standard_strings: relay.session.reading().standard_strings,
-        settings: Rc::clone(relay.session.settings().shared()),
-    }))
-}
-
-/// Decides what can be decided without a server, so that such a client need not wait.
-fn is_recoverable(
-    relay: &Relay,
-    held: &Held,
-    of: &Recorder,
-    sources: &Sources,
-) -> Result<(), Reason> {
-    let is_plain = relay.session.is_portable()
-        && relay.hearing.is_none()
-        && relay.wish.target == Target::Primary
-        && !held.is_stale
-        && held.right == Right::Writes
-        && held.unconfirmed == Unconfirmed::No
-        && of.backend.process.is_some();
-    if !is_plain {
-        return Err(Reason::SessionState);
-    } else if held.passing.is_some() || relay.source.is_inside() {
-        return Err(Reason::TooLarge);
-    } else if relay.reruns >= MOST_RERUNS {
-        return Err(Reason::TooOften);
-    } else if of.commit.in_flight().is_some() {
-        return Ok(());
-    }
-    let script = Script::read(&of.tape, sources, relay.session.reading().standard_strings)?;
-    if script.rollback().is_some() {
-        Ok(())
-    } else if script.commits() || !script.is_in_one_block() {
-        Err(of.backend.origin.err().unwrap_or(Reason::Pipelined))
-    } else if relay.pool.replay.mode.get() != Replay::Full {
-        Err(Reason::OutcomeOnly)
-    } else {
-        script.exclusion().map_or(Ok(()), Err)
-    }
-}
-
-fn task(relay: &Relay, within_s: f64) -> Task {
-    Task {
-        hub: Rc::clone(&relay.hub),
-        pool: Rc::clone(&relay.pool),
-        client: relay.id,
-        wish: Wish {
-            stale_ok: false,
-            ..relay.wish
-        },
-        at: Rc::clone(&relay.at),
-        events: relay.events_in.clone(),
-        deadline_s: relay.hub.now_s() + within_s,
-    }
-}
-
-pub fn recover(relay: &mut Relay, unit: Box<Interrupted>) {
-    relay.reruns += 1;
-    relay.phase = Phase::Lent(Listens::No);
-    if relay.session.flow().is_running() {
-        relay.at.pace.on_waiting(relay.hub.now_s());
-    }
-    tokio::task::spawn_local(task(relay, relay.budget_s()).recover(unit));
-}
-
-/// Between two units, pins the client for the functions that it has called. Returns whether a task
-/// has got its server, to read the catalog or to check the server's origin first.
-pub fn looks_up(relay: &mut Relay) -> bool {
-    let Some(held) = relay.phase.held() else {
-        return false;
-    };
-    if !relay.session.has_called() && held.server.recorder.is_none() {
-        return false;
-    }
-    if !relay.session.flow().is_free() || !held.is_quiet() || relay.source.is_inside() {
-        return false;
-    }
-    let now = (relay.hub.now_s(), relay.pool.stale_plans.get());
-    let state = &relay.pool.replay;
-    let reads = relay.session.has_called() && !state.knows(relay.session.called(), now);
-    let checks = held
-        .server
-        .recorder
-        .as_ref()
-        .is_some_and(|one| one.is_due(now.0));
-    if !(reads || checks) || held.right != Right::Writes || held.is_stale {
-        relay.session.pin_for_calls(&state.routines());
-        return false;
-    }
-    let Some(Held {
-        id,
-        mut server,
-        listens,
-        ..
-    }) = relay.phase.take_held()
-    else {
-        return false;
-    };
-    relay.phase = Phase::Lent(listens);
-    server.settings = Rc::clone(relay.session.settings().shared());
-    server.last_client = Some(relay.id);
-    let is_free = relay.session.may_release()
-        && listens == Listens::No
-        && !relay.session.settings().has_strays();
-    let names: Vec<_> = relay.session.called().cloned().collect();
-    let task = task(relay, relay.budget_s().max(10.0));
-    tokio::task::spawn_local(async move {
-        let state = &task.pool.replay;
-        let work = async {
-            if reads {
-                state.refresh(&mut server, &names, now).await?;
-            }
-            if checks && origin::check(&mut server, now.0).await? {
-                task.pool.renew(&task.hub);
-            }
-            Ok(())
-        };
-        if task.watched(id, work).await.is_err() {
-            task.pool.lost(&task.hub, id);
-            return task.give(Err(Failed::Lost), false);
-        }
-        let routines = state.routines();
-        let is_clean = is_free
-            && names
-                .iter()
-                .all(|name| routines.pins(name).next().is_none());
-        let stale_s = None;
-        task.give(
-            Ok(Granted {
-                id,
-                server,
-                stale_s,
-            }),
-            is_clean,
-        );
-    });
-    true
-}
-
-/// Continues with the server that a task has returned, or tells the client why there is none.
-pub fn on_returned(relay: &mut Relay, result: Result<Granted, Failed>) {
-    let Phase::Lent(listens) = std::mem::replace(&mut relay.phase, Phase::Idle) else {
+    let is_over = flow.is_free();
+    let Some(one) = recorder(&mut relay.phase).filter(|one| !one.tape.is_blank()) else {
         return;
     };
-    relay.session.pin_for_calls(&relay.pool.replay.routines());
-    let meaning = match result {
-        Ok(Granted { id, server, .. }) => {
-            if relay.session.flow().is_running() {
-                relay.at.pace.on_sent(relay.hub.now_s());
-            }
-            relay.phase = Phase::Serving(Held {
-                id,
-                server,
-                work: Work::Open,
-                passing: None,
-                has_unnamed: false,
-                is_stale: false,
-                undoes: false,
-                right: Right::Writes,
-                listens,
-                unconfirmed: Unconfirmed::No,
-                ground: None,
-            });
-            // The pool may have dropped the server since the task has sent it.
-            if relay.pool.node_of(id).is_none() && relay.phase.held().is_some_and(Held::is_quiet) {
-                on_server_died(relay, false);
-            }
-            return;
-        }
-        Err(Failed::Lost | Failed::Unknown) => Session::on_server_lost,
-        Err(Failed::NotCommitted) => Session::on_not_committed,
-        Err(Failed::Unanswered) => Session::on_committed_unanswered,
-    };
-    relay.forget_in_flight();
-    relay.on_lost(false, false, meaning);
+    if !is_over {
+        return one.tape.on_rest();
+    }
+    if let Some(weight) = relay.pool.replay.on_unit() {
+        one.tape.on_rest();
+        sample::judge(relay, weight);
+    }
+    if let Some(one) = recorder(&mut relay.phase) {
+        one.tape.clear();
+    }
 }

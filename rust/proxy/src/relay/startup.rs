@@ -67,6 +67,7 @@ pub fn relay_of(
         heard_s: hub.now_s(),
         stale_plans: 0,
         reruns: 0,
+        reread: None,
         last_server: None,
         at,
         events_in,

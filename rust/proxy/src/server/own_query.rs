@@ -13,6 +13,10 @@ use flightmode_wire::server::FromServer;
 use super::Server;
 use crate::net::stream::{read, write};
 
+/// Shields the rest of a transaction from a client's role and settings.
+pub const AS_LOGIN: &str = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL ROLE NONE; \
+    SET LOCAL statement_timeout = 0; SET LOCAL jit = off;";
+
 /// The rows of an own query, or its error.
 #[derive(Default)]
 pub struct Answer {
@@ -43,12 +47,15 @@ impl Server {
     }
 
     /// Sends what is queued, and returns the next message that answers a request. A commit that no
-    /// standby has confirmed counts as a lost server.
+    /// standby has confirmed counts as a lost server. A session that was ended is `Interrupted`.
     pub async fn next_answer(&mut self) -> io::Result<Bytes> {
         loop {
             let raw = self.next_message().await?;
             match FromServer::read(raw[0], &raw[HEADER..]).map_err(io::Error::other)? {
                 FromServer::ParameterStatus { name, value } => self.on_status(name, value),
+                FromServer::Error(report) if report.sqlstate() == Some("57P01") => {
+                    return Err(io::ErrorKind::Interrupted.into());
+                }
                 FromServer::Error(report) | FromServer::Notice(report)
                     if report.is_fatal() || report.is_unconfirmed_commit() =>
                 {
@@ -81,6 +88,11 @@ impl Server {
     pub async fn ask(&mut self, sql: impl AsRef<[u8]>) -> io::Result<Answer> {
         self.queue(&FromClient::Query(sql.as_ref()));
         self.answer_until(b"Z").await
+    }
+
+    /// Like `ask`, whatever role and settings the server has.
+    pub async fn ask_as_login(&mut self, sql: &str) -> io::Result<Answer> {
+        self.ask(format!("{AS_LOGIN} {sql}")).await
     }
 
     /// Reads up to a message with one of these tags.

@@ -12,8 +12,7 @@
 use std::io::ErrorKind;
 
 use bytes::{Buf, BytesMut};
-use flightmode_pooler::session::{Plain, Session};
-use flightmode_pooler::transaction::Effect;
+use flightmode_pooler::session::Plain;
 use flightmode_wire::client::FromClient;
 use flightmode_wire::frame::{Rules, Stage, Talker, HEADER};
 use flightmode_wire::round::{renamed, tag_of, Asked, Way};
@@ -22,8 +21,7 @@ use flightmode_wire::server::TxStatus;
 use crate::config::PoolMode;
 use crate::net::buffers::{lend, release};
 use crate::net::stream::{hear, read_now, write_now};
-use crate::relay::{Held, Phase, Relay, Right, Woken, Work};
-use crate::server::Server;
+use crate::relay::{replay, Held, Phase, Relay, Right, Woken, Work};
 
 /// A request that was sent to the server, or is about to be, and that the session has not recorded.
 pub struct Round {
@@ -148,7 +146,9 @@ impl Relay {
         let (server, said) = (&mut *held.server, &self.source.unread[..]);
         if asked.way != Way::Named {
             held.has_unnamed &= asked.way != Way::Query;
-            send(server, said, &self.session, plain);
+            let said = std::mem::take(&mut self.source.unread);
+            replay::send_round(self, &said, plain);
+            self.source.unread = said;
             return true;
         }
         let id = self.statements.find(&said[asked.words.clone()]);
@@ -163,7 +163,7 @@ impl Relay {
         for part in [&front, name.as_bytes(), rest] {
             bytes.extend_from_slice(part);
         }
-        send(server, &bytes, &self.session, plain);
+        replay::send_round(self, &bytes, plain);
         bytes.clear();
         release(&mut bytes);
         true
@@ -253,20 +253,4 @@ impl Relay {
         }
         release(&mut said);
     }
-}
-
-/// Sends and records a request, with a token if it commits.
-fn send(server: &mut Server, said: &[u8], session: &Session, plain: &Plain) {
-    let Some(recorder) = &mut server.recorder else {
-        return server.send(said);
-    };
-    recorder.on_sent(said, session.settings().shared());
-    let Some(kind) = session.committing_round(plain) else {
-        recorder.is_unmarked |=
-            plain.after == TxStatus::Idle && plain.text.effect() == Effect::MayWrite;
-        return server.send(said);
-    };
-    lend(&mut server.unsent);
-    server.unsent.extend_from_slice(said);
-    recorder.mark(kind, &mut server.unsent, &mut server.prepared);
 }

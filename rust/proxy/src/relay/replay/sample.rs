@@ -1,0 +1,62 @@
+//! Judges whether a unit that has just ended would have outlived its server.
+
+use flightmode_pooler::replay::reason::Reason;
+use flightmode_pooler::replay::script::Script;
+
+use super::loss::{has_own_state, sources};
+use crate::config::Replay;
+use crate::recorder::{Committed, Recorder};
+use crate::relay::{Held, Relay};
+use crate::replay_state::Fate;
+use crate::routines::Reading;
+
+/// A sample is an estimate, so an old reading of the catalog serves. After DDL it serves briefly.
+const SERVES_S: f64 = 600.0;
+const SERVES_AFTER_CHANGE_S: f64 = 5.0;
+
+/// Counts the unit `weight` times, unless the catalog must be read first.
+pub fn judge(relay: &Relay, weight: u64) {
+    let Some((held, Some(recorder))) = (relay.phase.held()).map(|one| (one, &one.server.recorder))
+    else {
+        return;
+    };
+    let (pool, now_s) = (&relay.pool, relay.hub.now_s());
+    let serves = |one: Reading| match one.changes == pool.stale_plans.get() {
+        true => now_s < one.began_s + SERVES_S,
+        false => now_s < one.began_s + SERVES_AFTER_CHANGE_S,
+    };
+    let is_known = pool.routines.reading_for(&held.server).is_some_and(serves);
+    pool.replay.wants_routines.set(!is_known);
+    match verdict(relay, held, recorder) {
+        Ok(false) => (),
+        Ok(true) | Err(Reason::Effects) if !is_known => (),
+        Ok(true) => pool.replay.count(Fate::Covered, None, weight),
+        Err(reason) => pool.replay.count(Fate::NotCovered, Some(reason), weight),
+    }
+}
+
+/// `Ok(false)` for a unit that has touched no table, such as a SET.
+fn verdict(relay: &Relay, held: &Held, recorder: &Recorder) -> Result<bool, Reason> {
+    let sources = sources(relay, held, &recorder.tape);
+    let standard_strings = relay.session.reading().standard_strings;
+    let script = Script::read(&recorder.tape, &sources, standard_strings)?;
+    if script.touches_nothing() {
+        return Ok(false);
+    } else if script.uses().has_effects(&relay.pool.routines.get()) {
+        return Err(Reason::Effects);
+    } else if script.is_lone_read() && relay.session.is_portable() {
+        return Ok(true);
+    } else if has_own_state(relay, held) {
+        return Err(Reason::SessionState);
+    } else if relay.pool.replay.mode.get() != Replay::Full {
+        return Err(Reason::OutcomeOnly);
+    } else if recorder.backend.opts_out || relay.session.opts_out() {
+        return Err(Reason::OptedOut);
+    }
+    script.exclusion().map_or(Ok(()), Err)?;
+    let is_rolled_back = script.is_in_one_block() && !script.commits();
+    match recorder.committed == Committed::WithToken || is_rolled_back {
+        true => Ok(true),
+        false => Err(recorder.backend.origin.err().unwrap_or(Reason::Pipelined)),
+    }
+}
