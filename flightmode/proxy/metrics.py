@@ -75,6 +75,7 @@ class ProxyCollector(Collector):
         for key in _TIMED:
             yield _histogram(seen, key)
         yield _errors(pools)
+        yield _replay(pools)
 
 
 def _errors(pools: list[dict[str, Any]]) -> CounterMetricFamily:
@@ -88,6 +89,18 @@ def _errors(pools: list[dict[str, Any]]) -> CounterMetricFamily:
         for each in pool["errors"]:
             labels = (*_pool(pool), each["sqlstate"], json.dumps(each["by_hand"]))
             counter.add_metric(labels, each["count"])
+    return counter
+
+
+def _replay(pools: list[dict[str, Any]]) -> CounterMetricFamily:
+    counter = CounterMetricFamily(
+        "flightmode_proxy_replay",
+        "The counts of SHOW REPLAY: transactions that replay covers, and those that lost a server.",
+        labels=(*_POOL, "result", "reason"),
+    )
+    for pool in pools:
+        for each in pool["replay"]:
+            counter.add_metric((*_pool(pool), each["result"], each["reason"]), each["count"])
     return counter
 
 
@@ -163,6 +176,7 @@ _ONE_POOL: dict[str, Any] = {
     "bounds_s": [],
     "pools": [
         {"database": "", "user": "", "errors": [{"sqlstate": "", "by_hand": False, "count": 0}]}
+        | {"replay": [{"result": "", "reason": "", "count": 0}]}
         | dict.fromkeys((*_CLIENTS.values(), *_SERVERS.values(), *_COUNTED, *_MEASURED), 0)
         | {key: {"counts": [0]} for key in _TIMED}
         | {total: 0.0 for _, _, total in _TIMED.values()}

@@ -12,4 +12,5 @@ def test_the_page_has_each_metric_with_its_labels():
     assert "- `flightmode_proxy_clients` (gauge; database, state, user): " in page
     assert "- `flightmode_proxy_transactions_total` (counter; database, user): " in page
     assert "- `flightmode_proxy_wait_seconds` (histogram; database, user): " in page
+    assert "- `flightmode_proxy_replay_total` (counter; database, reason, result, user): " in page
     assert "- `flightmode_proxy_logins_refused_total` (counter; sqlstate): " in page
