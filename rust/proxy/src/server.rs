@@ -33,7 +33,7 @@ use crate::net::buffers::lend;
 use crate::net::stream::{read, read_now, write_now, Stream};
 use crate::recorder::Recorder;
 use crate::session_baseline::{self, Ground};
-pub use own_query::{Answer, AS_LOGIN};
+pub use own_query::AS_LOGIN;
 
 /// A node's address and TLS settings.
 #[derive(Clone)]

@@ -1,60 +1,15 @@
 //! Makes a replayed INSERT keep the values that the server had generated and the client has seen.
 //!
 //! After a failover, a sequence skips numbers. So `INSERT … RETURNING id` would never give the same
-//! answer. The replay writes the seen value into the statement instead. It does that only for a
-//! plain `VALUES` list, and for defaults that do nothing but make a value.
+//! answer. The replay writes the seen value into the statement instead. It does that only where the
+//! statement itself lists its rows, so that each value meets the same row again.
+
+pub mod steps;
 
 use std::fmt::Write;
 
-use flightmode_wire::client::FromClient;
-use flightmode_wire::frame::HEADER;
-use flightmode_wire::row::{values, Row};
-
-use super::tape::Exchange;
-use super::{moment, requests};
+use super::moment;
 use crate::lexer::{spans, Span, Token};
-
-/// A statement that has run, and the rows that it has returned.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Returned<'a> {
-    /// The place of its Query or Bind among the messages of the exchange.
-    pub at: usize,
-    pub rows: Vec<Row<'a>>,
-}
-
-/// Finds the statements of a complete exchange that have returned rows without an error.
-pub fn returned<'a>(exchange: &Exchange<'a>) -> Vec<Returned<'a>> {
-    let mut answers = exchange.answers();
-    let (mut found, mut bound) = (Vec::new(), None);
-    for (at, message) in requests(exchange.sent).enumerate() {
-        let (from, last): (_, &[u8]) = match message {
-            FromClient::Bind(bind) => {
-                bound = Some((bind.portal, at));
-                continue;
-            }
-            FromClient::Query(_) => (Some(at), b"Z"),
-            FromClient::Execute { portal, .. } => {
-                let own = bound.take().filter(|(name, _)| *name == portal);
-                (own.map(|(_, at)| at), b"CsI")
-            }
-            FromClient::Sync => (None, b"Z"),
-            _ => continue,
-        };
-        let mut rows = Vec::new();
-        for answer in answers.by_ref() {
-            match answer[0] {
-                b'E' => return found,
-                b'D' => rows.extend(values(&answer[HEADER..])),
-                tag if last.contains(&tag) => break,
-                _ => (),
-            }
-        }
-        if let (Some(at), false) = (from, rows.is_empty()) {
-            found.push(Returned { at, rows });
-        }
-    }
-    found
-}
 
 /// Writes a returned value as SQL. `None` for a binary value of another type than these.
 pub fn literal(kind: u32, is_binary: bool, value: &[u8]) -> Option<String> {
@@ -63,12 +18,16 @@ pub fn literal(kind: u32, is_binary: bool, value: &[u8]) -> Option<String> {
         let is_plain = text.is_ascii() && !text.contains(['\'', '\\']);
         return is_plain.then(|| format!("'{text}'"));
     }
-    let micros = || value.try_into().ok().map(i64::from_be_bytes);
+    let time = |name| match i64::from_be_bytes(value.try_into().ok()?) {
+        i64::MAX => Some("'infinity'".to_owned()),
+        i64::MIN => Some("'-infinity'".to_owned()),
+        micros => Some(moment(name, micros)),
+    };
     Some(match kind {
         20 | 21 | 23 => format!("'{}'", number(true, value)?),
-        1114 => moment("timestamp", micros()?),
-        1184 => moment("timestamptz", micros()?),
-        2950 => {
+        1114 => time("timestamp")?,
+        1184 => time("timestamptz")?,
+        2950 if value.len() == 16 => {
             let mut text = String::from("'");
             for byte in value {
                 write!(text, "{byte:02x}").ok()?;
@@ -89,15 +48,44 @@ pub fn number(is_binary: bool, value: &[u8]) -> Option<i64> {
     }
 }
 
-/// The parts of an `INSERT INTO table (columns) VALUES (…), … RETURNING …`.
+/// A column of the table.
+#[derive(Clone, Copy, Debug)]
+pub struct Target<'a> {
+    pub name: &'a [u8],
+    /// How many columns come before it.
+    pub position: usize,
+}
+
+/// The values that the client has seen of one generated column.
+#[derive(Debug)]
+pub struct Kept<'a> {
+    pub column: Target<'a>,
+    /// Its type, as SQL.
+    pub kind: &'a str,
+    /// Its value in the first rows, as SQL.
+    pub values: Vec<String>,
+    /// The SQL that makes its value in the other rows of a SELECT, if there may be any.
+    pub rest: Option<String>,
+}
+
+/// Where an INSERT gets its rows from.
+enum Rows<'a> {
+    Values(Vec<Vec<&'a [u8]>>),
+    /// A SELECT whose rows have a fixed order.
+    Select(&'a [u8]),
+}
+
+/// The parts of an `INSERT INTO table (columns) rows RETURNING …`.
 pub struct Insert<'a> {
     sql: &'a [u8],
     /// The positions after the table's name, and after the last row.
     from: usize,
     to: usize,
-    /// The name and the SQL of each listed column.
+    /// The name and the SQL of each listed column. Without a list, the rows follow the table.
     columns: Vec<(Vec<u8>, &'a [u8])>,
-    rows: Vec<Vec<&'a [u8]>>,
+    rows: Rows<'a>,
+    /// Whether it has `ON CONFLICT DO NOTHING`.
+    may_skip: bool,
 }
 
 impl<'a> Insert<'a> {
@@ -109,87 +97,163 @@ impl<'a> Insert<'a> {
             [all @ .., last] if last.token == Token::Sign(b';') => all,
             all => all,
         };
-        let is = |at: usize, word| all.get(at).is_some_and(|one| one.token.is(word));
-        let is_sign = |at: usize, sign| {
-            all.get(at)
-                .is_some_and(|one| one.token == Token::Sign(sign))
+        let is = |at, word| has(all, at, &[word]);
+        let is_other = |at| is(at, ";") || has(all, at, &["do", "update"]);
+        if !has(all, 0, &["insert", "into"]) || (0..all.len()).any(is_other) {
+            return None;
+        }
+        let ends_name = |at| {
+            ["(", "default", "values", "select"]
+                .iter()
+                .any(|word| is(at, word))
         };
-        let is_other = |at| is_sign(at, b';') || (is(at, "do") && is(at + 1, "update"));
-        if !is(0, "insert") || !is(1, "into") || (0..all.len()).any(is_other) {
-            return None;
-        }
-        let mut at = (3..all.len()).find(|at| is_sign(*at, b'(') || is(*at, "default"))?;
-        if (3..at).any(|at| is(at, "values") || is(at, "select")) {
-            return None;
-        }
-        let (from, mut columns, mut rows) = (all[at - 1].to, Vec::new(), Vec::new());
+        let mut at = (3..all.len()).find(|at| ends_name(*at))?;
+        let (from, mut columns) = (all[at - 1].to, Vec::new());
         let text = |item: &[Span]| Some(&sql[item.first()?.from..item.last()?.to]);
-        if is(at, "default") {
-            rows.push(Vec::new());
-            at += 1;
-            is(at, "values").then_some(())?;
-            at += 1;
+        let rows = if has(all, at, &["default", "values"]) {
+            at += 2;
+            Rows::Values(vec![Vec::new()])
         } else {
-            for item in list(all, &mut at)? {
-                let [name] = item else { return None };
-                columns.push((name.token.name()?, text(item)?));
+            if !is(at, "values") {
+                for item in list(all, &mut at)? {
+                    let [name] = item else { return None };
+                    columns.push((name.token.name()?, text(item)?));
+                }
             }
-            while (rows.is_empty() && is(at, "values")) || (!rows.is_empty() && is_sign(at, b',')) {
-                at += 1;
-                let row: Option<Vec<_>> = list(all, &mut at)?.into_iter().map(text).collect();
-                rows.push(row.filter(|row| row.len() == columns.len())?);
+            if is(at, "values") {
+                let mut rows = Vec::new();
+                while rows.is_empty() || is(at, ",") {
+                    at += 1;
+                    let row: Option<Vec<_>> = list(all, &mut at)?.into_iter().map(text).collect();
+                    rows.push(row.filter(|row| columns.is_empty() || row.len() == columns.len())?);
+                }
+                Rows::Values(rows)
+            } else {
+                let begin = at;
+                at = after_select(all, at)?;
+                Rows::Select(text(&all[begin..at])?)
             }
-        }
-        (!rows.is_empty() && (is(at, "returning") || is(at, "on"))).then(|| Self {
+        };
+        (is(at, "returning") || is(at, "on")).then(|| Self {
             sql,
             from,
             to: all[at - 1].to,
             columns,
             rows,
+            may_skip: is(at, "on"),
         })
     }
 
-    pub fn rows(&self) -> usize {
-        self.rows.len()
+    /// Whether the returned rows are the statement's first `count` rows. `is_whole` says that it
+    /// has returned no more.
+    pub fn begins_with(&self, count: usize, is_whole: bool) -> bool {
+        match &self.rows {
+            Rows::Values(rows) if is_whole || self.may_skip => count == rows.len(),
+            Rows::Values(rows) => count <= rows.len(),
+            Rows::Select(_) => !self.may_skip,
+        }
     }
 
     /// Whether the server generates this column's value in this row.
-    pub fn generates(&self, row: usize, column: &[u8]) -> bool {
-        let listed = self.columns.iter().position(|(name, _)| name == column);
-        listed.is_none_or(|at| self.rows[row][at].eq_ignore_ascii_case(b"default"))
+    pub fn generates(&self, row: usize, column: Target) -> bool {
+        match (self.place(column), &self.rows) {
+            (None, _) => true,
+            (Some(at), Rows::Values(rows)) => {
+                (rows[row].get(at)).is_none_or(|sql| sql.eq_ignore_ascii_case(b"default"))
+            }
+            (Some(_), Rows::Select(_)) => false,
+        }
     }
 
-    /// The statement with these values in place of the generated ones. `kept` has a column's name,
-    /// and its value in each row.
-    pub fn with(&self, kept: &[(&[u8], Vec<String>)]) -> Vec<u8> {
+    /// Where the rows have this column, or would have it if they are not too short.
+    fn place(&self, column: Target) -> Option<usize> {
+        if self.columns.is_empty() {
+            Some(column.position)
+        } else {
+            (self.columns.iter()).position(|(name, _)| name == column.name)
+        }
+    }
+
+    /// The statement with these values in place of the generated ones.
+    pub fn with(&self, kept: &[Kept]) -> Vec<u8> {
         let mut names: Vec<Vec<u8>> = self.columns.iter().map(|(_, sql)| sql.to_vec()).collect();
-        let mut rows = self.rows.clone();
-        for (column, values) in kept {
-            let listed = self.columns.iter().position(|(name, _)| name == column);
-            if listed.is_none() {
-                let parts: Vec<_> = column.split(|byte| *byte == b'"').collect();
-                names.push([b"\"", &parts.join(&b"\"\""[..])[..], b"\""].concat());
-            }
-            for (at, (row, value)) in rows.iter_mut().zip(values).enumerate() {
-                match listed {
+        for one in kept.iter().filter(|one| self.place(one.column).is_none()) {
+            let parts: Vec<_> = one.column.name.split(|byte| *byte == b'"').collect();
+            names.push([b"\"", &parts.join(&b"\"\""[..])[..], b"\""].concat());
+        }
+        let names = if names.is_empty() {
+            Vec::new()
+        } else {
+            [b" (", &names.join(&b", "[..])[..], b")"].concat()
+        };
+        let rows = match &self.rows {
+            Rows::Values(rows) => self.values_with(rows, kept),
+            Rows::Select(select) => select_with(select, kept),
+        };
+        let (front, back) = (&self.sql[..self.from], &self.sql[self.to..]);
+        [front, &names, b" OVERRIDING SYSTEM VALUE ", &rows, back].concat()
+    }
+
+    fn values_with(&self, rows: &[Vec<&[u8]>], kept: &[Kept]) -> Vec<u8> {
+        let write = |(at, row): (usize, &Vec<&[u8]>)| {
+            let mut row = row.clone();
+            for one in kept.iter().filter(|one| self.generates(at, one.column)) {
+                let value = one.values.get(at).map_or("DEFAULT", String::as_str);
+                match self.place(one.column) {
+                    Some(place) => {
+                        row.resize(row.len().max(place + 1), b"DEFAULT");
+                        row[place] = value.as_bytes();
+                    }
                     None => row.push(value.as_bytes()),
-                    Some(place) if self.generates(at, column) => row[place] = value.as_bytes(),
-                    Some(_) => (),
                 }
             }
-        }
-        let rows: Vec<_> = rows.iter().map(|row| row.join(&b", "[..])).collect();
-        [
-            &self.sql[..self.from],
-            b" (",
-            &names.join(&b", "[..]),
-            b") OVERRIDING SYSTEM VALUE VALUES (",
-            &rows.join(&b"), ("[..]),
-            b")",
-            &self.sql[self.to..],
-        ]
-        .concat()
+            row.join(&b", "[..])
+        };
+        let rows: Vec<_> = rows.iter().enumerate().map(write).collect();
+        [b"VALUES (", &rows.join(&b"), ("[..])[..], b")"].concat()
     }
+}
+
+fn select_with(select: &[u8], kept: &[Kept]) -> Vec<u8> {
+    let write = |one: &Kept| {
+        let (values, kind) = (one.values.join(", "), one.kind);
+        let seen = format!("(SELECT ARRAY[{values}]::{kind}[])[pg_catalog.row_number() OVER ()]");
+        match &one.rest {
+            Some(rest) => format!("COALESCE({seen}, {rest}::{kind})"),
+            None => seen,
+        }
+    };
+    let more: Vec<_> = kept.iter().map(write).collect();
+    let front = format!("SELECT fm_rows.*, {} FROM (", more.join(", "));
+    [front.as_bytes(), select, b") AS fm_rows"].concat()
+}
+
+/// The end of the SELECT at `at`, if it is one of those in which an ORM lists rows.
+fn after_select(all: &[Span], mut at: usize) -> Option<usize> {
+    // Django's `bulk_create`.
+    if has(all, at, &["select", "*", "from", "unnest"]) {
+        at += 4;
+        return list(all, &mut at).map(|_| at);
+    }
+    // SQLAlchemy's "insertmanyvalues".
+    has(all, at, &["select"]).then_some(())?;
+    at = (at..all.len()).find(|at| has(all, *at, &["from"]))? + 1;
+    has(all, at, &["(", "values"]).then_some(())?;
+    list(all, &mut at)?;
+    has(all, at, &["as", "imp_sen"]).then_some(())?;
+    at += 2;
+    list(all, &mut at)?;
+    has(all, at, &["order", "by", "sen_counter"]).then_some(at + 3)
+}
+
+/// Whether these key words and signs begin at `at`.
+fn has(all: &[Span], at: usize, words: &[&str]) -> bool {
+    let fits = |(one, word): (&Span, &&str)| match one.token {
+        Token::Sign(sign) => word.as_bytes() == [sign],
+        _ => one.token.is(word),
+    };
+    let found = all.get(at..at + words.len());
+    found.is_some_and(|found| found.iter().zip(words).all(fits))
 }
 
 /// Splits the parenthesis at `at` at its commas, and moves `at` behind it.

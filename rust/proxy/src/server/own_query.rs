@@ -21,7 +21,6 @@ pub const AS_LOGIN: &str = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOC
 #[derive(Default)]
 pub struct Answer {
     rows: Vec<Bytes>,
-    pub description: Option<Bytes>,
     pub error: Option<String>,
 }
 
@@ -107,7 +106,6 @@ impl Server {
                     answer.error = Some(String::from_utf8_lossy(words).into());
                 }
                 _ if tag == b'D' => answer.rows.push(raw),
-                _ if tag == b'T' => answer.description = Some(raw.slice(HEADER..)),
                 _ => (),
             }
             if last.contains(&tag) {

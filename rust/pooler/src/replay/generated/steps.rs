@@ -1,0 +1,138 @@
+//! Pairs each request of a unit with the answers that the client has seen to it.
+//!
+//! A replay needs that to find the rows of an INSERT, and the places where it may ask the server
+//! something of its own.
+
+use flightmode_wire::client::{FromClient, Object};
+use flightmode_wire::frame::HEADER;
+use flightmode_wire::row::{values, Row};
+
+use crate::replay::requests;
+use crate::replay::tape::Exchange;
+
+/// How far the lost server had got with a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    Answered,
+    /// The server has ignored it, because an earlier request of its group had failed.
+    Skipped,
+    /// At least a part of its answer is outstanding.
+    Open,
+}
+
+/// A request, and the answers to it.
+#[derive(Debug)]
+pub struct Step<'a> {
+    /// The number of its exchange.
+    pub exchange: usize,
+    pub request: FromClient<'a>,
+    pub answers: Vec<&'a [u8]>,
+    pub state: State,
+}
+
+impl Step<'_> {
+    /// Whether one of its answers has this tag.
+    pub fn has(&self, tag: u8) -> bool {
+        self.answers.iter().any(|answer| answer[0] == tag)
+    }
+}
+
+/// Lists the requests of a unit. `None` if the answers don't fit them.
+pub fn steps<'a>(exchanges: &[Exchange<'a>]) -> Option<Vec<Step<'a>>> {
+    let (mut all, mut skips, mut is_open) = (Vec::new(), false, false);
+    for (number, exchange) in exchanges.iter().enumerate() {
+        let mut seen = exchange.answers();
+        for request in requests(exchange.sent) {
+            skips &= request != FromClient::Sync;
+            let (last, mut answers) = (last_tags(&request), Vec::new());
+            let state = if is_open {
+                State::Open
+            } else if skips {
+                State::Skipped
+            } else if last.is_empty() {
+                State::Answered
+            } else {
+                let end = seen.find(|answer| {
+                    answers.push(*answer);
+                    last.contains(&answer[0])
+                });
+                (skips, is_open) = (end.is_some_and(|end| end[0] == b'E'), end.is_none());
+                end.map_or(State::Open, |_| State::Answered)
+            };
+            all.push(Step {
+                exchange: number,
+                request,
+                answers,
+                state,
+            });
+        }
+        if seen.next().is_some() || (is_open && exchange.is_over) {
+            return None;
+        }
+    }
+    Some(all)
+}
+
+/// The tags that end the answer to a request.
+fn last_tags(request: &FromClient) -> &'static [u8] {
+    match request {
+        FromClient::Query(_) | FromClient::Sync | FromClient::FunctionCall(_) => b"Z",
+        FromClient::Parse(_) => b"1E",
+        FromClient::Bind(_) => b"2E",
+        FromClient::Close(_) => b"3E",
+        FromClient::Describe(_) => b"TnE",
+        FromClient::Execute { .. } => b"CsIE",
+        _ => b"",
+    }
+}
+
+/// The rows that the client has seen of one statement.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Returned<'a> {
+    pub rows: Vec<Row<'a>>,
+    /// Whether the statement has no more rows than these.
+    pub is_whole: bool,
+    /// How many steps after its Query or Bind the statement runs.
+    pub runs_after: usize,
+}
+
+/// Collects the rows of the Query or Bind that `steps` begins with. `None` if it has returned none,
+/// or has failed.
+pub fn returned<'a>(steps: &[Step<'a>]) -> Option<Returned<'a>> {
+    let runs: Vec<_> = match steps.first()?.request {
+        FromClient::Query(_) => vec![(0, &steps[0])],
+        FromClient::Bind(bind) if steps[0].has(b'2') => executions(steps, bind.portal),
+        _ => return None,
+    };
+    let answers = runs.iter().flat_map(|(_, step)| &step.answers);
+    let rows = answers.filter(|answer| answer[0] == b'D');
+    let rows: Vec<_> = rows
+        .map(|row| values(&row[HEADER..]))
+        .collect::<Option<_>>()?;
+    let (runs_after, first) = *runs.first()?;
+    (!rows.is_empty() && !first.has(b'E')).then(|| Returned {
+        rows,
+        is_whole: runs.iter().any(|(_, step)| step.has(b'C')),
+        runs_after,
+    })
+}
+
+/// The steps that execute the portal which the first step binds, with their places.
+fn executions<'s, 'a>(steps: &'s [Step<'a>], name: &[u8]) -> Vec<(usize, &'s Step<'a>)> {
+    let mut found = Vec::new();
+    let all = steps.iter().enumerate().skip(1);
+    for (at, step) in all.filter(|(_, step)| step.state != State::Skipped) {
+        match step.request {
+            FromClient::Execute { portal, .. } if portal == name => {
+                found.push((at, step));
+                if !step.has(b's') {
+                    break;
+                }
+            }
+            FromClient::Bind(bind) if bind.portal == name => break,
+            FromClient::Close(Object::Portal(portal)) if portal == name => break,
+            _ => (),
+        }
+    }
+    found
+}

@@ -1,0 +1,245 @@
+//! Gives the new server the statements that the lost one had before the unit.
+//!
+//! Postgres looks a statement's tables and functions up again when the search path has changed. So
+//! the place of a Parse does not decide about them. Two things do stay from the Parse:
+//! - the parameter types that the server has inferred
+//! - the values of constants, which depend on the time zone, the date style and the like
+//!
+//! A statement was parsed either under the session's settings, or under local ones such as those at
+//! its use. The replay goes on only if both give the same statement, or only one gives any.
+
+use std::collections::BTreeMap;
+
+use flightmode_pooler::description::infers_types;
+use flightmode_pooler::lexer::{spans, tokens, Span, Token};
+use flightmode_pooler::replay::generated::steps::{State, Step};
+use flightmode_pooler::replay::generated::Insert;
+use flightmode_pooler::replay::script::{unparsed, Script, Source, Sources};
+use flightmode_wire::client::{FromClient, Object};
+
+use super::aside::{Line, Stop};
+use crate::recovery::Interrupted;
+
+/// The settings that decide what a constant means.
+const OF_CONSTANTS: [&str; 10] = [
+    "standard_conforming_strings",
+    "client_encoding",
+    "TimeZone",
+    "timezone_abbreviations",
+    "DateStyle",
+    "IntervalStyle",
+    "lc_monetary",
+    "array_nulls",
+    "transform_null_equals",
+    "xmloption",
+];
+/// The settings that decide what a name means.
+const OF_NAMES: [&str; 3] = ["search_path", "role", "session_authorization"];
+
+type Shown = Vec<Vec<u8>>;
+
+/// The statements on the new server.
+pub struct Statements<'a> {
+    pub standard_strings: bool,
+    before: &'a Sources,
+    parsed: Sources,
+    /// The session's values of `OF_CONSTANTS` and `OF_NAMES`.
+    at_first: (Shown, Shown),
+    /// The earlier statements that were not used yet, with their parameter types under the
+    /// session's settings. `None` if they can't be parsed under those.
+    unchecked: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// The values of `OF_CONSTANTS` at the Parse of a statement.
+    under: BTreeMap<Vec<u8>, Shown>,
+    /// Whether a statement has run, and so may have changed a setting.
+    has_run: bool,
+}
+
+impl<'a> Statements<'a> {
+    /// Parses the earlier statements that the unit uses, before it begins.
+    pub async fn prepare(
+        line: &mut Line<'_>,
+        script: &Script<'_>,
+        unit: &'a Interrupted,
+    ) -> Result<Self, Stop> {
+        let mut this = Self {
+            standard_strings: unit.standard_strings,
+            before: &unit.sources,
+            parsed: Sources::new(),
+            at_first: Default::default(),
+            unchecked: BTreeMap::new(),
+            under: BTreeMap::new(),
+            has_run: false,
+        };
+        let sent: Vec<_> = script.exchanges.iter().map(|one| one.sent).collect();
+        for name in unparsed(&sent.concat()) {
+            let source = unit.sources.get(name).ok_or(Stop::Differs)?;
+            let types = match line.parse(name, source).await {
+                Ok(described) => Some(described.types()),
+                Err(Stop::Differs) => None,
+                Err(lost) => return Err(lost),
+            };
+            if types.is_some() {
+                this.parsed.insert(name.to_vec(), source.clone());
+            }
+            let infers = infers_types(&source.sql, &source.types);
+            if types.is_none() || infers || this.has_constants(&source.sql) {
+                this.unchecked.insert(name.to_vec(), types);
+            }
+        }
+        if !this.unchecked.is_empty() {
+            let constants = show(line, &OF_CONSTANTS).await?;
+            this.at_first = (constants, show(line, &OF_NAMES).await?);
+        }
+        Ok(this)
+    }
+
+    pub fn sql(&self, name: &[u8]) -> &[u8] {
+        self.parsed.get(name).map_or(&[], |source| &source.sql)
+    }
+
+    pub fn into_sources(self) -> Sources {
+        self.parsed
+    }
+
+    /// Prepares for a step that was answered.
+    pub async fn before(&mut self, line: &mut Line<'_>, step: &Step<'_>) -> Result<(), Stop> {
+        match step.request {
+            FromClient::Parse(parse) if step.has(b'1') => {
+                let is_insert = Insert::read(parse.sql, self.standard_strings).is_some();
+                if is_insert && self.has_constants(parse.sql) {
+                    let now = show(line, &OF_CONSTANTS).await?;
+                    self.under.insert(parse.name.to_vec(), now);
+                }
+                Ok(())
+            }
+            request => match used(&request) {
+                Some(name) => self.check(line, name, true).await,
+                None => Ok(()),
+            },
+        }
+    }
+
+    /// Prepares for all the steps whose answers are outstanding. No question fits between them.
+    pub async fn before_open(
+        &mut self,
+        line: &mut Line<'_>,
+        steps: &[Step<'_>],
+    ) -> Result<(), Stop> {
+        let (mut is_next, mut may_set) = (true, false);
+        for step in steps {
+            if let Some(name) = used(&step.request) {
+                if may_set && self.unchecked.contains_key(name) {
+                    return Err(Stop::Differs);
+                }
+                self.check(line, name, is_next).await?;
+            }
+            match step.request {
+                FromClient::Query(sql) => (is_next, may_set) = (false, may_set || self.sets(sql)),
+                FromClient::Parse(parse) => may_set |= self.sets(parse.sql),
+                FromClient::Bind(bind) => may_set |= self.sets(self.sql(bind.statement)),
+                FromClient::Execute { .. } => is_next = false,
+                _ => (),
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a step that was sent.
+    pub fn after(&mut self, step: &Step<'_>) {
+        match step.request {
+            FromClient::Parse(parse) if step.has(b'1') || step.state == State::Open => {
+                let (sql, types) = (parse.sql.to_vec(), parse.types.to_vec());
+                let source = Source { sql, types };
+                self.parsed.insert(parse.name.to_vec(), source);
+            }
+            FromClient::Query(_) | FromClient::Execute { .. } => self.has_run = true,
+            _ => (),
+        }
+    }
+
+    /// Ends the replay unless this SQL, if parsed now, has the constants that the client's has.
+    /// `name` is the client's statement, unless it is a simple query.
+    pub async fn check_constants(
+        &self,
+        line: &mut Line<'_>,
+        sql: &[u8],
+        name: Option<&[u8]>,
+    ) -> Result<(), Stop> {
+        if !self.has_constants(sql) {
+            return Ok(());
+        }
+        let now = show(line, &OF_CONSTANTS).await?;
+        let is_same = name.is_none_or(|name| self.under.get(name) == Some(&now));
+        let is_read_right = (now[0] == b"on") == self.standard_strings;
+        (is_same && is_read_right)
+            .then_some(())
+            .ok_or(Stop::Differs)
+    }
+
+    /// Checks an earlier statement at its first use. `is_next` says that nothing runs before it.
+    async fn check(&mut self, line: &mut Line<'_>, name: &[u8], is_next: bool) -> Result<(), Stop> {
+        let (Some(types), Some(source)) = (self.unchecked.remove(name), self.before.get(name))
+        else {
+            return Ok(());
+        };
+        if self.has_constants(&source.sql) {
+            let first = &self.at_first.0;
+            if self.has_run && show(line, &OF_CONSTANTS).await? != *first {
+                return Err(Stop::Differs);
+            }
+            self.under.insert(name.to_vec(), first.clone());
+        }
+        if !self.has_run || show(line, &OF_NAMES).await? == self.at_first.1 {
+            return types.map(drop).ok_or(Stop::Differs);
+        } else if !is_next {
+            // A Parse takes the transaction's snapshot. That must not come before a LOCK.
+            return Err(Stop::Differs);
+        }
+        let here = line.parse(name, source).await?.types();
+        self.parsed.insert(name.to_vec(), source.clone());
+        let is_same = types.is_none_or(|types| types == here);
+        is_same.then_some(()).ok_or(Stop::Differs)
+    }
+
+    /// Whether one of `OF_CONSTANTS` may change what this SQL means.
+    fn has_constants(&self, sql: &[u8]) -> bool {
+        let is_one = |pair: &[Span]| match pair[1].token {
+            Token::Text(_) | Token::Escaped => true,
+            _ => [(0, 1), (1, 0)].into_iter().any(|(sign, word)| {
+                pair[sign].token == Token::Sign(b'=') && pair[word].token.is("null")
+            }),
+        };
+        let all = spans(sql, self.standard_strings).ok();
+        !sql.is_ascii() || all.is_none_or(|all| all.windows(2).any(is_one))
+    }
+
+    /// Whether this SQL may change a setting.
+    fn sets(&self, sql: &[u8]) -> bool {
+        tokens(sql, self.standard_strings).ok().is_none_or(|all| {
+            let mut firsts = all
+                .split(|one| *one == Token::Sign(b';'))
+                .filter_map(<[_]>::first);
+            firsts.any(|first| first.is_any(&["set", "reset", "rollback"]))
+                || all.iter().any(|one| one.is_name("set_config"))
+        })
+    }
+}
+
+/// The prepared statement that a request needs.
+fn used<'a>(request: &FromClient<'a>) -> Option<&'a [u8]> {
+    match *request {
+        FromClient::Bind(bind) => Some(bind.statement),
+        FromClient::Describe(Object::Statement(name)) => Some(name),
+        _ => None,
+    }
+}
+
+/// Reads settings. Unlike a SELECT, SHOW does not take the transaction's snapshot.
+async fn show(line: &mut Line<'_>, names: &[&str]) -> Result<Shown, Stop> {
+    let mut all = Vec::new();
+    for name in names {
+        let reply = line.query(format!("SHOW {name}")).await?;
+        all.push(reply.value().ok_or(Stop::Differs)?.to_vec());
+    }
+    Ok(all)
+}
