@@ -1,0 +1,147 @@
+//! An INSERT is rewritten only if each seen value meets its row again.
+
+use flightmode_pooler::replay::generated::{literal, number, Insert, Kept, Target};
+
+const UNNEST: &str = "SELECT * FROM UNNEST(($1)::varchar[], ('{1,2}')::integer[])";
+const SENTINEL: &str = "SELECT p0::VARCHAR, p1::INTEGER FROM (VALUES ($1, $2, 0), ($3, $4, 1)) \
+    AS imp_sen(p0, p1, sen_counter) ORDER BY sen_counter";
+
+fn read(sql: &str) -> Option<Insert<'_>> {
+    Insert::read(sql.as_bytes(), true)
+}
+
+fn third(name: &str) -> Target<'_> {
+    let (name, position) = (name.as_bytes(), 2);
+    Target { name, position }
+}
+
+fn with(sql: &str, column: &str, values: &[&str], rest: Option<&str>) -> String {
+    let kept = Kept {
+        column: third(column),
+        kind: "int8",
+        values: values.iter().map(ToString::to_string).collect(),
+        rest: rest.map(String::from),
+    };
+    String::from_utf8(read(sql).unwrap().with(&[kept])).unwrap()
+}
+
+#[test]
+fn each_row_gets_its_own_value_whatever_its_constants_hold() {
+    let sql = "insert into s.t as x (a, b) values ('),(', f(1, 2)), (ARRAY[3, 4], $1) returning *;";
+    assert_eq!(
+        with(sql, "i\"d", &["7", "8"], None),
+        "insert into s.t as x (a, b, \"i\"\"d\") OVERRIDING SYSTEM VALUE \
+         VALUES ('),(', f(1, 2), 7), (ARRAY[3, 4], $1, 8) returning *;"
+    );
+}
+
+#[test]
+fn only_a_default_is_replaced_and_an_unseen_row_keeps_it() {
+    let sql = "INSERT INTO t (ID) VALUES (default), ($1), (DEFAULT) RETURNING id";
+    assert_eq!(
+        with(sql, "id", &["7", "8"], None),
+        "INSERT INTO t (ID) OVERRIDING SYSTEM VALUE VALUES (7), ($1), (DEFAULT) RETURNING id"
+    );
+    assert_eq!(
+        with(
+            "INSERT INTO t DEFAULT VALUES RETURNING id",
+            "id",
+            &["7"],
+            None
+        ),
+        "INSERT INTO t OVERRIDING SYSTEM VALUE VALUES (DEFAULT, DEFAULT, 7) RETURNING id"
+    );
+}
+
+#[test]
+fn without_a_list_of_columns_the_position_counts() {
+    let sql = "INSERT INTO t VALUES (1, 2, DEFAULT, 4), (1, 2, 3, DEFAULT) RETURNING id";
+    assert_eq!(
+        with(sql, "id", &["7", "8"], None),
+        "INSERT INTO t OVERRIDING SYSTEM VALUE VALUES (1, 2, 7, 4), (1, 2, 3, DEFAULT) RETURNING id"
+    );
+}
+
+#[test]
+fn the_selects_of_django_and_sqlalchemy_get_their_values_by_position() {
+    for select in [UNNEST, SENTINEL] {
+        let sql = format!("INSERT INTO t (a, b) {select} RETURNING id, id AS id__1");
+        let seen = "(SELECT ARRAY[7, 8]::int8[])[pg_catalog.row_number() OVER ()]";
+        let whole = |value: &str| {
+            format!(
+                "INSERT INTO t (a, b, \"id\") OVERRIDING SYSTEM VALUE SELECT fm_rows.*, {value} \
+                 FROM ({select}) AS fm_rows RETURNING id, id AS id__1"
+            )
+        };
+        assert_eq!(with(&sql, "id", &["7", "8"], None), whole(seen));
+        assert_eq!(
+            with(&sql, "id", &["7", "8"], Some("next()")),
+            whole(&format!("COALESCE({seen}, next()::int8)"))
+        );
+        assert!(!read(&sql).unwrap().generates(0, third("a")));
+    }
+}
+
+#[test]
+fn other_statements_are_not_rewritten() {
+    for sql in [
+        "",
+        "INSERT INTO t (",
+        "INSERT INTO t (a) VALUES (1)",
+        "INSERT INTO t SELECT * FROM UNNEST($1) RETURNING id",
+        "INSERT INTO t (a, b) VALUES (1) RETURNING id",
+        "INSERT INTO t (a[1]) VALUES (1) RETURNING id",
+        "INSERT INTO t (a) VALUES (1), (2) ORDER BY 1 DESC RETURNING id",
+        "INSERT INTO t (a) VALUES (1) RETURNING id; SELECT 1",
+        "INSERT INTO t (a) OVERRIDING USER VALUE VALUES (1) RETURNING id",
+        "INSERT INTO t (a) VALUES (1) ON CONFLICT (a) DO UPDATE SET a = 1 RETURNING id",
+        "INSERT INTO t (a) SELECT a FROM other RETURNING id",
+        "INSERT INTO t (a) SELECT * FROM UNNEST($1), other RETURNING id",
+        "INSERT INTO t (a) SELECT * FROM UNNEST($1) ORDER BY random() RETURNING id",
+        "INSERT INTO t (a) SELECT p0 FROM (TABLE o) AS imp_sen(p0) ORDER BY sen_counter RETURNING id",
+        "WITH x AS (SELECT) INSERT INTO t (a) VALUES (1) RETURNING id",
+    ] {
+        assert!(read(sql).is_none(), "{sql}");
+    }
+}
+
+#[test]
+fn rows_that_may_have_been_skipped_have_no_known_place() {
+    let fits = |rows: &str, count, is_whole| {
+        let sql = format!("INSERT INTO t (a) {rows} RETURNING id");
+        read(&sql).unwrap().begins_with(count, is_whole)
+    };
+    let (two, skips) = ("VALUES (1), (2)", "VALUES (1), (2) ON CONFLICT DO NOTHING");
+    assert!(fits(two, 2, true) && fits(two, 1, false) && fits(skips, 2, false));
+    assert!(!fits(two, 1, true) && !fits(two, 3, false) && !fits(skips, 1, false));
+    assert!(fits(UNNEST, 5, true));
+    assert!(!fits(&format!("{UNNEST} ON CONFLICT DO NOTHING"), 5, true));
+}
+
+#[test]
+fn a_value_is_written_exactly_or_not_at_all() {
+    let binary = |kind, value: &[u8]| literal(kind, true, value);
+    assert_eq!(literal(20, false, b"-5").unwrap(), "'-5'");
+    assert_eq!(binary(21, &(-5_i16).to_be_bytes()).unwrap(), "'-5'");
+    assert_eq!(binary(23, &70_000_i32.to_be_bytes()).unwrap(), "'70000'");
+    assert_eq!(
+        binary(2950, &[10; 16]).unwrap(),
+        format!("'{}'", "0a".repeat(16))
+    );
+    assert_eq!(number(true, &(1_i64 << 40).to_be_bytes()), Some(1 << 40));
+    for text in ["it's", "a\\b", "é"] {
+        assert_eq!(literal(25, false, text.as_bytes()), None);
+    }
+    for (kind, length) in [(20, 3), (1184, 4), (2950, 15), (701, 8)] {
+        assert_eq!(binary(kind, &vec![0; length]), None);
+    }
+}
+
+#[test]
+fn a_moment_may_be_infinite_or_before_the_year_2000() {
+    let time = |kind, micros: i64| literal(kind, true, &micros.to_be_bytes()).unwrap();
+    assert_eq!(time(1184, i64::MAX), "'infinity'");
+    assert_eq!(time(1114, i64::MIN), "'-infinity'");
+    assert!(time(1184, -1_500_000).contains("'-1 seconds -500000 microseconds'"));
+    assert!(time(1184, 0).contains("timestamptz") && !time(1114, 0).contains("timestamptz"));
+}

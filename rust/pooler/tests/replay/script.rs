@@ -1,0 +1,131 @@
+//! Only one transaction block of known statements may run again.
+
+use flightmode_pooler::replay::reason::Reason;
+use flightmode_pooler::replay::script::{unparsed, Script, Source, Sources};
+use flightmode_pooler::replay::tape::Tape;
+
+use crate::wire::{bind, done, error, group, parse, query, ready, tape};
+
+/// A tape with answered queries, and perhaps a request in flight.
+fn unit(answered: &[&str], open: Option<Vec<u8>>) -> Tape {
+    let exchange = |sql: &&str| (query(sql), [done("X"), ready(b'T')].concat());
+    let over: Vec<_> = answered.iter().map(exchange).collect();
+    tape(&over, open.map(|sent| (sent, Vec::new())))
+}
+
+fn read(tape: &Tape) -> Script<'_> {
+    static NONE: Sources = Sources::new();
+    Script::read(tape, &NONE, true).unwrap()
+}
+
+fn exclusion(sql: &str) -> Option<Reason> {
+    read(&unit(&["BEGIN", sql], None)).exclusion()
+}
+
+#[test]
+fn statements_that_stay_inside_their_transaction_may_run_again() {
+    for sql in [
+        "(SELECT 1)",
+        "WITH x AS (SELECT) UPDATE t SET a = 'DROP'",
+        "SAVEPOINT a; ROLLBACK TO a",
+        "SET LOCAL search_path = a",
+    ] {
+        assert_eq!(exclusion(sql), None, "{sql}");
+    }
+}
+
+#[test]
+fn any_other_statement_is_excluded_wherever_it_stands() {
+    for sql in [
+        "SELECT 1; DROP TABLE t",
+        "/* select */ CALL p()",
+        "DO 'x'",
+        "COPY t FROM STDIN",
+        "LISTEN a",
+        "SELECT pg_advisory_lock(1)",
+        "DECLARE c CURSOR WITH HOLD FOR SELECT 1",
+    ] {
+        assert_eq!(exclusion(sql), Some(Reason::Statement), "{sql}");
+    }
+}
+
+#[test]
+fn a_transaction_opts_out_however_it_spells_the_setting() {
+    for sql in [
+        "SET LOCAL Flightmode.Replay = off",
+        "SET LOCAL \"flightmode\" . replay = off",
+        "SELECT set_config('flightmode.replay', 'off', true)",
+    ] {
+        assert_eq!(exclusion(sql), Some(Reason::OptedOut), "{sql}");
+    }
+}
+
+#[test]
+fn only_a_lone_request_at_the_end_may_end_the_block() {
+    let is_one = |answered: &[&str], open| read(&unit(answered, open)).is_in_one_block();
+    assert!(is_one(&["BEGIN", "SELECT 1"], None));
+    assert!(is_one(&["BEGIN"], Some(group("COMMIT"))));
+    assert!(is_one(&[], Some(query("BEGIN; SELECT 1"))));
+    assert!(!is_one(&["SELECT 1", "BEGIN"], None));
+    assert!(!is_one(&["BEGIN", "COMMIT; BEGIN"], None));
+    assert!(!is_one(&["BEGIN"], Some(query("SELECT 1; COMMIT"))));
+    assert!(!is_one(&["BEGIN"], Some(query("COMMIT AND CHAIN"))));
+    assert!(!is_one(&["BEGIN"], Some(query("PREPARE TRANSACTION 'a'"))));
+}
+
+#[test]
+fn a_write_after_a_begin_that_may_have_failed_is_in_no_block() {
+    let write = query("DELETE FROM t");
+    let unanswered = unit(&[], Some([query("BEGIN"), write.clone()].concat()));
+    let failed = (query("BEGIN"), [error("57014"), ready(b'I')].concat());
+    for tape in [unanswered, tape(&[failed], Some((write, Vec::new())))] {
+        assert!(!read(&tape).is_in_one_block());
+    }
+}
+
+#[test]
+fn only_a_plain_rollback_is_answered_without_a_server() {
+    let is_plain = |sql| {
+        read(&unit(&["BEGIN"], Some(query(sql))))
+            .rollback()
+            .is_some()
+    };
+    assert!(is_plain("ROLLBACK") && is_plain("abort"));
+    for sql in [
+        "COMMIT",
+        "ROLLBACK TO a",
+        "ROLLBACK AND CHAIN",
+        "ROLLBACK; SELECT 1",
+    ] {
+        assert!(!is_plain(sql), "{sql}");
+    }
+}
+
+#[test]
+fn a_bind_runs_the_latest_statement_of_its_name() {
+    let (sql, types) = (b"COMMIT".to_vec(), Vec::new());
+    let before = Sources::from([(b"s".to_vec(), Source { sql, types })]);
+    let commits = |sent| {
+        let tape = unit(&[], Some(sent));
+        Script::read(&tape, &before, true).map(|one| one.commits())
+    };
+    assert_eq!(commits(bind("", "s")), Ok(true));
+    assert_eq!(
+        commits([parse("s", "SELECT"), bind("", "s")].concat()),
+        Ok(false)
+    );
+    assert_eq!(commits(bind("", "other")), Err(Reason::Statement));
+    assert_eq!(commits(query("SELECT 'open")), Err(Reason::Statement));
+}
+
+#[test]
+fn a_statement_is_unparsed_if_its_use_comes_first() {
+    let sent = [
+        bind("", "a"),
+        parse("a", ""),
+        parse("b", ""),
+        bind("", "b"),
+        bind("", "a"),
+    ];
+    assert_eq!(unparsed(&sent.concat()), [b"a"]);
+}
