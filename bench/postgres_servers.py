@@ -120,7 +120,7 @@ class Server:
             conf.write(self._settings)
         (self.data / "pg_hba.conf").write_text(HBA.format(method=self._method))
 
-    def copy(self, other: "Server") -> None:
+    def copy(self, other: "Server", *, wal: str = "stream") -> None:
         """Replace the data directory with a copy of `other`, as its standby."""
         shutil.rmtree(self.data, ignore_errors=True)
         source = f"host={HOST} port={other.port} user=postgres"
@@ -134,6 +134,7 @@ class Server:
             "-c",
             "fast",
             "--no-sync",
+            f"--wal-method={wal}",
         )
 
     def start(self) -> None:
