@@ -111,9 +111,10 @@ impl Routines {
 /// A name as the server stores it. Names that are not ASCII count as one, because the client's
 /// encoding decides about their bytes.
 fn key(name: &[u8]) -> Vec<u8> {
-    match name.is_ascii() {
-        true => name[..name.len().min(63)].to_vec(),
-        false => vec![0x80],
+    if name.is_ascii() {
+        name[..name.len().min(63)].to_vec()
+    } else {
+        vec![0x80]
     }
 }
 

@@ -229,6 +229,7 @@ fn first_digit(sql: &[u8], mut at: usize) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::statement::read;
     use proptest::prelude::*;
 
     #[test]

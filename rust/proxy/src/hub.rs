@@ -8,6 +8,7 @@ mod credentials;
 mod invalidate;
 mod outage_stats;
 mod pools;
+pub mod routines;
 mod server_limits;
 #[cfg(test)]
 pub mod testing;
@@ -44,7 +45,6 @@ use crate::login_refusal::Barred;
 use crate::memory::Memory;
 use crate::notify_subscribers::Audience;
 use crate::replay_state::ReplayState;
-use crate::routines;
 use crate::server::{self, Identity, Server, Target};
 use crate::server_parameters::Variants;
 use crate::stats::{Counts, Holds, Logins};

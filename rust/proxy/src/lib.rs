@@ -11,7 +11,6 @@
 //! - `console`: the admin console; `replication`: replication clients
 //! - `relay`: relays one client's messages; `client_reader`: buffers its input
 //! - `recovery`: replaces a lost server within a transaction, by `recorder`, `origin`, `replay_state`
-//! - `routines`: what the functions of a pool's database can do
 //! - `cancel`: cancel requests; `prepared`: prepared statements; `snapshot`: the current state
 //! - `notify_connection`: the shared LISTEN connection of a pool; [`probe`]: a trial login
 //! - `hub`: a shard's shared state; carries out the actions of `pooler::pool` and of operators
@@ -60,7 +59,6 @@ mod recovery;
 mod relay;
 mod replay_state;
 mod replication;
-mod routines;
 mod server;
 mod server_parameters;
 mod session_baseline;

@@ -61,9 +61,10 @@ impl Backend {
             return is_known;
         };
         (self.floor, self.opts_out, self.checked_s) = (found.floor, found.opts_out, now_s);
-        let lacking = match found.has_consumers {
-            true => Reason::Consumers,
-            false => Reason::NoOrigin,
+        let lacking = if found.has_consumers {
+            Reason::Consumers
+        } else {
+            Reason::NoOrigin
         };
         match check {
             Check::Take => self.origin = found.origin.ok_or(lacking),
@@ -87,9 +88,10 @@ pub async fn introduce(server: &mut Server, takes: bool, now_s: f64) -> io::Resu
         return Ok(());
     };
     (recorder.backend.process, recorder.backend.database) = (Some(process), database);
-    match takes {
-        true => take(server, now_s).await,
-        false => Ok(()),
+    if takes {
+        take(server, now_s).await
+    } else {
+        Ok(())
     }
 }
 

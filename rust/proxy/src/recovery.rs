@@ -19,11 +19,11 @@ use flightmode_pooler::replay::{opts_out, SETTING};
 
 use crate::client_event::{Failed, Granted};
 use crate::config::Replay;
+use crate::origin;
 use crate::prepared::set_all;
 use crate::recorder::Recorder;
 use crate::replay_state::Fate;
 use crate::server::{self, Server, CANCEL_WITHIN};
-use crate::{origin, routines};
 pub use task::Task;
 use task::TICK;
 
@@ -71,9 +71,10 @@ impl Task {
         let mut known = Known { failed, runs: 0 };
         let reason = loop {
             let Some(mut granted) = self.server().await else {
-                break match self.at.is_cancelled.get() {
-                    true => Reason::Cancelled,
-                    false => Reason::Timeout,
+                break if self.at.is_cancelled.get() {
+                    Reason::Cancelled
+                } else {
+                    Reason::Timeout
                 };
             };
             let runs = known.runs;
@@ -166,8 +167,8 @@ impl Task {
         if !outcome::fence(server, pid, started).await? {
             return Ok(Err(Reason::NoRecord));
         }
-        let at = (&*self.hub, &*self.pool);
-        let routines = routines::read_since(at, server, unit.lost_s, &unit.called).await?;
+        let reading = (self.pool).read_routines(&self.hub, server, unit.lost_s, &unit.called);
+        let routines = reading.await?;
         let pins = |name: &Rc<[u8]>| routines.as_ref()?.pins(name).next();
         if let Some(pin) = unit.called.iter().find_map(pins) {
             // The client must learn that it has lost a lock or a setting.

@@ -21,16 +21,17 @@ impl Session {
 
     /// What the client is doing, for the table in `hold`.
     pub fn moment(&self) -> Moment {
-        match self.flow.is_free() || self.has_only_prepared() {
-            true => Moment::Between,
-            false => self.unit.moment(),
+        if self.flow.is_free() || self.has_only_prepared() {
+            Moment::Between
+        } else {
+            self.unit.moment()
         }
     }
 
     /// How the messages in flight commit, if they are one whole request that can carry a token.
     pub fn committing(&self) -> Option<Kind> {
         let is_one = self.flow.ready_owed() == 1 && !self.flow.is_in_group();
-        let is_plain = is_one && self.opened.is_none() && !self.failed;
+        let is_plain = is_one && self.opened.is_none();
         let texts = self.running.iter().map(|running| &*running.text);
         is_plain.then(|| self.kind_of(texts)).flatten()
     }

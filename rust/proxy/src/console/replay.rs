@@ -26,7 +26,10 @@ pub fn replay(stats: &Stats) -> Vec<Row> {
                 .filter(|((of, _), _)| of.is_sampled() == fate.is_sampled());
             let all: u64 = alike.map(|(_, count)| **count).sum();
             let (result, meaning) = fate.words();
-            let (reason, meaning) = reason.map_or(("", meaning), |reason| reason.words());
+            let (reason, meaning) = reason.map_or(
+                ("", meaning),
+                flightmode_pooler::replay::reason::Reason::words,
+            );
             rows.push(vec![
                 pool.database.as_str().into(),
                 pool.user.as_str().into(),

@@ -278,7 +278,10 @@ async fn open(hub: Rc<Hub>, pool: Rc<PoolOf>, id: ServerId, node: NodeId) {
             server.recorder = Some(Recorder::new(Rc::clone(&hub.taped)));
             let (now_s, server) = (hub.now_s(), &mut server);
             let takes = pool.replay.takes_origins(now_s);
-            let check = async { Ok(origin::introduce(server, takes, now_s).await?) };
+            let check = async {
+                origin::introduce(server, takes, now_s).await?;
+                Ok(pool.read_at_login(&hub, server).await?)
+            };
             target.patience.with(within, check).await?;
         }
         Ok::<_, ConnectError>(server)

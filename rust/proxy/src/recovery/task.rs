@@ -30,9 +30,10 @@ impl Task {
     /// Sends the client its server. If it has left, a server that `is_clean` returns to the pool.
     pub fn give(&self, result: Result<Granted, Failed>, is_clean: bool) {
         if let Err(Event::Returned(Ok(granted))) = self.events.send(Event::Returned(result)) {
-            match is_clean {
-                true => self.pool.checkin(&self.hub, granted.id, granted.server),
-                false => self.pool.lost(&self.hub, granted.id),
+            if is_clean {
+                self.pool.checkin(&self.hub, granted.id, granted.server)
+            } else {
+                self.pool.lost(&self.hub, granted.id)
             }
         }
     }

@@ -11,7 +11,6 @@ use super::loss::task;
 use crate::client_event::{Failed, Granted};
 use crate::relay::{Held, Listens, Phase, Relay};
 use crate::replay_state::Fate;
-use crate::routines::{is_fresh, read_since};
 
 /// The least time that a reading gets, even if `hold_for` is shorter.
 const READS_WITHIN_S: f64 = 10.0;
@@ -39,7 +38,7 @@ pub fn looks_up(relay: &mut Relay) -> bool {
     };
     let now_s = relay.hub.now_s();
     let is_known = !session.has_called()
-        || (is_fresh(pool, &held.server, now_s)
+        || (pool.knows_routines(&held.server, now_s)
             && session.called().all(|name| pool.routines.has_seen(name)));
     if !pool.replay.wants_routines.take() && is_known {
         relay.session.pin_for_calls(&pool.routines.get());
@@ -98,7 +97,7 @@ fn lend(relay: &mut Relay, since_s: f64) {
     let called: Vec<_> = session.called().cloned().collect();
     let task = task(relay, relay.budget_s().max(READS_WITHIN_S));
     tokio::task::spawn_local(async move {
-        let work = read_since((&task.hub, &task.pool), &mut server, since_s, &called);
+        let work = (task.pool).read_routines(&task.hub, &mut server, since_s, &called);
         let Ok(routines) = task.watched(id, work).await else {
             task.pool.lost(&task.hub, id);
             return task.give(Err(Failed::Lost), false);

@@ -18,7 +18,7 @@ use crate::config::Replay;
 use crate::net::stream::read_now;
 use crate::recorder::Recorder;
 use crate::recovery::{Interrupted, Task};
-use crate::relay::{Held, Phase, Relay, Right, Terms, Unconfirmed, MOST_RERUNS};
+use crate::relay::{Held, Listens, Phase, Relay, Right, Terms, Unconfirmed, MOST_RERUNS};
 use crate::replay_state::Fate;
 use crate::server::Server;
 
@@ -203,12 +203,20 @@ pub fn on_returned(relay: &mut Relay, result: Result<Granted, Failed>) {
     let meaning = match result {
         Ok(Granted { id, server, .. }) => {
             let (flow, now_s) = (relay.session.flow(), relay.hub.now_s());
-            match flow.is_running() {
-                true => relay.at.pace.on_sent(now_s),
-                false => relay.at.pace.on_over(flow.status(), now_s),
+            if flow.is_running() {
+                relay.at.pace.on_sent(now_s)
+            } else {
+                relay.at.pace.on_over(flow.status(), now_s)
             }
             relay.phase = Phase::Serving(Held::new(id, server, terms));
-            return relay.tell_reported();
+            relay.tell_reported();
+            // RECONNECT may have come while the catalog was read. It holds for the next unit.
+            let is_closing = relay.pool.machine.borrow().is_closing(id);
+            let is_needed = relay.reread.is_some() || terms.listens != Listens::No;
+            if is_closing && !is_needed && relay.may_give_back() {
+                relay.check_in();
+            }
+            return;
         }
         Err(Failed::Pinned(pin)) => {
             relay.session.pin(pin);

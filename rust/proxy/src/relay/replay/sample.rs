@@ -5,10 +5,10 @@ use flightmode_pooler::replay::script::Script;
 
 use super::loss::{has_own_state, sources};
 use crate::config::Replay;
+use crate::hub::routines::Reading;
 use crate::recorder::{Committed, Recorder};
 use crate::relay::{Held, Relay};
 use crate::replay_state::Fate;
-use crate::routines::Reading;
 
 /// A sample is an estimate, so an old reading of the catalog serves. After DDL it serves briefly.
 const SERVES_S: f64 = 600.0;
@@ -21,9 +21,12 @@ pub fn judge(relay: &Relay, weight: u64) {
         return;
     };
     let (pool, now_s) = (&relay.pool, relay.hub.now_s());
-    let serves = |one: Reading| match one.changes == pool.stale_plans.get() {
-        true => now_s < one.began_s + SERVES_S,
-        false => now_s < one.began_s + SERVES_AFTER_CHANGE_S,
+    let serves = |one: Reading| {
+        if one.changes == pool.stale_plans.get() {
+            now_s < one.began_s + SERVES_S
+        } else {
+            now_s < one.began_s + SERVES_AFTER_CHANGE_S
+        }
     };
     let is_known = pool.routines.reading_for(&held.server).is_some_and(serves);
     pool.replay.wants_routines.set(!is_known);
@@ -55,8 +58,9 @@ fn verdict(relay: &Relay, held: &Held, recorder: &Recorder) -> Result<bool, Reas
     }
     script.exclusion().map_or(Ok(()), Err)?;
     let is_rolled_back = script.is_in_one_block() && !script.commits();
-    match recorder.committed == Committed::WithToken || is_rolled_back {
-        true => Ok(true),
-        false => Err(recorder.backend.origin.err().unwrap_or(Reason::Pipelined)),
+    if recorder.committed == Committed::WithToken || is_rolled_back {
+        Ok(true)
+    } else {
+        Err(recorder.backend.origin.err().unwrap_or(Reason::Pipelined))
     }
 }

@@ -1,0 +1,114 @@
+//! Keeps a pool's knowledge of its database's functions (see `pooler::routines`) up to date.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashSet;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use flightmode_pooler::routines::{Routines, QUESTION};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use super::{Hub, PoolOf};
+use crate::server::Server;
+
+/// A change of a function that does not pass through this proxy is noticed within this time.
+const FRESH_S: f64 = 30.0;
+const MOST_NAMES: usize = 4096;
+/// How long a task waits for another one's reading, whose server may hang.
+const QUEUE_WITHIN: Duration = Duration::from_secs(1);
+
+/// When and where the catalog was read.
+#[derive(Clone, Copy, Debug)]
+pub struct Reading {
+    pub began_s: f64,
+    /// The pool's `stale_plans` then.
+    pub changes: u64,
+    is_of_standby: bool,
+}
+
+#[derive(Default)]
+pub struct Known {
+    routines: RefCell<Rc<Routines>>,
+    reading: Cell<Option<Reading>>,
+    /// The functions that clients had called before a reading.
+    called: RefCell<HashSet<Rc<[u8]>>>,
+    /// Many clients lose their servers at once. One reading serves them all.
+    queue: Mutex<()>,
+    first_login_s: Cell<Option<f64>>,
+}
+
+impl Known {
+    pub fn get(&self) -> Rc<Routines> {
+        Rc::clone(&self.routines.borrow())
+    }
+
+    /// The last reading, unless a lagging standby gave it and `server` is a primary.
+    pub fn reading_for(&self, server: &Server) -> Option<Reading> {
+        (self.reading.get()).filter(|one| server.is_standby || !one.is_of_standby)
+    }
+
+    /// Whether a reading has had the chance to see this function.
+    pub fn has_seen(&self, name: &[u8]) -> bool {
+        self.called.borrow().contains(name)
+    }
+}
+
+impl PoolOf {
+    /// Whether the pool's knowledge is recent enough to pin by it.
+    pub fn knows_routines(&self, server: &Server, now_s: f64) -> bool {
+        let is_fresh =
+            |one: Reading| now_s < one.began_s + FRESH_S && one.changes == self.stale_plans.get();
+        self.routines.reading_for(server).is_some_and(is_fresh)
+    }
+
+    /// Reads the catalog during the pool's first logins. Later ones don't try, so that a slow
+    /// catalog can't make every login fail.
+    pub(super) async fn read_at_login(&self, hub: &Hub, server: &mut Server) -> io::Result<()> {
+        let now_s = hub.now_s();
+        let first_s = self.routines.first_login_s.get().unwrap_or(now_s);
+        self.routines.first_login_s.set(Some(first_s));
+        if now_s < first_s + QUEUE_WITHIN.as_secs_f64() {
+            self.read_routines(hub, server, f64::MIN, &[]).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns what the catalog has said after `since_s`, by when `called` had been called. `None`
+    /// if the server refuses to tell.
+    pub async fn read_routines(
+        &self,
+        hub: &Hub,
+        server: &mut Server,
+        since_s: f64,
+        called: &[Rc<[u8]>],
+    ) -> io::Result<Option<Rc<Routines>>> {
+        let known = &self.routines;
+        let _turn = timeout(QUEUE_WITHIN, known.queue.lock()).await;
+        if (known.reading_for(server)).is_none_or(|one| one.began_s <= since_s) {
+            let reading = Reading {
+                began_s: hub.now_s(),
+                changes: self.stale_plans.get(),
+                is_of_standby: server.is_standby,
+            };
+            let answer = server.ask_as_login(QUESTION).await?;
+            if let Some(error) = &answer.error {
+                tracing::warn!("can't read the functions of the database: {error}");
+                return Ok(None);
+            }
+            let rows = answer.rows().filter_map(|row| match row[..] {
+                [Some(kind), Some(name), Some(text)] => Some([kind, name, text]),
+                _ => None,
+            });
+            *known.routines.borrow_mut() = Rc::new(Routines::new(rows));
+            known.reading.set(Some(reading));
+        }
+        let mut seen = known.called.borrow_mut();
+        if seen.len() > MOST_NAMES {
+            seen.clear();
+        }
+        seen.extend(called.iter().cloned());
+        Ok(Some(known.get()))
+    }
+}
