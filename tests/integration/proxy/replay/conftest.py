@@ -1,0 +1,26 @@
+"""The tests of a file share a server. Each gets a fresh schema, link and proxy."""
+
+from collections.abc import Iterator
+
+import pytest
+from postgres_servers import Server
+
+from tests.integration.proxy.replay.rig import Rig, primary, rigged
+
+
+@pytest.fixture(scope="module")
+def major() -> str:
+    """The version of PostgreSQL. `ON_15_AND_18` overrides it."""
+    return "15"
+
+
+@pytest.fixture(scope="module")
+def server(major: str) -> Iterator[Server]:
+    with primary(major) as made:
+        yield made
+
+
+@pytest.fixture
+def rig(server: Server) -> Iterator[Rig]:
+    with rigged(server) as made:
+        yield made

@@ -1,0 +1,108 @@
+"""A logical consumer that skips transactions with an origin misses no row."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.integration.proxy.replay.link import Loss
+from tests.integration.proxy.replay.rig import COMMITTED, INSERTED, ON_15_AND_18, ORDER, Rig, say
+
+pytestmark = [pytest.mark.integration, ON_15_AND_18]
+slow = pytest.mark.slow
+
+SLOT = "SELECT pg_create_logical_replication_slot('consumer', 'test_decoding')"
+WITH_ORIGIN = (
+    "SELECT count(*) FROM orders WHERE (pg_xact_commit_timestamp_origin(xmin)).roident > 0"
+)
+WRITES = {
+    "lone": [ORDER],
+    "block": ["BEGIN", ORDER, "COMMIT"],
+    "one_query": [f"BEGIN; {ORDER}; COMMIT"],
+    "do": [f"DO $$BEGIN {ORDER}; END$$"],
+    "pinned": ["SELECT pg_advisory_lock(1)", ORDER],
+}
+
+
+@pytest.fixture
+def rig(rig: Rig) -> Iterator[Rig]:
+    rig.start(pool_size=1)
+    yield rig
+    rig.server.sql(
+        "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots",
+        "DROP PUBLICATION IF EXISTS everything",
+    )
+
+
+def consumed(rig: Rig) -> int:
+    changes = "pg_logical_slot_get_changes('consumer', NULL, NULL, 'only-local', 'on')"
+    return int(rig.value(f"SELECT count(*) FROM {changes} WHERE data LIKE '%orders: INSERT%'"))
+
+
+@pytest.mark.parametrize(
+    "kind", [each if each == "block" else pytest.param(each, marks=slow) for each in WRITES]
+)
+def test_a_slot_that_is_created_later_misses_no_row(rig: Rig, kind: str) -> None:
+    with rig.wire() as wire:
+        say(wire, ORDER)
+        assert rig.value(WITH_ORIGIN) == 1
+        rig.server.sql(SLOT)
+        for _ in range(3):
+            assert say(wire, *WRITES[kind])[-1] == "I"
+        assert (rig.orders(), consumed(rig)) == (4, 3)
+
+
+def test_a_slot_that_was_there_before_misses_no_row(rig: Rig) -> None:
+    rig.server.sql(SLOT)
+    with rig.wire() as wire:
+        for statements in WRITES.values():
+            say(wire, *statements)
+    assert consumed(rig) == rig.orders() == len(WRITES)
+
+
+@slow
+def test_a_publication_keeps_origins_out_of_commits(rig: Rig) -> None:
+    rig.server.sql("CREATE PUBLICATION everything FOR ALL TABLES")
+    with rig.wire() as wire:
+        for statements in WRITES.values():
+            say(wire, *statements)
+    assert (rig.orders(), rig.value(WITH_ORIGIN)) == (len(WRITES), 0)
+
+
+@slow
+def test_a_subscriber_with_origin_none_misses_no_row(rig: Rig, major: str) -> None:
+    """This reads the slot as a subscription does. PostgreSQL 15 lacks the option."""
+    option = "" if major == "15" else ", 'origin', 'none'"
+    with rig.wire() as wire:
+        say(wire, ORDER)
+        rig.server.sql(
+            "CREATE PUBLICATION everything FOR ALL TABLES",
+            SLOT.replace("test_decoding", "pgoutput"),
+        )
+        assert say(wire, ORDER) == INSERTED
+        assert say(wire, "BEGIN", ORDER, "COMMIT") == COMMITTED
+    changes = (
+        "pg_logical_slot_get_binary_changes('consumer', NULL, NULL, 'proto_version', '1',"
+        f" 'publication_names', 'everything'{option})"
+    )
+    kinds = rig.value(f"SELECT string_agg(chr(get_byte(data, 0)), '') FROM {changes}")
+    assert (kinds.count("I"), kinds.count("O")) == (2, 0)
+
+
+@slow
+@pytest.mark.parametrize("when", ["unsent", "answered"])
+def test_without_a_token_a_commit_in_doubt_is_not_guessed(rig: Rig, when: str) -> None:
+    rig.server.sql(SLOT)
+    with rig.wire() as wire:
+        say(wire, "BEGIN", ORDER)
+        rig.link.lose(Loss(b"COMMIT", when))
+        rig.assert_true(say(wire, "COMMIT"))
+        assert consumed(rig) == rig.orders()
+
+
+@slow
+def test_an_open_transaction_is_replayed_for_a_consumer_too(rig: Rig) -> None:
+    rig.server.sql(SLOT)
+    with rig.wire() as wire:
+        say(wire, "BEGIN", ORDER)
+        rig.link.cut()
+        assert (say(wire, "COMMIT"), rig.orders(), consumed(rig)) == (COMMITTED, 1, 1)

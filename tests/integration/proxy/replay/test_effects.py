@@ -1,0 +1,213 @@
+"""What a rollback does not undo is never done twice, wherever it hides.
+
+The effect is a row that a second connection to the same server writes into `witness`.
+"""
+
+import pytest
+from postgres_servers import HOST
+
+from tests.integration.proxy.replay.link import Loss
+from tests.integration.proxy.replay.rig import COMMITTED, ORDER, UNKNOWN, Rig, say
+
+pytestmark = pytest.mark.integration
+slow = pytest.mark.slow
+
+DIRECT = "SELECT dblink_exec('there', 'INSERT INTO witness DEFAULT VALUES')"
+BY_TRIGGER = "CREATE TRIGGER tell AFTER INSERT ON {} FOR EACH ROW EXECUTE FUNCTION on_row()"
+THING = "INSERT INTO things VALUES (1)"
+
+
+def function(body: str, head: str = "outer_one() RETURNS int") -> str:
+    return f"CREATE FUNCTION {head} LANGUAGE plpgsql AS $$BEGIN {body}; RETURN 1; END$$"
+
+
+HIDDEN = {
+    "function": ("", "SELECT tell()"),
+    "quoted": ("", 'SELECT "public"."tell" /* c */ ()'),
+    "nested": (function("PERFORM tell()"), "SELECT outer_one()"),
+    "declared_immutable": (
+        function("PERFORM tell()", "outer_one() RETURNS int STABLE"),
+        "SELECT outer_one()",
+    ),
+    "standard_body": ("CREATE FUNCTION f() RETURNS int RETURN tell()", "SELECT f()"),
+    "dynamic_sql": (function("EXECUTE 'SELECT te' || 'll()'"), "SELECT outer_one()"),
+    "query_to_xml": ("", "SELECT query_to_xml('SELECT te' || 'll()', true, true, '')"),
+    "argument_default": (
+        "CREATE FUNCTION f(a int = tell()) RETURNS int RETURN a",
+        "SELECT f()",
+    ),
+    "field_notation": (
+        function("PERFORM tell()", "told(things) RETURNS int") + f"; {THING}",
+        "SELECT t.told FROM things t",
+    ),
+    "view": ("CREATE VIEW v AS SELECT tell(); CREATE VIEW w AS TABLE v", "TABLE w"),
+    "default": ("ALTER TABLE things ADD b int DEFAULT tell()", THING),
+    "check": ("ALTER TABLE things ADD CHECK (tell() = 1)", THING),
+    "domain": (
+        "CREATE DOMAIN d AS int CHECK (tell() = 1); CREATE TABLE t (a d)",
+        "INSERT INTO t VALUES (1)",
+    ),
+    "policy": (
+        "ALTER TABLE things ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;"
+        " CREATE POLICY p ON things USING (tell() = 1)",
+        THING,
+    ),
+    "rule": ("CREATE RULE r AS ON INSERT TO things DO ALSO SELECT tell()", THING),
+    "trigger_of_a_trigger": (
+        f"CREATE TABLE log (); {BY_TRIGGER.format('log')};"
+        " CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql"
+        " AS 'BEGIN INSERT INTO log DEFAULT VALUES; RETURN NULL; END';"
+        " CREATE TRIGGER note AFTER INSERT ON things EXECUTE FUNCTION note()",
+        THING,
+    ),
+    "partition": (
+        "CREATE TABLE whole (a int) PARTITION BY LIST (a);"
+        f" CREATE TABLE part PARTITION OF whole DEFAULT; {BY_TRIGGER.format('part')}",
+        "INSERT INTO whole VALUES (1)",
+    ),
+    "cascade": (
+        f"CREATE TABLE child (a int REFERENCES things ON DELETE CASCADE); {THING};"
+        " INSERT INTO child VALUES (1);"
+        " CREATE TRIGGER t AFTER DELETE ON child FOR EACH ROW EXECUTE FUNCTION on_row()",
+        "DELETE FROM things",
+    ),
+    "operator": (
+        function("PERFORM tell()", "f(int, int) RETURNS int")
+        + "; CREATE OPERATOR ### (FUNCTION = f, LEFTARG = int, RIGHTARG = int)",
+        "SELECT 1 ### 2",
+    ),
+    "aggregate": (
+        function("PERFORM tell()", "f(int, int) RETURNS int")
+        + "; CREATE AGGREGATE total (int) (SFUNC = f, STYPE = int)",
+        "SELECT total(1)",
+    ),
+    "cursor": ("", "DECLARE c CURSOR FOR SELECT tell(); FETCH c"),
+    "do": ("", "DO 'BEGIN PERFORM tell(); END'"),
+    "call": ("CREATE PROCEDURE p() LANGUAGE sql AS 'SELECT tell()'", "CALL p()"),
+}
+"""For each hiding place: what creates it, and a statement that has the effect once."""
+
+
+@pytest.fixture
+def rig(rig: Rig) -> Rig:
+    place = f"OPTIONS (host '{HOST}', port '{rig.server.port}', dbname 'postgres')"
+    login = "OPTIONS (user 'remote', password 'remote')"
+    rig.server.sql(
+        "CREATE EXTENSION dblink; CREATE EXTENSION postgres_fdw;"
+        f" CREATE SERVER there FOREIGN DATA WRAPPER postgres_fdw {place};"
+        f" CREATE USER MAPPING FOR PUBLIC SERVER there {login};"
+        " GRANT USAGE ON FOREIGN SERVER there TO app; SET ROLE app;"
+        " CREATE TABLE witness (a int); CREATE TABLE things (a int PRIMARY KEY);"
+        + function("PERFORM" + DIRECT.removeprefix("SELECT"), "tell() RETURNS int")
+        + "; CREATE FUNCTION on_row() RETURNS trigger LANGUAGE plpgsql"
+        " AS 'BEGIN PERFORM tell(); RETURN NULL; END';"
+        " CREATE FOREIGN TABLE far (a int) SERVER there OPTIONS (table_name 'witness')"
+    )
+    return rig
+
+
+def effects(rig: Rig) -> int:
+    return int(rig.value("SELECT count(*) FROM witness"))
+
+
+def assert_is_not_replayed(rig: Rig, statement: str) -> None:
+    with rig.wire() as wire:
+        assert say(wire, "BEGIN", ORDER, statement)[-1] == "T"
+        assert effects(rig) == 1
+        rig.link.cut()
+        answer = say(wire, "SELECT 1")
+        assert (answer, effects(rig), rig.runs()) == (["40001", "E"], 1, 1)
+
+
+def test_a_direct_effect_is_not_replayed(rig: Rig) -> None:
+    assert_is_not_replayed(rig, DIRECT)
+
+
+def test_the_effect_of_a_trigger_is_not_replayed(rig: Rig) -> None:
+    rig.create(BY_TRIGGER.format("things"))
+    assert_is_not_replayed(rig, THING)
+
+
+@slow
+@pytest.mark.parametrize("place", HIDDEN)
+def test_a_hidden_effect_is_not_replayed(rig: Rig, place: str) -> None:
+    setup, statement = HIDDEN[place]
+    rig.create(setup)
+    assert_is_not_replayed(rig, statement)
+
+
+@slow
+def test_a_name_with_escapes_hides_no_effect(rig: Rig) -> None:
+    """The proxy does not read such a name. So it pins the client, whose connection then ends."""
+    with rig.wire() as wire:
+        say(wire, "BEGIN", ORDER, r'SELECT U&"t\0065ll"()')
+        rig.link.cut()
+        assert wire.next()[0] == "E"
+        assert (wire.is_closed(), effects(rig), rig.runs()) == (True, 1, 1)
+
+
+@slow
+def test_a_transaction_that_avoids_them_is_replayed(rig: Rig) -> None:
+    with rig.wire() as wire:
+        say(wire, "BEGIN", ORDER, THING)
+        rig.link.cut()
+        assert (say(wire, "COMMIT"), rig.orders(), rig.runs()) == (COMMITTED, 1, 2)
+
+
+@slow
+def test_a_trigger_that_is_newer_than_the_pool_counts(rig: Rig) -> None:
+    with rig.wire() as wire:
+        say(wire, "BEGIN", "SELECT gate()", THING)
+        rig.link.cut()
+        say(wire, "SELECT 1", "ROLLBACK")
+    rig.create(BY_TRIGGER.format("things"))
+    assert_is_not_replayed(rig, THING)
+
+
+@slow
+@pytest.mark.parametrize(
+    "statement",
+    [
+        DIRECT,
+        "SELECT * FROM dblink('there', 'INSERT INTO witness VALUES (1) RETURNING a') AS t (a int)",
+        "SELECT * FROM telling",
+        "SELECT * FROM far_telling",
+    ],
+)
+def test_a_lone_read_with_an_effect_does_not_run_twice(rig: Rig, statement: str) -> None:
+    rig.create(
+        "CREATE VIEW telling AS SELECT tell() AS a",
+        "CREATE FOREIGN TABLE far_telling (a int) SERVER there"
+        " OPTIONS (schema_name 'public', table_name 'telling')",
+        "ALTER FUNCTION tell SET search_path = public",
+    )
+    with rig.wire() as wire:
+        rig.link.lose(Loss(statement.encode(), "answered"))
+        assert (say(wire, statement)[-2:], effects(rig)) == (UNKNOWN, 1)
+
+
+@slow
+def test_a_lone_write_that_failed_after_its_effect_does_not_run_twice(rig: Rig) -> None:
+    with rig.wire() as wire:
+        rig.link.lose(Loss(b"INTO things", "answered"))
+        answer = say(wire, "INSERT INTO things VALUES (1 / (tell() - 1))")
+        assert (answer, effects(rig)) == (UNKNOWN, 1)
+
+
+@slow
+def test_a_write_to_a_foreign_table_is_not_replayed(rig: Rig) -> None:
+    with rig.wire() as wire:
+        say(wire, "BEGIN", ORDER, "INSERT INTO far VALUES (1)")
+        rig.link.cut()
+        assert (say(wire, "SELECT 1"), effects(rig), rig.runs()) == (["40001", "E"], 0, 1)
+
+
+@slow
+@pytest.mark.parametrize("is_lone", [False, True])
+def test_a_commit_that_only_a_foreign_server_records_is_not_denied(rig: Rig, is_lone: bool) -> None:
+    write = "INSERT INTO far VALUES (1)"
+    with rig.wire() as wire:
+        rig.link.lose(Loss(b"INTO far" if is_lone else b"COMMIT", "answered"))
+        answer = say(wire, write) if is_lone else say(wire, "BEGIN", write, "COMMIT")
+        assert answer in (UNKNOWN, COMMITTED)
+        assert effects(rig) == 1

@@ -1,0 +1,114 @@
+"""A function that leaves state in the session pins its client, so nobody else inherits it."""
+
+import pytest
+
+from tests.integration.proxy.replay.rig import Rig, say
+from tests.wait import until_blocking
+
+pytestmark = pytest.mark.integration
+slow = pytest.mark.slow
+
+TAKE = "CREATE FUNCTION take(k int) RETURNS bool LANGUAGE sql AS 'SELECT pg_try_advisory_lock(k)'"
+CHOOSE = (
+    "CREATE OR REPLACE FUNCTION choose(t text) RETURNS text LANGUAGE sql"
+    " AS $$SELECT set_config('app.tenant', t, false)$$"
+)
+HARMLESS = "CREATE FUNCTION choose(t text) RETURNS text LANGUAGE sql AS 'SELECT t'"
+TENANT = "SELECT coalesce(current_setting('app.tenant', true), '')"
+LOCKS = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'"
+
+
+def plpgsql(body: str) -> str:
+    return f"CREATE FUNCTION enter() RETURNS void LANGUAGE plpgsql AS $$BEGIN {body}; END$$"
+
+
+def assert_stays_private(rig: Rig, *statements: str) -> None:
+    with rig.wire() as other:
+        with rig.wire() as tenant:
+            assert say(tenant, *statements)[-1] == "I"
+            assert say(other, TENANT)[1] == ""
+            assert say(tenant, TENANT)[1] == "acme"
+        assert say(other, TENANT)[1] == ""
+
+
+def test_a_lock_that_a_function_takes_belongs_to_its_client(rig: Rig) -> None:
+    rig.create(TAKE)
+    with rig.wire() as one, rig.wire() as other:
+        assert say(one, "SELECT take(1)")[1] == "t"
+        assert say(other, "SELECT take(1)")[1] == "f"
+    until_blocking(lambda: rig.value(LOCKS), "the lock has ended with its client", equals=0)
+
+
+def test_a_setting_that_a_function_makes_belongs_to_its_client(rig: Rig) -> None:
+    rig.create(CHOOSE)
+    assert_stays_private(rig, "SELECT choose('acme')")
+
+
+@slow
+@pytest.mark.parametrize(
+    ("setup", "statements"),
+    [
+        (plpgsql("PERFORM choose('acme')"), ["SELECT enter()"]),
+        (plpgsql("SET app.tenant = 'acme'"), ["SELECT enter()"]),
+        (
+            "CREATE FUNCTION enter() RETURNS text RETURN set_config('app.tenant', 'acme', false)",
+            ["SELECT enter()"],
+        ),
+        ("", ["BEGIN", "SELECT public.choose('acme')", "COMMIT"]),
+        ("", ["INSERT INTO orders (item) VALUES (choose('acme'))"]),
+        ("", ["DO $$BEGIN PERFORM choose('acme'); END$$"]),
+        ("CREATE PROCEDURE p() LANGUAGE sql AS $$SELECT choose('acme')$$", ["CALL p()"]),
+    ],
+    ids=["nested", "set", "standard_body", "block", "lone_write", "do", "call"],
+)
+def test_each_way_to_call_it_pins(rig: Rig, setup: str, statements: list[str]) -> None:
+    rig.create(CHOOSE, setup)
+    assert_stays_private(rig, *statements)
+
+
+@slow
+def test_a_function_that_is_replaced_through_the_proxy_pins(rig: Rig) -> None:
+    rig.create(HARMLESS)
+    with rig.wire() as wire:
+        say(wire, "SELECT choose('nobody')", CHOOSE)
+    assert_stays_private(rig, "SELECT choose('acme')")
+
+
+@slow
+def test_a_function_that_is_created_behind_the_proxy_pins(rig: Rig) -> None:
+    with rig.wire() as wire:
+        say(wire, "SELECT gate()")
+    rig.create(CHOOSE)
+    assert_stays_private(rig, "SELECT choose('acme')")
+
+
+@slow
+def test_a_catalog_that_cannot_be_read_leaks_no_setting(rig: Rig) -> None:
+    rig.create(CHOOSE)
+    rig.server.sql("REVOKE SELECT ON pg_proc FROM PUBLIC")
+    try:
+        assert_stays_private(rig, "SELECT choose('acme')")
+    finally:
+        rig.server.sql("GRANT SELECT ON pg_proc TO PUBLIC")
+
+
+@slow
+@pytest.mark.parametrize(
+    "body", ["PERFORM set_config('app.tenant', 'a', true)", "PERFORM pg_advisory_xact_lock(1)"]
+)
+def test_state_that_ends_with_the_transaction_pins_nobody(rig: Rig, body: str) -> None:
+    rig.create(plpgsql(body))
+    rig.start(pool_size=1)
+    with rig.wire() as one, rig.wire() as other:
+        say(one, "SELECT enter()")
+        assert say(other, TENANT)[1] == ""
+
+
+@slow
+def test_a_client_does_not_go_on_without_the_lock_of_its_function(rig: Rig) -> None:
+    rig.create(TAKE)
+    with rig.wire() as wire:
+        say(wire, "SELECT take(1)")
+        rig.link.cut()
+        assert wire.next()[0] == "E"
+        assert wire.is_closed()
