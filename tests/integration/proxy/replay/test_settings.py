@@ -64,7 +64,7 @@ def test_a_replay_has_the_role_and_the_search_path_of_its_client(rig: Rig) -> No
     assert (rig.rows("TABLE tenant.days"), months(rig)) == ([("app",)], [])
 
 
-@pytest.mark.parametrize("is_pipelined", [False])
+@pytest.mark.parametrize("is_pipelined", [False, True])
 def test_a_statement_is_parsed_again_under_its_set_local(rig: Rig, is_pipelined: bool) -> None:
     local = "SET LOCAL DateStyle = 'ISO, DMY'"
     rig.start(pool_size=1)
