@@ -4,7 +4,7 @@ import psycopg
 from postgres_servers import HOST, Server
 
 from flightmode.model.origins import NAMES, ORIGINS, room_setting
-from flightmode.postgres.origins import CREATE, GRANT
+from flightmode.postgres.origins import CREATE, FUNCTIONS
 
 
 def settings(pg_major: int = 15) -> str:
@@ -16,7 +16,7 @@ def create(server: Server) -> None:
     """Create the origins, and let every role of the database `postgres` use them."""
     with server.connect() as link:
         link.execute(CREATE, (list(NAMES),))
-        link.execute(GRANT)
+        link.execute(FUNCTIONS)
 
 
 def marks_commits(port: int) -> bool:

@@ -113,7 +113,7 @@ def duties_of(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
 
 
 def _of_origins(config: "Config", node: str) -> tuple[Duty, ...]:
-    if config.nodes[node].kind is not NodeKind.DATABASE:
+    if config.nodes[node].kind is not NodeKind.DATABASE or not config.proxy.uses_origins():
         return ()
     # A witness has little memory, and does not need these modules.
     from flightmode.postgres.origins import Origins

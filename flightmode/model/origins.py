@@ -43,7 +43,7 @@ class OriginsReport:
     since_wall_s: float
     """When `is_ready` last changed."""
     obstacles: tuple[str, ...] = ()
-    """Why origins or grants are missing."""
+    """Why origins or their functions are missing."""
     failure: str = ""
     """Why the steward could not look."""
 

@@ -37,17 +37,44 @@ CREATE: Final = """
 SELECT pg_replication_origin_create(name) FROM unnest(%s::text[]) AS name
 WHERE pg_replication_origin_oid(name) IS NULL
 """
-_GRANTED: Final = """
-SELECT oid, bool_and(has_function_privilege('public', name, 'EXECUTE'))
-FROM pg_database, unnest(ARRAY['pg_replication_origin_session_setup(text)',
-  'pg_replication_origin_session_reset()',
-  'pg_replication_origin_xact_setup(pg_lsn, timestamptz)']) AS name
-WHERE datname = current_database() GROUP BY oid
+_USABLE: Final = """
+SELECT oid, (SELECT count(*) = 3 FROM pg_proc WHERE pronamespace = 'pg_catalog'::regnamespace
+  AND proname IN ('flightmode_take_origin', 'flightmode_set_token', 'flightmode_leave_origin')
+  AND has_function_privilege('public', oid, 'EXECUTE'))
+FROM pg_database WHERE datname = current_database()
 """
-GRANT: Final = """
-GRANT EXECUTE ON FUNCTION pg_catalog.pg_replication_origin_session_setup(pg_catalog.text),
-  pg_catalog.pg_replication_origin_session_reset(),
-  pg_catalog.pg_replication_origin_xact_setup(pg_catalog.pg_lsn, pg_catalog.timestamptz) TO PUBLIC
+FUNCTIONS: Final = """
+CREATE OR REPLACE FUNCTION pg_catalog.flightmode_take_origin() RETURNS oid LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE one record;
+BEGIN
+  FOR one IN SELECT * FROM pg_replication_origin WHERE roname ~ '^flightmode_[0-9]+$'
+    ORDER BY random()
+  LOOP BEGIN
+    PERFORM pg_replication_origin_session_setup(one.roname);
+    PERFORM pg_replication_origin_xact_setup('0/1', now());
+    RETURN one.roident;
+  EXCEPTION WHEN object_in_use THEN NULL; WHEN OTHERS THEN RETURN NULL;
+  END; END LOOP;
+  RETURN NULL;
+END $$;
+CREATE OR REPLACE FUNCTION pg_catalog.flightmode_set_token(pg_lsn, timestamptz) RETURNS void
+LANGUAGE internal STRICT AS 'pg_replication_origin_xact_setup';
+CREATE OR REPLACE FUNCTION pg_catalog.flightmode_leave_origin() RETURNS void
+LANGUAGE internal AS 'pg_replication_origin_session_reset';
+DO $$
+DECLARE one regprocedure;
+BEGIN
+  FOR one IN SELECT oid FROM pg_proc WHERE pronamespace = 'pg_catalog'::regnamespace
+    AND starts_with(proname, 'flightmode_') AND NOT has_function_privilege('public', oid, 'EXECUTE')
+  LOOP EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO PUBLIC', one); END LOOP;
+END $$
+"""
+"""What rust/pooler/src/replay calls.
+
+PostgreSQL's own function would let a role take a subscription's origin, and make it skip rows.
+No user can replace a function in pg_catalog, and pg_dump leaves it out.  The first time that
+`flightmode_take_origin` sets keeps a standby from recording commits without one.
 """
 
 
@@ -102,13 +129,13 @@ class Origins:
         async with session(self._config) as link:
             await fetch(link, CREATE, (list(NAMES),), within_s=_ANSWER_S)
 
-    async def grant(self, database: str) -> int:
-        """Let every role of a database use origins.  May be repeated.
+    async def create_functions(self, database: str) -> int:
+        """Let every role of a database use our origins.  May be repeated.
 
         Returns the OID of the database that has this name now.
         """
         async with session(self._config, database) as link:
-            ((oid, granted),) = await ask(link, _GRANTED)
-            if not granted:
-                await ask(link, GRANT)
+            ((oid, is_usable),) = await ask(link, _USABLE)
+            if not is_usable:
+                await ask(link, FUNCTIONS)
         return int(oid)

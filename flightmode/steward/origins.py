@@ -20,7 +20,7 @@ EVERY_S: Final = 4.0
 
 
 class KeepOrigins:
-    """Creates the origins once that is safe, and then grants their use in each database."""
+    """Creates the origins once that is safe, and then their functions in each database."""
 
     def __init__(
         self,
@@ -31,9 +31,9 @@ class KeepOrigins:
         """`room` asks a node's server.  By default, `server` does that over the network."""
         self._server, self._room, self._log = server, room or server.room, log
         self._done: set[int] = set()
-        """The OIDs of the databases that have the grant."""
+        """The OIDs of the databases that have the functions."""
         self._started = ""
-        """A server that has restarted may have been rewound or restored, and may lack grants."""
+        """A server that has restarted may have been rewound or restored, and may lack them."""
         self._told: tuple[str, ...] = ()
 
     async def work(self, context: DutyContext) -> None:
@@ -69,9 +69,9 @@ class KeepOrigins:
             if oid in self._done:
                 continue
             try:
-                self._done.add(await self._server.grant(name))
+                self._done.add(await self._server.create_functions(name))
             except PostgresError as failure:
-                left.append(f"the grant in the database {name!r} failed: {failure.message}")
+                left.append(f"the database {name!r} refused the functions: {failure.message}")
         return tuple(left)
 
     async def _room_of(self, node: str) -> Room | None:

@@ -82,11 +82,11 @@ def everything_runs_the_new_release(me: Founder, old: str) -> None:
 
 
 def the_proxies_have_their_origins(me: Founder) -> None:
-    """Both servers run with the new settings, and have the origins and the grants."""
+    """Both servers run with the new settings, and have the origins and their functions."""
     query = (
         "SELECT count(*), current_setting('track_commit_timestamp'), "
         "current_setting('max_replication_slots'), has_function_privilege('app', "
-        "'pg_replication_origin_session_setup(text)', 'EXECUTE') FROM pg_replication_origin"
+        "to_regproc('flightmode_take_origin'), 'EXECUTE') FROM pg_replication_origin"
     )
     psql = f'runuser -u postgres -- psql -h /run/flightmode/postgres -XqAt ledger -c "{query}"'
     until_blocking(

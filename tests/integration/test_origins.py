@@ -88,22 +88,34 @@ async def test_origins_wait_until_every_reader_of_the_wal_runs_with_room(
     assert await keeper(fra, "ams").bring_about() == ("this node's PostgreSQL is not promoted yet",)
 
 
-async def test_every_database_but_the_templates_gets_the_grant_once(machine: Machine) -> None:
+async def test_every_database_but_the_templates_gets_the_functions_once(machine: Machine) -> None:
     ams = await machine.primary(peers=())
     keep, shop = keeper(ams), shop_on(ams)
+    uses = (
+        "SET ROLE app",
+        "SELECT flightmode_take_origin()",
+        "SELECT flightmode_set_token('0/1', now()), flightmode_leave_origin()",
+    )
     assert await keep.bring_about() == ()
     for _ in range(2):
         await shop.psql("DROP DATABASE IF EXISTS shop", "CREATE DATABASE shop")
-        with pytest.raises(PostgresError, match="permission denied"):
-            await shop.psql("SET ROLE app", TAKE, database="shop")
+        with pytest.raises(PostgresError, match="does not exist"):
+            await shop.psql(*uses, database="shop")
         assert await keep.bring_about() == ()
-        await shop.psql("SET ROLE app", TAKE, MARK, database="shop")
+        await shop.psql(*uses, database="shop")
+    with pytest.raises(PostgresError, match="permission denied"):
+        await shop.psql("SET ROLE app", TAKE, database="shop")
+    config = ams.config
+    dump = (str(config.bin_dir / "pg_dump"), f"-h{config.socket_dir}", f"-p{config.port}", "shop")
+    assert "flightmode_take" not in await run(config, (*dump, "-Upostgres"))
     await shop.psql("ALTER DATABASE shop SET session_preload_libraries = 'missing'")
     assert await keep.bring_about() == (), "it does not enter a database again"
     await shop.psql("CREATE DATABASE later")
+    private = "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC"
+    await shop.psql(private, database="later")
     (told,) = await keeper(ams).bring_about()
-    assert told.startswith("the grant in the database 'shop' failed")
-    await shop.psql("SET ROLE app", TAKE, database="later")
+    assert told.startswith("the database 'shop' refused the functions")
+    await shop.psql(*uses, database="later")
 
 
 async def test_the_room_does_not_grow_while_new_settings_are_rejected(machine: Machine) -> None:
@@ -164,7 +176,7 @@ async def test_a_backup_from_before_the_room_is_restored_through_wal_with_origin
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-async def test_undo_and_the_restore_of_a_table_work_with_origins_and_their_grants() -> None:
+async def test_undo_and_the_restore_of_a_table_work_with_origins_and_their_functions() -> None:
     need("15")
     async with Machine("15") as machine, backed_up(machine) as shop:
         await shop.node.server.prepare(())

@@ -13,6 +13,20 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+/// The settings that decide what a constant means.
+pub const OF_CONSTANTS: [&str; 10] = [
+    "standard_conforming_strings",
+    "client_encoding",
+    "TimeZone",
+    "timezone_abbreviations",
+    "DateStyle",
+    "IntervalStyle",
+    "lc_monetary",
+    "array_nulls",
+    "transform_null_equals",
+    "xmloption",
+];
+
 /// Settings by lower-case name, with values as `set_config` takes them. A missing setting has its
 /// default.
 pub type Values = BTreeMap<Vec<u8>, Vec<u8>>;

@@ -20,6 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::description::{infers_types, Description};
+use crate::guc::{Values, OF_CONSTANTS};
 use crate::id_map::ByNumber;
 use crate::pending_replies::{Failed, Step};
 use crate::sequences::names_value;
@@ -54,6 +55,19 @@ pub enum Under {
 }
 
 impl Under {
+    /// Whether a constant is known to have meant something else than it does under these settings.
+    pub fn reads_constants_unlike(&self, now: &Values) -> bool {
+        let Some(meaning) = self.known() else {
+            return false;
+        };
+        let then: Vec<_> = meaning.split(|byte| *byte == 0).collect();
+        OF_CONSTANTS.iter().any(|name| {
+            let name = name.to_ascii_lowercase().into_bytes();
+            let pair = then.chunks_exact(2).find(|pair| pair[0] == name);
+            pair.map(|pair| pair[1]) != now.get(&name).map(Vec::as_slice)
+        })
+    }
+
     pub fn known(&self) -> Option<&[u8]> {
         match self {
             Self::Known(meaning) => Some(meaning),

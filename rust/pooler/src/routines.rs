@@ -133,10 +133,21 @@ pub fn names_setting(words: &[Token]) -> bool {
         || (words.windows(3)).any(|of| of[0].is_name("flightmode") && of[2].is_name("replay"))
 }
 
+/// Whether SQL may truncate tables that it does not name, and so fire their triggers.
+pub fn truncates_unnamed(words: &[Token]) -> bool {
+    let has = |wanted| words.iter().any(|word| word.is(wanted));
+    has("truncate") && has("cascade")
+}
+
 /// What a body does by itself. Dynamic SQL could do anything, and a body may opt out.
 fn traits_of(words: &[Token]) -> u8 {
-    let is_unknown =
-        words.iter().any(|word| word.is_any(&["execute", "copy"])) || names_setting(words);
+    let is_block = |pair: &[Token]| {
+        pair[0].is("do") && (matches!(pair[1], Token::Text(_)) || pair[1].is("language"))
+    };
+    let is_unknown = words.iter().any(|word| word.is_any(&["execute", "copy"]))
+        || words.windows(2).any(is_block)
+        || truncates_unnamed(words)
+        || names_setting(words);
     let pins = state_in_body(words).into_iter().map(bit);
     pins.fold(if is_unknown { EFFECT } else { 0 }, |all, one| all | one)
 }

@@ -6,9 +6,12 @@
 -- The name * stands for every statement. This query takes no lock on a user's table.
 -- The planner can't estimate the lists below, and a nested loop over two of them takes minutes.
 SET LOCAL enable_nestloop = off;
+-- A body may have a character that the client's encoding lacks.
+SET LOCAL client_encoding = 'SQL_ASCII';
 WITH functions AS (
     SELECT p.oid, proname::text AS name, provolatile = 'v' AS is_volatile, lanname, lanpltrusted,
-        p.oid >= 16384 AS is_users, prosrc, prosqlbody, prorettype, proargtypes
+        p.oid >= 16384 AND NOT (pronamespace = 11 AND starts_with(proname, 'flightmode_')) AS is_users,
+        prosrc, prosqlbody, prorettype, proargtypes
     FROM pg_proc p JOIN pg_language l ON l.oid = prolang
     WHERE p.oid >= 16384 OR provolatile = 'v'
 ), tables AS (
@@ -18,6 +21,7 @@ WITH functions AS (
     SELECT ev_class, concat(ev_qual, ev_action) FROM pg_rewrite WHERE ev_class >= 16384
     UNION ALL SELECT adrelid, adbin::text FROM pg_attrdef
     UNION ALL SELECT conrelid, conbin::text FROM pg_constraint WHERE oid >= 16384
+    UNION ALL SELECT indrelid, concat(indexprs, indpred) FROM pg_index WHERE indrelid >= 16384
     UNION ALL SELECT polrelid, concat(polqual, polwithcheck) FROM pg_policy
     UNION ALL SELECT tgrelid, tgqual::text FROM pg_trigger
     UNION ALL SELECT 0, typdefaultbin::text FROM pg_type WHERE typdefaultbin IS NOT NULL

@@ -93,7 +93,7 @@ impl Task {
                 return self.give(Ok(granted), false);
             }
             let has_run = known.runs > runs;
-            self.discard(granted, has_run);
+            self.discard(granted, done.is_err());
             match done {
                 Ok(Err(reason)) => break reason,
                 // An operator may have ended the replay on purpose.
@@ -119,12 +119,12 @@ impl Task {
     }
 
     /// Closes the server of a failed attempt. A statement that runs there is cancelled, because it
-    /// holds locks.
-    fn discard(&self, Granted { id, server, .. }: Granted, has_run: bool) {
+    /// may hold locks or scan for long.
+    fn discard(&self, Granted { id, server, .. }: Granted, is_busy: bool) {
         self.at.on_parted();
         let target = (self.pool.node_of(id)).and_then(|node| self.hub.target_of(node));
         self.pool.lost(&self.hub, id);
-        if let (true, Some(target), Some(key)) = (has_run, target, server.key.clone()) {
+        if let (true, Some(target), Some(key)) = (is_busy, target, server.key.clone()) {
             tokio::task::spawn_local(async move {
                 if let Err(wrong) = server::cancel(&target, &key, CANCEL_WITHIN).await {
                     tracing::debug!("could not cancel a replay: {wrong}");

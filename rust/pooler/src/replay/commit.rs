@@ -21,7 +21,7 @@ use super::requests;
 const NAME: &[u8] = b"fm_token";
 /// Sets the token, or its blurred form. It fails if the database has a logical slot, whose name is
 /// no position: a consumer that filters by origin would skip the transaction.
-const SQL: &[u8] = b"SELECT pg_catalog.pg_replication_origin_xact_setup(COALESCE((\
+const SQL: &[u8] = b"SELECT pg_catalog.flightmode_set_token(COALESCE((\
     SELECT slot_name::pg_catalog.text::pg_catalog.pg_lsn \
     FROM pg_catalog.pg_get_replication_slots() \
     WHERE datoid OPERATOR(pg_catalog.=) $2 LIMIT 1), '0/1'), \
@@ -320,7 +320,9 @@ pub fn answer_to(request: &[u8], tag: &[u8]) -> Vec<u8> {
             FromClient::Sync => std::slice::from_ref(&ready),
             _ => &[],
         };
-        replies.iter().for_each(|reply| reply.write(&mut out));
+        for reply in replies {
+            reply.write(&mut out);
+        }
     }
     out
 }

@@ -16,23 +16,12 @@ const CONSUMERS: &str = "(EXISTS (SELECT FROM pg_catalog.pg_publication) \
     OR EXISTS (SELECT FROM pg_catalog.pg_replication_slots \
     WHERE database OPERATOR(pg_catalog.=) pg_catalog.current_database()))";
 const FLOOR: &str = "pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())";
-/// Takes a free origin. The first time keeps a standby from recording commits without one.
-const TAKE: &str = "DO $$
-DECLARE one record;
-BEGIN
-    IF pg_is_in_recovery() OR NOT current_setting('track_commit_timestamp')::bool
-        OR NOT has_function_privilege('pg_replication_origin_xact_setup(pg_lsn, timestamptz)', 'execute')
-        OR NOT has_function_privilege('pg_replication_origin_session_reset()', 'execute')
-        OR CONSUMERS THEN RETURN; END IF;
-    FOR one IN SELECT * FROM pg_replication_origin WHERE starts_with(roname, 'flightmode_')
-        ORDER BY random()
-    LOOP BEGIN
-        PERFORM pg_replication_origin_session_setup(one.roname);
-        PERFORM pg_replication_origin_xact_setup('0/1', now());
-        PERFORM set_config('flightmode.origin', one.roident::text, true);
-        RETURN;
-    EXCEPTION WHEN object_in_use THEN NULL; WHEN OTHERS THEN RETURN;
-    END; END LOOP;
+/// Takes a free origin. The steward creates the function (`flightmode/postgres/origins.py`).
+const TAKE: &str = "DO $$ BEGIN
+    IF NOT pg_is_in_recovery() AND current_setting('track_commit_timestamp')::bool
+        AND has_function_privilege(to_regproc('flightmode_take_origin'), 'execute')
+        AND NOT CONSUMERS
+    THEN PERFORM set_config('flightmode.origin', concat(flightmode_take_origin()), true); END IF;
 END $$";
 const BEFORE_TAKE: &str = "SELECT \
     pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true), \
@@ -106,8 +95,8 @@ impl Check {
                 if !is_prepared {
                     let sql = format!(
                         "{}, CASE WHEN found AND $2 \
-                         THEN pg_catalog.pg_replication_origin_session_reset() \
-                         ELSE pg_catalog.pg_replication_origin_xact_setup('0/1', $1) END \
+                         THEN pg_catalog.flightmode_leave_origin() \
+                         ELSE pg_catalog.flightmode_set_token('0/1', $1) END \
                          FROM (SELECT {CONSUMERS} AS found OFFSET 0) AS consumers",
                         facts("found")
                     );

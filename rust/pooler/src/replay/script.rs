@@ -12,7 +12,7 @@ use super::reason::Reason;
 use super::tape::{Exchange, Tape};
 use super::{requests, SETTING};
 use crate::lexer::{tokens, Token};
-use crate::routines::{names_setting, Routines};
+use crate::routines::{names_setting, truncates_unnamed, Routines};
 use crate::statement::{pieces, read_one, Said, Statement};
 use crate::transaction::Effect;
 
@@ -92,12 +92,17 @@ impl<'a> Script<'a> {
         })
     }
 
-    /// The last request, if it is only a ROLLBACK that has no reply yet. No server is needed to
-    /// answer it.
+    /// The last request, if it only rolls back and has no reply yet. No server is needed to answer
+    /// it. The COMMIT of a failed transaction rolls back too.
     pub fn rollback(&self) -> Option<&'a [u8]> {
         let last = self.exchanges.last()?;
         let is_plain = !last.is_over && last.answers().count() == 0 && is_one_statement(last.sent);
-        (is_plain && self.ends_with(&Said::Rollback) && self.is_in_one_block()).then_some(last.sent)
+        let answers = self.exchanges.iter().flat_map(Exchange::answers);
+        let ready = answers.filter(|message| message[0] == b'Z').last();
+        let has_failed = ready.is_some_and(|ready| ready.last() == Some(&b'E'));
+        let rolls_back =
+            self.ends_with(&Said::Rollback) || (has_failed && self.ends_with(&Said::Commit));
+        (is_plain && rolls_back && self.is_in_one_block()).then_some(last.sent)
     }
 
     /// Whether the last exchange has one statement, which ends the transaction in this way.
@@ -151,7 +156,7 @@ impl<'a> Script<'a> {
             Said::Pins(_) | Said::Unpins(_) | Said::Listen(_) => false,
             _ => {
                 let first = words.iter().find(|token| **token != Token::Sign(b'('));
-                first.is_some_and(|first| first.is_any(&ALLOWED))
+                first.is_some_and(|first| first.is_any(&ALLOWED)) && !truncates_unnamed(words)
             }
         };
         // This finds the name also where it is a parameter of `set_config`.

@@ -14,6 +14,7 @@ from postgres_servers import HOST, Server
 from proxy_peers import Flightmode, Front
 
 from flightmode.model.origins import NAMES, room_setting
+from flightmode.postgres.origins import FUNCTIONS
 from tests.integration.postgres_server import FLAVOURS, need
 from tests.integration.proxy.frames import Wire, client, query
 from tests.integration.proxy.replay.link import Link
@@ -35,9 +36,7 @@ UNKNOWN = ["08007", "I"]
 
 _ONCE = (
     f"SELECT pg_replication_origin_create(name) FROM unnest(ARRAY{list(NAMES)}) AS name",
-    "GRANT EXECUTE ON FUNCTION pg_replication_origin_session_setup(text),"
-    " pg_replication_origin_xact_setup(pg_lsn, timestamptz),"
-    " pg_replication_origin_session_reset() TO PUBLIC",
+    FUNCTIONS,
     "CREATE ROLE app LOGIN; CREATE ROLE other LOGIN IN ROLE app",
 )
 _SCHEMA = """

@@ -80,7 +80,7 @@ def test_an_error_that_does_not_come_again_is_another_answer(rig: Rig) -> None:
 
 
 @slow
-@pytest.mark.parametrize("is_in_flight", [False])
+@pytest.mark.parametrize("is_in_flight", [False, True])
 def test_a_failed_transaction_never_commits(rig: Rig, is_in_flight: bool) -> None:
     with rig.wire() as wire:
         assert say(wire, "BEGIN", ORDER, "SELECT 1 / 0") == ["22012", "E"]

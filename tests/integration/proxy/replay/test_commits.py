@@ -128,7 +128,7 @@ def test_a_write_that_replaces_its_token_happens_once(
 ) -> None:
     rig.create(
         "CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN"
-        f" PERFORM pg_replication_origin_xact_setup('0/1', {moment}); RETURN NULL; END$$",
+        f" PERFORM flightmode_set_token('0/1', {moment}); RETURN NULL; END$$",
         "CREATE CONSTRAINT TRIGGER stamp AFTER INSERT ON orders INITIALLY DEFERRED"
         " FOR EACH ROW EXECUTE FUNCTION stamp()",
     )
@@ -142,13 +142,16 @@ def test_a_write_that_replaces_its_token_happens_once(
 @pytest.mark.parametrize("user", ["postgres", "app"])
 def test_a_client_that_replaces_the_origin_misleads_nobody(rig: Rig, user: str) -> None:
     rig.server.sql(f"SELECT pg_replication_origin_create('own_{user}')")
+    other = {
+        "postgres": "pg_replication_origin_session_setup(''own_postgres'')",
+        "app": "flightmode_take_origin()",
+    }[user]
     rig.start(pool_size=1)
     with rig.wire(user=user) as wire:
         say(
             wire,
             "DELETE FROM orders",
-            "DO 'BEGIN PERFORM pg_replication_origin_session_reset();"
-            f" PERFORM pg_replication_origin_session_setup(''own_{user}''); END'",
+            f"DO 'BEGIN PERFORM flightmode_leave_origin(); PERFORM {other}; END'",
         )
     with rig.wire(user=user) as wire:
         say(wire, "BEGIN", ORDER)

@@ -53,6 +53,11 @@ HIDDEN = {
         THING,
     ),
     "rule": ("CREATE RULE r AS ON INSERT TO things DO ALSO SELECT tell()", THING),
+    "index": (
+        function("PERFORM tell()", "f(int) RETURNS int IMMUTABLE")
+        + "; CREATE INDEX ON things (f(a))",
+        THING,
+    ),
     "trigger_of_a_trigger": (
         f"CREATE TABLE log (); {BY_TRIGGER.format('log')};"
         " CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql"
@@ -70,6 +75,11 @@ HIDDEN = {
         " INSERT INTO child VALUES (1);"
         " CREATE TRIGGER t AFTER DELETE ON child FOR EACH ROW EXECUTE FUNCTION on_row()",
         "DELETE FROM things",
+    ),
+    "truncate_cascade": (
+        "CREATE TABLE child (a int REFERENCES things);"
+        " CREATE TRIGGER t AFTER TRUNCATE ON child EXECUTE FUNCTION on_row()",
+        "TRUNCATE things CASCADE",
     ),
     "operator": (
         function("PERFORM tell()", "f(int, int) RETURNS int")

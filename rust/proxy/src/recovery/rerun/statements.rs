@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use flightmode_pooler::description::infers_types;
+use flightmode_pooler::guc::OF_CONSTANTS;
 use flightmode_pooler::lexer::{spans, tokens, Span, Token};
 use flightmode_pooler::replay::generated::steps::{State, Step};
 use flightmode_pooler::replay::generated::Insert;
@@ -20,19 +21,6 @@ use flightmode_wire::client::{FromClient, Object};
 use super::aside::{Line, Stop};
 use crate::recovery::Interrupted;
 
-/// The settings that decide what a constant means.
-const OF_CONSTANTS: [&str; 10] = [
-    "standard_conforming_strings",
-    "client_encoding",
-    "TimeZone",
-    "timezone_abbreviations",
-    "DateStyle",
-    "IntervalStyle",
-    "lc_monetary",
-    "array_nulls",
-    "transform_null_equals",
-    "xmloption",
-];
 /// The settings that decide what a name means.
 const OF_NAMES: [&str; 3] = ["search_path", "role", "session_authorization"];
 

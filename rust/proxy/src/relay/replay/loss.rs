@@ -8,7 +8,6 @@ use flightmode_pooler::replay::commit::Kind;
 use flightmode_pooler::replay::origin::{take_answer, Answer};
 use flightmode_pooler::replay::reason::Reason;
 use flightmode_pooler::replay::script::{unparsed, Script, Source, Sources, Uses};
-use flightmode_pooler::replay::tape::Tape;
 use flightmode_pooler::route::{Target, Wish};
 use flightmode_pooler::session::Session;
 
@@ -52,7 +51,7 @@ pub fn interrupted(relay: &mut Relay, found: bool) -> Option<Box<Interrupted>> {
     if moment == Moment::Between {
         return None;
     }
-    let sources = sources(relay, held, &recorder.tape);
+    let sources = sources(relay, held, recorder);
     let standard_strings = relay.session.reading().standard_strings;
     let script = Script::read(&recorder.tape, &sources, standard_strings);
     if let Moment::Read { .. } = moment {
@@ -105,9 +104,10 @@ fn take_last_output(server: &mut Server, recorder: &mut Recorder) {
     }
 }
 
-/// The statements that the unit has used without parsing them.
-pub(super) fn sources(relay: &Relay, held: &Held, tape: &Tape) -> Sources {
-    let exchanges = tape.exchanges().unwrap_or_default();
+/// The statements that the unit has used without parsing them. One whose constants would change is
+/// left out, so that the unit can't be read and does not run again.
+pub(super) fn sources(relay: &Relay, held: &Held, of: &Recorder) -> Sources {
+    let exchanges = of.tape.exchanges().unwrap_or_default();
     let used: Vec<_> = exchanges
         .iter()
         .flat_map(|one| unparsed(one.sent))
@@ -115,6 +115,9 @@ pub(super) fn sources(relay: &Relay, held: &Held, tape: &Tape) -> Sources {
     let catalog = relay.hub.catalog.borrow();
     let source = |(name, id): (&str, _)| {
         let content = catalog.content(id)?;
+        if content.sql.contains(&b'\'') && content.under.reads_constants_unlike(&of.settings) {
+            return None;
+        }
         let (sql, types) = (content.sql.clone(), content.types.clone());
         Some((name.as_bytes().to_vec(), Source { sql, types }))
     };

@@ -40,7 +40,7 @@ pub fn judge(relay: &Relay, weight: u64) {
 
 /// `Ok(false)` for a unit that has touched no table, such as a SET.
 fn verdict(relay: &Relay, held: &Held, recorder: &Recorder) -> Result<bool, Reason> {
-    let sources = sources(relay, held, &recorder.tape);
+    let sources = sources(relay, held, recorder);
     let standard_strings = relay.session.reading().standard_strings;
     let script = Script::read(&recorder.tape, &sources, standard_strings)?;
     if script.touches_nothing() {
