@@ -27,7 +27,8 @@ SCRIPTS = {
     "BEGIN to COMMIT": ["-f", str(BLOCK)],
     **{kind: ["-f", str(script)] for kind, script in WRITES.items()},
 }
-FEW, MANY = 200, 1200
+FEW, MANY = 1000, 2220
+"""The proxy judges each of the first 1000 transactions for SHOW REPLAY, and then every 61st."""
 """Transactions of two runs: what the proxy does besides is in both, and falls out."""
 COUNTED = re.compile(r"Collected : (\d+)")
 

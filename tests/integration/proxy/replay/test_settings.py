@@ -64,6 +64,28 @@ def test_a_replay_has_the_role_and_the_search_path_of_its_client(rig: Rig) -> No
     assert (rig.rows("TABLE tenant.days"), months(rig)) == ([("app",)], [])
 
 
+@pytest.mark.parametrize(
+    "before",
+    [["SET DateStyle = 'ISO, DMY'"], ["BEGIN", "SET LOCAL DateStyle = 'ISO, DMY'"]],
+    ids=["set", "set_local"],
+)
+def test_a_statement_that_was_prepared_under_other_settings_keeps_its_meaning(
+    rig: Rig, before: list[str]
+) -> None:
+    """The first run shows what the statement means without a fault."""
+    rig.start(pool_size=1)
+    with rig.wire() as wire:
+        say(wire, *before)
+        wire.ask(parse(DAY, "s"), SYNC)
+        say(wire, "COMMIT", "RESET DateStyle", "BEGIN")
+        wire.ask(RUN)
+        (meant,) = say(wire, "SELECT extract(month FROM day) FROM days")[1:-2]
+        say(wire, "ROLLBACK", "BEGIN")
+        wire.ask(RUN)
+        rig.link.cut()
+        assert (say(wire, "COMMIT")[0], months(rig)) in [("COMMIT", [int(meant)]), ("40001", [])]
+
+
 @pytest.mark.parametrize("is_pipelined", [False, True])
 def test_a_statement_is_parsed_again_under_its_set_local(rig: Rig, is_pipelined: bool) -> None:
     local = "SET LOCAL DateStyle = 'ISO, DMY'"
