@@ -185,6 +185,12 @@ impl Whereabouts {
         })
     }
 
+    /// Lets a cancel request reach this server.
+    pub fn on_joined(&self, id: ServerId, server: &Server) {
+        self.server.set(Some(id));
+        self.key.borrow_mut().clone_from(&server.key);
+    }
+
     /// Notes that the client no longer has a server.
     pub fn on_parted(&self) {
         self.server.set(None);

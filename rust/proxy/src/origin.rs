@@ -8,19 +8,28 @@ use flightmode_pooler::replay::reason::Reason;
 use crate::server::Server;
 
 const WHO: &str = "SELECT pid, \
-    (extract(epoch FROM backend_start) * 1000000)::int8 - 946684800000000, datid \
-    FROM pg_stat_get_activity(pg_backend_pid())";
+    (extract(epoch FROM backend_start) * 1000000)::int8 - 946684800000000, datid, \
+    (pg_control_system()).system_identifier FROM pg_stat_get_activity(pg_backend_pid())";
 /// A server with an origin looks for consumers at least this often, while it is used.
 const WATCH_EVERY_S: f64 = 1.0;
 /// One without an origin tries this often to get one.
 const TAKE_EVERY_S: f64 = 10.0;
+
+/// Which data a server has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    pub database: u32,
+    system: i64,
+    /// A restore in place begins a new life of the cluster (see `pooler::topology`).
+    life: u64,
+}
 
 /// What a server has said about itself.
 #[derive(Clone, Copy, Debug)]
 pub struct Backend {
     /// Its pid, and when it started.
     pub process: Option<(u32, i64)>,
-    pub database: u32,
+    pub place: Place,
     pub origin: Result<u32, Reason>,
     /// None of its later transactions gets a lower ID. It changes only between two units.
     pub floor: u64,
@@ -33,7 +42,11 @@ pub struct Backend {
 impl Backend {
     pub const UNKNOWN: Self = Self {
         process: None,
-        database: 0,
+        place: Place {
+            database: 0,
+            system: 0,
+            life: 0,
+        },
         origin: Err(Reason::NoOrigin),
         floor: 0,
         opts_out: false,
@@ -78,16 +91,24 @@ impl Backend {
 }
 
 /// Asks a new server who it is, and takes an origin if `takes` is true.
-pub async fn introduce(server: &mut Server, takes: bool, now_s: f64) -> io::Result<()> {
-    let read = |[pid, started, database]: [String; 3]| {
+pub async fn introduce(server: &mut Server, life: u64, takes: bool, now_s: f64) -> io::Result<()> {
+    let read = |[pid, started, database, system]: [String; 4]| {
         let process = (pid.parse().ok()?, started.parse().ok()?);
-        Some((process, database.parse().ok()?))
+        let (database, system) = (database.parse().ok()?, system.parse().ok()?);
+        Some((
+            process,
+            Place {
+                database,
+                system,
+                life,
+            },
+        ))
     };
     let who = server.ask_as_login(WHO).await?.last().and_then(read);
-    let (Some((process, database)), Some(recorder)) = (who, &mut server.recorder) else {
+    let (Some((process, place)), Some(recorder)) = (who, &mut server.recorder) else {
         return Ok(());
     };
-    (recorder.backend.process, recorder.backend.database) = (Some(process), database);
+    (recorder.backend.process, recorder.backend.place) = (Some(process), place);
     if takes {
         take(server, now_s).await
     } else {

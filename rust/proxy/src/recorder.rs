@@ -84,7 +84,7 @@ impl Recorder {
         let token = Token {
             micros: next_token(),
             origin,
-            database: self.backend.database,
+            database: self.backend.place.database,
             // If its Parse fails, the server is given up.
             is_prepared: std::mem::replace(&mut prepared.own.has_token, true),
         };

@@ -85,7 +85,6 @@ impl Task {
             };
             if let Ok(Ok(fate)) = done {
                 self.pool.replay.count(fate, None, 1);
-                self.show(&granted);
                 // Its statements may have been parsed under other settings than they are shared for.
                 if granted.server.prepared.names().next().is_some() {
                     self.pool.machine.borrow_mut().close_after(granted.id);
@@ -110,12 +109,6 @@ impl Task {
         };
         self.pool.replay.count(fate, Some(reason), 1);
         self.give(Err(known.failed), false);
-    }
-
-    /// Lets a cancel request reach this server.
-    fn show(&self, granted: &Granted) {
-        self.at.server.set(Some(granted.id));
-        self.at.key.borrow_mut().clone_from(&granted.server.key);
     }
 
     /// Closes the server of a failed attempt. A statement that runs there is cancelled, because it
@@ -143,7 +136,7 @@ impl Task {
         let id = granted.id;
         let work = self.resolve(&mut granted.server, unit, known);
         match self.watched(id, work).await? {
-            Ok(None) => self.show(granted),
+            Ok(None) => self.at.on_joined(id, &granted.server),
             Ok(Some(fate)) => return Ok(Ok(fate)),
             Err(reason) => return Ok(Err(reason)),
         }
@@ -159,6 +152,11 @@ impl Task {
         known: &mut Known,
     ) -> Attempt<Option<Fate>> {
         let (backend, commit) = (unit.recorder.backend, &unit.recorder.commit);
+        // Another database has never had the unit. Its absence there proves nothing.
+        let is_alike = |new: &Recorder| new.backend.place == backend.place;
+        if !server.recorder.as_deref().is_some_and(is_alike) {
+            return Ok(Err(Reason::Elsewhere));
+        }
         if let Some(error) = server.ask("DISCARD ALL").await?.error {
             return Err(io::Error::other(error));
         }

@@ -162,7 +162,10 @@ impl Relay {
             self.catch_up();
         }
         match woken {
-            Woken::FromClient => self.heard_s = self.hub.now_s(),
+            Woken::FromClient => {
+                self.heard_s = self.hub.now_s();
+                replay::on_heard(self);
+            }
             Woken::FromServer => self.at.pace.on_answer(self.hub.now_s()),
             Woken::Wrote => (),
             Woken::ClientGone => {
@@ -213,7 +216,8 @@ impl Relay {
         }
         let unsent = self.phase.held().map_or(0, |held| held.server.unsent.len());
         let has_room = unsent < limit && self.to_client.len() < limit && !self.owes_much(limit);
-        if !self.phase.is_ending() && !stalled && has_room && self.source.wants_more(limit) {
+        let wants_more = self.source.wants_more(limit) && !replay::holds_requests(self);
+        if !self.phase.is_ending() && !stalled && has_room && wants_more {
             match read(&mut self.stream, &mut self.source.unread, cx) {
                 Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(Woken::ClientGone),
                 Poll::Ready(Ok(length)) => {
@@ -419,8 +423,7 @@ impl Relay {
             let words = format!("there is no primary: the data are {lag_s:.1} s old");
             Report::new("NOTICE", "01000", &words).write_notice(&mut self.out());
         }
-        self.at.server.set(Some(id));
-        self.at.key.borrow_mut().clone_from(&server.key);
+        self.at.on_joined(id, &server);
         self.session.on_put_back();
         let mut changes = self.session.changes_for(&server.settings);
         let mut right = Right::Writes;

@@ -78,6 +78,8 @@ pub struct Server {
     pub ground: Option<Box<Ground>>,
     /// Set unless replay is off.
     pub recorder: Option<Box<Recorder>>,
+    /// The notifications that came during own queries.
+    notified: Vec<u8>,
 }
 
 /// Connects and logs in. `usual` is the timeout for connecting, and also for the login unless the
@@ -351,6 +353,7 @@ async fn log_in(
         ends: false,
         ground: None,
         recorder: None,
+        notified: Vec::new(),
     })
 }
 

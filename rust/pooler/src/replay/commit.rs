@@ -327,6 +327,13 @@ pub fn answer_to(request: &[u8], tag: &[u8]) -> Vec<u8> {
     out
 }
 
+/// Whether `Commit::send` takes these messages: one query, or one group with its Sync.
+pub fn is_one_request(request: &[u8]) -> bool {
+    let mut tags = super::messages(Talker::Client, request).map(|raw| raw[0]);
+    let end = tags.find(|tag| matches!(tag, b'Q' | b'S' | b'F'));
+    (end == Some(b'S') || (end == Some(b'Q') && request[0] == b'Q')) && tags.next().is_none()
+}
+
 /// Whether `answer_to` fits this request: it has one statement, and ends with its query or Sync.
 pub fn is_one_statement(request: &[u8]) -> bool {
     let tags = super::messages(Talker::Client, request).map(|raw| raw[0]);

@@ -18,6 +18,7 @@ pub enum Reason {
     TooOften,
     AnswerLost,
     NoRecord,
+    Elsewhere,
 }
 
 impl Reason {
@@ -51,11 +52,15 @@ impl Reason {
                 "logical_replication",
                 "the database has a publication or a logical slot",
             ),
-            Self::Differs => ("differs", "the new primary gave another answer"),
+            Self::Differs => ("differs", "it gets another answer when it runs again"),
             Self::Cancelled => ("cancelled", "its statement was cancelled"),
             Self::Timeout => ("timeout", "it did not get done within hold_for"),
             Self::TooOften => ("too_often", "its server was lost again and again"),
             Self::AnswerLost => ("answer_lost", "it committed, but its answer was lost"),
+            Self::Elsewhere => (
+                "elsewhere",
+                "the pool has moved to another database or a restored cluster, or replay is off now",
+            ),
             Self::NoRecord => (
                 "no_commit_times",
                 "the new primary could not tell: see the proxy's log",

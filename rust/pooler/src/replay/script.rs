@@ -42,6 +42,20 @@ const ALLOWED: [&str; 22] = [
     "close",
 ];
 
+/// The functions that give another value in another run.
+const FLEETING: [&str; 10] = [
+    "nextval",
+    "now",
+    "current_timestamp",
+    "clock_timestamp",
+    "statement_timestamp",
+    "random",
+    "gen_random_uuid",
+    "txid_current",
+    "pg_current_xact_id",
+    "pg_backend_pid",
+];
+
 /// The SQL and the parameter types of a prepared statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Source {
@@ -183,6 +197,21 @@ impl<'a> Script<'a> {
             }
         }
         Uses::Names(names)
+    }
+
+    /// Whether a statement in a transaction block seems to return a value that never repeats. Only
+    /// a sample relies on that, because a replay compares the answers.
+    pub fn returns_fleeting(&self) -> bool {
+        let returns = |(.., words): &(usize, Statement, Vec<Token>)| {
+            let from = match words.iter().position(|word| word.is("returning")) {
+                Some(at) => at,
+                None if words[0].is("select") => 0,
+                None => return false,
+            };
+            let mut columns = words[from..].iter().take_while(|word| !word.is("from"));
+            columns.any(|word| word.is_any(&FLEETING))
+        };
+        self.is_in_one_block() && self.statements.iter().any(returns)
     }
 
     /// Whether no statement reads or changes a table.

@@ -277,9 +277,10 @@ async fn open(hub: Rc<Hub>, pool: Rc<PoolOf>, id: ServerId, node: NodeId) {
         if pool.replay.mode.get() != Replay::Off {
             server.recorder = Some(Recorder::new(Rc::clone(&hub.taped)));
             let (now_s, server) = (hub.now_s(), &mut server);
+            let life = hub.topology.borrow().life;
             let takes = pool.replay.takes_origins(now_s);
             let check = async {
-                origin::introduce(server, takes, now_s).await?;
+                origin::introduce(server, life, takes, now_s).await?;
                 Ok(pool.read_at_login(&hub, server).await?)
             };
             target.patience.with(within, check).await?;

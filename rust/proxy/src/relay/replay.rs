@@ -9,7 +9,7 @@ mod loss;
 mod sample;
 
 use flightmode_pooler::hold::Moment;
-use flightmode_pooler::replay::commit::{Progress, Refusal};
+use flightmode_pooler::replay::commit::{is_one_request, Progress, Refusal};
 use flightmode_pooler::replay::origin::{take_answer, Answer, Check, Unchecked};
 use flightmode_pooler::session::Plain;
 use flightmode_pooler::transaction::Effect;
@@ -18,7 +18,7 @@ use flightmode_wire::server::TxStatus;
 use super::{Held, Phase, Relay, Right};
 use crate::net::buffers::lend;
 use crate::recorder::{Committed, Recorder};
-pub use lookup::{looks_up, vets_reread, Reread};
+pub use lookup::{looks_up, on_heard, vets_reread, Reread};
 pub use loss::{interrupted, on_hung_up, on_returned, on_server_died, recover};
 
 /// A server that has made temporary objects can't prove a commit. It is replaced at this age.
@@ -36,6 +36,12 @@ pub fn is_committing(phase: &Phase) -> bool {
     recorder.is_some_and(|one| one.commit.in_flight().is_some())
 }
 
+/// Whether the proxy keeps a request of the client back. Its socket is not read then, so that the
+/// request still runs if the client hangs up, as it would without a proxy.
+pub fn holds_requests(relay: &Relay) -> bool {
+    relay.source.has_whole() && (is_committing(&relay.phase) || lookup::is_looking_up(relay))
+}
+
 /// Gives the request that was just queued a token, if it commits and can carry one.
 pub fn mark(relay: &mut Relay) {
     let Some(held) = relay.phase.held_mut() else {
@@ -48,7 +54,10 @@ pub fn mark(relay: &mut Relay) {
     let moment = relay.session.moment();
     let is_whole = recorder.tape.has_only_sent(server.unsent.len()) && server.unread.is_empty();
     let is_first = moment == Moment::Commit || !recorder.tape.has_executed();
-    match relay.session.committing().filter(|_| is_whole && is_first) {
+    // A marked commit would make each request behind it wait for a round trip.
+    let is_last = (relay.source.messages().next()).is_none_or(|next| next[0] == b'X');
+    let fits = is_whole && is_first && is_last && is_one_request(&server.unsent);
+    match relay.session.committing().filter(|_| fits) {
         Some(kind) if relay.hearing.is_none() && held.right == Right::Writes => {
             held.has_unnamed &= server.unsent.first() != Some(&b'Q');
             recorder.mark(kind, &mut server.unsent, &mut server.prepared);

@@ -60,7 +60,8 @@ impl Server {
                 {
                     return Err(io::ErrorKind::ConnectionAborted.into());
                 }
-                FromServer::Notice(_) | FromServer::Notification { .. } => (),
+                FromServer::Notice(_) => (),
+                FromServer::Notification { .. } => self.notified.extend_from_slice(&raw),
                 _ => return Ok(raw),
             }
         }
@@ -81,6 +82,13 @@ impl Server {
             }
         })
         .await
+    }
+
+    /// Puts the notifications that came during own queries back, for the client that listens.
+    pub fn restore_notifications(&mut self) {
+        let behind = self.unread.split();
+        (self.unread).extend_from_slice(&std::mem::take(&mut self.notified));
+        self.unread.extend_from_slice(&behind);
     }
 
     /// Runs a simple query.

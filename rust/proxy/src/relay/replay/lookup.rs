@@ -57,6 +57,34 @@ pub(super) fn pin_after_reading(relay: &mut Relay) {
     relay.session.pin_for_calls(&known.get());
 }
 
+/// Whether a task reads the catalog on the client's server.
+pub fn is_looking_up(relay: &Relay) -> bool {
+    matches!(relay.phase, Phase::Lent(_)) && relay.session.flow().is_free()
+}
+
+/// Notes input from the client. A cancel request that came before it was meant for something else.
+pub fn on_heard(relay: &Relay) {
+    if is_looking_up(relay) {
+        relay.at.is_cancelled.set(false);
+    }
+}
+
+/// Carries out what has come during a reading: RECONNECT, or a cancel request for the statement
+/// that waits. A pinned client keeps its server, so its statement runs.
+pub(super) fn catch_up(relay: &mut Relay) {
+    let Some(held) = relay.phase.held() else {
+        return;
+    };
+    let is_cancelled = relay.at.is_cancelled.get() && relay.source.has_whole();
+    let is_closing = relay.pool.machine.borrow().is_closing(held.id) && relay.reread.is_none();
+    if (is_cancelled || is_closing) && held.listens == Listens::No && relay.may_give_back() {
+        relay.check_in();
+        if is_cancelled {
+            relay.fail("57014", "canceling statement due to user request");
+        }
+    }
+}
+
 /// Fails a read that must not run again. Returns whether the client must wait for the catalog.
 pub fn vets_reread(relay: &mut Relay) -> bool {
     if relay.reread.is_none() || !relay.source.has_again() {
@@ -88,6 +116,9 @@ fn lend(relay: &mut Relay, since_s: f64) {
         return;
     };
     relay.phase = Phase::Lent(held.terms());
+    // A cancel request is not meant for the reading.
+    relay.at.on_parted();
+    relay.at.is_cancelled.set(false);
     relay.at.pace.on_waiting(relay.hub.now_s());
     let (id, mut server, session) = (held.id, held.server, &relay.session);
     server.settings = Rc::clone(session.settings().shared());
@@ -102,6 +133,7 @@ fn lend(relay: &mut Relay, since_s: f64) {
             task.pool.lost(&task.hub, id);
             return task.give(Err(Failed::Lost), false);
         };
+        server.restore_notifications();
         let is_clean = is_free && routines.is_some_and(|known| !known.pins_any(&called));
         let stale_s = None;
         let granted = Granted {

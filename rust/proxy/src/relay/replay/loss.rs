@@ -11,13 +11,13 @@ use flightmode_pooler::replay::script::{unparsed, Script, Source, Sources, Uses}
 use flightmode_pooler::route::{Target, Wish};
 use flightmode_pooler::session::Session;
 
-use super::lookup::{pin_after_reading, Reread};
+use super::lookup::{catch_up, pin_after_reading, Reread};
 use crate::client_event::{Failed, Granted};
 use crate::config::Replay;
 use crate::net::stream::read_now;
 use crate::recorder::Recorder;
 use crate::recovery::{Interrupted, Task};
-use crate::relay::{Held, Listens, Phase, Relay, Right, Terms, Unconfirmed, MOST_RERUNS};
+use crate::relay::{Held, Phase, Relay, Right, Terms, Unconfirmed, MOST_RERUNS};
 use crate::replay_state::Fate;
 use crate::server::Server;
 
@@ -211,15 +211,10 @@ pub fn on_returned(relay: &mut Relay, result: Result<Granted, Failed>) {
             } else {
                 relay.at.pace.on_over(flow.status(), now_s)
             }
+            relay.at.on_joined(id, &server);
             relay.phase = Phase::Serving(Held::new(id, server, terms));
             relay.tell_reported();
-            // RECONNECT may have come while the catalog was read. It holds for the next unit.
-            let is_closing = relay.pool.machine.borrow().is_closing(id);
-            let is_needed = relay.reread.is_some() || terms.listens != Listens::No;
-            if is_closing && !is_needed && relay.may_give_back() {
-                relay.check_in();
-            }
-            return;
+            return catch_up(relay);
         }
         Err(Failed::Pinned(pin)) => {
             relay.session.pin(pin);

@@ -57,6 +57,9 @@ fn verdict(relay: &Relay, held: &Held, recorder: &Recorder) -> Result<bool, Reas
         return Err(Reason::OptedOut);
     }
     script.exclusion().map_or(Ok(()), Err)?;
+    if script.returns_fleeting() {
+        return Err(Reason::Differs);
+    }
     let is_rolled_back = script.is_in_one_block() && !script.commits();
     if recorder.committed == Committed::WithToken || is_rolled_back {
         Ok(true)
