@@ -58,7 +58,7 @@ _CLIENTS = "FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid 
 
 @contextmanager
 def primary(major: str) -> Iterator[Server]:
-    """Start a server with the origins, the grants, and the ordinary roles `app` and `other`."""
+    """Start a server with the origins, their functions, and the ordinary roles `app` and `other`."""
     need(major)
     settings = (
         f"track_commit_timestamp = on\n{room_setting(int(major))} = {len(NAMES) + 10}\n"
@@ -182,9 +182,10 @@ class Rig:
 
     def promote(self, standby: Server) -> None:
         """Make a standby the primary. The proxy is not told yet."""
+        # A client on another thread may get its answer before this call returns.
+        self.server = standby
         standby.promote()
         until_blocking(lambda: not standby.in_recovery, "the standby is promoted")
-        self.server = standby
 
     def fail_over(self, standby: Server) -> None:
         """Kill the primary once the standby has all of its WAL, and promote that."""
