@@ -204,6 +204,7 @@ impl<'a> Script<'a> {
     pub fn returns_fleeting(&self) -> bool {
         let returns = |(.., words): &(usize, Statement, Vec<Token>)| {
             let from = match words.iter().position(|word| word.is("returning")) {
+                Some(_) if words[0].is("update") => 0,
                 Some(at) => at,
                 None if words[0].is("select") => 0,
                 None => return false,

@@ -1,4 +1,4 @@
-"""A client notices nothing while the proxy reads the catalog on its server."""
+"""A client loses nothing while the proxy reads the catalog on its server."""
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -54,8 +54,10 @@ def test_a_cancel_request_during_a_lookup_cancels_the_statement(rig: Rig) -> Non
     assert rig.orders() == 0
 
 
-def test_a_loss_during_a_lookup_keeps_the_client(rig: Rig) -> None:
+def test_a_client_learns_that_a_new_function_may_have_left_state_on_a_lost_server(rig: Rig) -> None:
     with rig.connect() as client:
         with lookup(rig, client):
             rig.link.cut()
-        assert client.execute("SELECT 3").fetchall() == [(3,)]
+        with pytest.raises(psycopg.OperationalError):
+            client.execute("SELECT 3")
+        assert client.closed
