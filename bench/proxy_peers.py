@@ -218,7 +218,7 @@ class Flightmode(_Process):
         super().__init__(front)
         self.program = program or flightmode_binary()
         self.changed = changed
-        self.term = 1
+        self.life, self.term = 0, 1
         self.revision = 1
 
     def config(self) -> dict[str, object]:
@@ -259,6 +259,7 @@ class Flightmode(_Process):
             {"node": name, "lag_bytes": 0, "lag_s": 0.0, "replayed": "0/0"} for name in others
         ]
         news = {
+            "life": self.life,
             "term": self.term,
             "revision": self.revision,
             "primary": primary,
