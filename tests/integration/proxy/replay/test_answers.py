@@ -31,7 +31,7 @@ def test_a_transaction_with_the_same_answers_goes_on(rig: Rig) -> None:
     ("statement", "change"),
     [
         ("SELECT amount FROM stock WHERE id = 1", CHANGE),
-        pytest.param("DELETE FROM stock WHERE id = 9", "INSERT INTO stock VALUES (9)", marks=slow),
+        ("DELETE FROM stock WHERE id = 9", "INSERT INTO stock VALUES (9)"),
         pytest.param("SELECT 1 FROM stock WHERE amount = 0", CHANGE, marks=slow),
         pytest.param("SELECT id FROM stock", CHANGE, marks=slow),
         pytest.param("SELECT sum(5 / amount) > 0 FROM stock", CHANGE, marks=slow),

@@ -2,12 +2,13 @@
 
 import select
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 import psycopg
 import pytest
 
-from tests.integration.proxy.frames import extended, query, words
+from tests.integration.proxy.frames import Wire, extended, query, words
 from tests.integration.proxy.replay.link import Loss, all_but_ready
 from tests.integration.proxy.replay.rig import (
     COMMITTED,
@@ -26,12 +27,19 @@ slow = pytest.mark.slow
 PROTOCOLS = pytest.mark.parametrize("ask", [query, pytest.param(extended, marks=slow)])
 Ask = Callable[[str], bytes]
 
+FENCING = "usename = 'app' AND query LIKE '%pg_terminate_backend%'"
+WAITING = "wait_event = 'SyncRep' AND usename = 'app'"
 GATE_AT_COMMIT = (
     "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql"
     " AS 'BEGIN PERFORM gate(); RETURN NULL; END'",
     "CREATE CONSTRAINT TRIGGER wait AFTER INSERT ON orders INITIALLY DEFERRED"
     " FOR EACH ROW EXECUTE FUNCTION wait()",
 )
+SCRATCH = (
+    "CREATE FUNCTION scratch() RETURNS void LANGUAGE plpgsql"
+    " AS $$BEGIN EXECUTE 'CREATE TE' || 'MP TABLE scratch ()'; END$$"
+)
+"""Makes a temporary table without pinning its caller."""
 FAILS_AT_COMMIT = (
     "CREATE TABLE seats (seat int UNIQUE INITIALLY DEFERRED)",
     "INSERT INTO seats VALUES (1)",
@@ -221,8 +229,14 @@ def test_a_commit_that_is_still_running_happens_once(rig: Rig) -> None:
         assert (words(wire.until_ready()), rig.orders()) == (COMMITTED, 1)
 
 
-@slow
-def test_a_commit_that_waits_for_its_standby_is_not_acknowledged_early(rig: Rig) -> None:
+def has_answer(wire: Wire) -> bool:
+    return bool(select.select([wire.socket], [], [], 0)[0])
+
+
+@contextmanager
+def standby_away(rig: Rig) -> Iterator[None]:
+    """Make each commit with `synchronous_commit = on` wait until the block ends."""
+
     def wait_for(standby: str) -> None:
         change = f"ALTER SYSTEM SET synchronous_standby_names = '{standby}'"
         rig.server.sql(change, "SELECT pg_reload_conf()")
@@ -239,21 +253,48 @@ def test_a_commit_that_waits_for_its_standby_is_not_acknowledged_early(rig: Rig)
             direct.close()
             return found
 
-    waiting = "wait_event = 'SyncRep' AND usename = 'app'"
+    wait_for("absent")
+    try:
+        until_blocking(is_in_force, "commits wait for the standby")
+        yield
+    finally:
+        wait_for("")
+
+
+def test_a_commit_that_waits_for_its_standby_is_not_acknowledged_early(rig: Rig) -> None:
     rig.server.sql("ALTER ROLE app SET synchronous_commit = on")
     with rig.wire() as wire:
         say(wire, "BEGIN", ORDER)
-        wait_for("absent")
-        try:
-            until_blocking(is_in_force, "commits wait for the standby")
-            rig.link.lose(Loss(b"COMMIT", "running", lambda: rig.until_backends(waiting)))
+        with standby_away(rig):
+            rig.link.lose(Loss(b"COMMIT", "running", lambda: rig.until_backends(WAITING)))
             wire.send(query("COMMIT"))
-            rig.until_backends("usename = 'app' AND query LIKE '%pg_terminate_backend%'")
-            assert (rig.backends(waiting), rig.orders()) == (1, 0)
-            assert not select.select([wire.socket], [], [], 0)[0]
-        finally:
-            wait_for("")
+            until_blocking(lambda: rig.backends(FENCING) or rig.runs() > 1, "the proxy has acted")
+            assert (rig.backends(WAITING), rig.orders(), rig.runs()) == (1, 0, 1)
+            assert not has_answer(wire)
         assert (words(wire.until_ready()), rig.orders(), rig.runs()) == (COMMITTED, 1, 1)
+
+
+def test_a_found_commit_is_acknowledged_only_once_the_standby_has_it(rig: Rig) -> None:
+    """The client's own commit does not wait here, so the one that waits is the proxy's."""
+    rig.server.sql("ALTER ROLE app SET synchronous_commit = local")
+    with rig.wire() as wire:
+        say(wire, "BEGIN", ORDER)
+        with standby_away(rig):
+            rig.link.lose(Loss(b"COMMIT", "answered"))
+            wire.send(query("COMMIT"))
+            until_blocking(lambda: rig.backends(WAITING) or has_answer(wire), "the proxy has acted")
+            assert not has_answer(wire)
+        assert (words(wire.until_ready()), rig.orders(), rig.runs()) == (COMMITTED, 1, 1)
+
+
+def test_a_commit_of_a_backend_with_temporary_tables_is_not_repeated(rig: Rig) -> None:
+    rig.create(SCRATCH)
+    rig.start(pool_size=1)
+    with rig.wire() as wire:
+        say(wire, "SELECT scratch()", "BEGIN", ORDER)
+        rig.link.lose(Loss(b"COMMIT", "answered"))
+        rig.assert_true(say(wire, "COMMIT"))
+        assert rig.runs() == 1
 
 
 @slow
@@ -262,11 +303,7 @@ def test_a_backend_that_drops_temporary_tables_does_not_commit_the_token(
     rig: Rig, is_lone: bool
 ) -> None:
     """A backend drops them in a transaction of its own when it ends."""
-    rig.create(
-        *GATE_AT_COMMIT,
-        "CREATE FUNCTION scratch() RETURNS void LANGUAGE plpgsql"
-        " AS $$BEGIN EXECUTE 'CREATE TE' || 'MP TABLE scratch ()'; END$$",
-    )
+    rig.create(*GATE_AT_COMMIT, SCRATCH)
     rig.close_gate()
     rig.start(pool_size=1)
 

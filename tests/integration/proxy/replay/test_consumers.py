@@ -39,7 +39,8 @@ def consumed(rig: Rig) -> int:
 
 
 @pytest.mark.parametrize(
-    "kind", [each if each == "block" else pytest.param(each, marks=slow) for each in WRITES]
+    "kind",
+    [each if each in ("block", "one_query") else pytest.param(each, marks=slow) for each in WRITES],
 )
 def test_a_slot_that_is_created_later_misses_no_row(rig: Rig, kind: str) -> None:
     with rig.wire() as wire:
@@ -57,6 +58,15 @@ def test_a_slot_that_was_there_before_misses_no_row(rig: Rig) -> None:
         for statements in WRITES.values():
             say(wire, *statements)
     assert consumed(rig) == rig.orders() == len(WRITES)
+
+
+def test_a_role_cannot_take_the_origin_of_a_subscription(rig: Rig) -> None:
+    """The subscription would skip rows. Here its origin is the only one that exists."""
+    with rig.server.connect() as direct, direct.transaction(force_rollback=True):
+        direct.execute("DELETE FROM pg_replication_origin")
+        direct.execute("INSERT INTO pg_replication_origin VALUES (1000, 'pg_16400')")
+        direct.execute("SET LOCAL ROLE app")
+        assert direct.execute("SELECT flightmode_take_origin()").fetchall() == [(None,)]
 
 
 @slow

@@ -139,12 +139,11 @@ def test_a_key_that_somebody_else_has_taken_gets_40001(rig: Rig) -> None:
         assert (say(wire, "COMMIT"), rig.rows(STORED)) == (["40001", "I"], [(1, "jam")])
 
 
-@slow
-def test_a_sequence_that_is_behind_never_gives_the_kept_key_out(rig: Rig) -> None:
+def test_a_sequence_that_is_behind_never_gives_a_kept_key_out(rig: Rig) -> None:
     insert = "INSERT INTO orders (item) VALUES ('tea')"
     rig.create("SELECT setval('orders_id_seq', 5)")
     with rig.wire() as wire:
-        say(wire, "BEGIN", f"{insert} RETURNING id")
+        say(wire, "BEGIN", f"{insert}, ('jam'), ('oil') RETURNING id")
         rig.create("SELECT setval('orders_id_seq', 1)")
         rig.link.cut()
         assert say(wire, "COMMIT") == COMMITTED

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.integration.proxy.replay.rig import Rig, say
+from tests.integration.proxy.frames import query
+from tests.integration.proxy.replay.rig import ORDER, Rig, say
 from tests.wait import until_blocking
 
 pytestmark = pytest.mark.integration
@@ -102,6 +103,14 @@ def test_state_that_ends_with_the_transaction_pins_nobody(rig: Rig, body: str) -
     with rig.wire() as one, rig.wire() as other:
         say(one, "SELECT enter()")
         assert say(other, TENANT)[1] == ""
+
+
+def test_a_transaction_is_not_replayed_without_the_lock_of_its_session(rig: Rig) -> None:
+    with rig.wire() as wire:
+        say(wire, "SELECT pg_advisory_lock(1)", "BEGIN", ORDER)
+        rig.link.cut()
+        wire.send(query("SELECT 1"))
+        assert (wire.next()[0], rig.runs()) == ("E", 1)
 
 
 @slow
