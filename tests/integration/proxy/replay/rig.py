@@ -58,7 +58,7 @@ _CLIENTS = "FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid 
 
 @contextmanager
 def primary(major: str) -> Iterator[Server]:
-    """Start a server with the origins, their functions, and the ordinary roles `app` and `other`."""
+    """Start a server with the origins, their functions, and the plain roles `app` and `other`."""
     need(major)
     settings = (
         f"track_commit_timestamp = on\n{room_setting(int(major))} = {len(NAMES) + 10}\n"
