@@ -353,12 +353,6 @@ class Proxy(Section):
         "from this machine, and over TLS from other machines.",
     )
 
-    def uses_origins(self) -> bool:
-        """Whether `replay` is on for any client."""
-        pools = [each.replay or self.replay for each in self.databases.values()] or [self.replay]
-        users = [each.replay or "off" for each in self.users.values()]
-        return any(mode != "off" for mode in (*pools, *users))
-
     def names_replay(self) -> bool:
         """Whether the file has the key `replay` anywhere.  Version 0.1.0 refuses it."""
         tables = (self, *self.databases.values(), *self.users.values())

@@ -32,6 +32,7 @@ from flightmode.api.state.snapshot import Mirror, frame, next_frame
 from flightmode.api.state.steward_files import Beside
 from flightmode.config import Config, locations_of
 from flightmode.config.derive import Locations, api_url
+from flightmode.config.replay import uses_origins
 from flightmode.config.site import domain_of, entry_machines, site_of
 from flightmode.daemon.api_child import Setup
 from flightmode.daemon.factories import open_store
@@ -163,7 +164,7 @@ def expected_of(config: Config, provisioned_s: float | None = None) -> Expected:
         provisioned_s,
         tuple(name for name, host in hosts.items() if site and domain_of(host) in site.domains),
         has_cache=config.cache.memory_mb is not None,
-        uses_origins=config.proxy.uses_origins(),
+        uses_origins=uses_origins(config),
     )
 
 

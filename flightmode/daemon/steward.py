@@ -14,6 +14,7 @@ from flightmode import __version__
 from flightmode.agent.clock import SystemClock
 from flightmode.backup.due import Plan
 from flightmode.config import locations_of
+from flightmode.config.replay import uses_origins
 from flightmode.config.site import site_of
 from flightmode.daemon.alert_duties import alert_duties
 from flightmode.daemon.factories import archive_config, open_store, postgres_config
@@ -113,7 +114,7 @@ def duties_of(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
 
 
 def _of_origins(config: "Config", node: str) -> tuple[Duty, ...]:
-    if config.nodes[node].kind is not NodeKind.DATABASE or not config.proxy.uses_origins():
+    if config.nodes[node].kind is not NodeKind.DATABASE or not uses_origins(config):
         return ()
     # A witness has little memory, and does not need these modules.
     from flightmode.postgres.origins import Origins

@@ -55,7 +55,7 @@ pub enum Under {
 }
 
 impl Under {
-    /// Whether a constant is known to have meant something else than it does under these settings.
+    /// Whether these settings give a constant another meaning. False if ours are unknown.
     pub fn reads_constants_unlike(&self, now: &Values) -> bool {
         let Some(meaning) = self.known() else {
             return false;

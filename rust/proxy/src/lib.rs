@@ -10,7 +10,7 @@
 //!   checks
 //! - `console`: the admin console; `replication`: replication clients
 //! - `relay`: relays one client's messages; `client_reader`: buffers its input
-//! - `recovery`: replaces a lost server within a transaction, by `recorder`, `origin`, `replay_state`
+//! - `recovery`: replaces a lost server within a transaction, with `recorder` and `replay_state`
 //! - `cancel`: cancel requests; `prepared`: prepared statements; `snapshot`: the current state
 //! - `notify_connection`: the shared LISTEN connection of a pool; [`probe`]: a trial login
 //! - `hub`: a shard's shared state; carries out the actions of `pooler::pool` and of operators
@@ -50,7 +50,6 @@ mod net;
 mod notify_connection;
 mod notify_queue;
 mod notify_subscribers;
-mod origin;
 mod pending_logins;
 mod prepared;
 pub mod probe;

@@ -1,5 +1,7 @@
 //! What a server remembers of its current unit, so that another server can take its place.
 
+mod backend;
+
 use std::rc::Rc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,7 +13,7 @@ use flightmode_pooler::replay::commit::{Commit, Kind, Token};
 use flightmode_pooler::replay::origin::Check;
 use flightmode_pooler::replay::tape::{Tape, Used};
 
-use crate::origin::Backend;
+pub use backend::{Backend, Place};
 
 /// A buffer up to this size serves the next request too.
 const REUSED: usize = 4 << 10;

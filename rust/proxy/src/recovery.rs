@@ -19,11 +19,10 @@ use flightmode_pooler::replay::{opts_out, SETTING};
 
 use crate::client_event::{Failed, Granted};
 use crate::config::Replay;
-use crate::origin;
 use crate::prepared::set_all;
 use crate::recorder::Recorder;
 use crate::replay_state::Fate;
-use crate::server::{self, Server, CANCEL_WITHIN};
+use crate::server::{self, origin, Server, CANCEL_WITHIN};
 pub use task::Task;
 use task::TICK;
 

@@ -3,6 +3,7 @@
 //! Rules: every wait has a deadline, and no message from a server makes the proxy buffer more than
 //! the table in `wire::frame` allows.
 
+pub mod origin;
 mod own_query;
 
 use std::future::poll_fn;

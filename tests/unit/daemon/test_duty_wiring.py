@@ -9,6 +9,7 @@ import pytest
 
 from flightmode.alert.requests import FLIGHT, Flight
 from flightmode.config import parse
+from flightmode.config.plain import plain
 from flightmode.config.site import CA_SECRET
 from flightmode.daemon import alert_duties, first_aid
 from flightmode.daemon.steward import duties_of
@@ -50,7 +51,7 @@ def duties(
     (home / "secrets").mkdir(mode=0o700, exist_ok=True)
     write_private(home / "secrets" / HEARTBEAT_SECRET, "https://beat.example/1\n")
     config = parse(TOML + PLACES + JO + SETTINGS + more, base=home)
-    found = duties_of(config, node, store or MemoryStore(MemoryCluster()))
+    found = duties_of(plain(config), node, store or MemoryStore(MemoryCluster()))
     return {each.name: each for each in found}
 
 

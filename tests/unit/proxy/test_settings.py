@@ -7,6 +7,7 @@ import pytest
 
 from flightmode.config import parse
 from flightmode.config.proxy import Proxy
+from flightmode.config.replay import uses_origins
 from flightmode.errors import FlightmodeError
 from flightmode.pki import make_secrets
 from flightmode.proxy.settings import Places, settings_of
@@ -153,7 +154,7 @@ def test_a_wrong_replay_mode_is_refused_with_the_choices(table: str, value: str)
     ],
 )
 def test_origins_are_needed_if_any_client_has_replay(toml: str, uses: bool) -> None:
-    assert parse(NODES + toml).proxy.uses_origins() is uses
+    assert uses_origins(parse(NODES + toml)) is uses
 
 
 def test_limits_of_clients_and_the_header_of_a_balancer_reach_the_data_path() -> None:

@@ -7,8 +7,8 @@ use super::{
 use crate::client_event::Granted;
 use crate::config::Replay;
 use crate::login_refusal::ConnectError;
-use crate::origin;
 use crate::recorder::Recorder;
+use crate::server::origin;
 
 impl PoolOf {
     /// Updates the credential, database and settings for new servers. Returns whether the database

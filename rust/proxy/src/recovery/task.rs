@@ -31,9 +31,9 @@ impl Task {
     pub fn give(&self, result: Result<Granted, Failed>, is_clean: bool) {
         if let Err(Event::Returned(Ok(granted))) = self.events.send(Event::Returned(result)) {
             if is_clean {
-                self.pool.checkin(&self.hub, granted.id, granted.server)
+                self.pool.checkin(&self.hub, granted.id, granted.server);
             } else {
-                self.pool.lost(&self.hub, granted.id)
+                self.pool.lost(&self.hub, granted.id);
             }
         }
     }

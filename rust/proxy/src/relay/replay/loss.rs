@@ -207,9 +207,9 @@ pub fn on_returned(relay: &mut Relay, result: Result<Granted, Failed>) {
         Ok(Granted { id, server, .. }) => {
             let (flow, now_s) = (relay.session.flow(), relay.hub.now_s());
             if flow.is_running() {
-                relay.at.pace.on_sent(now_s)
+                relay.at.pace.on_sent(now_s);
             } else {
-                relay.at.pace.on_over(flow.status(), now_s)
+                relay.at.pace.on_over(flow.status(), now_s);
             }
             relay.at.on_joined(id, &server);
             relay.phase = Phase::Serving(Held::new(id, server, terms));
