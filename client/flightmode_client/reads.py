@@ -134,6 +134,7 @@ class _Call:
         self.run = functools.partial(reader.function, *args, **kwargs)
         self.guard = reader.warnings.instead_of_raising
         self._began_wall_s = time.time()
+        self._has_returned = False
         self._is_nested = _nested.get()
         self._key_now = functools.partial(reader.keys.of, args, kwargs)
         self._key: str | None = None
@@ -212,7 +213,8 @@ class _Call:
         with self.guard("can't read the last known value"):
             if record := _record(self.reader.store.get(self._key)):
                 age_s = time.time() - record["at"]
-                if -CLOCK_SKEW_S <= age_s <= self.reader.max_age_s:
+                # After `wait`, the function may have returned and stored this very value.
+                if -CLOCK_SKEW_S <= age_s <= self.reader.max_age_s and not self._has_returned:
                     age = timedelta(seconds=max(age_s, 0))
                     as_of = datetime.fromtimestamp(record["at"], UTC)
                     return Known(decode(record["value"]), True, age, as_of)
@@ -220,6 +222,7 @@ class _Call:
 
     def fresh(self, value: T) -> Known[T]:
         """Store a value that the function has just returned."""
+        self._has_returned = True
         if self._key is not None and time.monotonic() >= self.reader.rests_until_s:
             with self.guard("the value is not stored"):
                 self._store(self._key, value)

@@ -300,6 +300,20 @@ async def test_wait_ends_the_first_wait_and_the_function_continues(db, reader, s
     assert db.calls == 5
 
 
+async def test_a_value_that_comes_just_after_wait_is_fresh(db, reader, tmp_path):
+    class SlowStore(DiskStore):
+        def get(self, key):
+            if not db.open.is_set():
+                db.open.set()
+                until_blocking(lambda: DiskStore.get(self, key), "the function has returned")
+            return super().get(key)
+
+    db.value = "new"
+    db.open.clear()
+    known = await reader(wait="10ms", store=SlowStore(tmp_path / "store"))()
+    assert (known.value, known.stale) == ("new", False)
+
+
 def test_the_thread_of_wait_sees_the_context_and_its_late_bug_is_logged(db, caplog):
     @last_known(max_age="1h", wait="10ms", ignore="db")
     def read():
