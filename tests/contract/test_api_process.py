@@ -149,6 +149,7 @@ async def test_one_that_hangs_is_killed_and_one_that_answers_is_not(tmp_path: Pa
         await until(lambda: not process.is_running())
 
 
+@pytest.mark.slow
 async def test_one_that_was_loaded_before_answers_at_once(tmp_path: Path) -> None:
     async with agent(tmp_path, loaded=True) as node:
         (process,) = children()
@@ -166,6 +167,7 @@ async def test_one_that_was_loaded_and_is_not_needed_ends(tmp_path: Path) -> Non
     assert not children()
 
 
+@pytest.mark.slow
 async def test_one_that_is_frozen_keeps_no_agent_from_looking_and_ending(tmp_path: Path) -> None:
     async with agent(tmp_path) as node:
         node.look("one")

@@ -330,6 +330,7 @@ def let_be_off(nodes: Nodes, name: str, port: int) -> None:
 @pytest.mark.parametrize(
     "words", [("failover", "--accept-data-loss", "--yes"), ("pause", "--for", "15m"), ("reload",)]
 )
+@pytest.mark.slow
 def test_what_is_asked_for_goes_past_a_first_node_whose_host_is_off(
     shell: Shell, nodes: Nodes, deaf: int, words: tuple[str, ...]
 ) -> None:

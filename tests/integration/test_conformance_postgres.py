@@ -156,6 +156,7 @@ NAMES = [script.__name__ for script in SCRIPTS]
 
 
 @pytest.mark.parametrize("script", SCRIPTS, ids=NAMES)
+@pytest.mark.slow
 async def test_the_real_one(script: Script, machine: Machine) -> None:
     assert await script(RealPair(machine)) == SCRIPTS[script]
 

@@ -101,6 +101,7 @@ async def test_what_is_forgotten_may_be_forgotten_again(here: EtcdStore) -> None
         await here.members.compact(revision + 100)
 
 
+@pytest.mark.slow
 async def test_an_etcd_over_its_quota_is_opened_again(etcd: EtcdCluster, here: EtcdStore) -> None:
     nodes = dict(zip(etcd.endpoints(), NODES, strict=True))
     upkeep = Watched(etcd, here, nodes)

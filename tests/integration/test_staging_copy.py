@@ -189,6 +189,7 @@ async def production(machine: Machine) -> Node:
     return node
 
 
+@pytest.mark.slow
 async def test_nothing_of_production_is_left_in_a_scrubbed_copy(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:

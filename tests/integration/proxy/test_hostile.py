@@ -278,6 +278,7 @@ def test_a_crowd_that_never_logs_in_leaves_descriptors_for_servers_and_room_for_
         assert other.until_ready()[-1] == ("Z", b"I")
 
 
+@pytest.mark.slow
 def test_thousands_of_logins_leave_nothing_behind(real: Flightmode):
     def log_in(times: int) -> None:
         for _ in range(times):

@@ -260,6 +260,7 @@ def ask_as(stage: Stage, user: str) -> object:
 
 
 @also_timed(15)
+@pytest.mark.slow
 def test_a_pool_has_a_reserve_for_those_who_wait_for_long(limit_s: float):
     database = {"pool_size": 1, "reserve": 1}
     with staged(databases={"*": database}) as stage, ExitStack() as stack:

@@ -67,6 +67,7 @@ def knock(port: int) -> socket.socket:
     return link
 
 
+@pytest.mark.slow
 def test_who_comes_while_the_proxy_restarts_waits_and_is_served(toml: Path) -> None:
     port = free_port()
     with socket.create_server(("127.0.0.1", port), backlog=64) as held:

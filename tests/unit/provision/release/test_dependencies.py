@@ -20,6 +20,7 @@ def needing(*requirements: str) -> Package:
     return Package("flightmode", "1", requirements)
 
 
+@pytest.mark.slow
 def test_each_host_gets_the_installed_version_for_its_own_platform(index: Path) -> None:
     for_arm = "fast-1-cp311-cp311-manylinux2014_aarch64"
     for_trixie = "fast-1-cp311-abi3-manylinux_2_39_x86_64"
