@@ -1,7 +1,8 @@
 """A local apt archive that stands in for PGDG, the PostgreSQL project's repository.
 
 It has PGDG's layout, a test key, and packages made from conda-forge's builds and Debian's.  Hosts
-of Debian 12 find it under PGDG's own address, so `provision` runs unchanged.
+find it under PGDG's own address, so `provision` runs unchanged.  It offers PostgreSQL 18 to
+Debian 12, and 15 to Debian 13.
 """
 
 import hashlib
@@ -10,7 +11,7 @@ import ssl
 import subprocess
 import tempfile
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from email.utils import formatdate
 from functools import partial
@@ -27,7 +28,10 @@ from hosts.lab import Hosts
 MAJOR = 18
 VECTOR = {15: "0.5.1", MAJOR: "0.8.1"}
 """conda-forge's newest pgvector for each major version."""
-_MADE_AS = 1
+_MADE_AS = 2
+_FOR_TRIXIE = ("postgresql-15", "postgresql-client-15", "libicu72", "libldap-2.5-0", "libllvm14")
+"""Debian 12's PostgreSQL, and those of its libraries that Debian 13 lacks.  It uses the C library
+of Debian 13 there."""
 _URL = urlsplit(ADDRESS)
 _HOME = f"usr/lib/postgresql/{MAJOR}"
 _POSTINST = f"""#!/bin/sh -e
@@ -100,6 +104,7 @@ def _make(draft: Path) -> None:
         _server(trees, pool)
         _extensions(trees, pool)
         _from_debian(trees, pool)
+        _download(trees / "apt", SUITE, _FOR_TRIXIE, pool.with_name("trixie"))
     _index(top, draft / "key.asc")
     subject = ("-subj", "/CN=test", "-addext", f"subjectAltName=DNS:{_URL.hostname}")
     files = ("-keyout", str(draft / "tls.key"), "-out", str(draft / "tls.crt"))
@@ -165,19 +170,23 @@ def _from_debian(trees: Path, pool: Path) -> None:
 
 
 def unpacked(trees: Path, package: str, suite: str) -> Path:
-    """Download a package of that Debian, with lists of its own, and unpack it."""
+    """Download a package of that Debian, and unpack it."""
     apt = trees / f"apt-{package}"
+    _download(apt, suite, [f"{package}/{suite}"], apt)
+    run("dpkg-deb", "-x", str(next(apt.glob("*.deb"))), str(trees / package))
+    return trees / package
+
+
+def _download(apt: Path, suite: str, packages: Sequence[str], to: Path) -> None:
+    """Download packages of that Debian, with lists of their own in `apt`."""
     (apt / "lists/partial").mkdir(parents=True)
-    lines = (
-        f"deb {uri} {release} main\n" for uri, release in sources_of(suite) if release == suite
-    )
+    to.mkdir(exist_ok=True)
+    lines = (f"deb {uri} {release} main\n" for uri, release in sources_of(suite))
     (apt / "sources.list").write_text("".join(lines))
     options = [f"-oDir::Etc::SourceList={apt}/sources.list", "-oDir::Etc::SourceParts=-"]
     options += [f"-oDir::State::Lists={apt}/lists", f"-oDir::Cache={apt}"]
-    for words in (["update"], ["download", f"{package}/{suite}"]):
-        run("env", "-C", str(apt), "apt-get", "-q", *options, *words)
-    run("dpkg-deb", "-x", str(next(apt.glob("*.deb"))), str(trees / package))
-    return trees / package
+    for words in (["update"], ["download", *packages]):
+        run("env", "-C", str(to), "apt-get", "-q", *options, *words)
 
 
 def _copy(file: Path, to: Path) -> None:
@@ -199,11 +208,11 @@ def _pack(tree: Path, version: str, depends: str, pool: Path) -> None:
     run("dpkg-deb", "--root-owner-group", "-Zzstd", "-z1", "--build", str(tree), str(pool))
 
 
-def _index(top: Path, public_key: Path) -> None:
-    """Write the list of packages, and sign it with a new key."""
-    suite, name = f"{SUITE}-pgdg", f"main/binary-{_architecture()}/Packages"
+def _listed(top: Path, suite: str, pool: str) -> bytes:
+    """Write the list of a suite's packages, and return its release file."""
+    name = f"main/binary-{_architecture()}/Packages"
     listed = b""
-    for each in sorted(top.glob("pool/main/*.deb")):
+    for each in sorted(top.glob(f"pool/{pool}/*.deb")):
         content = each.read_bytes()
         where = {"Filename": each.relative_to(top), "Size": len(content)}
         listed += subprocess.check_output(["dpkg-deb", "--field", each])
@@ -220,13 +229,19 @@ def _index(top: Path, public_key: Path) -> None:
         "Components": "main",
         "SHA256": f"\n {hashlib.sha256(listed).hexdigest()} {len(listed)} {name}",
     }
+    return _stanza(release).encode()
+
+
+def _index(top: Path, public_key: Path) -> None:
+    """Write the lists of packages, and sign them with a new key."""
     with tempfile.TemporaryDirectory() as keys:
         gpg = ("gpg", "--homedir", keys, "--batch", "--passphrase", "")
         try:
             run(*gpg, "--quick-generate-key", "Flightmode's tests", "rsa2048", "sign", "never")
             run(*gpg, "--armor", "--output", str(public_key), "--export")
-            signed = ("--output", str(home / "InRelease"), "--clearsign")
-            run(*gpg, *signed, stdin=_stanza(release).encode())
+            for suite, pool in ((f"{SUITE}-pgdg", "main"), ("trixie-pgdg", "trixie")):
+                signed = ("--output", str(top / "dists" / suite / "InRelease"), "--clearsign")
+                run(*gpg, *signed, stdin=_listed(top, suite, pool))
         finally:
             run("gpgconf", "--homedir", keys, "--kill", "all")
 
