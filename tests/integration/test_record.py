@@ -120,13 +120,17 @@ async def test_the_record_tells_a_failover_and_holds_no_values() -> None:
             await until(is_replaced, "the other node to answer", 90)
             served_s = time.time()
         stop = await until(lambda: stop_since(here, "wit", killed_s), "a recorded stop", 90)
+        await has(here, "wit", Kind.PAUSE)
         await has(here, "wit", Kind.NODE, "silent")
         told = await record_of(here, "wit")
         of_kind = {each.kind: each for each in told.events}
-        term = of_kind[Kind.TERM]
+        term, pause = of_kind[Kind.TERM], of_kind[Kind.PAUSE]
         assert (term.previous, term.term) == (old, 2)
         assert killed_s <= min(stop.from_s, term.wall_s)
         assert term.wall_s <= served_s
+        assert killed_s <= pause.wall_s + 0.5
+        assert pause.wall_s <= term.wall_s <= pause.wall_s + pause.lasted_s + 0.5
+        assert pause.lasted_s <= served_s - killed_s
         assert (of_kind[Kind.DEPLOY].id, of_kind[Kind.DEPLOY].level) == ("r1", "done")
         assert {each.node for each in told.offsets} == {*NODES} - {"wit"}
         await until(lambda: has_load(here, "wit"), "a sample with the primary's load", 90)

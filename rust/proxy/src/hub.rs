@@ -410,6 +410,10 @@ impl Hub {
         self.term.send_if_modified(|term| {
             std::mem::replace(term, news.term) != news.term || change == Change::PrimaryGone
         });
+        if change == Change::NewTerm {
+            // If the old primary's agent died with it, no update has said that it was gone.
+            self.no_primary_until_s.set(self.now_s());
+        }
         self.on_primary();
         for pool in self.all_pools() {
             let (_, acts) = pool

@@ -11,7 +11,7 @@ use flightmode_wire::client::FromClient;
 use crate::{opening, Bench, PATIENCE};
 
 /// Waits until `holds` is true, or fails the test.
-fn until(what: &str, holds: impl Fn() -> bool) {
+pub fn until(what: &str, holds: impl Fn() -> bool) {
     let late = Instant::now() + PATIENCE;
     while !holds() {
         assert!(Instant::now() < late, "{what}");
@@ -19,19 +19,19 @@ fn until(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-fn held(stage: &Bench) -> usize {
+pub fn held(stage: &Bench) -> usize {
     let pools = stage.proxy.stats().pools;
     pools.iter().map(|pool| pool.clients_waiting).sum()
 }
 
-fn say(client: &mut TcpStream, sql: &str) {
+pub fn say(client: &mut TcpStream, sql: &str) {
     let mut said = Vec::new();
     FromClient::Query(sql.as_bytes()).write(&mut said);
     client.write_all(&said).expect("it is read");
 }
 
 /// Sends a query, and reads the whole answer. Closing a socket with unread data would reset it.
-fn ask(client: &mut TcpStream, sql: &str) {
+pub fn ask(client: &mut TcpStream, sql: &str) {
     say(client, sql);
     let (mut told, mut space) = (Vec::new(), [0; 4096]);
     while !told.ends_with(b"SELECT 1\0Z\0\0\0\x05I") {

@@ -7,6 +7,7 @@
 
 mod dice;
 mod given_up;
+mod holds;
 mod rounds;
 mod server;
 
@@ -46,6 +47,8 @@ struct Bench {
     proxy: Proxy,
     port: u16,
     shams: Vec<std::sync::Arc<Sham>>,
+    /// The node `mute`, which never answers.
+    _mute: std::net::TcpListener,
     term: u64,
 }
 
@@ -57,10 +60,13 @@ impl Bench {
     fn pooling(mode: &str) -> Self {
         let (ams, at_ams) = Sham::start();
         let (fra, at_fra) = Sham::start();
+        let mute = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let at_mute = mute.local_addr().expect("its own port").port();
         let port = free_port();
         let text = format!(
             r#"{{"listen":[{{"host":"127.0.0.1","port":{port}}}],
                "nodes":{{"ams":{{"host":"127.0.0.1","port":{at_ams}}},
+                         "mute":{{"host":"127.0.0.1","port":{at_mute}}},
                          "fra":{{"host":"127.0.0.1","port":{at_fra}}}}},
                "databases":{{"*":{{"pool_size":4,"pool_mode":"{mode}"}}}},
                "auth":{{"rules":[{{"type":"host","database":"all","user":"all",
@@ -74,6 +80,7 @@ impl Bench {
             proxy,
             port,
             shams: vec![ams, fra],
+            _mute: mute,
             term: 0,
         };
         stage.elect();
