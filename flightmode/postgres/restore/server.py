@@ -229,13 +229,10 @@ class Scratch:
             "huge_pages": "off",
             "min_dynamic_shared_memory": "0",
             "cluster_name": "restored",
-            # Otherwise it would run production's subscriptions and cron jobs.
+            # Otherwise it would run production's subscriptions, and its extensions' schedulers.
+            "max_worker_processes": "0",
             "max_logical_replication_workers": "0",
-            "cron.launch_active_jobs": "off",
         }
-        if ("max_worker_processes", "0") in config.parameters:
-            # The restored settings would start the workers that this node forbids.
-            settings["max_worker_processes"] = "0"
         paths = (self.data_dir / each for each in ("postgresql.conf", CONF, "postgresql.auto.conf"))
         texts = [path.read_text(errors="replace") for path in paths if path.exists()]
         settings |= origin_room.for_restored(texts, dict(config.parameters), config.pg_major)

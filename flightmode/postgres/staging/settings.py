@@ -71,7 +71,9 @@ def closed(home: Path, port: int) -> dict[str, str]:
         # The production server holds all huge pages.
         "huge_pages": "off",
         "min_dynamic_shared_memory": "0",
-        # Otherwise it would run production's subscriptions and cron jobs.
+        # Otherwise it would run production's subscriptions, and its extensions' schedulers.
+        # Debian 12's pg_cron ignores `cron.launch_active_jobs`.
+        "max_worker_processes": "0",
         "max_logical_replication_workers": "0",
         "cron.launch_active_jobs": "off",
     }

@@ -133,11 +133,8 @@ def test_a_postmaster_that_exits_while_its_walsenders_are_sought_has_none(
         assert server.returncode == 0
 
 
-@pytest.mark.parametrize("workers", ["0", "8"])
-async def test_a_node_without_background_workers_starts_none_in_restored_data(
-    node: PostgresConfig, workers: str
-) -> None:
-    parameters = (("max_worker_processes", workers),)
+async def test_no_background_worker_starts_in_restored_data(node: PostgresConfig) -> None:
+    parameters = (("max_worker_processes", "8"),)
     scratch = scratch_of(replace(node, parameters=parameters, bin_dir=node.socket_dir / "bin"))
     pg_ctl, auto = node.socket_dir / "bin" / "pg_ctl", scratch.data_dir / "postgresql.auto.conf"
     pg_ctl.parent.mkdir()
@@ -146,4 +143,4 @@ async def test_a_node_without_background_workers_starts_none_in_restored_data(
     auto.write_text("")
     with pytest.raises(PostgresError):
         await scratch.start()
-    assert ("max_worker_processes = '0'" in auto.read_text()) is (workers == "0")
+    assert "max_worker_processes = '0'" in auto.read_text()

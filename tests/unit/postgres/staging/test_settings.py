@@ -1,8 +1,10 @@
 """Which clients may connect to a staging copy, and which settings it keeps."""
 
+from pathlib import Path
+
 import pytest
 
-from flightmode.postgres.staging.settings import admitted, is_kept
+from flightmode.postgres.staging.settings import admitted, is_kept, opened
 
 
 def test_everybody_comes_encrypted_and_with_a_password() -> None:
@@ -40,3 +42,7 @@ def test_a_setting_stays_only_if_it_cannot_be_a_secret(
     name: str, value: str, kind: str | None, kept: bool
 ) -> None:
     assert is_kept(name, value, kind) is kept
+
+
+def test_no_scheduler_of_an_extension_can_start() -> None:
+    assert opened(Path("/copy"), "10.0.0.1", 5433)["max_worker_processes"] == "0"
