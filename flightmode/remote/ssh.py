@@ -47,6 +47,8 @@ _PENALTY = (
     "its sshd may be blocking this address after failed logins (PerSourcePenalties): wait a minute"
 )
 _USUAL_PORT = 22
+_UMASK = "umask 022"
+"""A hardened login has 027 or 077, which sudo keeps.  Our services couldn't read their files."""
 _NOT_AS_ROOT = re.compile(r'\APlease login as the user "([\w.-]+)" rather than the user "root"')
 """What a cloud image prints in place of running any command of root (cloud-init, disable_root)."""
 
@@ -127,7 +129,7 @@ class SshHost:
     async def run(
         self, command: str, *, stdin: bytes | None = None, within_s: float = 600.0
     ) -> Ran:
-        line = f"{self._sudo}sh -c {shlex.quote(command)}"
+        line = f"{_UMASK}; {self._sudo}sh -c {shlex.quote(command)}"
         try:
             done = await asyncio.wait_for(self._done(line, stdin or b""), within_s)
         except (asyncssh.Error, OSError, TimeoutError) as wrong:

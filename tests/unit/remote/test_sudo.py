@@ -47,3 +47,11 @@ async def test_a_cloud_image_that_turns_root_away_names_its_user(tmp_path: Path)
         with pytest.raises(HostRefused, match='ssh_user = "ubuntu"'):
             await host.run("true")
         await host.close()
+
+
+async def test_the_umask_of_a_hardened_login_does_not_reach_a_command(tmp_path: Path) -> None:
+    async with login(tmp_path, "ubuntu", 'umask 077; sudo() { shift; "$@"; }') as there:
+        host = await SshHost.connect("ams", "127.0.0.1", there)
+        ran = await host.run("umask")
+        await host.close()
+    assert ran.out == "0022\n"
