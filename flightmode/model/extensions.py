@@ -8,6 +8,7 @@ from typing import Final
 PRELOAD: Final = "shared_preload_libraries"
 OWN_PACKAGE: Final = re.compile(r"postgresql-\{major\}-[a-z0-9]([a-z0-9.-]*[a-z0-9])?")
 """Names the package of an extension that `KNOWN` lacks."""
+_CRON_WORKERS: Final = "cron.use_background_workers"
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,11 +92,14 @@ def in_use(has_files: Collection[str], parameters: Mapping[str, object]) -> list
 def with_preloads(parameters: Mapping[str, str], extensions: Iterable[str]) -> dict[str, str]:
     """Add the extensions' libraries to the user's settings.
 
-    The user's own come first and keep their order, which matters to some libraries.
+    The user's own come first and keep their order, which matters to some libraries.  pg_cron would
+    log in at localhost, where each of its jobs fails, so it gets background workers instead.
     """
     key = next((name for name in parameters if name.lower() == PRELOAD), PRELOAD)
     own = libraries_in(parameters.get(key, ""))
     more = [each for name in extensions if (each := known(name).preload) and each not in own]
     if not more:
         return dict(parameters)
-    return {**parameters, key: ", ".join((*own.values(), *dict.fromkeys(more)))}
+    is_unset = not {"cron.host", _CRON_WORKERS}.intersection(map(str.lower, parameters))
+    cron = {_CRON_WORKERS: "on"} if "pg_cron" in more and is_unset else {}
+    return {**cron, **parameters, key: ", ".join((*own.values(), *dict.fromkeys(more)))}

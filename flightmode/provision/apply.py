@@ -19,7 +19,7 @@ from flightmode.provision.forbidden_edits import ANOTHER_S, WHOSE, is_another_s
 from flightmode.provision.outdated_copy import refuse_outdated_files
 from flightmode.provision.parameter_check import refusals
 from flightmode.provision.plan import Plan, Step, plan
-from flightmode.provision.postgres_check import still_used, with_trial
+from flightmode.provision.postgres_check import overridden, still_used, with_trial
 from flightmode.provision.release.host_build import look_at
 from flightmode.provision.release.install import COMES_WITHIN_S, unpack_command
 from flightmode.provision.release.prepare import prepare
@@ -66,7 +66,8 @@ async def _postgres_problems(
     """Ask the host's PostgreSQL about the new settings and extensions."""
     refused = [f"can't run with {each}" for each in await refusals(config, wanted, facts, remote)]
     used = await still_used(config, wanted, facts, remote)
-    return [f"{wanted.name} {words}" for words in (*refused, *used)]
+    undone = await overridden(config, wanted, facts, remote)
+    return [f"{wanted.name} {words}" for words in (*refused, *used, *undone)]
 
 
 async def plan_all(

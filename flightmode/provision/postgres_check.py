@@ -2,12 +2,14 @@
 
 import json
 import re
+import shlex
 from collections.abc import Collection
 from dataclasses import replace
 
 from flightmode.config import Config
 from flightmode.config.derive import parameters_of
 from flightmode.model.extensions import KNOWN, PRELOAD, known, libraries_in, packages_of
+from flightmode.postgres.conf.dry_run import AUTO
 from flightmode.provision.database_sql import INSTALLED
 from flightmode.provision.desired import Role, Wanted
 from flightmode.provision.facts import Facts
@@ -17,7 +19,11 @@ from flightmode.provision.systems import system_of
 from flightmode.remote.port import Remote
 from flightmode.repository.settings import PROGRAM
 
-_DATABASES = "SELECT json_agg(datname ORDER BY datname) FROM pg_database WHERE datallowconn"
+DATABASES = """
+SELECT json_agg(datname ORDER BY datname) FROM pg_database WHERE datallowconn AND datconnlimit <> -2
+"""
+"""The databases that accept a session.  -2 marks one whose DROP was interrupted."""
+_ALTERED = re.compile(rf"^\s*{PRELOAD}\s*=?\s*'(.*)'", re.IGNORECASE | re.MULTILINE)
 
 
 def uncertain_needs(config: Config, wanted: Wanted, facts: Facts) -> Needs | None:
@@ -44,6 +50,26 @@ async def with_trial(config: Config, wanted: Wanted, facts: Facts, remote: Remot
     if needs is None or system_of(facts.distribution, facts.version) is None:
         return facts
     return replace(facts, trial=await trial(remote, needs))
+
+
+async def overridden(config: Config, wanted: Wanted, facts: Facts, remote: Remote) -> list[str]:
+    """Report the new preloads that ALTER SYSTEM would undo.  Raises HostUnreachable.
+
+    The sentence continues after the host's name.
+    """
+    new = [e for e in config.postgres.extensions if known(e).preload and e not in facts.extensions]
+    if not (new and facts.has_data):
+        return []
+    path = shlex.quote(f"{wanted.data_dir}/{AUTO}")
+    settings = _ALTERED.findall((await remote.run(f"grep -i {PRELOAD} {path}")).out)
+    lost = [e for e in new if settings and known(e).preload not in libraries_in(settings[-1])]
+    if not lost:
+        return []
+    return [
+        f"would not preload {', '.join(lost)}, because ALTER SYSTEM has set {PRELOAD} = "
+        f"'{settings[-1]}' there. Put that value into [postgres.parameters], and run `ALTER SYSTEM "
+        f"RESET {PRELOAD}` on that node"
+    ]
 
 
 def given_up(config: Config, before: Collection[str]) -> set[str]:
@@ -75,7 +101,7 @@ async def still_used(config: Config, wanted: Wanted, facts: Facts, remote: Remot
         done = await remote.run(script_runner(config, wanted.name, database), stdin=query.encode())
         return json.loads(done.out) if done.status == 0 else None
 
-    names = await ask("postgres", _DATABASES)
+    names = await ask("postgres", DATABASES)
     found = {name: await ask(name, INSTALLED) for name in names or ()}
     if names is None or None in found.values():
         listed = ", ".join(sorted(leaving.intersection(facts.extensions) or leaving))

@@ -57,5 +57,19 @@ def test_each_package_is_named_once_and_contrib_needs_none() -> None:
     ],
 )
 def test_preloads_follow_the_user_s_own(extensions: str, own: str, loaded: str | None) -> None:
-    found = [value for _, value in parameters_of(config(extensions, own))]
+    found = [value for name, value in parameters_of(config(extensions, own)) if "." not in name]
     assert found == ([] if loaded is None else [loaded])
+
+
+@pytest.mark.parametrize(
+    ("own", "workers"),
+    [
+        ("", "on"),
+        ('"cron.use_background_workers" = false', "off"),
+        ('"cron.host" = "/tmp"', None),
+        ('shared_preload_libraries = "pg_cron"', None),
+    ],
+)
+def test_pg_cron_needs_no_login_unless_the_user_has_set_it_up(own: str, workers: str) -> None:
+    found = dict(parameters_of(config('["pg_cron"]', own)))
+    assert found.get("cron.use_background_workers") == workers

@@ -45,10 +45,13 @@ class Node:
     installed: dict[str, list[str]] | None = None
     """The extensions of each database.  None: PostgreSQL is down."""
     confs: list[str] = field(default_factory=list)
+    altered: str = ""
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> Ran:
         if "--simulate" in command:
             return self.apt
+        if command.startswith("grep "):
+            return Ran(0 if self.altered else 1, self.altered, "")
         if "psql" not in command:
             self.confs.append(json.loads(stdin)["conf"])
             return Ran(0, "", "")
@@ -165,3 +168,12 @@ def test_a_release_that_would_refuse_the_key_does_not_get_it() -> None:
     assert "knows no postgres.extensions" in planned("ams", old, config()).unfit[0]
     assert planned("ams", replace(old, release="older"), config()).unfit == ()
     assert planned("ams", old).unfit == ()
+
+
+async def test_a_preload_that_alter_system_would_undo_stops_the_run() -> None:
+    facts = replace(edited(config()), has_data=True)
+    node = Node(altered="shared_preload_libraries = 'pgaudit'\n")
+    with pytest.raises(HostUnfit, match="ams would not preload pg_cron, because ALTER SYSTEM"):
+        await plan_of(config('["pgaudit", "pg_cron", "vector"]'), facts, node)
+    assert (await plan_of(config('["pgaudit"]'), facts, node)).steps
+    assert (await plan_of(config('["pg_cron"]'), facts, Node())).steps
