@@ -47,6 +47,8 @@ class Age:
     """How many of the packages come from a security archive."""
     held_back: tuple[str, ...] = ()
     """The packages with a newer version that apt does not install, as after `apt-mark hold`."""
+    unread: tuple[str, ...] = ()
+    """The sources whose lists apt could not fetch or verify.  It exits with 0 all the same."""
 
 
 def stale_units(units: Sequence[str]) -> str:
@@ -70,8 +72,10 @@ done"""
 def script(wanted: Wanted) -> str:
     """Return a shell command that updates the package lists, and prints what is outdated."""
     return f"""
-{locked_apt(UPDATE)} >/dev/null || exit 1
-LC_ALL=C apt-get -s {_UPGRADE} || exit 1
+export LC_ALL=C
+said=$({locked_apt(UPDATE)}) || exit 1
+echo "$said" | sed -n 's/^Err:[0-9]* /unread /p'
+apt-get -s {_UPGRADE} || exit 1
 {stale_units(wanted.units)}
 [ ! -e /run/reboot-required ] || echo reboot
 {NEWER_KERNEL}
@@ -90,6 +94,7 @@ def read(answer: str) -> Age | None:
         reboot=["reboot"] in lines,
         security=security_updates(answer),
         held_back=tuple(sorted(" ".join(_HELD_BACK.findall(answer)).split())),
+        unread=tuple(dict.fromkeys(rest[0] for kind, *rest in lines if kind == "unread")),
     )
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Annotated
 
 import typer
@@ -12,6 +12,7 @@ from flightmode.cli.commands.provision import show_rolling_plan
 from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out
+from flightmode.errors import RequestUnfinished
 from flightmode.operations.checks.flight_guard import nobody_flies
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
 from flightmode.operations.rollout.close_etcd import still_open
@@ -22,6 +23,7 @@ from flightmode.operations.rollout.upgrade import (
     of_flightmode,
     stranded_proxies,
 )
+from flightmode.provision.apt_upgrade import Age
 from flightmode.provision.plan import Plan, Step
 
 _CLOSE_ETCD = Step("revoke its access to etcd, which restarts etcd on one node after the other")
@@ -128,10 +130,12 @@ async def _system(here: ClusterDir, *, wait_s: float, only_plan: bool, json: boo
     rolling, found = of_debian(here, wait_s=wait_s, report=reporter(json=json, words=err))
     if only_plan:
         await _show(rolling, json=json)
+        _what_is_left(here, found)
         return
     steps = await rolling.all(primary_last=True)
     took_s = time.monotonic() - began_s
-    held_back = {name: packages for name, packages in found.items() if packages}
+    _what_is_left(here, found)
+    held_back = {name: age.held_back for name, age in found.items() if age.held_back}
     if json:
         as_json({"steps": steps, "took_s": round(took_s, 1), "held_back": held_back})
     elif held_back:
@@ -143,6 +147,17 @@ async def _system(here: ClusterDir, *, wait_s: float, only_plan: bool, json: boo
         out.print("nothing to do: no machine has packages to upgrade")
     else:
         out.print(f"all machines have Debian's newest packages; this took {took_s:.0f} s")
+
+
+def _what_is_left(here: ClusterDir, found: Mapping[str, Age]) -> None:
+    """Name the reboots that are the user's.  Raises RequestUnfinished if a source was not read."""
+    for name, age in found.items():
+        if age.reboot and name in here.config.provision.apps:
+            err.print(f"{name} needs a reboot. Your application runs there, so reboot it yourself")
+    unread = [f"{name}: {', '.join(age.unread)}" for name, age in found.items() if age.unread]
+    if unread:
+        text = "updates may be missing, because apt could not read these sources:"
+        raise RequestUnfinished("\n  ".join((text, *unread)), hint="sudo apt-get update")
 
 
 async def _show(

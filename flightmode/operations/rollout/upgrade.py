@@ -93,21 +93,21 @@ async def carry_out_upgrade(
 
 def of_debian(
     here: ClusterDir, *, wait_s: float, report: Report
-) -> tuple[Rolling, Mapping[str, tuple[str, ...]]]:
+) -> tuple[Rolling, Mapping[str, apt_upgrade.Age]]:
     """Prepare the upgrade of Debian's packages.  Raises RequestWrong.
 
-    The mapping fills while the upgrade runs: the packages that apt holds back, by machine.
+    The mapping fills while the upgrade runs: what the last look at each machine has found.
     """
-    held_back: dict[str, tuple[str, ...]] = {}
+    last: dict[str, apt_upgrade.Age] = {}
 
     async def planner(hosts: list[Wanted], remotes: Mapping[str, Remote]) -> list[Plan]:
         ages = await asyncio.gather(*(apt_upgrade.look(remotes[h.name], h) for h in hosts))
         found = list(zip(hosts, ages, strict=True))
-        held_back.update({host.name: age.held_back for host, age in found})
+        last.update({host.name: age for host, age in found})
         return [apt_upgrade.plan(here.config, host, age) for host, age in found]
 
     again = f"flightmode upgrade --system --config {typed(here.path)}"
     rolling = Rolling(
         here, planner, NOTHING_NEW, wait_s=wait_s, report=report, rounds=_ROUNDS, drains_as=again
     )
-    return rolling, held_back
+    return rolling, last

@@ -1,6 +1,8 @@
-"""`flightmode upgrade --system` names the packages that apt holds back."""
+"""`flightmode upgrade --system` says what it has left undone."""
 
 import json
+import os
+import subprocess
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -9,8 +11,10 @@ from typing import cast
 import pytest
 
 from flightmode.cli.commands.upgrade import upgrade
-from flightmode.cli.show import out
+from flightmode.cli.show import err, out
+from flightmode.errors import RequestUnfinished
 from flightmode.operations.rollout.rolling import Rolling
+from flightmode.provision import apt_upgrade
 from flightmode.remote.port import Ran, Remote
 from tests.unit.provision.test_plan import TEXT, want
 
@@ -51,3 +55,42 @@ def test_it_claims_the_newest_packages_only_if_none_is_held_back(
     upgrade(toml, system=True, during_flight=True, json=True)
     held_back = {"ams": ["etcd-server", "libpq5", "postgresql-15"]} if is_held else {}
     assert json.loads(capsys.readouterr().out)["held_back"] == held_back
+
+
+def upgrade_with(says: Mapping[str, str], toml: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def no_step(rolling: Rolling, *, primary_last: bool) -> int:
+        remotes = cast("Mapping[str, Remote]", {name: Host(text) for name, text in says.items()})
+        await rolling._planner([*map(want, says)], remotes)
+        return 0
+
+    monkeypatch.setattr(Rolling, "all", no_step)
+    toml.write_text(TEXT)
+    upgrade(toml, system=True, during_flight=True)
+
+
+def test_a_source_that_apt_could_not_read_is_no_success(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    apt = tmp_path / "apt-get"
+    apt.write_text("""#!/bin/sh
+echo "Hit:1 http://debian.example bookworm InRelease"
+echo "Err:2 https://pgdg.example/apt bookworm-pgdg InRelease"
+""")
+    apt.chmod(0o755)
+    monkeypatch.setattr(apt_upgrade, "locked_apt", lambda verb: f"{apt} {verb}")
+    monkeypatch.setattr(apt_upgrade, "stale_units", lambda _: "")
+    script = apt_upgrade.script(want("ams")).replace(apt_upgrade.NEWER_KERNEL, "")
+    path = {"PATH": f"{tmp_path}:{os.defpath}"}
+    said = subprocess.check_output(["sh", "-c", script], env=path, text=True)
+    with pytest.raises(RequestUnfinished, match=r"sources:\n  ams: https://pgdg.example/apt$"):
+        upgrade_with({"ams": said, "fra": "end\n"}, tmp_path / "flightmode.toml", monkeypatch)
+
+
+def test_it_names_an_application_s_machine_that_needs_a_reboot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    says = dict.fromkeys(("ams", "web"), "reboot\nend\n")
+    with err.capture() as shown:
+        upgrade_with(says, tmp_path / "flightmode.toml", monkeypatch)
+    assert "web needs a reboot" in shown.get()
+    assert "ams" not in shown.get()
