@@ -20,6 +20,7 @@ from flightmode.errors import (
     StepFailed,
     typed,
 )
+from flightmode.operations.checks.extensions import extensions_work, with_standbys
 from flightmode.operations.checks.health import (
     lacks,
     quiet,
@@ -211,6 +212,9 @@ class Rolling:
 
     async def switch_over(self, primary: str) -> None:
         """Switch over to another node.  Raises RequestRefused, RequestUnfinished."""
+        hosts = [self.wanted(name) for name in with_standbys(await self.status(), primary)]
+        async with remotes_of(self._here, hosts) as remotes:
+            await extensions_work(self._here.config, primary, remotes)
         async with by_operator(self._here, self._here.tls(None, None)) as cluster:
 
             def led_by_another(status: dict[str, Any]) -> bool:

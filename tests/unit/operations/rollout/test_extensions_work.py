@@ -1,0 +1,71 @@
+"""A rolling change does not switch over to a standby on which an extension fails."""
+
+import json
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NoReturn
+
+import pytest
+
+from flightmode.errors import RequestRefused
+from flightmode.operations.checks.extensions import UNLOADABLE
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.progress import ignore
+from flightmode.operations.rollout import rolling
+from flightmode.operations.rollout.apply_config import files_only
+from flightmode.provision.desired import Wanted
+from flightmode.remote.port import Ran
+
+
+class SwitchesOver(Exception):
+    """The command has asked the cluster for the switchover."""
+
+
+@dataclass
+class Node:
+    in_shop: Ran
+
+    async def run(self, command: str, *, stdin: bytes) -> Ran:
+        if stdin != UNLOADABLE.encode():
+            return Ran(0, json.dumps(["postgres", "shop"]), "")
+        return self.in_shop if "PGDATABASE=shop" in command else WELL
+
+
+WELL, OLDER = Ran(0, "[]", ""), Ran(0, '["no function halfvec_in"]', "")
+BROKEN = Ran(3, "", "ERROR:  no file timescaledb-2.19.2")
+
+
+@pytest.mark.parametrize(
+    ("primary", "standby", "refusal"),
+    [
+        (WELL, WELL, ""),
+        (OLDER, WELL, ""),
+        (OLDER, OLDER, ""),
+        (BROKEN, BROKEN, ""),
+        (WELL, OLDER, r"fail on fra: no function halfvec_in \(database shop\)"),
+        (OLDER, BROKEN, "fail on fra: no file timescaledb-2.19.2"),
+    ],
+)
+async def test_only_an_error_that_the_primary_lacks_stops_it(
+    toml: Path, monkeypatch: pytest.MonkeyPatch, primary: Ran, standby: Ran, refusal: str
+) -> None:
+    nodes = {"ams": Node(primary), "fra": Node(standby)}
+
+    async def status(_: object) -> dict[str, Any]:
+        names = ("ams", "fra", "wit")
+        return {"nodes": [{"name": n, "heard": True, "streaming": n == "fra"} for n in names]}
+
+    @asynccontextmanager
+    async def remotes(_: object, hosts: Sequence[Wanted]) -> AsyncIterator[Mapping[str, Node]]:
+        yield {each.name: nodes[each.name] for each in hosts}
+
+    def by_operator(*_: object) -> NoReturn:
+        raise SwitchesOver
+
+    monkeypatch.setattr(rolling, "status_of", status)
+    monkeypatch.setattr(rolling, "remotes_of", remotes)
+    monkeypatch.setattr(rolling, "by_operator", by_operator)
+    with pytest.raises(RequestRefused if refusal else SwitchesOver, match=refusal or None):
+        await files_only(place(toml), wait_s=1, report=ignore).switch_over("ams")
