@@ -175,6 +175,8 @@ async def backs_up_and_rehearses(me: Founder, memory: Mapping[str, Memory]) -> N
             for verb in ("now", "rehearse"):
                 await asyncio.to_thread(me.does, "backup", verb)
             (await told(application)).as_promised()
+    # The next application numbers its rows from 0 again.
+    me.hosts.ssh(me.primary, f"{PSQL} -d ledger -c 'DROP TABLE ledger, account'")
     size = me.hosts.ssh(me.primary, f"{PSQL} -c \"SELECT pg_database_size('postgres') >> 20\"")
     print(f"the database has {size.strip()} MB")
 
