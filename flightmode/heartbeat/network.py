@@ -31,6 +31,7 @@ BEAT_S: Final = _BEAT_TICKS * TICK_S
 _AGAIN_S: Final = 0.2
 _OPEN_AGAIN_S: Final = 5.0
 _RESOLVE_S: Final = 30.0
+_MEASURE_S: Final = 30.0
 _UDP: Final = (Channel.AGENT_UDP, Channel.FENCE)
 _TCP: Final = (Channel.AGENT_TCP,)
 
@@ -111,6 +112,7 @@ class NetworkPulse:
                 if self._me.kind is NodeKind.DATABASE:
                     for peer in self._peers:
                         tasks.create_task(self._speak_to(peer))
+                        tasks.create_task(self._measure(peer.name))
         finally:
             self._mailbox.close()
             self._mailbox = None
@@ -171,6 +173,20 @@ class NetworkPulse:
         finally:
             del self._links[peer]
             link.drop()
+
+    async def _measure(self, peer: str) -> None:
+        """Time a new handshake now and then, to notice a link that becomes slow."""
+        loop = asyncio.get_running_loop()
+        while True:
+            await asyncio.sleep(_MEASURE_S)
+            if (link := self._links.get(peer)) is None:
+                continue
+            with suppress(OSError, TimeoutError):
+                async with asyncio.timeout(STUCK_S):
+                    _, trial = await loop.create_connection(Speaking, *self._addresses[peer])
+                if (took_ms := trial.round_trip_ms()) is not None:
+                    link.handshakes_ms.append(took_ms)
+                trial.drop()
 
     # ------------------------------------------------------------------ hearing
 

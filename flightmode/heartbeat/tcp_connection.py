@@ -3,9 +3,12 @@
 import asyncio
 import socket
 import struct
+from collections import deque
 from typing import Final
 
 STUCK_S: Final = 1.0
+HANDSHAKES: Final = 10
+"""A round trip counts as longer only if this many handshakes in a row were slower."""
 _MIN_RTT: Final = struct.Struct("=148xI")
 """`tcpi_min_rtt` of `struct tcp_info` (linux/tcp.h), in microseconds."""
 _NOT_MEASURED: Final = 0xFFFFFFFF
@@ -16,6 +19,8 @@ class Speaking(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.lost = asyncio.Event()
+        self.handshakes_ms = deque[int](maxlen=HANDSHAKES)
+        """The round trips of later connections to the same neighbour."""
         self._transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -35,10 +40,14 @@ class Speaking(asyncio.Protocol):
             self._transport.write(beat)
 
     def round_trip_ms(self) -> int | None:
-        """The shortest round trip that the kernel saw in the last five minutes, if it tells.
+        """The shortest recent round trip, if the kernel tells.
 
-        A busy machine or a lost packet does not change the shortest one.
+        A busy machine or a lost packet does not change the shortest one.  The kernel's figure does
+        not grow, because Linux takes a slow answer to a lone small packet for a delayed ACK.  So
+        only new handshakes show that the link has become slower.
         """
+        if len(self.handshakes_ms) == HANDSHAKES:
+            return min(self.handshakes_ms)
         if self._transport is None:
             return None
         link: socket.socket = self._transport.get_extra_info("socket")

@@ -12,10 +12,12 @@ from pathlib import Path
 import pytest
 from ports import free_port
 
+from flightmode.heartbeat import network
 from flightmode.heartbeat.datagram import Beat, encode
 from flightmode.heartbeat.last_heard import Channel
 from flightmode.heartbeat.network import NetworkPulse
-from flightmode.model.heartbeat import Heard
+from flightmode.heartbeat.tcp_connection import HANDSHAKES, Speaking
+from flightmode.model.heartbeat import Heard, RoundTrip
 from flightmode.model.lease import Leased
 from flightmode.model.member import Node, NodeKind
 from tests.integration.fence_process import FenceProcess
@@ -245,3 +247,37 @@ async def test_a_database_node_measures_its_round_trips(nodes: tuple[Node, ...])
         await until(lambda: bool(pulse.listening().round_trips))
         assert [each.to for each in pulse.listening().round_trips] == ["wit"]
         assert witness.listening().round_trips == ()
+
+
+async def test_a_link_that_becomes_slow_is_noticed_by_new_handshakes(
+    nodes: tuple[Node, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Slowed(Speaking):
+        """Every connection but the one with the heartbeats has a long round trip."""
+
+        speaks = False
+
+        def say(self, beat: bytes) -> None:
+            self.speaks = True
+            super().say(beat)
+
+        def round_trip_ms(self) -> int | None:
+            return super().round_trip_ms() if self.speaks else 180
+
+    def is_slow() -> bool:
+        link = pulse._links.get("fra")
+        speaks = isinstance(link, Slowed) and link.speaks
+        return speaks and pulse.listening().round_trips == (RoundTrip("fra", 180),)
+
+    monkeypatch.setattr(network, "Speaking", Slowed)
+    monkeypatch.setattr(network, "_MEASURE_S", 0.02)
+    async with running(nodes[1], nodes), running(nodes[0], nodes) as pulse:
+        await until(is_slow)
+
+
+def test_a_few_slow_handshakes_do_not_count() -> None:
+    link = Speaking()
+    link.handshakes_ms.extend([180] * (HANDSHAKES - 1))
+    assert link.round_trip_ms() is None
+    link.handshakes_ms.append(20)
+    assert link.round_trip_ms() == 20
