@@ -5,8 +5,15 @@ from typing import Final
 
 SEEN_FOR_S: Final = 60.0
 """A check that is older than this is stale."""
-CHOSEN_PER_MACHINE: Final = frozenset(("recovery_init_sync_method", "hot_standby_feedback"))
-"""Settings that Flightmode fits to each node's file system and logical slots."""
+CHOSEN_PER_MACHINE: Final = frozenset(
+    (
+        "recovery_init_sync_method",
+        "hot_standby_feedback",
+        "effective_cache_size",
+        "maintenance_work_mem",
+    )
+)
+"""Settings that Flightmode fits to each node's file system, logical slots and memory."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,7 @@ from typing import Final
 from flightmode.errors import PostgresError
 from flightmode.model.survey import CHOSEN_PER_MACHINE, Readiness
 from flightmode.postgres.health import collations
+from flightmode.postgres.memory_settings import for_memory
 from flightmode.postgres.settings import LOG_LINE_PREFIX, PostgresConfig, fixed_names
 from flightmode.postgres.sql import queries
 from flightmode.postgres.sql.connection import fetch, local
@@ -147,8 +148,9 @@ def digests(config: PostgresConfig, files: Iterable[tuple[str, str]]) -> tuple[s
     """
     ours = fixed_names(config) | _OF_THIS_MACHINE
     told = sorted((name.lower(), value) for name, value in files if name.lower() not in ours)
-    # A node of an older release does not have this default.
-    told = [each for each in told if each != ("log_line_prefix", LOG_LINE_PREFIX)]
+    # A node of an older release does not have these defaults.
+    defaults = {"log_line_prefix": LOG_LINE_PREFIX, **for_memory(config.memory_mb)}
+    told = [each for each in told if each not in defaults.items()]
     # A setting that may differ keeps its name, or it would make all the others seem to differ.
     fitted = [each for each in told if each[0] in CHOSEN_PER_MACHINE]
     told = [each for each in told if each not in fitted]

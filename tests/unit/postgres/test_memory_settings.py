@@ -4,6 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from flightmode.model.survey import CHOSEN_PER_MACHINE
+from flightmode.postgres.health.readiness import digests
+from flightmode.postgres.memory_settings import for_memory
 from flightmode.postgres.settings import Changing, PostgresConfig, conf
 from tests.unit.postgres.sample_node import CONFIG
 from tests.unit.postgres.test_settings import values_in
@@ -30,3 +33,10 @@ def test_the_users_value_wins() -> None:
 def test_only_behind_nat_it_listens_everywhere() -> None:
     assert rendered(replace(CONFIG, behind_nat=True))["listen_addresses"] == "*"
     assert rendered(CONFIG)["listen_addresses"] == CONFIG.host
+
+
+def test_nodes_of_different_sizes_and_an_older_release_report_the_same_settings() -> None:
+    configs = (replace(CONFIG, memory_mb=each) for each in (3911, 3820, None))
+    assert len({digests(each, rendered(each).items()) for each in configs}) == 1
+    # Memory that is added while the agent runs gives a value that is not its default.
+    assert for_memory(1024).keys() <= CHOSEN_PER_MACHINE
