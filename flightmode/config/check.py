@@ -22,6 +22,7 @@ from flightmode.config.proxy import SOCKET_DIR
 from flightmode.config.reserved import RESERVED_PARAMETERS
 from flightmode.config.schema import Config
 from flightmode.config.status_page import status_page_problems
+from flightmode.model.contact import canonical
 from flightmode.model.deputy import person_of
 from flightmode.model.member import OPERATOR, NodeKind
 from flightmode.model.plural import counted
@@ -145,7 +146,7 @@ def one_address_each(config: Config) -> Iterator[Problem]:
         if node.kind is NodeKind.DATABASE:
             ports.append("postgres_port")
         for key in ports:
-            address = (node.host.lower(), getattr(node, key))
+            address = (canonical(node.host), getattr(node, key))
             path = f"nodes.{name}.{key}"
             if address in taken:
                 text = f"{address[0]}:{address[1]} is already taken by {taken[address]}"
@@ -399,11 +400,11 @@ def machines_are_apart(config: Config) -> Iterator[Problem]:
 
     An application on a node's host would fail together with that node.
     """
-    hosts = {node.host.lower(): name for name, node in config.nodes.items()}
+    hosts = {canonical(node.host): name for name, node in config.nodes.items()}
     for name, app in config.provision.apps.items():
         path = f"provision.apps.{name}"
-        if app.host.lower() in hosts:
-            yield Problem(f"{path}.host", f"is already the host of node {hosts[app.host.lower()]}")
+        if taken := hosts.get(canonical(app.host)):
+            yield Problem(f"{path}.host", f"is already the host of node {taken}")
         if name in config.nodes:
             yield Problem(path, "a node already has this name")
         if name == OPERATOR:

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from flightmode.model.cache import Cache, CacheNode
-from flightmode.model.contact import Contact, bracketed, ssh_login
+from flightmode.model.contact import Contact, bracketed, canonical, ssh_login
 from flightmode.model.extensions import with_preloads
 from flightmode.model.jobs import Job
 from flightmode.model.member import Node, NodeKind
@@ -127,7 +127,7 @@ def policy_of(config: "Config") -> Policy:
         nodes=nodes_of(config),
         bootstrap=bootstrap_of(config),
         pg_major=config.cluster.postgres_major,
-        proxies=tuple(app.host for app in config.provision.apps.values()),
+        proxies=tuple(canonical(app.host) for app in config.provision.apps.values()),
         backups=config.backup.kind is not None,
         people=tuple(config.people),
         **config.timing.model_dump(),

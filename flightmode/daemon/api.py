@@ -43,6 +43,7 @@ from flightmode.daemon.drill_schedule import schedule_of
 from flightmode.daemon.factories import open_store
 from flightmode.errors import FileMissing, FileUnsafe
 from flightmode.machine.processes import provisioned_wall_s
+from flightmode.model.contact import canonical
 from flightmode.model.deputy import name_of_deputy
 from flightmode.model.entry import name_of_entry
 from flightmode.model.member import OPERATOR
@@ -170,10 +171,10 @@ def access_of(config: Config, token: str | None, secrets_dir: Path) -> Access:
 
 def expected_of(config: Config, provisioned_s: float | None = None) -> Expected:
     """Return what should report on the customers.  `provision` gives every entry a proxy."""
-    apps = {name: app.host for name, app in config.provision.apps.items()}
+    apps = {name: canonical(app.host) for name, app in config.provision.apps.items()}
     site = site_of(config)
     if site is not None and provisioned_s is not None:
-        apps |= {each.name: each.host for each in site.machines}
+        apps |= {each.name: canonical(each.host) for each in site.machines}
     hosts = {name: urlsplit(each.url).hostname or "" for name, each in config.websites.items()}
     return Expected(
         tuple(apps.items()),

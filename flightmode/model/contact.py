@@ -2,6 +2,7 @@
 
 import shlex
 from dataclasses import dataclass
+from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 from typing import Final
 
@@ -33,6 +34,15 @@ class Contact:
 def bracketed(host: str) -> str:
     """Return the host as written in a URL, where an IPv6 address needs brackets."""
     return f"[{host}]" if ":" in host else host
+
+
+def canonical(host: str) -> str:
+    """Return the one spelling of an address or host name.  An IPv6 address has many."""
+    try:
+        address = ip_address(host)
+    except ValueError:
+        return host.lower()
+    return str(address.ipv4_mapped or address if isinstance(address, IPv6Address) else address)
 
 
 def ssh_login(host: str, user: str, port: int, key: Path | None) -> str:

@@ -9,7 +9,7 @@ from pathlib import Path
 from flightmode.config import Config, Locations, locations_of, parse
 from flightmode.config.derive import contacts_of, login_at
 from flightmode.errors import NodeUnnamed, RequestWrong
-from flightmode.model.contact import Contact
+from flightmode.model.contact import Contact, canonical
 from flightmode.operations.local.config_file import DEFAULT_CONFIG, certificate_in, known, text_of
 
 __all__ = ["DEFAULT_CONFIG", "ClusterDir", "place", "text_of"]
@@ -61,7 +61,7 @@ class ClusterDir:
         None if none or several match.
         """
         mine = _own_addresses()
-        fits = [name for name, each in self.config.nodes.items() if each.host.lower() in mine]
+        fits = [name for name, each in self.config.nodes.items() if canonical(each.host) in mine]
         if len(fits) == 1:
             return fits[0]
         host = socket.gethostname().partition(".")[0].lower()

@@ -25,6 +25,7 @@ from flightmode.errors import (
     StepFailed,
     typed,
 )
+from flightmode.model.contact import canonical
 from flightmode.model.member import NodeKind
 from flightmode.operations.clients.requests import Asking
 from flightmode.operations.clients.ssh import login_of
@@ -205,7 +206,7 @@ class Replacing:
             text = f"{exchange.name} is being removed: give the new node a different name"
             raise RequestWrong(text, hint="flightmode node replace --help")
         for name, node in {**before, **here.config.nodes}.items():
-            if node.host == exchange.settings.host:
+            if canonical(node.host) == canonical(exchange.settings.host):
                 text = (
                     f"{node.host} is the address of {name}: the new machine needs a different "
                     "address"

@@ -6,10 +6,11 @@ An address proves nothing, because a production machine may have several.
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from ipaddress import IPv6Address, ip_address
+from ipaddress import ip_address
 
 from flightmode.config import Config, locations_of
 from flightmode.model import app, cache, entry_settings
+from flightmode.model.contact import canonical
 from flightmode.model.processes import CURRENT
 from flightmode.provision.desired import ETC, STATE, UNITS
 
@@ -51,14 +52,14 @@ def places_of(production: Config) -> dict[str, str]:
         found |= dict.fromkeys(addresses, f"production's machine {name}")
     for machines in (production.provision.apps, production.nodes):
         found |= {each.host: f"production's machine {name}" for name, each in machines.items()}
-    return {_plain(place): what for place, what in found.items() if place}
+    return {canonical(place): what for place, what in found.items() if place}
 
 
 def named_wrongly(production: Config, copy: Config) -> list[str]:
     """List the spares that have one of production's addresses.  Nobody needs to be asked."""
     places = places_of(production)
     hosts = (each.host for each in copy.nodes.values())
-    return [f"{host} is {places[_plain(host)]}" for host in hosts if _plain(host) in places]
+    return [f"{host} is {places[canonical(host)]}" for host in hosts if canonical(host) in places]
 
 
 def script(copy: Config, node: str, names: Iterable[str] = ()) -> str:
@@ -93,9 +94,11 @@ def read(answer: str) -> Spare | None:
 
     return Spare(
         boot_id="".join(all_of("boot")),
-        addresses=frozenset(map(_plain, all_of("address"))),
+        addresses=frozenset(map(canonical, all_of("address"))),
         host_keys=frozenset(all_of("key")),
-        resolved=tuple((each.split()[0], _plain(each.split()[-1])) for each in all_of("resolved")),
+        resolved=tuple(
+            (each.split()[0], canonical(each.split()[-1])) for each in all_of("resolved")
+        ),
         traces=tuple(dict.fromkeys(all_of("trace"))),
         servers=tuple(all_of("server")),
         mark="".join(all_of("mark")),
@@ -147,13 +150,4 @@ def _pinned(known_hosts: str) -> Iterator[tuple[str, str]]:
     """Yield the host and the key of each line.  A host is written as HOST or [HOST]:PORT."""
     for words in map(str.split, known_hosts.splitlines()):
         if len(words) >= 3:
-            yield _plain(words[0].removeprefix("[").partition("]")[0]), words[2]
-
-
-def _plain(place: str) -> str:
-    """Return the one spelling of an address or host name."""
-    try:
-        address = ip_address(place)
-    except ValueError:
-        return place.lower()
-    return str(address.ipv4_mapped or address if isinstance(address, IPv6Address) else address)
+            yield canonical(words[0].removeprefix("[").partition("]")[0]), words[2]

@@ -264,6 +264,7 @@ async def test_nobody_else_goes_meanwhile_and_nobody_comes_back(toml: Path) -> N
         ("fra", "osl", "10.0.0.5", "the replacement of ams was started"),
         ("par", "ams", "10.0.0.5", "ams is being removed"),
         ("par", "osl", "10.0.0.1", "10.0.0.1 is the address of ams"),
+        ("par", "osl", "::ffff:a00:1", "10.0.0.1 is the address of ams"),
         ("par", "osl", "10.0.0.4", "10.0.0.4 is the address of par"),
     ):
         away = Exchange(out, name, NodeSettings(host=host))
