@@ -256,7 +256,8 @@ class PostgresServer:
     async def configure(self, role: Role, *, following: str | None, admit: bool) -> StartCommand:
         await self._writing.over()
         self._conf.floors = {}
-        await in_thread(check_port_free, self._config.host, self._config.port)
+        check = partial(check_port_free, on_all=self._config.listens_anywhere)
+        await in_thread(check, self._config.host, self._config.port)
         await in_thread(postmaster.make_place, self._config)
         await self._conf.judge()
         if self._conf.refused and not self._conf.path.exists():

@@ -104,6 +104,11 @@ class PostgresConfig:
         """The password file for connections to the peers."""
         return self.socket_dir / "pgpass"
 
+    @property
+    def listens_anywhere(self) -> bool:
+        """Whether PostgreSQL listens on all of the machine's addresses."""
+        return self.behind_nat or "*" in self.also_at
+
     def peer(self, name: str) -> Peer:
         return next(peer for peer in self.peers if peer.name == name)
 
@@ -222,9 +227,8 @@ def _reached_at(config: PostgresConfig) -> dict[str, str]:
     """
     sockets = [each for each in config.also_at if each.startswith("/")]
     hosts = [config.host, *(each for each in config.also_at if not each.startswith("/"))]
-    is_anywhere = config.behind_nat or "*" in hosts
     return {
-        "listen_addresses": "*" if is_anywhere else ",".join(dict.fromkeys(hosts)),
+        "listen_addresses": "*" if config.listens_anywhere else ",".join(dict.fromkeys(hosts)),
         "unix_socket_directories": ",".join(dict.fromkeys([str(config.socket_dir), *sockets])),
         "unix_socket_permissions": "0777" if sockets else "0700",
     }

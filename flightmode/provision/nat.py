@@ -44,6 +44,14 @@ def script(wanted: Wanted) -> str:
 then echo nat; fi"""
 
 
+def reasons_against(wanted: Wanted, proxy_port: int) -> tuple[str, ...]:
+    """Refuse a node behind NAT whose proxy has a service's port.  It continues after its name."""
+    if not wanted.has_proxy or proxy_port not in wanted.ports:
+        return ()
+    why = f"is behind NAT, so it needs port {proxy_port} on all its addresses"
+    return (f"{why}: choose another proxy.port",)
+
+
 def behind_nat(wanted: Wanted) -> Wanted:
     """Return the desired state of this node for a machine behind NAT."""
     mark = File(str(MARK), f"{wanted.host}\n".encode(), PUBLIC)

@@ -78,6 +78,7 @@ def plan(
     if names_extensions and facts.predates_extensions and facts.release == release:
         unfit += ("runs a release that knows no postgres.extensions: run `flightmode upgrade`",)
     unfit += tuple(cache_plan.reasons_against(config, wanted, facts, release))
+    unfit += nat.reasons_against(wanted, config.proxy.port) if facts.behind_nat else ()
     if not facts.release:  # A machine that serves must not block a run that helps the others.
         unfit += tuple(memory.too_little(wanted, facts.memory_mb))
     if unfit:

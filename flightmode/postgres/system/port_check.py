@@ -6,11 +6,15 @@ import socket
 from flightmode.errors import PostgresPortTaken
 
 
-def check_port_free(host: str, port: int) -> None:
+def check_port_free(host: str, port: int, *, on_all: bool = False) -> None:
     """Try to bind the port as PostgreSQL does (SO_REUSEADDR).  Raises PostgresPortTaken.
 
-    Other errors are left to PostgreSQL, which knows all of its addresses.
+    Other errors are left to PostgreSQL, which knows all of its addresses.  `on_all` is for
+    `listen_addresses = '*'`.  If any IPv4 address has the port taken, PostgreSQL would then start
+    with IPv6 alone, and the other way round.
     """
+    if on_all:
+        host = "::" if ":" in host else "0.0.0.0"
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except socket.gaierror:

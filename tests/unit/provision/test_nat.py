@@ -10,7 +10,7 @@ from flightmode.config import parse
 from flightmode.machine.nat import MARK, listen_address
 from flightmode.model.cache import SENTINEL_CONF, SERVER_CONF
 from flightmode.provision import nat
-from flightmode.provision.desired import ETCD
+from flightmode.provision.desired import ETCD, PROXY
 from flightmode.provision.facts import read, script
 from flightmode.provision.plan import plan
 from tests.unit.provision import test_cache
@@ -71,3 +71,13 @@ def test_services_listen_everywhere_only_if_the_mark_names_their_address(tmp_pat
     mark.write_bytes(nat.behind_nat(want("ams")).files[0].content)
     assert listen_address("10.0.0.1", mark) == "0.0.0.0"
     assert listen_address("10.0.0.2", mark) == "10.0.0.2"
+
+
+def test_a_proxy_on_the_node_cannot_share_the_port_of_postgres() -> None:
+    config = parse(f"{TEXT}[proxy]\nport = 5432\n", name="it")
+    host, facts = want("ams", config), replace(BARE, behind_nat=True)
+    with_proxy = replace(host, units=(*host.units, PROXY))
+    (why,) = plan(config, with_proxy, facts, RELEASE, NOW_S).unfit
+    assert why.endswith("choose another proxy.port")
+    assert not plan(config, host, facts, RELEASE, NOW_S).unfit
+    assert not nat.reasons_against(with_proxy, 6432)

@@ -27,3 +27,11 @@ def test_a_port_is_free_again_while_old_connections_to_it_linger() -> None:
 
 def test_an_address_that_is_not_ours_is_left_to_postgres() -> None:
     check_port_free("192.0.2.1", 5432)
+
+
+def test_a_server_for_all_addresses_needs_the_port_on_each() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        port = other.getsockname()[1]
+        check_port_free("127.0.0.2", port)
+        with pytest.raises(PostgresPortTaken):
+            check_port_free("127.0.0.2", port, on_all=True)
