@@ -1,4 +1,4 @@
-"""Checks periodically, at low priority, that etcd's leader is not on the primary's host."""
+"""Checks periodically, at low priority, that etcd's leader is in a good place."""
 
 import asyncio
 from collections.abc import Callable
@@ -19,7 +19,7 @@ _NOT_AGAIN_S = 15.0
 
 
 async def keep_placed(placing: Placing, clock: Clock, last_view: Callable[[], View | None]) -> None:
-    """Keep etcd's leader off the primary's host, until cancelled.  Only the cluster's leader acts.
+    """Keep etcd's leader in a good place, until cancelled.  Only the cluster's leader acts.
 
     This runs as a background task, so renewals never wait for it.
     """
@@ -38,6 +38,6 @@ async def keep_placed(placing: Placing, clock: Clock, last_view: Callable[[], Vi
                 continue
             moved_s = clock.now_s()
             await placing.move(target)
-            _log.info("moved etcd's leader off the primary's host", node=target)
+            _log.info("moved etcd's leader", node=target)
         except StoreError as failure:
             _log.info("could not check or move etcd's leader", why=str(failure))

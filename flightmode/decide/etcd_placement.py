@@ -1,13 +1,20 @@
 """Chooses the host for etcd's leader: never the primary's, or one host failure would take both.
 
 If both fail together, no node can claim until etcd has elected a new leader, in a second or two.
+The witness is the best place, unless it is far away: each step of a takeover calls etcd's leader.
 Safety does not depend on this, so it is done only when there is nothing else to do.
 """
+
+from math import inf
 
 from flightmode.model.etcd_placement import Placement
 from flightmode.model.member import NodeKind
 from flightmode.model.server import Run
 from flightmode.model.view import View
+
+_FARTHER_MS = 50
+"""A witness this much farther away than the standby adds over a second to each takeover.  That is
+about what etcd's election adds to the loss of a standby whose member leads."""
 
 
 def better_place(view: View, etcd: Placement) -> str | None:
@@ -19,12 +26,19 @@ def better_place(view: View, etcd: Placement) -> str | None:
     state = view.store.state
     if not view.store.reachable or state is None or state.leader != view.me.name:
         return None
-    if etcd.leader != view.me.name or view.server.run is not Run.PRIMARY or anything_on(view):
+    if etcd.leader is None or view.server.run is not Run.PRIMARY or anything_on(view):
         return None
     others = [node for node in view.policy.nodes if node.name in etcd.well]
     witnesses = [node.name for node in others if node.kind is NodeKind.WITNESS]
     standbys = [node.name for node in others if node.name != view.me.name]
-    return next(iter((*witnesses, *standbys)), None)
+    usual = next(iter((*witnesses, *standbys)), None) if etcd.leader == view.me.name else None
+    place = usual or etcd.leader
+    trips_ms = {each.to: each.ms for each in view.listening.round_trips}
+    if place in witnesses and place in trips_ms:
+        for name in standbys:
+            if name in state.sync and trips_ms.get(name, inf) + _FARTHER_MS <= trips_ms[place]:
+                return name
+    return usual
 
 
 def anything_on(view: View) -> bool:

@@ -7,6 +7,7 @@ import pytest
 from flightmode.decide.etcd_placement import better_place
 from flightmode.model.cluster import Handover, Pause, RequestKind
 from flightmode.model.etcd_placement import Placement
+from flightmode.model.heartbeat import Listening, RoundTrip
 from flightmode.model.view import Job, JobKind, View
 from tests.unit.decide.views import (
     ABSENT,
@@ -63,3 +64,32 @@ def test_only_the_leader_asks() -> None:
 )
 def test_while_anything_is_going_on_it_stays(busy: View) -> None:
     assert better_place(busy, HERE) is None
+
+
+def far(view: View, **trips_ms: int) -> View:
+    trips = tuple(RoundTrip(*each) for each in trips_ms.items())
+    return replace(view, listening=Listening(round_trips=trips))
+
+
+@pytest.mark.parametrize(("leads", "expected"), [("ams", "fra"), ("wit", "fra"), ("fra", None)])
+def test_a_distant_witness_does_not_lead(leads: str, expected: str | None) -> None:
+    assert better_place(far(leader(), fra=10, wit=60), replace(HERE, leader=leads)) == expected
+
+
+@pytest.mark.parametrize(
+    "view",
+    [
+        far(leader(), fra=10, wit=59),
+        far(leader(), fra=100, wit=100),
+        far(leader(), wit=100),
+        far(leader(), fra=1),
+        far(leader(store=store(replace(SYNC, sync=()))), fra=1, wit=100),
+    ],
+)
+def test_the_witness_leads_unless_a_sync_standby_is_known_to_be_much_nearer(view: View) -> None:
+    assert better_place(view, HERE) == "wit"
+    assert better_place(view, replace(HERE, leader="wit")) is None
+
+
+def test_a_standby_whose_member_is_unwell_does_not_lead() -> None:
+    assert better_place(far(leader(), fra=1, wit=100), Placement("wit", ("ams", "wit"))) is None
