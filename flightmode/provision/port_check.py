@@ -177,6 +177,7 @@ def _from_another_address(need: Need, sender: int, target: Seen) -> list[str]:
     except ValueError:
         return []
     came = [address for (_, each), address in target.arrived.items() if each == sender]
+    came += [address for each, address in target.received_from.items() if each == sender]
     if not came or own in map(ip_address, came):
         return []
     return [

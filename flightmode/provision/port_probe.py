@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
+from flightmode.model.contact import canonical
 from flightmode.provision.desired import TOML
 
 BLOCK: Final = 64
@@ -68,8 +69,9 @@ while ($sees && (my $link = recv($wire, $data, 64, MSG_DONTWAIT))) {
     $said{"arrived $over/$port " . ($from - $first) . ' ' . inet_ntop($family, $source)} = 1;
 }
 for my $port (grep /^udp/, keys %held) {
-    while (recv($held{$port}, $data, 64, MSG_DONTWAIT)) {
-        $said{"received $port $1"} = 1 if $data =~ /^\Q$name\E (\d+)$/;
+    while (my $peer = recv($held{$port}, $data, 64, MSG_DONTWAIT)) {
+        my (undef, $from) = Socket::getnameinfo($peer, Socket::NI_NUMERICHOST());
+        $said{"received $port $1"} = $said{"from $1 $from"} = 1 if $data =~ /^\Q$name\E (\d+)$/;
     }
 }
 close $_ for values %held;
@@ -171,6 +173,8 @@ class Seen:
     """The probes that reached the machine, each with the address that it came from."""
     received: set[tuple[Port, int]] = field(default_factory=set)
     """The datagrams that also passed its firewall."""
+    received_from: dict[int, str] = field(default_factory=dict)
+    """Where they came from.  Unlike `arrived`, it has senders whose port a gateway has changed."""
     tried: dict[tuple[str, Port], str] = field(default_factory=dict)
     """Each of its own probes: `connected`, `sent`, `silent`, `unsent`, or the name of an errno."""
     trips_ms: dict[str, list[float]] = field(default_factory=dict)
@@ -217,6 +221,8 @@ def read(output: str) -> Seen:
                 seen.arrived[Port(int(port), over), int(sender)] = address
             case ["received", over, port, sender]:
                 seen.received.add((Port(int(port), over), int(sender)))
+            case ["from", sender, address]:
+                seen.received_from[int(sender)] = canonical(address)
             case ["tried", host, over, port, outcome]:
                 seen.tried[host, Port(int(port), over)] = outcome
             case ["trip", host, microseconds]:

@@ -156,3 +156,13 @@ async def test_ipv6_is_checked_and_a_machine_without_it_is_named(net: Net) -> No
     host, *rest = await net.refusals()
     assert "on 5432/tcp (PostgreSQL): the packets arrive at ams" in host
     assert ["web has no route" in each for each in rest] == [True] * 3
+
+
+async def test_a_gateway_that_changes_address_and_port_is_refused(net: Net) -> None:
+    wit, other = net.shells["wit"], net.at["wit"].rpartition(".")[0] + ".77"
+    run("ip", "-n", wit.namespace, "address", "add", f"{other}/32", "dev", "eth0")
+    rule = f"meta l4proto {{ tcp, udp }} snat to {other}:20000-30000"
+    chain = f"chain out {{ type nat hook postrouting priority 100; {rule}; }}"
+    providers.nft(wit.namespace, f"table ip gateway {{ {chain}; }}")
+    refusals = await net.refusals()
+    assert [f"from {other}, but" in each for each in refusals] == [True, True]

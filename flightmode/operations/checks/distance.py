@@ -12,9 +12,13 @@ from flightmode.provision.port_check import RoundTrip
 
 
 def check_distance(
-    config: Config, trips: Iterable[RoundTrip], new: Collection[str], report: Report
+    config: Config,
+    trips: Iterable[RoundTrip],
+    new: Collection[str],
+    report: Report,
+    tried: Collection[str] = (),
 ) -> None:
-    """Judge the shortest round trip of each pair of machines.
+    """Judge the shortest round trip of each pair of machines.  `tried` are all their names.
 
     Raises HostUnfit if a machine in `new` is too far away for the timings.  Between machines that
     are set up, that is only a caution, because this run may be a repair.
@@ -36,6 +40,11 @@ def check_distance(
             line = f"the round trip between {other} and {database} is {far_s * 1e3:.0f} ms"
             statements = f"each statement takes that much longer while {database} is the primary"
             report(f"{line}: {'a failover takes longer' if policy.node(other) else statements}")
+    nodes = sorted(config.nodes.keys() & {*tried})
+    pairs = (pair for pair in combinations(nodes, 2) if {*pair} & {*new})
+    if unknown := [" and ".join(pair) for pair in pairs if pair not in measured]:
+        told = f"the round trip is unknown between {', '.join(unknown)}, because no port answered"
+        report(Caution(f"{told}. `flightmode status` judges it once the nodes run"))
     with_new = {pair: each_s for pair, each_s in measured.items() if {*pair} & {*new}}
     for finding in misfits(policy, with_new):
         hint = f"flightmode explain {finding.code}"

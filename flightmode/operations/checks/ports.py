@@ -55,5 +55,6 @@ async def check_ports(
     if found.refusals:
         raise HostUnfit("\n  ".join(("nothing was changed:", *found.refusals)))
     report(found.summary)
-    check_distance(config, found.trips, [name for name in seen if seen[name].is_new], report)
+    new = [name for name in seen if seen[name].is_new]
+    check_distance(config, found.trips, new, report, tried=seen)
     return found.trips

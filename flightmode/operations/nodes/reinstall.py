@@ -204,9 +204,11 @@ async def fits(
     starts, and gets their release ready.  Raises HostUnfit, HostUnreachable, StepFailed.
     """
     hosts = [host_of(here, each) for each in (name, *others)]
-    async with access.remotes(here, hosts) as remotes:
+    apps, _ = await _that_answer(access, here, [*here.config.provision.apps])
+    with_apps = [*hosts, *(host_of(here, each) for each in apps)]
+    async with access.remotes(here, with_apps) as remotes:
         await plan_all(here.config, hosts, remotes, NOTHING_NEW)
-        await check_ports(here.config, hosts, remotes, report)
+        await check_ports(here.config, with_apps, remotes, report)
         offered = (await remotes[name].run(OFFERED)).out
     async with access.etcd(here, others) as members:
         known = [each for each in (await members.health()).values() if isinstance(each, EtcdHealth)]

@@ -49,3 +49,9 @@ async def test_a_running_cluster_that_is_too_far_apart_can_still_be_provisioned(
     _, said = await checked(Answers("", "", ""), Answers("", "trip 10.0.0.1 180000", ""))
     (caution,) = (each for each in said if isinstance(each, Caution))
     assert "between ams and fra is 180 ms" in caution.text
+
+
+async def test_a_round_trip_that_could_not_be_measured_is_named() -> None:
+    _, said = await checked(Answers("new\nufw", "", ""), Answers("new\nufw", "", ""))
+    (caution,) = (each for each in said if isinstance(each, Caution))
+    assert "the round trip is unknown between ams and fra" in caution.text

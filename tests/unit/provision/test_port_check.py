@@ -99,7 +99,7 @@ async def test_a_closed_port_of_a_running_cluster_is_only_a_caution() -> None:
 
 async def test_a_firewall_that_does_not_know_the_new_machine_yet_refuses_nothing() -> None:
     ams = Answers("sees\nready", "", f"arrived {TCP} 1 10.0.0.2\nend")
-    _, (summary,) = await checked(ams, Answers("new", SILENT, ""))
+    _, (summary, *_) = await checked(ams, Answers("new", SILENT, ""))
     assert "0 of 12 open; unknown: 11 (no probe was possible), 1 (provision has yet" in str(summary)
 
 
@@ -107,3 +107,10 @@ async def test_a_new_node_that_sends_from_another_address_is_refused() -> None:
     ams = Answers("sees\nready", "", f"arrived {TCP} 1 10.0.0.77\nend")
     with pytest.raises(HostUnfit, match=r"fra reaches ams from 10\.0\.0\.77"):
         await checked(ams, Answers("new", "", ""))
+
+
+async def test_a_gateway_that_also_changes_the_port_is_found_by_the_datagram() -> None:
+    ams = Answers("new\nsees\nready", "", f"from 1 ::ffff:10.0.0.77\nreceived {UDP} 1\nend")
+    with pytest.raises(HostUnfit, match=r"fra reaches ams from 10\.0\.0\.77"):
+        await checked(ams, Answers("new", "", ""))
+    await checked(Answers("new\nready", "", "from 1 ::ffff:10.0.0.2\nend"), Answers("", "", ""))

@@ -11,6 +11,7 @@ from flightmode.model.member import NodeKind
 from flightmode.operations.local.cluster_dir import place, text_of
 from flightmode.operations.local.progress import ignore
 from flightmode.operations.nodes.move import move_to
+from flightmode.pki import Authority
 from tests.unit.operations.fake_cluster import Cut, World
 
 
@@ -52,6 +53,19 @@ async def test_no_node_is_removed_while_its_successor_cannot_reach_the_others(to
         await move(toml, elsewhere(before), world)
     assert world.told == []
     assert text_of(toml) == before
+
+
+async def test_no_node_is_removed_while_the_application_cannot_reach_its_successor(
+    toml: Path,
+) -> None:
+    toml.write_text(before := f'{text_of(toml)}\n[provision.apps.web]\nhost = "10.0.0.9"\n')
+    Authority.load(toml.parent / "ca").issue_client("web").save(
+        toml.parent / "apps/web/tls", "client"
+    )
+    world = World(port_check="new\nsees\nready\ntried 10.9.0.2/tcp/5432 silent\nend\n")
+    with pytest.raises(HostUnfit, match=r"web .* can't reach vie .* on 5432/tcp"):
+        await move(toml, elsewhere(before), world)
+    assert world.told == []
 
 
 async def test_a_move_that_was_cut_off_goes_on(toml: Path) -> None:
