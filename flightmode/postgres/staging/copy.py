@@ -105,7 +105,7 @@ class Staging:
         """
         await self._check_user()
         for port in ports:
-            check_port_free(self._own.host, port)
+            check_port_free(self._own.host, port, on_all=self._own.behind_nat)
         if wishes.scrub is not None:
             scrub.chosen(await databases(self._own), wishes.database)
         if wishes.roles:

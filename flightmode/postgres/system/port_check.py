@@ -22,6 +22,8 @@ def check_port_free(host: str, port: int, *, on_all: bool = False) -> None:
     for family, kind, protocol, _, address in found:
         with socket.socket(family, kind, protocol) as trial:
             trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            if family == socket.AF_INET6:
+                trial.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
             try:
                 trial.bind(address)
             except OSError as wrong:

@@ -11,6 +11,7 @@ from flightmode.model.member import NodeKind
 from flightmode.operations.local.cluster_dir import place, text_of
 from flightmode.operations.local.progress import ignore
 from flightmode.operations.nodes.move import move_to
+from flightmode.operations.nodes.replace import replace_text
 from flightmode.pki import Authority
 from tests.unit.operations.fake_cluster import Cut, World
 
@@ -58,7 +59,7 @@ async def test_no_node_is_removed_while_its_successor_cannot_reach_the_others(to
 async def test_no_node_is_removed_while_the_application_cannot_reach_its_successor(
     toml: Path,
 ) -> None:
-    toml.write_text(before := f'{text_of(toml)}\n[provision.apps.web]\nhost = "10.0.0.9"\n')
+    replace_text(toml, before := f'{text_of(toml)}\n[provision.apps.web]\nhost = "10.0.0.9"\n')
     Authority.load(toml.parent / "ca").issue_client("web").save(
         toml.parent / "apps/web/tls", "client"
     )
