@@ -27,6 +27,7 @@ from flightmode.errors import (
 )
 from flightmode.model.contact import canonical
 from flightmode.model.member import NodeKind
+from flightmode.operations.checks.extensions import extensions_work, with_standbys
 from flightmode.operations.clients.requests import Asking
 from flightmode.operations.clients.ssh import login_of
 from flightmode.operations.local.cluster_dir import ClusterDir, place, text_of
@@ -124,6 +125,10 @@ class Replacing:
             text = f"{exchange.out} is the only machine left: replace the lost machines first"
             raise RequestWrong(text, hint="flightmode node replace --help")
         await fits(self._access, new, exchange.name, others, self._report)
+        if status["writes"] == exchange.out:
+            hosts = [host_of(here, name) for name in with_standbys(status, exchange.out)]
+            async with self._access.remotes(here, hosts) as remotes:
+                await extensions_work(here.config, exchange.out, remotes)
         # A lost machine serves no customers.
         async with without_customers(here, [*heard & {exchange.out}], self._access, self._report):
             if status["writes"] == exchange.out:

@@ -9,6 +9,7 @@ from typing import Any
 
 from flightmode.errors import HostUnreachable, RequestRefused, RequestWrong, StepFailed
 from flightmode.model.member import NodeKind
+from flightmode.operations.checks.extensions import UNLOADABLE
 from flightmode.operations.clients.requests import Asking
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
@@ -16,6 +17,7 @@ from flightmode.operations.nodes.reinstall import host_of
 from flightmode.operations.rollout.rolling import Planner, Rolling
 from flightmode.provision.apply import carry_out
 from flightmode.provision.desired import AUTHORITY, File, Wanted
+from flightmode.provision.postgres_check import DATABASES
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.rollout.etcd_members import HELD, OFFERED, memberless, moved
 from flightmode.remote.port import Ran, Remote
@@ -52,6 +54,7 @@ class World:
     """The files that each machine has got, by their paths."""
     told: list[str] = field(default_factory=list)
     when: Callable[[str], None] = lambda _: None
+    lacks_library: Collection[str] = ()
 
     def note(self, event: str) -> None:
         self.told.append(event)
@@ -193,6 +196,10 @@ class Machine:
         name = self.host.name
         if command == HELD:
             return Ran(0, self.world.held.get(name, ""), "")
+        if stdin == DATABASES.encode():
+            return Ran(0, '["shop"]', "")
+        if stdin == UNLOADABLE.encode():
+            return Ran(0, '["no vector.so"]' if name in self.world.lacks_library else "[]", "")
         if command == OFFERED:
             return Ran(0, "3.4.23+dfsg-1\n", "")
         if command.startswith(f"cat {AUTHORITY}"):

@@ -67,6 +67,13 @@ async def test_an_exchange_goes_its_way(toml: Path) -> None:
     nothing_is_unfinished(place(toml))
 
 
+async def test_the_primary_stays_if_its_standby_lacks_an_extension(toml: Path) -> None:
+    world, before = World(lacks_library={"fra"}), text_of(toml)
+    with pytest.raises(RequestRefused, match=r"queries would fail on fra: no vector\.so"):
+        await exchanging(toml, world).exchange(by("10.0.0.4"))
+    assert (world.told, text_of(toml)) == ([], before)
+
+
 async def test_an_etcd_that_can_t_join_is_found_out_before_a_member_is_struck_off(
     toml: Path,
 ) -> None:
