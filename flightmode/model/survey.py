@@ -40,6 +40,8 @@ class Readiness:
     """Some names of the indexes whose collation has another version on this machine."""
     fold_case: str = ""
     """Some names of the indexes that depend on the C library's upper and lower case."""
+    newer_extensions: str = ""
+    """Some extensions that have a newer version in a database than this machine's files."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -259,6 +259,13 @@ class LibraryMissing(Shortfall):
     level = Level.ALARM
 
 
+class ExtensionOlder(Shortfall):
+    """A node has an older version of an extension than a database uses."""
+
+    code = "FM675"
+    hint = "flightmode explain FM675"
+
+
 class CollationChanged(Shortfall):
     """Indexes were built with another version of a collation than this machine has."""
 

@@ -75,7 +75,7 @@ def little_is_left_to_replay(facts: Facts) -> Iterator[Finding]:
 
 
 def libraries_are_there(facts: Facts) -> Iterator[Finding]:
-    """Check for missing libraries.  A standby replays CREATE EXTENSION without loading them."""
+    """Check for missing or old libraries.  A standby replays CREATE EXTENSION without them."""
     for member in facts.databases():
         if member.readiness is None:
             continue
@@ -87,6 +87,9 @@ def libraries_are_there(facts: Facts) -> Iterator[Finding]:
             )
             remedy = f"apt-get install {_package(library, facts.policy.pg_major)}"
             yield lacks.LibraryMissing.found(text, member.name, remedy)
+        if newer := member.readiness.newer_extensions:
+            text = f"{member.name} has only an older version of {newer}: queries may fail there"
+            yield lacks.ExtensionOlder.found(text, member.name)
 
 
 def _package(library: str, major: int) -> str:

@@ -1,12 +1,15 @@
 """A real server checks whether it has the libraries, settings and connections to be primary."""
 
+import json
 import shutil
 from pathlib import Path
 
 import psycopg
 import pytest
 
+from flightmode.operations.checks.extensions import UNLOADABLE
 from flightmode.postgres.health.readiness import Readying
+from flightmode.postgres.sql.connection import fetch, local
 from tests.integration.postgres_server import HOST, Machine
 
 pytestmark = pytest.mark.integration
@@ -63,3 +66,19 @@ async def test_it_names_the_indexes_that_depend_on_this_machine(machine: Machine
     assert (await check.readiness(())).sorted_otherwise == "public.names (postgres)"
     await ams.sql("ALTER COLLATION german REFRESH VERSION")
     assert (await check.readiness(())).sorted_otherwise == ""
+
+
+@pytest.mark.slow
+async def test_an_extension_that_is_newer_than_its_files_is_found(machine: Machine) -> None:
+    ams = await machine.primary()
+    await ams.sql("CREATE EXTENSION hstore; CREATE EXTENSION citext VERSION '1.4'")
+    check, (look, _, answer) = Readying(ams.config), UNLOADABLE.rpartition(";")
+    assert (await check.readiness(())).newer_extensions == ""
+    await ams.sql("UPDATE pg_extension SET extversion = '1.100' WHERE extname = 'hstore'")
+    await ams.sql("UPDATE pg_proc SET prosrc = 'newer' WHERE proname = 'hstore_hash'")
+    assert (await check.readiness(())).newer_extensions == "hstore 1.100 (postgres)"
+    async with local(ams.config) as link:
+        await fetch(link, look, within_s=30)
+        ((errors,),) = await fetch(link, answer, within_s=30)
+    (error,) = json.loads(errors)
+    assert error.startswith('could not find function "newer"')

@@ -64,6 +64,7 @@ class Readying:
         self._sorted_otherwise: dict[str, list[str]] = {}
         self._fold_case: dict[str, list[str]] = {}
         """Both have names of indexes, by database.  See `collations.py`."""
+        self._newer_extensions: dict[str, list[str]] = {}
 
     async def readiness(self, proxies: tuple[str, ...]) -> Readiness:
         """See `port.SelfTest`."""
@@ -88,16 +89,18 @@ class Readying:
             libc=os.confstr("CS_GNU_LIBC_VERSION") or "",
             sorted_otherwise=collations.named(self._sorted_otherwise),
             fold_case=collations.named(self._fold_case),
+            newer_extensions=collations.named(self._newer_extensions),
         )
 
     async def _look_into(self, databases: list[str]) -> None:
-        """Read the libraries and indexes of some databases:
+        """Read the libraries, indexes and extensions of some databases:
         new ones first, then the least recently inspected."""
         known = {name: libs for name, libs in self._libraries.items() if name in databases}
         new = [name for name in databases if name not in known]
-        of_indexes = {
+        lists = {
             collations.SORTED_OTHERWISE: self._sorted_otherwise,
             collations.FOLD_CASE: self._fold_case,
+            queries.NEWER_EXTENSIONS: self._newer_extensions,
         }
         for name in [*new, *known][:_AT_ONCE]:
             try:
@@ -105,16 +108,16 @@ class Readying:
                     rows = await fetch(connection, queries.LIBRARIES, within_s=_ASK_S)
                     known.pop(name, None)
                     known[name] = tuple(str(row[0]) for row in rows)
-                    for query, indexes in of_indexes.items():
+                    for query, names in lists.items():
                         rows = await fetch(connection, query, within_s=_ASK_S)
-                        indexes[name] = [str(row[0]) for row in rows]
+                        names[name] = [str(row[0]) for row in rows]
             except PostgresError:
                 # The database was dropped or refuses logins.  Keep what is known about it.
                 continue
         self._libraries = known
-        for indexes in of_indexes.values():
-            for name in indexes.keys() - known.keys():
-                del indexes[name]
+        for names in lists.values():
+            for name in names.keys() - known.keys():
+                del names[name]
 
 
 def missing(wanted: Mapping[str, Iterable[str]], place: LibraryPath) -> list[str]:

@@ -256,6 +256,13 @@ SELECT DISTINCT probin FROM pg_proc
 WHERE probin IS NOT NULL AND prolang = (SELECT oid FROM pg_language WHERE lanname = 'c')
 """
 """The libraries of all C functions, as given to CREATE FUNCTION (pg_proc.probin)."""
+NEWER_EXTENSIONS: Final = """
+SELECT name || ' ' || installed_version FROM pg_available_extensions
+WHERE string_to_array(substring(installed_version FROM '^[0-9]+(?:[.][0-9]+)*'), '.')::numeric[]
+  > string_to_array(substring(default_version FROM '^[0-9]+(?:[.][0-9]+)*'), '.')::numeric[]
+ORDER BY 1
+"""
+"""The extensions that have a newer version in this database than in this machine's files."""
 
 STATEMENTS_END: Final = "SET statement_timeout = '4s'"
 STATEMENTS_LAST: Final = "SET statement_timeout = 0"

@@ -131,6 +131,11 @@ DEFECTS: dict[str, tuple[dict[str, object], str, str]] = {
         "FM670",
         "fra is missing the library ip4r, which the database shop uses",
     ),
+    "an extension is older": (
+        {"store": told(ready("fra", newer_extensions="vector 0.8.1 (shop)"))},
+        "FM675",
+        "fra has only an older version of vector 0.8.1 (shop)",
+    ),
     "a collation has changed": (
         {"store": told(ready("fra", sorted_otherwise="names (shop)"))},
         "FM678",
