@@ -62,13 +62,13 @@ class Answer:
 
 def protection(config: ArchiveConfig, trial: Trial, within_s: float) -> Trial:
     """Add to `trial` what the bucket keeps.  What it does not tell stays None."""
-    versioning = ask(_of_backups(config), "GET", "", "versioning=", {}, within_s)
+    versioning = ask(of_backups(config), "GET", "", "versioning=", {}, within_s)
     if versioning.status != 200:
         return trial
     status = _STATUS.search(versioning.body)
     if status is None or status[1] != b"Enabled":
         return replace(trial, keeps_versions=False)
-    lock = _LOCK.search(ask(_of_backups(config), "GET", "", "object-lock=", {}, within_s).body)
+    lock = _LOCK.search(ask(of_backups(config), "GET", "", "object-lock=", {}, within_s).body)
     days = None if lock is None else int(lock[2]) * (365 if lock[1] == b"Years" else 1)
     deletes = _deletes_versions(config, within_s)
     return replace(trial, keeps_versions=True, deletes_versions=deletes, lock_days=days)
@@ -80,20 +80,21 @@ def _deletes_versions(config: ArchiveConfig, within_s: float) -> bool | None:
     The last try asks to bypass the lock, because a key may have that right too.
     """
     name = f"{config.place.path.strip('/')}/flightmode-check-{secrets.token_hex(8)}".lstrip("/")
-    made = ask(_of_backups(config), "PUT", name, "", {"content-md5": _NO_BODY_MD5}, within_s)
+    made = ask(of_backups(config), "PUT", name, "", {"content-md5": _NO_BODY_MD5}, within_s)
     if made.version is None:
         return None
     query, answers = f"versionId={quote(made.version, safe='')}", []
     for headers in ({}, {"x-amz-bypass-governance-retention": "true"}):
-        answers.append(ask(_of_backups(config), "DELETE", name, query, headers, within_s).status)
+        answers.append(ask(of_backups(config), "DELETE", name, query, headers, within_s).status)
         if answers[-1] in (200, 204):
             return True
     # Hide the file, so that a lifecycle rule for old versions removes it.
-    ask(_of_backups(config), "DELETE", name, "", {}, within_s)
+    ask(of_backups(config), "DELETE", name, "", {}, within_s)
     return False if all(each in _REFUSED for each in answers) else None
 
 
-def _of_backups(config: ArchiveConfig) -> Bucket:
+def of_backups(config: ArchiveConfig) -> Bucket:
+    """Return the bucket of the backups."""
     return Bucket(config.place, config.secrets[KEY_ID], config.secrets[KEY])
 
 
@@ -111,6 +112,8 @@ def ask(
     ca_file = bucket.place.ca_file
     try:
         trusted = ssl.create_default_context(cafile=None if ca_file is None else str(ca_file))
+        # Accept the same private CAs as pgBackRest.  Python 3.13 demands more extensions of them.
+        trusted.verify_flags &= ~ssl.VERIFY_X509_STRICT
         try:
             answer = urllib.request.urlopen(request, timeout=within_s, context=trusted)
         except urllib.error.HTTPError as refusal:

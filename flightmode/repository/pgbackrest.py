@@ -28,12 +28,14 @@ from flightmode.model.timeline import file_name
 from flightmode.repository import ancestry_file, bucket, commands, lineage_file
 from flightmode.repository.program import error_of, run
 from flightmode.repository.settings import ArchiveConfig, conf
+from flightmode.repository.upload import upload
 
 _ANSWER_S: Final = 60.0
 _PREPARE_S: Final = 120.0
 _EXPIRE_S: Final = 3600.0
 _FOLDER_S: Final = 600.0
 """The timeout for listing one WAL folder, which has up to 1024 files."""
+_NO_PUT: Final = "invalid command 'repo-put'"
 _AT_ONCE: Final = 4
 _FOLDER: Final = re.compile("[0-9A-F]{16}")
 _STORED: Final = re.compile(r"([0-9A-F]{24}|[0-9A-F]{8}\.history)(?:-([0-9a-f]{40})(?:\.\w+)?)?")
@@ -106,8 +108,17 @@ class PgBackRest:
         argv = commands.lineage(self._config, "get", ancestry_file.NAME)
         return ancestry_file.load(await self._ask(argv))
 
-    async def _ask(self, argv: Sequence[str], given: bytes | None = None) -> str:
-        return await self._run(argv, self._answer_s, given)
+    async def _ask(self, argv: Sequence[str]) -> str:
+        return await self._run(argv, self._answer_s)
+
+    async def _put(self, argv: Sequence[str], text: str) -> None:
+        """Run a `repo-put`.  Try it each time: pgBackRest may be upgraded while we run."""
+        try:
+            await self._run(argv, self._answer_s, text.encode())
+        except ArchiveError as failure:
+            if _NO_PUT not in failure.message:
+                raise
+            await upload(self._given, argv[-1], text.encode(), self._answer_s)
 
     async def _run(
         self, argv: Sequence[str], within_s: float | None, given: bytes | None = None
@@ -119,7 +130,7 @@ class PgBackRest:
 
     async def try_out(self) -> Trial:
         name, words = f"flightmode-check-{secrets.token_hex(8)}", secrets.token_hex(32)
-        await self._ask(commands.trial(self._config, "put", name), words.encode())
+        await self._put(commands.trial(self._config, "put", name), words)
         if await self._ask(commands.trial(self._config, "get", name)) != words:
             raise ArchiveError("the backup storage returned different data than was written")
         deletes = True
@@ -138,7 +149,7 @@ class PgBackRest:
         await self._run(commands.prepare(config), _PREPARE_S)
         if len(ancestry) > 1:
             argv = commands.lineage(config, "put", ancestry_file.NAME)
-            await self._ask(argv, ancestry_file.dump(ancestry).encode())
+            await self._put(argv, ancestry_file.dump(ancestry))
         self.prepared, self._checked = True, config.stanza
 
     async def contents(self) -> Contents:
@@ -199,7 +210,7 @@ class PgBackRest:
 
     async def record(self, lineage: Lineage) -> None:
         argv = commands.lineage(self._writable, "put", lineage_file.name_of(lineage))
-        await self._ask(argv, lineage_file.dump(lineage).encode())
+        await self._put(argv, lineage_file.dump(lineage))
 
     async def _list(self, folder: str, within_s: float | None = None) -> dict[str, Any]:
         argv = commands.listing(self._config, folder)
@@ -242,7 +253,7 @@ class EndedStanza(PgBackRest):
 
     async def record(self, lineage: Lineage) -> None:
         argv = commands.lineage(self._config, "put", lineage_file.name_of(lineage))
-        await self._ask(argv, lineage_file.dump(lineage).encode())
+        await self._put(argv, lineage_file.dump(lineage))
 
     async def delete(self) -> None:
         """Delete all of its backups and WAL."""

@@ -24,6 +24,9 @@ _OPTIONS: Final = "-c statement_timeout=0 -c idle_session_timeout=0"
 """Overrides a user's global timeouts: a backup's session waits for a checkpoint, and then is idle
 while the files are copied."""
 _SINCE_17: Final = "-c transaction_timeout=0"
+_DESPITE_BAD_PAGES: Final = {"PGBACKREST_CHECKSUM_PAGE_ERROR": "n"}
+"""Since 2.60, one damaged page in a backup stops `restore` and `expire`.  Older versions print a
+warning about this variable, so commands whose output counts must not get it."""
 
 _KINDS: Final[tuple[tuple[str, type[ArchiveError]], ...]] = (
     (r"\[045\]|ArchiveDuplicateError", StoredDiffers),
@@ -71,6 +74,8 @@ async def run(
         argv = (argv[0], f"--io-timeout={min(max(within_s / 3, 5), 60):.0f}", *argv[1:])
     options = _OPTIONS if config.pg_major < 17 else f"{_OPTIONS} {_SINCE_17}"
     environment = {**_ENVIRONMENT, "PGOPTIONS": options}
+    if argv[-1] in ("restore", "expire"):
+        environment |= _DESPITE_BAD_PAGES
     try:
         ended = await process.run(argv, environment, user=user, within_s=within_s, given=given)
     except FileNotFoundError:
@@ -92,7 +97,7 @@ async def installed() -> str:
     return (await process.run((PROGRAM, "version"), _ENVIRONMENT)).output.split()[-1]
 
 
-def error_of(told: str) -> ArchiveError:
+def error_of(told: str, by: str = "pgBackRest") -> ArchiveError:
     """Build the error that matches pgBackRest's message."""
     if _TOO_OLD in told:
         text = (
@@ -129,4 +134,4 @@ def error_of(told: str) -> ArchiveError:
         return kind(f"the backup storage says {answer[1]}: {answer[2]}")
     # Cut off the dumped requests, and the hints for people who run pgBackRest by hand.
     said = re.split(r"HINT:|\*\*\*", told[max(told.find("ERROR:"), 0) :])[0]
-    return kind(f"pgBackRest says: {' '.join(said.split())[:_SHOWN]}")
+    return kind(f"{by} says: {' '.join(said.split())[:_SHOWN]}")

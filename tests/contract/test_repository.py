@@ -28,9 +28,11 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.server import Role
 from flightmode.model.timeline import History, Switch, file_name
 from flightmode.postgres.wal.retention import Archiving
+from flightmode.repository import lineage_file
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.port import Archive
 from flightmode.repository.settings import KEY, PASSPHRASE, ArchiveConfig
+from flightmode.repository.upload import upload
 from simulator.memory.repository import MemoryArchive, MemoryRepository
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, Node, need
@@ -174,6 +176,15 @@ async def test_an_empty_repository_has_nothing_and_says_so(scene: Scene) -> None
     assert (await scene.archive.contents()).backups == ()
     assert await scene.archive.segments() == {}
     assert await scene.archive.lineage() is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scene", ["directory", "s3", "sftp"], indirect=True)
+async def test_pgbackrest_reads_what_was_written_without_it(scene: Scene) -> None:
+    lineage = Lineage((Branch(History(1)),))
+    for text in ("an earlier record", lineage_file.dump(lineage)):
+        await upload(scene.config, "lineage/main/00000001.json", text.encode(), 60)
+    assert await scene.archive.lineage() == lineage
 
 
 async def test_the_storage_is_tried_out_and_nothing_is_left_there(scene: Scene) -> None:

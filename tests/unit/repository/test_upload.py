@@ -1,0 +1,147 @@
+"""Tests the writes to each kind of storage that pgBackRest 2.60 has no command for."""
+
+import hashlib
+import os
+from base64 import b64encode
+from collections.abc import AsyncIterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from flightmode import process
+from flightmode.config.backup import Backup
+from flightmode.config.storage import Kind
+from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
+from flightmode.model.archive import Branch, Lineage
+from flightmode.model.timeline import History
+from flightmode.repository import bucket, commands, lineage_file
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.program import error_of, run
+from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, SSH_KEY, ArchiveConfig
+from flightmode.repository.sftp import asyncssh  # type: ignore[attr-defined]
+from flightmode.repository.upload import upload
+
+LINEAGE = Lineage((Branch(History(1)),))
+OF_2_60 = "ERROR: [048]: invalid command 'repo-put'\n"
+
+
+@pytest.fixture
+def config(tmp_path: Path) -> ArchiveConfig:
+    place = Backup(kind=Kind.DIRECTORY, path=str(tmp_path / "files"))
+    secrets, rooms = dict.fromkeys((PASSPHRASE, KEY, KEY_ID), "open"), [tmp_path] * 4
+    return ArchiveConfig("main", place, secrets, *rooms, 5432, os.getuid(), os.getgid())
+
+
+def stored(config: ArchiveConfig) -> dict[str, tuple[str, int]]:
+    """Return each file of the storage with its content and mode."""
+    files = (each for each in Path(config.place.path).rglob("*") if each.is_file())
+    return {
+        str(each.relative_to(config.place.path)): (each.read_text(), each.stat().st_mode & 0o777)
+        for each in files
+    }
+
+
+def refuse_with(monkeypatch: pytest.MonkeyPatch, told: str) -> None:
+    async def refuse(*_: object, **__: object) -> str:
+        raise error_of(told)
+
+    monkeypatch.setattr("flightmode.repository.pgbackrest.run", refuse)
+
+
+async def test_the_lineage_is_stored_by_a_pgbackrest_without_repo_put(
+    config: ArchiveConfig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refuse_with(monkeypatch, OF_2_60)
+    await PgBackRest(config).record(LINEAGE)
+    await PgBackRest(config).ended("old").record(LINEAGE)
+    record = (lineage_file.dump(LINEAGE), 0o640)
+    assert stored(config) == {f"lineage/{each}/00000001.json": record for each in ("main", "old")}
+
+
+async def test_another_failure_of_repo_put_is_reported(
+    config: ArchiveConfig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refuse_with(monkeypatch, "ERROR: [049]: unable to connect")
+    with pytest.raises(ArchiveUnreachable):
+        await PgBackRest(config).record(LINEAGE)
+
+
+async def test_a_directory_that_cannot_be_written_is_an_error(config: ArchiveConfig) -> None:
+    (config.home / "files").touch()
+    with pytest.raises(ArchiveError, match="the backup storage says: mkdir"):
+        await upload(config, "a/b", b"x", 60)
+
+
+@pytest.mark.parametrize(
+    ("status", "kind"),
+    [(200, None), (0, ArchiveUnreachable), (503, ArchiveUnreachable), (403, ArchiveRefused)],
+)
+async def test_only_a_bucket_that_says_200_has_the_file(
+    config: ArchiveConfig,
+    monkeypatch: pytest.MonkeyPatch,
+    status: int,
+    kind: type[ArchiveError] | None,
+) -> None:
+    def ask(
+        _: object, method: str, name: str, __: str, more: Mapping[str, str], ___: float, body: bytes
+    ) -> bucket.Answer:
+        assert (method, name, body) == ("PUT", "flightmode/a/b", b"x")
+        assert more["content-md5"] == b64encode(hashlib.md5(b"x").digest()).decode()
+        return bucket.Answer(status)
+
+    monkeypatch.setattr(bucket, "ask", ask)
+    writing = upload(replace(config, place=Backup(kind=Kind.S3)), "a/b", b"x", 60)
+    if kind is None:
+        await writing
+    else:
+        with pytest.raises(kind):
+            await writing
+
+
+@pytest.fixture
+async def over_sftp(config: ArchiveConfig) -> AsyncIterator[ArchiveConfig]:
+    """An in-process server with two keys.  pgBackRest is shown the ECDSA key."""
+    kinds = ("ssh-ed25519", "ssh-ed25519", "ecdsa-sha2-nistp256")
+    client, *keys = map(asyncssh.generate_private_key, kinds)
+    client.write_private_key(config.secrets_dir / SSH_KEY)
+    allowed = asyncssh.import_authorized_keys(client.export_public_key().decode())
+    async with asyncssh.listen(
+        "127.0.0.1", server_host_keys=keys, authorized_client_keys=allowed, sftp_factory=True
+    ) as server:
+        place = Backup(
+            kind=Kind.SFTP,
+            path=config.place.path,
+            host="127.0.0.1",
+            port=server.get_port(),
+            user="backups",
+            host_fingerprint=hashlib.sha256(keys[1].public_data).hexdigest(),
+        )
+        yield replace(config, place=place)
+
+
+@pytest.mark.slow
+async def test_a_file_is_replaced_over_sftp(over_sftp: ArchiveConfig) -> None:
+    for content in (b"the first", b"second"):
+        await upload(over_sftp, "a/b", content, 60)
+    assert stored(over_sftp) == {"a/b": ("second", 0o640)}
+
+
+@pytest.mark.slow
+async def test_a_server_with_another_key_gets_nothing(over_sftp: ArchiveConfig) -> None:
+    place = over_sftp.place.model_copy(update={"host_fingerprint": "0" * 64})
+    with pytest.raises(ArchiveRefused, match="host_fingerprint"):
+        await upload(replace(over_sftp, place=place), "a/b", b"x", 60)
+    assert stored(over_sftp) == {}
+
+
+async def test_a_damaged_page_stops_no_restore_and_no_expiry(
+    config: ArchiveConfig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def setting(_: Sequence[str], names: Mapping[str, str], **__: object) -> process.Ended:
+        return process.Ended(0, names.get("PGBACKREST_CHECKSUM_PAGE_ERROR", ""), "")
+
+    monkeypatch.setattr(process, "run", setting)
+    asked = commands.restore(config, config.home, "F"), commands.expire_wal(config, 1)
+    found = [await run(config, each, within_s=9) for each in (*asked, commands.info(config))]
+    assert found == ["n", "n", ""]
