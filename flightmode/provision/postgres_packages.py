@@ -26,9 +26,14 @@ _PIN: Final = "preferences.d/flightmode-pgdg.pref"
 FILES: Final = (f"/etc/apt/{_SOURCE}", f"/etc/apt/{_PIN}")
 _TAKEN: Final = (
     "/^postgresql-(.+-)?[0-9]+(-.+)?$/ postgresql-common postgresql-common-dev "
-    f"postgresql-client-common libpq5 libpq-dev {PROGRAM}"
+    f"postgresql-client-common /^lib/ src:gdal src:proj {PROGRAM}"
 )
-"""The packages that PGDG may replace.  Not `postgresql`, which would bring each new major."""
+"""The packages that PGDG may replace.  Not `postgresql`, which would bring each new major.
+
+Its extensions need its own builds of libraries, such as GEOS, GDAL and PROJ for PostGIS.
+"""
+_RENAMED: Final = "libgeos-c1v5"
+"""Debian 12's library, which PGDG's build replaces under another name."""
 _BACKREST: Final = {16: "2.50", 17: "2.54", 18: "2.55.1"}
 """The oldest pgBackRest that we use for each major version.  Debian 12's refuses all three."""
 _CLUSTERS: Final = "/etc/postgresql-common/createcluster.d"
@@ -79,7 +84,7 @@ def backrest_for(major: int) -> str:
 def install_step(needs: Needs, *, adds_source: bool = False, has: Collection[str] = ()) -> Step:
     """Install what is missing.  `adds_source` and the packages that it `has` only change the title.
 
-    It removes no package, and upgrades an installed one only if another needs that.
+    It removes no package but `_RENAMED`, and upgrades an installed one only if another needs that.
     """
     prepare = f"""etc=/etc/apt
 get() {{ apt-get {OPTIONS} "$@"; }}
@@ -183,5 +188,8 @@ if [ -n "$lacking" ]; then
     else echo "Check cluster.postgres_major and postgres.extensions in flightmode.toml"; fi >&2
     exit 1
 fi
-get install $dry -q -y --no-install-recommends --no-remove $missing
+set -- -q -y --no-install-recommends
+gone=$(get install --simulate "$@" $missing 2>/dev/null | awk '$1 == "Remv" {{ print $2 }}')
+[ "$gone" = {_RENAMED} ] || set -- "$@" --no-remove
+get install $dry "$@" $missing
 """
