@@ -289,7 +289,7 @@ above={shlex.quote(data)}
 while [ ! -d "$above" ]; do above=$(dirname "$above"); done
 [ "$(stat -c %d "$above")" = "$(stat -c %d "$1")" ] || set -- "$1" "$above"
 for at; do
-    echo "free $(df -Pm "$at" | awk 'NR==2 {{ print $4 }}') $at"
+    echo "free $(df -PB1M "$at" | awk 'NR==2 {{ print $4 }}') $at"
     probe=$(mktemp "$at/.flightmode-fsync.XXXXXX")
     began=$(date +%s%N)
     dd if=/dev/zero of="$probe" bs=8k count=100 oflag=dsync conv=notrunc 2>/dev/null
@@ -306,7 +306,8 @@ def _data_in(wanted: Wanted) -> str:
     data, user = shlex.quote(wanted.data_dir), shlex.quote(wanted.postgres_user)
     return f"""[ -z "$(ls -A {data} 2>/dev/null)" ] || echo data
 above=$(dirname {data})
-if runuser -u {user} -- test -w "$above" 2>/dev/null; then echo "above {Above.THEIRS}"
+if runuser -u {user} -- sh -c '[ -w "$0" ]' "$above" 2>/dev/null; then
+    echo "above {Above.THEIRS}"
 elif [ -z "$(ls -A "$above" 2>/dev/null | grep -vx 'lost+found')" ]; then echo "above {Above.BARE}"
 elif [ "$above" != / ] && [ "$(stat -c '%a %U' "$above")" = "755 root" ]; then
     echo "above {Above.ROOT_S}"

@@ -116,7 +116,7 @@ refuse() {{
         "Name a new directory, such as {SOCKET_DIR}" >&2
     exit 1
 }}
-is_writable() {{ runuser -u "$user" -- test -w "$dir" -a -x "$dir" </dev/null; }}
+is_writable() {{ runuser -u "$user" -- sh -c '[ -w "$0" ] && [ -x "$0" ]' "$dir" </dev/null; }}
 {too_long}{parents}umask 022
 mkdir -p "$dir" || refuse "it can't be created"
 is_writable && exit 0

@@ -35,7 +35,7 @@ _CACHE: Final = f"{ROOT}/cache"
 _PYTHON: Final = "/usr/bin/python3"
 _SHELL: Final = "bash --norc -e -o pipefail -c"
 """Runs `app.build` and `app.migrate`.  In `a; b` and in `a | b`, a failure of `a` counts too."""
-_FREE_MB: Final = f"$(df -m --output=avail {ROOT} | tail -n 1)"
+_FREE_MB: Final = f"$(df -B1M --output=avail {ROOT} | tail -n 1)"
 
 
 def units_of(config: Config) -> list[str]:
