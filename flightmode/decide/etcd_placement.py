@@ -13,8 +13,8 @@ from flightmode.model.server import Run
 from flightmode.model.view import View
 
 _FARTHER_MS = 50
-"""A witness this much farther away than the standby adds over a second to each takeover.  That is
-about what etcd's election adds to the loss of a standby whose member leads."""
+"""A witness this much farther away than the standby adds about a second to a takeover's 25 round
+trips.  That is about what etcd's election adds to the loss of a standby whose member leads."""
 
 
 def better_place(view: View, etcd: Placement) -> str | None:
