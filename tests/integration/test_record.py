@@ -89,6 +89,15 @@ async def plant_values(here: Live, leader: str) -> None:
         await until(is_quoted, "a finding to quote the value", 90)
 
 
+def files_keep_no_value(here: Live) -> None:
+    for node in NODES:
+        files = list((locations_of(here.cluster.config, node).state_dir / FILE).parent.iterdir())
+        assert {each.stat().st_mode & 0o777 for each in files} == {0o600}
+        stored = b"".join(each.read_bytes() for each in files)
+        assert b'"hurts":true' in stored
+        assert SECRET.encode() not in stored
+
+
 async def test_the_record_tells_a_failover_and_holds_no_values() -> None:
     async with live(lambda nodes: LoopbackLab((*nodes, APP))) as here:
         cluster, old = here.cluster, (await here.whole()).state.leader
@@ -144,9 +153,4 @@ async def test_the_record_tells_a_failover_and_holds_no_values() -> None:
         logged = {each.code for each in events if each.kind == Kind.POSTGRES_ERROR}
         assert logged >= {sqlstate for sqlstate, _ in MISTAKES}
         assert SECRET in locations_of(cluster.config, old).postgres_log.read_text()
-        for node in NODES:
-            files = list((locations_of(cluster.config, node).state_dir / FILE).parent.iterdir())
-            assert {each.stat().st_mode & 0o777 for each in files} == {0o600}
-            stored = b"".join(each.read_bytes() for each in files)
-            assert b'"hurts":true' in stored
-            assert SECRET.encode() not in stored
+        files_keep_no_value(here)
