@@ -1,0 +1,142 @@
+"""What keeps an import from losing rows or harming its source.
+
+Each comparison opens many sessions, so the core tier's guards share one import.
+"""
+
+from typing import Any
+
+import psycopg
+import pytest
+
+from flightmode.errors import CopyDiffers, ImportOpen, ImportRefused, NotFollowing
+from flightmode.operations.imports import follow
+from flightmode.operations.imports.actions import perform
+from flightmode.operations.local.progress import News
+from flightmode.postgres.imports.archive import Archive
+from flightmode.postgres.imports.facts import Request
+from flightmode.postgres.imports.session import reader
+from flightmode.postgres.imports.source import Source
+from flightmode.postgres.imports.subscription import Subscription
+from flightmode.postgres.imports.target import Target
+from tests.integration.import_bed import Managed
+from tests.integration.postgres_server import Machine
+from tests.integration.test_import import OURS, Bed, source  # noqa: F401
+from tests.wait import until
+
+# ruff: noqa: F811
+pytestmark = pytest.mark.integration
+
+SHOP = """
+CREATE TABLE orders (id serial PRIMARY KEY, n int); INSERT INTO orders (n) VALUES (1);
+CREATE TABLE keyless AS SELECT 1 AS n;
+CREATE TABLE deferred (n int PRIMARY KEY DEFERRABLE); INSERT INTO deferred VALUES (1);
+CREATE UNLOGGED TABLE cache (n int PRIMARY KEY);
+CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM orders; SELECT lo_from_bytea(7001, 'a');
+ALTER DATABASE legacy SET timezone = 'Asia/Tokyo';
+"""
+CHANGES = """
+INSERT INTO orders (n) VALUES (2); UPDATE keyless SET n = 2; UPDATE deferred SET n = 2;
+INSERT INTO cache VALUES (2); SELECT lo_put(7001, 0, 'b');
+"""
+ALL = """
+SELECT ARRAY(SELECT o::text FROM orders AS o ORDER BY id), ARRAY(TABLE keyless),
+  ARRAY(TABLE deferred), ARRAY(TABLE cache), lo_get(7001), current_setting('timezone'),
+  (SELECT last_value FROM orders_id_seq)
+"""
+IS_READ = "SELECT active FROM pg_replication_slots"
+APPLIES = """
+SELECT subsynccommit, rolsuper FROM pg_subscription JOIN pg_roles AS r ON r.oid = subowner
+"""
+
+
+@pytest.fixture
+async def bed(machine: Machine, source: Managed, monkeypatch: pytest.MonkeyPatch) -> Bed:
+    monkeypatch.setattr(follow, "_POLL_S", 0.02)
+    node = await machine.primary()
+    await node.sql("CREATE DATABASE shop OWNER app")
+    source.sql(SHOP)
+    return Bed(source, node)
+
+
+async def test_an_import_ends_only_with_a_copy_that_equals_its_quiet_source(bed: Bed) -> None:
+    await bed.ask("import", follow=True)
+    # A commit that only our primary has must not let the source forget it.
+    assert await bed.node.sql(APPLIES) == [("on", False)]
+    with pytest.raises(ImportOpen):
+        await bed.ask("import")
+    async with reader(Source.parse(bed.source.url_with_password)) as link:
+        with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+            await link.execute("DELETE FROM public.orders")
+    # The source would refuse these updates if a table without a usable key were published.
+    bed.source.sql(CHANGES)
+
+    await _status_names_each_problem(bed)
+    await _finish_refuses_before_it_compares(bed)
+    await _finish_refuses_a_write_during_the_comparison(bed)
+    await _finish_refuses_a_copy_with_another_value(bed)
+
+    assert (await bed.ask("finish"))["state"] == "finished"
+    assert bed.sql(ALL) == bed.source.sql(ALL)
+    assert bed.sql("TABLE total") == [(2,)]
+    assert await bed.is_clean()
+
+
+@pytest.mark.slow
+async def test_a_restore_that_changes_a_row_leaves_nothing(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    restore = Archive.restore
+
+    async def faulty(*arguments: Any) -> None:
+        await restore(*arguments)
+        bed.sql("UPDATE orders SET n = 9", (await bed.node.sql(OURS))[0][0])
+
+    monkeypatch.setattr(Archive, "restore", faulty)
+    with pytest.raises(CopyDiffers, match=r"restored rows differ .* public\.orders$"):
+        await bed.ask("import", follow=True)
+    assert await bed.is_clean()
+
+
+async def _status_names_each_problem(bed: Bed) -> None:
+    """The subscription stays off, as after a finish that was cut off."""
+    (record,) = await Target(bed.node.config).records()
+    await Subscription(Target(bed.node.config), record).switch(on=False)
+    await until(lambda: bed.source.sql(IS_READ), "the slot to be free", equals=[(False,)])
+    bed.source.sql("CREATE INDEX later ON orders (n)")
+    bed.sql("CREATE TABLE mine ()")
+    problems = await bed.problems()
+    for each in ("no changes arrive", "schema has changed in public.orders", "has public.mine"):
+        assert each in problems
+
+
+async def _finish_refuses_before_it_compares(bed: Bed) -> None:
+    with pytest.raises(ImportRefused, match=r"not empty: it has public\.mine"):
+        await bed.ask("finish")
+    bed.sql("DROP TABLE mine")
+    with pytest.raises(NotFollowing, match=r"schema has changed in public\.orders"):
+        await bed.ask("finish")
+    bed.source.sql("DROP INDEX later")
+    with psycopg.connect(bed.source.url_with_password) as late:
+        late.execute("UPDATE orders SET n = 3")
+        with pytest.raises(CopyDiffers, match="a transaction is open"):
+            await bed.ask("finish")
+
+
+async def _finish_refuses_a_write_during_the_comparison(bed: Bed) -> None:
+    writes = {"UPDATE keyless SET n = 4": "keyless", "SELECT nextval('orders_id_seq')": "id_seq"}
+    for statement, name in writes.items():
+
+        def write_late(news: News, statement: str = statement) -> None:
+            if news == "refreshing materialized views":
+                bed.source.sql(statement)
+
+        with pytest.raises(CopyDiffers, match=f"still writes to the source: .*{name}"):
+            await perform(bed.node.config, Request("finish"), write_late)
+
+
+async def _finish_refuses_a_copy_with_another_value(bed: Bed) -> None:
+    copy = (await bed.node.sql(OURS))[0][0]
+    bed.sql("UPDATE orders SET n = -n", copy)
+    with pytest.raises(CopyDiffers, match=r"differs from the source in public\.orders\."):
+        await bed.ask("finish")
+    bed.sql("UPDATE orders SET n = -n", copy)
