@@ -29,7 +29,8 @@ _WITH_THE_SERVER: Final = """amcheck bloom btree_gin btree_gist citext cube dbli
 dict_xsyn earthdistance file_fdw fuzzystrmatch hstore intarray isn lo ltree moddatetime pageinspect
 pg_buffercache pg_freespacemap pg_prewarm pg_trgm pg_visibility pg_walinspect pgcrypto pgrowlocks
 pgstattuple plpgsql postgres_fdw seg sslinfo tablefunc tcn tsm_system_rows tsm_system_time unaccent
-uuid-ossp xml2"""
+uuid-ossp xml2 autoinc insert_username intagg pg_logicalinspect pg_surgery refint
+adminpack old_snapshot"""
 _WITH_POSTGIS: Final = """postgis postgis_raster postgis_sfcgal postgis_tiger_geocoder
 postgis_topology address_standardizer"""
 

@@ -73,3 +73,8 @@ def test_preloads_follow_the_user_s_own(extensions: str, own: str, loaded: str |
 def test_pg_cron_needs_no_login_unless_the_user_has_set_it_up(own: str, workers: str) -> None:
     found = dict(parameters_of(config('["pg_cron"]', own)))
     assert found.get("cron.use_background_workers") == workers
+
+
+def test_the_rare_extensions_that_come_with_the_server_need_no_package() -> None:
+    names = config('["autoinc", "intagg", "pg_surgery", "refint"]').postgres.extensions
+    assert packages_of(names, 18) == ()
