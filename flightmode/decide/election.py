@@ -68,6 +68,12 @@ def promised(view: View) -> bool:
     return view.now_s < view.granted_until_s
 
 
+def _may_have_promised(view: View) -> bool:
+    """Whether a promise of an earlier agent process may still run. It lasts one ttl at most."""
+    since_s = view.store.first_read_s
+    return since_s is None or view.now_s - since_s < lease_s(view)
+
+
 def _reason(view: View) -> str | None:
     """The reason to claim (S3.1). Only a node in the recorded sync set can have one (I5)."""
     state = state_of(view)
@@ -77,8 +83,9 @@ def _reason(view: View) -> str | None:
         return state.handover.why
     if promised(view):
         return None
-    if state.upgrade is not None and state.upgrade.phase is Phase.RETURNING:
-        return f"the upgrade to PostgreSQL {state.upgrade.new_major} was given up"
+    upgrade = state.upgrade
+    if upgrade is not None and upgrade.phase is Phase.RETURNING and not _may_have_promised(view):
+        return f"the upgrade to PostgreSQL {upgrade.new_major} was given up"
     if silent_for_s(view) >= lease_s(view):
         return f"{state.leader} has been silent for {silent_for_s(view):.1f} s"
     return _lost(view)

@@ -95,3 +95,14 @@ def test_the_lead_is_not_handed_back_to_a_primary_that_may_have_run_pg_upgrade(
     )
     after = swapped(given)
     assert (after and after.leader) == leader
+
+
+@pytest.mark.parametrize(("runs_s", "leader"), [(0.0, None), (7.9, None), (8.0, "fra")])
+def test_a_new_agent_outwaits_a_forgotten_promise_before_it_brings_the_old_version_back(
+    runs_s: float, leader: str | None
+) -> None:
+    known = store(state=in_phase(Phase.RETURNING, ttl_s=8.0))
+    known = replace(known, first_read_s=NOW_S - runs_s, state_changed_s=NOW_S)
+    stopped = Server(Run.STOPPED, OF_STANDBY)
+    after = swapped(view("fra", store=known, server=stopped, major=at(Stage.PREPARED)))
+    assert (after and after.leader) == leader
