@@ -7,7 +7,9 @@ from flightmode.model.cluster import Request, RequestKind
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.fault import Fault
+from simulator.history import Restored
 from simulator.host import WALL_S
+from simulator.major_directories import restore
 from simulator.node import CLUSTER, SimNode
 from simulator.processes import PRIMARY, STANDBY
 from simulator.store import Moods
@@ -422,6 +424,16 @@ class Faults(StoreFaults):
         hangs = self._world.nodes[node].upgrade_disk.hangs
         hangs.add(fault.other)
         self._for(fault, lambda: hangs.discard(fault.other))
+
+    def _restore(self, fault: Fault, node: str) -> None:
+        """A person moves a failed upgrade's directories away, and restores the backups there.
+
+        The backups lack the last `amount` records of WAL.
+        """
+        world = self._world
+        sim = world.nodes[node]
+        rows = restore(world.servers[node], sim.upgrade_disk, int(fault.amount))
+        world.history.add(Restored(world.loop.time(), node, rows))
 
     def _ask_briefly(self, fault: Fault, node: str) -> None:
         """The request expires `amount` seconds later, perhaps while it is being carried out."""

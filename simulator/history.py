@@ -122,6 +122,15 @@ class Extended:
 
 
 @dataclass(frozen=True, slots=True)
+class Restored:
+    """A person has replaced a node's data with that of the backups."""
+
+    at_s: float
+    node: str
+    holds: frozenset[int]
+
+
+@dataclass(frozen=True, slots=True)
 class Promised:
     """A standby has promised its leader not to claim (S6)."""
 
@@ -376,6 +385,7 @@ Fact = (
     | TimelineBegan
     | Extended
     | Promised
+    | Restored
     | PermissionEnded
     | RanBeside
     | Killed

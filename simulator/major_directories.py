@@ -30,6 +30,23 @@ class Disk:
     """The names of the methods that fail, and of those that don't end."""
 
 
+def restore(server: SimServer, disk: Disk, lacks: int) -> frozenset[int]:
+    """Replace all that an upgrade has left with an earlier state, and return the rows in that."""
+    old = server.data
+    assert old is not None, "the model takes its backups from the data directory"
+    data = replace(old.copy_of(), signal=False, linked=False, control_state="shut down")
+    data.wal.cut(len(data.wal.records) - lacks)
+    data.add_placeholders((old.newest_timeline() + 1,))
+    record = data.wal.write(data.branch(), "shutdown", 120)
+    data.wal.flush()
+    data.wrote_checkpoint(record)
+    data.wal.begin = record.start
+    server.kept.append(old)
+    server.data = data
+    disk.progress, disk.new, disk.upgraded = Progress(), None, False
+    return data.wal.rows()
+
+
 class SimDirectories:
     """Implements `postgres.major.port.MajorUpgrade`."""
 

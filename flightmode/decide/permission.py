@@ -117,7 +117,9 @@ def swap(view: View, purpose: Purpose, state: ClusterState) -> SwapState:
     """A swap that replaces the observed state with `state`. Every swap is also a renewal."""
     ttl_s = _ttl_to_record_s(view) if state.leader == view.me.name else state.ttl_s
     if state.upgrade is not None and state.leader != state_of(view).leader:
-        state = replace(state, upgrade=state.upgrade.under_new_leader(state.reason, view.wall_s))
+        forced = state.leader not in state_of(view).sync
+        ended = state.upgrade.under_new_leader(state.reason, view.wall_s, forced=forced)
+        state = replace(state, upgrade=ended)
     after = replace(state, renewal=state_of(view).renewal + 1, ttl_s=ttl_s)
     return SwapState(purpose, view.store.state_revision, after)
 

@@ -38,7 +38,7 @@ class Phase(StrEnum):
     """Clients are served by the new version.  Extensions and statistics are updated."""
     DONE = "done"
     FAILED = "failed"
-    """The cluster keeps the old version, with every commit."""
+    """The cluster keeps the old version, with every commit unless `may_lack_commits`."""
 
 
 ENDED: Final = (Phase.DONE, Phase.FAILED)
@@ -86,6 +86,8 @@ class Upgrade:
     """When the hold began."""
     stopped_at: Lsn = NOWHERE
     """The old primary's last checkpoint.  Once it is set, pg_upgrade may have run there."""
+    stopped_timeline: int = 0
+    """The timeline of that checkpoint.  A directory that is restored later has a higher one."""
     new_identifier: str = ""
     standby_built: bool = False
     """The swap counted on the standby's new directory.  Otherwise the standby needs a copy."""
@@ -95,6 +97,14 @@ class Upgrade:
     ended_wall_s: float | None = None
     why: str = ""
     """Why the upgrade was given up, or what went wrong after the swap."""
+    may_lack_commits: bool = False
+    """A person has ended it, by a forced failover or by a restore."""
+
+    @property
+    def keeps(self) -> str:
+        """What the cluster has after a failure."""
+        has = ", but may lack the last commits" if self.may_lack_commits else " with every commit"
+        return f"PostgreSQL {self.old_major}{has}"
 
     @property
     def deadline_wall_s(self) -> float:
@@ -103,11 +113,12 @@ class Upgrade:
             return self.began_wall_s + PREPARES_S
         return self.held_wall_s + self.within_s
 
-    def under_new_leader(self, reason: str, wall_s: float) -> "Upgrade":
+    def under_new_leader(self, reason: str, wall_s: float, *, forced: bool) -> "Upgrade":
         """Return the record after a change of leader, which ends an upgrade before its swap."""
         if self.phase in SWAPPED or self.phase in ENDED:
             return self
-        return replace(self, phase=Phase.FAILED, why=self.why or reason, ended_wall_s=wall_s)
+        failed = replace(self, phase=Phase.FAILED, why=self.why or reason, ended_wall_s=wall_s)
+        return replace(failed, may_lack_commits=forced)
 
     def major_of(self, system_identifier: str) -> int | None:
         """Return the major of the data with this identifier, or None if the record doesn't know."""

@@ -39,7 +39,7 @@ def sentence(upgrade: Upgrade) -> str:
         case Phase.DONE:
             said = f"the upgrade to {new} is complete"
         case Phase.FAILED:
-            said = f"the upgrade to {new} failed, and the cluster keeps {old} with every commit"
+            said = f"the upgrade to {new} failed, and the cluster keeps {upgrade.keeps}"
         case never:
             assert_never(never)
     return said

@@ -10,6 +10,7 @@ from simulator.history import (
     Acknowledged,
     BecamePrimary,
     History,
+    Restored,
     Seen,
     Standing,
     StateChanged,
@@ -21,11 +22,13 @@ def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[V
 
     A person who forces a failover accepts that the new leader lacks some of it, unless that node
     was in the sync set.  They also accept what the old leader tells clients until it learns of the
-    failover.
+    failover.  A person who restores the leader's data accepts what that lacks, but only once the
+    leader has given up the standby.
     """
     kept: dict[int, str] = {}
     claimed: StateChanged | None = None
     overruled = Overruled()
+    restored: Restored | None = None
     for fact in history.facts:
         overruled.heard(fact)
         match fact:
@@ -34,6 +37,12 @@ def nothing_acknowledged_is_lost(history: History, policy: Policy) -> Iterator[V
                 counted_on = fact.old is not None and new.leader in fact.old.sync
                 if FORCED in new.reason and not counted_on:
                     kept = {row: how for row, how in kept.items() if row in fact.holds}
+            case Restored():
+                restored = fact
+            case StateChanged(new=ClusterState(sync=()) as new) if restored is not None:
+                if new.leader == restored.node:
+                    kept = {row: how for row, how in kept.items() if row in restored.holds}
+                restored = None
             case Acknowledged() | Seen():
                 others = not _of_leader(fact.node, claimed)
                 if others and overruled.excuses(fact.node, fact.at_s):

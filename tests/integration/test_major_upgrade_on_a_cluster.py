@@ -3,6 +3,9 @@
 The first attempt loses the primary's agent while pg_upgrade runs, and the second one succeeds.
 """
 
+import time
+from pathlib import Path
+
 import psycopg
 import pytest
 
@@ -11,6 +14,7 @@ from flightmode.demo.cluster.api_client import until_well
 from flightmode.demo.cluster.cluster import DemoCluster, Picture
 from flightmode.demo.cluster.names import APP, DATABASES, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.demo.lab.port import Lab
 from flightmode.demo.load.ledger import Outcome, check, write_gap
 from flightmode.demo.load.proxied import Application
 from flightmode.model.cluster import Mode
@@ -19,6 +23,7 @@ from flightmode.model.major_upgrade import ENDED, PATH, Phase, Upgrade
 from tests.integration.live_cluster import Live, needs_servers
 from tests.integration.postgres_server import FLAVOURS, need
 from tests.integration.server_dirs import with_logs
+from tests.integration.test_backups import listed
 from tests.integration.test_end_to_end import PATIENT
 from tests.wait import until
 
@@ -79,9 +84,16 @@ async def announced_major(cluster: DemoCluster) -> int:
         return link.info.server_version // 10000
 
 
-async def lose_the_agent_in_pg_upgrade(live: Live) -> None:
-    cluster, name = live.cluster, await ask(live)
-    leader = (await live.picture()).state.leader
+def both_majors(lab: Lab) -> Path:
+    """Put 15 and 18 side by side, and return the programs of 15."""
+    for flavour in ("15", "18"):
+        (lab.scratch / f"postgresql-{flavour}").symlink_to(FLAVOURS[flavour].bin_dir.parent)
+    return lab.scratch / "postgresql-15" / "bin"
+
+
+async def kill_the_agent_in_pg_upgrade(live: Live, name: str) -> str:
+    """Return the leader's name."""
+    cluster, leader = live.cluster, (await live.picture()).state.leader
 
     def links(picture: Picture) -> bool:
         return stage(picture, leader) is Stage.BUILDING or has_ended(picture, name)
@@ -91,6 +103,12 @@ async def lose_the_agent_in_pg_upgrade(live: Live) -> None:
     agent = cluster.process(leader, "agent")
     agent.kill()
     await agent.wait()
+    return leader
+
+
+async def lose_the_agent_in_pg_upgrade(live: Live) -> None:
+    cluster, name = live.cluster, await ask(live)
+    leader = await kill_the_agent_in_pg_upgrade(live, name)
     await cluster.start_agent(leader)
     upgrade = await ended(live, name)
     print(f"the first attempt: {upgrade}")
@@ -104,40 +122,76 @@ async def lose_the_agent_in_pg_upgrade(live: Live) -> None:
 async def test_clients_only_wait_and_no_commit_is_lost(fails_first: bool) -> None:
     need("18")
     clock = SystemClock()
-    async with with_logs(LoopbackLab((*NODES, APP))) as lab:
-        for flavour in ("15", "18"):
-            (lab.scratch / f"postgresql-{flavour}").symlink_to(FLAVOURS[flavour].bin_dir.parent)
-        old = lab.scratch / "postgresql-15" / "bin"
-        async with DemoCluster(lab, old, timing=PATIENT) as cluster:
-            app = cluster.directory / "app.toml"
-            app.write_text(f"{app.read_text()}hold_for_s = {WITHIN_S}\n")
-            await cluster.start()
-            await cluster.make_database()
-            live = Live(cluster, lab, cluster.operator_toml())
-            async with Application(cluster.proxied(), writers=4, clock=clock) as clients:
-                await clients.prepare()
-                clients.start()
+    async with (
+        with_logs(LoopbackLab((*NODES, APP))) as lab,
+        DemoCluster(lab, both_majors(lab), timing=PATIENT) as cluster,
+    ):
+        app = cluster.directory / "app.toml"
+        app.write_text(f"{app.read_text()}hold_for_s = {WITHIN_S}\n")
+        await cluster.start()
+        await cluster.make_database()
+        live = Live(cluster, lab, cluster.operator_toml())
+        async with Application(cluster.proxied(), writers=4, clock=clock) as clients:
+            await clients.prepare()
+            clients.start()
+            await write_again(clients)
+            if fails_first:
+                await lose_the_agent_in_pg_upgrade(live)
                 await write_again(clients)
-                if fails_first:
-                    await lose_the_agent_in_pg_upgrade(live)
-                    await write_again(clients)
-                before, asked_s = (await live.whole()).state, clock.now_s()
-                upgrade = await ended(live, await ask(live))
-                assert (upgrade.phase, upgrade.why) == (Phase.DONE, "")
-                after = (await live.picture()).state
-                assert (after.term, after.mode, after.sync) == (before.term, Mode.SYNC, before.sync)
-                await write_again(clients)
-                gap = write_gap(clients.history, fault_s=asked_s, until_s=clock.now_s())
-                print(f"writes stopped for {gap.length_s:.1f} s: {upgrade}")
-                noticed = (list(clients.faults), await announced_major(cluster))
-                # flightmode.toml still says 15.  The new standby must have every commit, too.
-                await cluster.restart_agent(upgrade.standby)
-                await live.whole()
-                await live.done("switchover")
-                await write_again(clients)
-                await live.whole()
-                await clients.stop()
-                rows, imbalance = await clients.rows(), await clients.imbalance()
+            before, asked_s = (await live.whole()).state, clock.now_s()
+            upgrade = await ended(live, await ask(live))
+            assert (upgrade.phase, upgrade.why) == (Phase.DONE, "")
+            after = (await live.picture()).state
+            assert (after.term, after.mode, after.sync) == (before.term, Mode.SYNC, before.sync)
+            await write_again(clients)
+            gap = write_gap(clients.history, fault_s=asked_s, until_s=clock.now_s())
+            print(f"writes stopped for {gap.length_s:.1f} s: {upgrade}")
+            noticed = (list(clients.faults), await announced_major(cluster))
+            # flightmode.toml still says 15.  The new standby must have every commit, too.
+            await cluster.restart_agent(upgrade.standby)
+            await live.whole()
+            await live.done("switchover")
+            await write_again(clients)
+            await live.whole()
+            await clients.stop()
+            rows, imbalance = await clients.rows(), await clients.imbalance()
     verdict = check(clients.history, rows, imbalance=imbalance)
     assert verdict.sound, verdict
     assert noticed == ([], 18)
+
+
+async def test_the_runbook_restores_on_the_same_machine_if_the_standby_is_lost_too() -> None:
+    need("18")
+    async with (
+        with_logs(LoopbackLab(NODES)) as lab,
+        DemoCluster(lab, both_majors(lab), timing=PATIENT, backups=True) as cluster,
+    ):
+        await cluster.start()
+        await cluster.make_database()
+        live = Live(cluster, lab, cluster.operator_toml())
+        state = (await live.whole()).state
+        await live.sql(state.leader, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
+
+        async def is_stored() -> None:
+            now_s = time.time()
+            await listed(live, lambda found: (found["newest_wall_s"] or 0) > now_s, "the backups")
+
+        await is_stored()
+        name, (standby,) = await ask(live), state.sync
+        leader = await kill_the_agent_in_pg_upgrade(live, name)
+        await lab.power_loss(standby)
+        await cluster.start_agent(leader)
+        await cluster.until(lambda p: "FM615" in str(p.members[leader].problem), "FM615", WITHIN_S)
+
+        home = live.home(leader)
+        (home / "failed-upgrade").mkdir()
+        for each in ("data", "data.upgrade"):
+            (home / each).rename(home / "failed-upgrade" / each)
+        ran = await live.types("restore", "--as-database", "--node", leader, within_s=WITHIN_S)
+        assert ran.status == 0, ran.out + ran.err
+        upgrade = await ended(live, name)
+        assert (upgrade.phase, upgrade.may_lack_commits) == (Phase.FAILED, True)
+        await cluster.power_on(standby)
+        assert (await live.whole()).state.leader == leader
+        assert await live.sql(leader, "SELECT count(*) FROM orders") == [(1000,)]
+        await is_stored()

@@ -114,7 +114,31 @@ def test_a_person_can_force_a_third_node_if_pg_upgrade_and_the_standby_fail() ->
         three=True,
     )
     assert (leaders(result), last(result)[1].phase) == (["ams", third], Phase.FAILED)
+    assert "may lack" in last(result)[1].keeps
     assert any("leading: give way" in each for each in rules(result, "ams"))
+
+
+STRANDED = (
+    Fault(0.0, "fail step", "ams", other="upgrade"),
+    Fault(40.0, "restore", "ams", amount=9),
+)
+
+
+@pytest.mark.parametrize("three", [False, True])
+def test_a_person_can_restore_the_backups_if_pg_upgrade_and_the_standby_fail(three: bool) -> None:
+    """The standby returns after that, and keeps its directory with the later commits (I10)."""
+    lost = Fault(ASKED_S + 2.5, "power", "standby", 36.0)
+    result = upgraded(*STRANDED, lost, lasts_s=46.0, three=three)
+    state, upgrade = last(result)
+    assert (leaders(result), upgrade.phase, state.major(15)) == (["ams"], Phase.FAILED, 15)
+    assert sorted(copied(result)) == (["fra", "wit"] if three else ["fra"])
+    assert (state.mode, "may lack" in upgrade.keeps) == (Mode.SYNC, True)
+
+
+def test_a_standby_that_returns_during_the_restore_takes_over_with_every_commit() -> None:
+    """It is back just before the restore ends, and must outwait a promise before it claims."""
+    result = upgraded(*STRANDED, Fault(ASKED_S + 2.5, "power", "fra", 28.0), lasts_s=46.0)
+    assert (leaders(result), "every commit" in last(result)[1].keeps) == (["ams", "fra"], True)
 
 
 def test_without_its_standby_the_primary_goes_on_to_the_new_version() -> None:

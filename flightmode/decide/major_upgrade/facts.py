@@ -75,13 +75,14 @@ def recorded(view: View, upgrade: Upgrade, state: ClusterState | None = None) ->
     return swap(view, "major upgrade", replace(state or state_of(view), upgrade=upgrade))
 
 
-def given_up(view: View, upgrade: Upgrade, why: str) -> Decision:
-    """End the upgrade on its primary. Call this only if pg_upgrade has not begun there."""
+def given_up(view: View, upgrade: Upgrade, why: str, state: ClusterState | None = None) -> Decision:
+    """End the upgrade on its primary. Call this only if pg_upgrade has not touched its data."""
     failed = replace(
         upgrade, phase=Phase.FAILED, why=why, stopped_at=NOWHERE, ended_wall_s=view.wall_s
     )
     told = f"giving up the upgrade, and keeping PostgreSQL {upgrade.old_major}: {why}"
-    return answer(view, "major upgrade: give up", told, recorded(view, failed), wake_s=SOON_S)
+    ended = recorded(view, failed, state)
+    return answer(view, "major upgrade: give up", told, ended, wake_s=SOON_S)
 
 
 def wait(view: View, why: str, problem: str | None = None) -> Decision:

@@ -1,8 +1,8 @@
 """The leader's steps of a major upgrade (S12).
 
 Once pg_upgrade has begun, this node's old directory never starts again. The old version then comes
-back only by the standby's claim. That claim and the swap to the new version compare with the same
-key, so at most one of them happens.
+back only by the standby's claim, or by a person's restore. That claim and the swap to the new
+version compare with the same key, so at most one of them happens.
 """
 
 from dataclasses import replace
@@ -25,6 +25,7 @@ from flightmode.decide.members import fresh
 from flightmode.decide.permission import confirmed, deadline_s, renew, state_of
 from flightmode.decide.quorum import alive
 from flightmode.decide.requests import asked, planned_stop
+from flightmode.decide.unusable_data import wrong_data
 from flightmode.model.action import KillRemnants, Prepare, StartPostgres
 from flightmode.model.cluster import Mode, RequestKind
 from flightmode.model.decision import Decision
@@ -98,7 +99,8 @@ def _stopping(view: View, upgrade: Upgrade) -> Decision:
         return given_up(view, upgrade, f"{upgrade.standby} did not replay the last WAL in time")
     if member.run is not Run.STANDBY or member.replayed <= data.position:
         return wait(view, f"waiting until {member.name} has replayed all WAL, to {data.position}")
-    stopped = recorded(view, replace(upgrade, phase=Phase.UPGRADING, stopped_at=data.position))
+    at_end = replace(upgrade, stopped_at=data.position, stopped_timeline=data.timeline)
+    stopped = recorded(view, replace(at_end, phase=Phase.UPGRADING))
     why = f"{member.name} holds everything, and is the way back from now on"
     return answer(view, "major upgrade: stopped", why, stopped, wake_s=SOON_S)
 
@@ -118,6 +120,8 @@ def _in_between(view: View, upgrade: Upgrade) -> Decision:
         return answer(view, "major upgrade: return", told, back, wake_s=SOON_S)
     if returns and not lost:
         return wait(view, f"waiting for {upgrade.standby} to take over with the old version")
+    if returns and _is_restored(view, upgrade):
+        return _with_restored_data(view, upgrade)
     unready = _towards_new_primary(view, upgrade)
     if unready is not None:
         return unready
@@ -135,11 +139,38 @@ def _in_between(view: View, upgrade: Upgrade) -> Decision:
 
 def _standby_lost(view: View, upgrade: Upgrade) -> bool:
     """Whether the way back is gone. The new directory has every commit too, and then must serve."""
+    overdue = upgrade.phase is Phase.RETURNING and view.wall_s > upgrade.deadline_wall_s + _CLAIMS_S
+    return overdue or _standby_silent(view, upgrade)
+
+
+def _standby_silent(view: View, upgrade: Upgrade) -> bool:
     store = view.store
     seen = next((each for each in store.members if each.member.name == upgrade.standby), None)
     heard_s = max(store.answers_since_s, -1e9 if seen is None else seen.changed_s)
-    overdue = upgrade.phase is Phase.RETURNING and view.wall_s > upgrade.deadline_wall_s + _CLAIMS_S
-    return overdue or view.now_s - heard_s > view.policy.ttl_s
+    return view.now_s - heard_s > view.policy.ttl_s
+
+
+def _is_restored(view: View, upgrade: Upgrade) -> bool:
+    """Whether a person has put a restored directory in the place of all that pg_upgrade touched.
+
+    The upgrade's own files must be gone too: their removal would set the data directory aside.
+    """
+    data = view.server.data
+    if data is None or wrong_data(view, data) is not None or stage_of(view) is not Stage.NONE:
+        return False
+    return 0 < upgrade.stopped_timeline < data.timeline
+
+
+def _with_restored_data(view: View, upgrade: Upgrade) -> Decision:
+    """End the upgrade, alone. The other nodes may hold later commits, so they are passed over."""
+    state, standby = state_of(view), view.store.member(upgrade.standby)
+    if standby is not None and standby.run is not Run.ABSENT and not _standby_silent(view, upgrade):
+        why = f"{standby.name} is back, and may have more commits than the restored data"
+        return wait(view, why, f"FM615: {why}")
+    others = {*state.passed_over, *state.sync, *view.policy.databases} - {view.me.name}
+    alone = replace(state, mode=Mode.SOLO, sync=(), passed_over=tuple(sorted(others)))
+    why = f"{upgrade.why}; then a person restored the backups"
+    return given_up(view, replace(upgrade, may_lack_commits=True), why, alone)
 
 
 def _broken(view: View, upgrade: Upgrade) -> str | None:

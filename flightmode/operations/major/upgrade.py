@@ -152,9 +152,8 @@ class MajorCommand:
         """Act on a new phase.  Raises MajorGivenUp."""
         if upgrade.phase is Phase.FAILED:
             text = (
-                f"the upgrade was given up: {upgrade.why}\nThe cluster keeps PostgreSQL "
-                f"{upgrade.old_major}, with every commit. Try again when `flightmode status` is "
-                "green."
+                f"the upgrade was given up: {upgrade.why}\nThe cluster keeps {upgrade.keeps}. "
+                "Try again when `flightmode status` is green."
             )
             raise MajorGivenUp(text)
         self.report(says)

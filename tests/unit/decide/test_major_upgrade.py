@@ -23,7 +23,8 @@ OF_STANDBY = replace(OLD, control_state="shut down in recovery", standby_signal=
 
 
 def in_phase(phase: Phase, **changes: Any) -> ClusterState:
-    return replace(STATE, upgrade=replace(HELD, phase=phase, stopped_at=END), **changes)
+    upgrade = replace(HELD, phase=phase, stopped_at=END, stopped_timeline=OLD.timeline)
+    return replace(STATE, upgrade=upgrade, **changes)
 
 
 def at(stage: Stage, *done: Step) -> MajorView:
@@ -106,3 +107,38 @@ def test_a_new_agent_outwaits_a_forgotten_promise_before_it_brings_the_old_versi
     stopped = Server(Run.STOPPED, OF_STANDBY)
     after = swapped(view("fra", store=known, server=stopped, major=at(Stage.PREPARED)))
     assert (after and after.leader) == leader
+
+
+RESTORED = replace(OLD, timeline=4)
+
+
+@pytest.mark.parametrize(
+    ("data", "stage", "standby", "serves"),
+    [
+        (RESTORED, Stage.NONE, None, True),
+        (RESTORED, Stage.NONE, Run.ABSENT, True),
+        (RESTORED, Stage.NONE, Run.STOPPED, False),
+        (RESTORED, Stage.BUILDING, None, False),
+        (replace(RESTORED, system_identifier="9"), Stage.NONE, None, False),
+        (OLD, Stage.NONE, None, False),
+        (None, Stage.NONE, None, False),
+    ],
+)
+def test_only_restored_data_ends_an_upgrade_whose_standby_is_gone(
+    data: DataDirectory | None, stage: Stage, standby: Run | None, serves: bool
+) -> None:
+    heard_s = NOW_S - (60 if standby is None else 0)
+    fra = replace(seen(member("fra", run=standby or Run.STOPPED)), changed_s=heard_s)
+    given = view(
+        wall_s=WALL_S + 600,
+        store=store(fra, state=in_phase(Phase.RETURNING)),
+        server=Server(Run.ABSENT if data is None else Run.STOPPED, data),
+        major=at(stage),
+    )
+    after = swapped(given)
+    if serves:
+        assert after is not None
+        assert after.upgrade is not None
+        assert (after.upgrade.phase, after.sync, after.passed_over) == (Phase.FAILED, (), ("fra",))
+    else:
+        assert (after, str(decide(given).problem)[:5]) == (None, "FM615")
