@@ -78,6 +78,7 @@ class Directories:
         return (
             obstacles.of_versions(old.pg_major, major)
             or obstacles.of_programs(major, str(new.bin_dir), await survey.release_of(new))
+            or obstacles.of_release(await survey.release_of(old))
             or tuple(obstacles.of_facts(await survey.facts_of(old, new)))
         )
 

@@ -13,7 +13,8 @@ from flightmode.model.major_directory import Obstacle
 _OLDEST: Final = 15
 _NEWEST: Final = 18
 _SOUND_17: Final = 6
-"""Before 17.6, pg_upgrade fails if max_slot_wal_keep_size is set, and Flightmode sets it."""
+"""Before 17.6, a server that pg_upgrade starts rejects max_slot_wal_keep_size, which Flightmode
+sets.  That hits the old server too, but not in `--check`, which finds it running."""
 _SPARE_BYTES: Final = 256 << 20
 _COPIES: Final = 3
 """The new catalogs exist as tables, as WAL, and in the file for the standby."""
@@ -122,9 +123,16 @@ def of_programs(major: int, where: str, release: tuple[int, int] | None) -> tupl
     install = f"apt-get install postgresql-{major}"
     if release is None or release[0] != major:
         return (Obstacle("programs", f"there is no PostgreSQL {major} in {where}", install),)
-    if major == 17 and release[1] < _SOUND_17:
-        problem = f"pg_upgrade of 17.{release[1]} has a fault that 17.{_SOUND_17} has repaired"
-        return (Obstacle("minor_version", problem, install),)
+    return of_release(release, install)
+
+
+def of_release(
+    release: tuple[int, int] | None, remedy: str = "run `flightmode upgrade --system`"
+) -> tuple[Obstacle, ...]:
+    """Check the minor version of the old or the new programs."""
+    if release is not None and (17, 0) <= release < (17, _SOUND_17):
+        problem = f"pg_upgrade fails with 17.{release[1]}, by a fault that 17.{_SOUND_17} repairs"
+        return (Obstacle("minor_version", problem, remedy),)
     return ()
 
 

@@ -81,10 +81,10 @@ SELECT name, setting FROM pg_settings WHERE name IN ('shared_preload_libraries',
 """From 17 on, `pg_upgrade --check` wants room for the old server's logical slots."""
 
 
-async def release_of(new: PostgresConfig) -> tuple[int, int] | None:
-    """Return the version of the new programs, or None if they are missing."""
+async def release_of(config: PostgresConfig) -> tuple[int, int] | None:
+    """Return the version of these programs, or None if they are missing."""
     try:
-        said = await run(new, (str(new.bin_dir / "pg_upgrade"), "--version"))
+        said = await run(config, (str(config.bin_dir / "pg_upgrade"), "--version"))
     except PostgresCommandFailed:
         return None
     found = re.search(r"\(PostgreSQL\) (\d+)(?:\.(\d+))?", said)

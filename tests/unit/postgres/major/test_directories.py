@@ -1,6 +1,8 @@
 """The switch, the way back and the removal, also when they are cut off at any flush."""
 
+import os
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 
@@ -145,3 +147,14 @@ async def test_damaged_notes_are_not_taken_for_no_upgrade(tmp_path: Path) -> Non
     (tmp_path / "data.upgrade/notes.json").write_text("{")
     with pytest.raises(DataUnreadable):
         await node.go_back()
+
+
+async def test_the_old_programs_must_be_sound_too(tmp_path: Path) -> None:
+    config = replace(config_in(tmp_path), uid=os.geteuid(), gid=os.getegid())
+    fill(config.data_dir, {"PG_VERSION": "17\n"})
+    for major, release in ((17, "17.5"), (18, "18.6")):
+        said = f"#!/bin/sh\necho 'pg_upgrade (PostgreSQL) {release}'"
+        fill(tmp_path / str(major), {"pg_upgrade": said})
+        (tmp_path / str(major) / "pg_upgrade").chmod(0o755)
+    (found,) = await Directories(config, lambda major: tmp_path / str(major)).obstacles(18)
+    assert (found.name, "17.5" in found.problem) == ("minor_version", True)

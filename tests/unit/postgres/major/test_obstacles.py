@@ -35,6 +35,7 @@ def test_only_a_later_version_that_is_known_is_accepted() -> None:
     [
         (17, (17, 5), ["minor_version"]),
         (17, (17, 6), []),
+        (16, (16, 2), []),
         (18, (18, 0), []),
         (18, (15, 9), ["programs"]),
         (18, None, ["programs"]),
