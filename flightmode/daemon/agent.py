@@ -30,6 +30,7 @@ from flightmode.daemon.agent_lock import Turn
 from flightmode.daemon.api_child import Answering, Setup, Telling
 from flightmode.daemon.current_major import CurrentDirectories, CurrentMajor
 from flightmode.daemon.factories import Rereading, open_store, programs_of
+from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.daemon.log import log_unforeseen
 from flightmode.daemon.stand_in import agents_turn, stand_ins_turn
 from flightmode.errors import FileMissing
@@ -61,6 +62,7 @@ def run_agent(config: Config, node: str, read: Read, *, stands_in: bool = False)
     `read` lets PostgreSQL pick up later edits of the file.  With `stands_in`, it runs only while
     the regular agent restarts.
     """
+    drop_libpq_variables()
     with contextlib.suppress(asyncio.CancelledError):
         asyncio.run(_run_until_told(config, node, read, stands_in=stands_in))
     # Skip Python's last garbage collection: the next agent starts only when this one has exited.

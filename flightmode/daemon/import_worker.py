@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from flightmode.daemon.factories import postgres_config
+from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.errors import FlightmodeError, ImportFailed
 from flightmode.operations.imports.actions import perform
 from flightmode.operations.local.cluster_dir import place
@@ -62,6 +63,7 @@ async def _work(config: PostgresConfig, request: Request) -> None:
 
 def main(path: str, node: str) -> None:
     """Carry out one request, as PostgreSQL's system user."""
+    drop_libpq_variables()
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     with open(0, "rb", buffering=0, closefd=False) as unbuffered:
         request = Request(**json.loads(unbuffered.readline()))

@@ -19,6 +19,7 @@ from flightmode.config import Config, policy_of
 from flightmode.config.databases import logins, secret_of
 from flightmode.config.derive import api_url
 from flightmode.config.proxy import socket_in
+from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.daemon.proxy_drills import writer_of
 from flightmode.daemon.proxy_takeover import (
     RunningProxy,
@@ -139,6 +140,7 @@ def run_proxy(read: Reading, places: Places, *, take_over: bool = False) -> None
     With `take_over`, it takes the clients of a running proxy, if there is one.  Raises
     FlightmodeError if it can't start or take over.
     """
+    drop_libpq_variables()
     with contextlib.suppress(asyncio.CancelledError):
         asyncio.run(_run_until_told(read, places, take_over=take_over))
 

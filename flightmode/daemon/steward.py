@@ -18,6 +18,7 @@ from flightmode.config.site import site_of
 from flightmode.daemon.alert_duties import alert_duties
 from flightmode.daemon.drill_duty import drill_duty
 from flightmode.daemon.factories import archive_config, open_store, postgres_config
+from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.daemon.limit_duties import limit_duties
 from flightmode.daemon.recorder import record
 from flightmode.daemon.staging_copy import RunCopy
@@ -56,6 +57,7 @@ _log = structlog.get_logger("daemon")
 
 def run_steward(config: "Config", node: str) -> None:
     """Run it until SIGTERM or SIGINT.  Raises FlightmodeError when it can't start."""
+    drop_libpq_variables()
     with contextlib.suppress(asyncio.CancelledError):
         while True:
             asyncio.run(_serve(config, node))

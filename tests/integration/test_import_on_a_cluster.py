@@ -28,9 +28,9 @@ async def test_an_import_outlives_its_operator_and_the_primary_and_can_be_export
 ) -> None:
     with managed() as source:
         source.sql("CREATE TABLE ledger (id serial PRIMARY KEY); INSERT INTO ledger DEFAULT VALUES")
+        # The agents inherit it, and must not send it to each other in the rewind.
+        monkeypatch.setenv("PGPASSWORD", PASSWORD)
         async with live(LoopbackLab) as here, over_ssh(here.toml):
-            # Not earlier: the agents would inherit it, and send it to each other.
-            monkeypatch.setenv("PGPASSWORD", PASSWORD)
             assert "can begin" in (await here.done("import", source.url, "--plan")).out
             for how in ("ctrl-c", "abort"):
                 await _interrupt(here, source, how)
