@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from flightmode.daemon.factories import postgres_config
+from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.daemon.restore import restoring_into
 from flightmode.errors import FlightmodeError, RequestOpen
 from flightmode.model.major_directory import Obstacle
@@ -23,17 +24,19 @@ from flightmode.postgres.major.directories import Directories
 from flightmode.postgres.major.rehearsal import upgrade_copy
 from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.system.bin_dir import bin_dir_of
+from flightmode.postgres.wal.user_archive import is_archiving
 
 _POLL_S: Final = 1.0
 
 
 async def obstacles(here: ClusterDir, node: str, major: int) -> dict[str, Any]:
     """Ask this node's running server what prevents the upgrade.  Raises PostgresError."""
-    found = await Directories(postgres_config(here.config, node), _programs(here)).obstacles(major)
+    own = postgres_config(here.config, node)
+    found = await Directories(own, _programs(here)).obstacles(major)
     if here.locations(node).staging_dir.exists():
         problem = f"{node} has a staging copy, which the new version could not start"
         found += (Obstacle("staging", problem, f"flightmode staging down --on {node}"),)
-    return {"obstacles": [asdict(each) for each in found]}
+    return {"obstacles": [asdict(each) for each in found], "archives": await is_archiving(own)}
 
 
 async def rehearse(here: ClusterDir, node: str, major: int) -> dict[str, Any]:
@@ -72,6 +75,7 @@ def _say(news: News) -> None:
 
 def main() -> None:
     """Carry out one order."""
+    drop_libpq_variables()
     order, node, major = sys.argv[1:]
     work = {"obstacles": obstacles, "rehearse": rehearse}[order]
     try:

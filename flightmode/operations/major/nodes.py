@@ -20,7 +20,8 @@ from flightmode.operations.clients.psql import Superuser
 from flightmode.operations.clients.requests import Asking, by_operator, carry
 from flightmode.operations.clients.ssh import remotes_of
 from flightmode.operations.local.cluster_dir import ClusterDir, place
-from flightmode.operations.local.progress import Report
+from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.major.plan import OWN_ARCHIVE
 from flightmode.operations.nodes.reinstall import host_of
 from flightmode.operations.rollout.apply_config import files_only
 from flightmode.postgres.settings import member_of
@@ -116,6 +117,8 @@ class Nodes:
         """Return what the databases and their settings have against the new version."""
         async with self._databases() as remotes:
             said = [await self._try(each, "obstacles", n, major) for n, each in remotes.items()]
+        if any(each.get("archives") for each in said):
+            self.report(Caution(OWN_ARCHIVE))
         return [Obstacle(**each) for of_node in said for each in of_node["obstacles"]]
 
     async def back_up(self) -> None:

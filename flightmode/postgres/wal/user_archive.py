@@ -37,6 +37,10 @@ SELECT current_setting('archive_mode') = 'on' AND (current_setting('archive_comm
   pg_size_bytes(current_setting('wal_segment_size'))::bigint
 """
 """Only archive_mode = on needs help.  With `always`, every node archives everything."""
+_ARCHIVES: Final = """
+SELECT current_setting('archive_mode') <> 'off' AND (current_setting('archive_command') <> ''
+    OR coalesce(current_setting('archive_library', true), '') <> '')
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +132,12 @@ class UserArchive:
     @property
     def _status(self) -> Path:
         return self._config.data_dir / "pg_wal" / "archive_status"
+
+
+async def is_archiving(config: PostgresConfig) -> bool:
+    """Whether the user has an archive of their own, in any mode.  Raises PostgresError."""
+    async with local(config) as link:
+        return bool((await fetch(link, _ARCHIVES, within_s=_ANSWER_S))[0][0])
 
 
 def _number(name: str, size: int) -> int | None:

@@ -312,3 +312,13 @@ def test_options_that_do_not_go_together_are_refused(world: World, options: dict
 def test_a_host_refuses_a_file_from_before_the_upgrade_and_names_this_command() -> None:
     (refusal,) = impossible(CONFIG, want("ams"), replace(BARE, serves=("18", DATA)))
     assert "run `flightmode upgrade --postgres 18`" in refusal
+
+
+@pytest.mark.parametrize("json", [False, True])
+@pytest.mark.parametrize("archives", [False, True])
+def test_the_plan_warns_of_an_archive_command_of_the_user(
+    world: World, capsys: pytest.CaptureFixture[str], archives: bool, json: bool
+) -> None:
+    world.fails["obstacles fra"] = {"obstacles": [], "archives": archives}
+    types(world, plan=True, json=json)
+    assert ("archive_command of your own" in capsys.readouterr().err) is archives

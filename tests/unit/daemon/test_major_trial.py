@@ -44,6 +44,9 @@ class Node:
     async def remove(self) -> None:
         self.events.append("remove")
 
+    async def is_archiving(self, _: object) -> bool:
+        return True
+
     async def obstacles(self, major: int) -> tuple[Obstacle, ...]:
         return (Obstacle(f"of_{major}", "", ""),)
 
@@ -55,6 +58,7 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
     monkeypatch.setattr(major_trial, "DEFAULT_CONFIG", toml)
     monkeypatch.setattr(major_trial, "postgres_config", lambda *_: SimpleNamespace(data_dir=data))
     monkeypatch.setattr(major_trial, "upgrade_copy", made.upgrade)
+    monkeypatch.setattr(major_trial, "is_archiving", made.is_archiving)
     for name in ("Scratch", "restoring_into", "Directories"):
         monkeypatch.setattr(major_trial, name, lambda *_: made)
     return made
@@ -79,5 +83,6 @@ def test_a_staging_copy_is_one_more_obstacle(
     monkeypatch.setattr("sys.argv", ["", "obstacles", "fra", "18"])
     for names in (["of_18"], ["of_18", "staging"]):
         major_trial.main()
-        assert [each["name"] for each in json.loads(capsys.readouterr().out)["obstacles"]] == names
+        said = json.loads(capsys.readouterr().out)
+        assert ([each["name"] for each in said["obstacles"]], said["archives"]) == (names, True)
         (tmp_path / "data.staging").mkdir(exist_ok=True)
