@@ -6,8 +6,10 @@ import psycopg
 import pytest
 
 from flightmode.errors import ImportFailed
+from flightmode.model.limits import Kind
 from flightmode.operations.imports import follow
 from flightmode.postgres.imports.archive import Archive
+from flightmode.postgres.limits import server
 from tests.integration.test_import import Bed, bed, source  # noqa: F401
 from tests.wait import until
 
@@ -79,6 +81,28 @@ async def test_a_worker_that_runs_and_applies_nothing_is_a_problem(
         await until(lambda: bed.sql(waiting), "the worker to wait", equals=[(1,)])
         assert "applied nothing" in await bed.problems()
     assert await bed.problems() == ""
+
+
+async def test_the_steward_sees_an_import_that_waits_or_fails_but_not_an_idle_one(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def stalled() -> list[str]:
+        hazards = (await server.measure(bed.node.config))[0].hazards
+        return [each.key for each in hazards if each.kind is Kind.SLOT]
+
+    monkeypatch.setattr(server, "_WORKS_S", 5.0)
+    copy = await bed.follow()
+    await until(stalled, "an idle import to count as well", equals=[])
+    with psycopg.connect(bed.node.client(), dbname=copy) as blocker:
+        blocker.execute("LOCK low")
+        bed.source.sql("UPDATE low SET n = 5")
+        await until(stalled, "the wait to be seen", equals=[copy])
+    await until(stalled, "the worker to go on", equals=[])
+    bed.sql("ALTER TABLE low ADD CHECK (n <> 77)", copy)
+    bed.source.sql("UPDATE low SET n = 77")
+    errors = "SELECT apply_error_count > 0 FROM pg_stat_subscription_stats"
+    await until(lambda: bed.sql(errors), "the worker to fail", equals=[(True,)])
+    assert await stalled() == [copy]
 
 
 async def test_the_plan_counts_all_data_and_names_what_the_empty_database_loses(bed: Bed) -> None:

@@ -95,6 +95,17 @@ async def test_what_runs_out_is_found_and_the_runbook_fixes_it(machine: Machine)
         await _expiry(node, link, database)
         await _vacuum_off(node, link, database)
         await _ages(node, link)
+        await _import_without_worker(node, link)
+
+
+async def _import_without_worker(node: Node, link: Link) -> None:
+    """An import that is still copying has no slot name yet.  Other subscriptions are the user's."""
+    create = "CREATE SUBSCRIPTION {} CONNECTION '' PUBLICATION p WITH (connect = false{})"
+    copies = ("flightmode_import_b", ", slot_name = NONE")
+    for each in (("flightmode_import_a", ""), copies, ("theirs", "")):
+        await link.execute(create.format(*each).encode())
+    found = [x for x in (await server.measure(node.config))[0].hazards if x.kind is Kind.SLOT]
+    assert [(each.key, each.after_s) for each in found] == [("flightmode_import_a", 600)]
 
 
 async def _sequences(link: Link, database: Database) -> None:

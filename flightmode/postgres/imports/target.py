@@ -23,11 +23,10 @@ from flightmode.postgres.imports import survey
 from flightmode.postgres.imports.checks import Locale
 from flightmode.postgres.imports.facts import Offer, Ours, Request, Theirs
 from flightmode.postgres.imports.session import column, reason, rows, session, value
-from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.settings import IMPORT_PREFIX, PostgresConfig
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.sql.connection import Connection, local
 
-PREFIX: Final = "flightmode_import_"
 _CONNECT_S: Final = 30.0
 _POLL_S: Final = 0.1
 
@@ -78,7 +77,7 @@ class Record:
 
 def new_name() -> str:
     """Return a name that no other import from the same source has."""
-    return PREFIX + secrets.token_hex(4)
+    return IMPORT_PREFIX + secrets.token_hex(4)
 
 
 class Target:
@@ -123,7 +122,7 @@ class Target:
     async def records(self) -> list[Record]:
         """Return the open imports."""
         async with self.superuser() as link:
-            found = await column(link, _RECORDS, PREFIX)
+            found = await column(link, _RECORDS, IMPORT_PREFIX)
         return [Record(**json.loads(each)) for each in found if each]
 
     async def save(self, record: Record) -> None:

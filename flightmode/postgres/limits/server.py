@@ -10,8 +10,8 @@ from flightmode.model.duration import duration
 from flightmode.model.limits import Deadline, Gauge, Hazard, Kind, Measured
 from flightmode.model.printable import printable
 from flightmode.postgres.limits.session import ask, session
-from flightmode.postgres.settings import APPLICATION, PostgresConfig, member_of
-from flightmode.postgres.sql.connection import Connection
+from flightmode.postgres.settings import APPLICATION, IMPORT_PREFIX, PostgresConfig, member_of
+from flightmode.postgres.sql.connection import Connection, fetch
 from flightmode.postgres.wal import user_archive
 from flightmode.postgres.wal.retention import HOLD
 
@@ -24,6 +24,9 @@ _MEMBERS_IN_A_FILE: Final = 32 * 1636
 _OPEN_S: Final = 2 * 3600
 _PREPARED_S: Final = 900
 _DAY_S: Final = 86400
+_ANSWER_S: Final = 10.0
+_WORKS_S: Final = 120.0
+_STALLED_S: Final = 600.0
 
 _DATABASES: Final = """
 SELECT oid, namesend(datname), datname, age(datfrozenxid), mxid_age(datminmxid), datallowconn,
@@ -64,6 +67,15 @@ SELECT kind, name, held::text, age(held) FROM (
 ) AS holder (kind, name, held) WHERE age(held) >= 1000
 """
 """On an idle server no horizon moves, so one counts only after 1,000 newer transactions."""
+_STALLED_IMPORTS: Final = """
+SELECT subname FROM pg_subscription AS s
+WHERE starts_with(subname, %s) AND subslotname IS NOT NULL AND NOT EXISTS (
+  SELECT FROM pg_stat_subscription JOIN pg_stat_activity USING (pid) WHERE subid = s.oid
+    AND backend_start < now() - %s * interval '1 s'
+    AND last_msg_receipt_time > now() - %s * interval '1 s')
+"""
+"""A worker that fails at one change restarts every few seconds, so it never gets old.  One that
+waits for a lock receives nothing.  A healthy one asks an idle source for a sign of life."""
 _ROLES: Final = """
 SELECT oid, rolname, extract(epoch FROM rolvaliduntil)::float8,
   oid IN (SELECT usesysid FROM pg_stat_activity WHERE usesysid IS NOT NULL),
@@ -85,6 +97,7 @@ async def measure(config: PostgresConfig) -> tuple[Measured, Mapping[int, str]]:
         ((freeze_age, multixact_age, member_files, off),) = await ask(link, _SETTINGS)
         holders = await _holders(link, freeze_age // 2)
         roles = await ask(link, _ROLES)
+        imports = await _stalled_imports(link)
     members = member_files * _MEMBERS_IN_A_FILE
     gauges = (
         _oldest(databases, 3, Kind.XIDS, "transaction IDs", freeze_age),
@@ -104,6 +117,7 @@ async def measure(config: PostgresConfig) -> tuple[Measured, Mapping[int, str]]:
         *(Hazard(Kind.VACUUM_OFF, x, f"Autovacuum does not run: {x} is off.") for x in off),
         *_lost(slots),
         *holders,
+        *imports,
     )
     names = {row[0]: os.fsdecode(row[1]) for row in databases if row[5] and not row[6]}
     return Measured(gauges, tuple(_passwords(roles)), hazards), names
@@ -142,6 +156,17 @@ def _lost(slots: Rows) -> Iterator[Hazard]:
         if lost and not _is_ours(slot):
             text = f"The slot {slot} has lost its WAL, so its consumer can't continue."
             yield Hazard(Kind.SLOT, slot, text)
+
+
+async def _stalled_imports(link: Connection) -> list[Hazard]:
+    """List the imports that apply nothing.  Their slots are on the source, and fill its disk."""
+    values = (IMPORT_PREFIX, _WORKS_S, _WORKS_S)
+    stalled = await fetch(link, _STALLED_IMPORTS, values, within_s=_ANSWER_S)
+    text = (
+        "An import applies no changes, so its slot {} fills the disk of its source. "
+        "`flightmode import --status` says why."
+    )
+    return [Hazard(Kind.SLOT, x, printable(text.format(x)), after_s=_STALLED_S) for (x,) in stalled]
 
 
 async def _holders(link: Connection, too_old: int) -> list[Hazard]:
