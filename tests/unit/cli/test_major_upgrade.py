@@ -130,7 +130,7 @@ class Host:
         known: dict[str, tuple[str, object]] = {
             f"major_trial obstacles {self.name} 18": ("obstacles", {"obstacles": []}),
             f"major_trial rehearse {self.name} 18": ("rehearse", rehearsal),
-            "--simulate": ("trial", ""),
+            "dry=--simulate": ("trial", ""),
             "postgresql-15 postgresql-18": ("install", ""),
             "pg_stat_replication": ("serves", self.world.serves),
         }
