@@ -29,7 +29,8 @@ OF_2_60 = "ERROR: [048]: invalid command 'repo-put'\n"
 @pytest.fixture
 def config(tmp_path: Path) -> ArchiveConfig:
     place = Backup(kind=Kind.DIRECTORY, path=str(tmp_path / "files"))
-    secrets, rooms = dict.fromkeys((PASSPHRASE, KEY, KEY_ID), "open"), [tmp_path] * 4
+    secrets = dict.fromkeys((PASSPHRASE, KEY, KEY_ID), "open")
+    rooms = (tmp_path, tmp_path, tmp_path, tmp_path)
     return ArchiveConfig("main", place, secrets, *rooms, 5432, os.getuid(), os.getgid())
 
 
