@@ -21,6 +21,7 @@ from flightmode.errors import (
     RequestWrong,
     typed,
 )
+from flightmode.operations.checks.locales import check_locales
 from flightmode.operations.checks.node_identity import refuse_moved
 from flightmode.operations.checks.ports import check_ports
 from flightmode.operations.clients.ssh import login_of
@@ -209,6 +210,7 @@ async def fits(
     async with access.remotes(here, with_apps) as remotes:
         await plan_all(here.config, hosts, remotes, NOTHING_NEW)
         await check_ports(here.config, with_apps, remotes, report)
+        await check_locales(here.config, name, others, remotes, report)
         offered = (await remotes[name].run(OFFERED)).out
     async with access.etcd(here, others) as members:
         known = [each for each in (await members.health()).values() if isinstance(each, EtcdHealth)]

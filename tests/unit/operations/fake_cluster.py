@@ -1,5 +1,6 @@
 """An in-memory cluster that implements `Access`, for tests of commands that change machines."""
 
+import subprocess
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -10,6 +11,7 @@ from typing import Any
 from flightmode.errors import HostUnreachable, RequestRefused, RequestWrong, StepFailed
 from flightmode.model.member import NodeKind
 from flightmode.operations.checks.extensions import UNLOADABLE
+from flightmode.operations.checks.locales import MISSING, USED
 from flightmode.operations.clients.requests import Asking
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
@@ -46,6 +48,8 @@ class World:
     broken: set[str] = field(default_factory=set)
     """The machines that answer, but whose disks are read-only."""
     build_fails: bool = False
+    locales: dict[str, str | None] = field(default_factory=dict)
+    """The locales of each node's databases, one a line.  None: its PostgreSQL does not answer."""
     port_check: str = ""
     """What each machine prints in the port check."""
     reloaded: list[tuple[str, int]] = field(default_factory=list)
@@ -200,6 +204,12 @@ class Machine:
             return Ran(0, '["shop"]', "")
         if stdin == UNLOADABLE.encode():
             return Ran(0, '["no vector.so"]' if name in self.world.lacks_library else "[]", "")
+        if stdin == USED:
+            used = self.world.locales.get(name, "")
+            return Ran(2, "", "no server") if used is None else Ran(0, used, "")
+        if command == MISSING and stdin:
+            out = subprocess.check_output(["sh", "-c", command], input=stdin)  # noqa: ASYNC221
+            return Ran(0, out.decode(), "")
         if command == OFFERED:
             return Ran(0, "3.4.23+dfsg-1\n", "")
         if command.startswith(f"cat {AUTHORITY}"):

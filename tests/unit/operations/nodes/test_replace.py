@@ -20,7 +20,7 @@ from flightmode.operations.local.pending_changes import (
     reinstall_record,
     replace_record,
 )
-from flightmode.operations.local.progress import ignore
+from flightmode.operations.local.progress import Caution, News, ignore
 from flightmode.operations.nodes.exchanges import exchange_of, third_database
 from flightmode.operations.nodes.reinstall import begin_reinstall
 from flightmode.operations.nodes.replace import Replacing, replace_text
@@ -83,6 +83,24 @@ async def test_an_etcd_that_can_t_join_is_found_out_before_a_member_is_struck_of
     with pytest.raises(HostUnfit, match=r"par would get etcd 3\.4\.23.*the others have 3\.5"):
         await exchanging(toml, world).exchange(by("10.0.0.4"))
     assert (text_of(toml), world.members.known, world.told) == (*before, [])
+
+
+async def test_a_database_node_needs_the_locales_of_the_databases(toml: Path) -> None:
+    world, before = World(locales={"fra": "C\nxx_XX.UTF-8\nC.UTF-8\n"}), text_of(toml)
+    with pytest.raises(HostUnfit, match=r"par lacks the locale xx_XX\.UTF-8, which"):
+        await exchanging(toml, world).exchange(by("10.0.0.4"))
+    assert (text_of(toml), world.told) == (before, [])
+    witness = NodeSettings(kind=NodeKind.WITNESS, host="10.0.0.5")
+    world.locales["ams"] = world.locales["fra"]
+    await exchanging(toml, world).exchange(Exchange("wit", "vie", witness))
+
+
+@pytest.mark.parametrize("used", ["C\nC.UTF-8\n", None])
+async def test_unknown_locales_are_reported_and_stop_nothing(toml: Path, used: str | None) -> None:
+    world, news = World(locales={"fra": used}), list[News]()
+    await Replacing(toml, wait_s=0.5, report=news.append, access=world).exchange(by("10.0.0.4"))
+    cautions = [each.text for each in news if isinstance(each, Caution)]
+    assert any("locales" in each for each in cautions) == (used is None)
 
 
 async def test_a_corrected_address_comes_with_a_certificate_for_it(toml: Path) -> None:

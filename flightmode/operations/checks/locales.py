@@ -1,0 +1,46 @@
+"""Checks that a new database node has the locales of the databases, before anything is changed.
+
+A fresh machine has only `C.UTF-8`.  As a standby it would copy a database with another locale, and
+then refuse that database's clients after a switchover.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.errors import HostUnfit
+from flightmode.model.member import NodeKind
+from flightmode.model.printable import printable
+from flightmode.operations.local.progress import Caution, Report
+from flightmode.provision.psql import script_runner
+from flightmode.remote.port import Remote
+
+USED: Final = (
+    b"SELECT DISTINCT unnest(ARRAY[datcollate, datctype]) FROM pg_database WHERE datallowconn"
+)
+MISSING: Final = """while IFS= read -r name; do
+    [ -z "$(env LC_ALL="$name" locale 2>&1 >/dev/null)" ] || printf '%s\\n' "$name"
+done"""
+"""A shell command that prints each locale of its input that the machine can't load."""
+
+
+async def check_locales(
+    config: Config, name: str, others: Sequence[str], remotes: Mapping[str, Remote], report: Report
+) -> None:
+    """Ask one of the `others` for the locales.  Raises HostUnfit, HostUnreachable."""
+    if config.nodes[name].kind is not NodeKind.DATABASE:
+        return
+    for other in (each for each in others if config.nodes[each].kind is NodeKind.DATABASE):
+        used = await remotes[other].run(script_runner(config, other, "postgres"), stdin=USED)
+        if used.status == 0:
+            break
+    else:
+        report(Caution(f"It is unknown whether {name} has the databases' locales: none answers."))
+        return
+    missing = (await remotes[name].run(MISSING, stdin=used.out.encode())).out.splitlines()
+    if missing:
+        raise HostUnfit(
+            f"nothing was changed:\n  {name} lacks the locale {printable(' and '.join(missing))}, "
+            "which a database uses: run `apt-get install locales && dpkg-reconfigure locales` "
+            "there, and select it"
+        )
