@@ -23,7 +23,7 @@ from hosts.installation import CHECKOUT, Installation
 
 
 def release_layer(installed: Installation, image: Path) -> Path:
-    """The layer for an image of Debian 12.  Raises HostsFailed."""
+    """The layer for an image of Debian.  Raises HostsFailed."""
 
     def make(draft: Path) -> None:
         # `build` describes the Flightmode that runs it, so the copy has to run it.
@@ -39,7 +39,8 @@ def release_layer(installed: Installation, image: Path) -> Path:
 
 def _install(image: Path, layer: Path) -> None:
     release = build()
-    kind = Kind("12", platform.machine(), SYSTEMS["12"].python)
+    version = (image / "etc/debian_version").read_text().partition(".")[0]
+    kind = Kind(version, platform.machine(), SYSTEMS[version].python)
     with tempfile.TemporaryDirectory(dir=layer.parent) as scratch:
         root, upper, work = (Path(scratch) / name for name in ("root", "upper", "work"))
         for each in (root, upper, work):

@@ -1,13 +1,14 @@
 """All machines are destroyed, and `provision --from-backup` restores the cluster on new ones."""
 
 import time
+from collections.abc import Sequence
 
 import pytest
 
 from chaos.storage import BUCKET
 from flightmode.demo.load.ledger import check
 from flightmode.demo.load.proxied import Application
-from tests.hosts.machines import APP, NODES, Founder, acknowledged, founder, missing, told, writing
+from tests.hosts.machines import MACHINES, Founder, acknowledged, founder, missing, told, writing
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.wait import until_blocking
 
@@ -23,10 +24,10 @@ AUTHORITY = "/usr/local/share/ca-certificates/backups.crt"
 _STORED_S = 180.0
 
 
-def knows_storage(me: Founder, storage: ObjectStorage) -> None:
-    """Make every host resolve the storage's name, and trust its CA."""
+def knows_storage(me: Founder, storage: ObjectStorage, names: Sequence[str] = MACHINES) -> None:
+    """Make these hosts resolve the storage's name, and trust its CA."""
     authority = (storage.home / "ca.crt").read_text()
-    for name in (each for each in (*NODES, APP) if each in me.hosts.machines):
+    for name in (each for each in names if each in me.hosts.machines):
         entry = f"echo {me.hosts.entrance} {STORAGE} >> /etc/hosts"
         trust = f"cat > {AUTHORITY} <<'END'\n{authority}END\nupdate-ca-certificates"
         me.hosts.ssh(name, f"{entry}\n{trust}")
@@ -65,7 +66,7 @@ async def test_a_new_cluster_has_every_row_that_was_stored() -> None:
                 await acknowledged(application, 500)
                 (await told(application)).as_promised()
         stored(me, time.time())
-        for name in (*NODES, APP):
+        for name in MACHINES:
             me.hosts.replace(name)
         me.hosts.boot()
         knows_storage(me, storage)
