@@ -8,7 +8,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from flightmode.errors import CopyDiffers, ImportOpen, ImportRefused, NotFollowing
+from flightmode.errors import CopyDiffers, ImportFailed, ImportOpen, ImportRefused, NotFollowing
 from flightmode.operations.imports import follow
 from flightmode.operations.imports.actions import perform
 from flightmode.operations.local.progress import News
@@ -32,6 +32,7 @@ CREATE TABLE keyless AS SELECT 1 AS n;
 CREATE TABLE deferred (n int PRIMARY KEY DEFERRABLE); INSERT INTO deferred VALUES (1);
 CREATE UNLOGGED TABLE cache (n int PRIMARY KEY);
 CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM orders; SELECT lo_from_bytea(7001, 'a');
+ALTER TABLE orders ENABLE ROW LEVEL SECURITY; CREATE POLICY few ON orders USING (n < 9);
 ALTER DATABASE legacy SET timezone = 'Asia/Tokyo';
 """
 CHANGES = """
@@ -41,7 +42,8 @@ INSERT INTO cache VALUES (2); SELECT lo_put(7001, 0, 'b');
 ALL = """
 SELECT ARRAY(SELECT o::text FROM orders AS o ORDER BY id), ARRAY(TABLE keyless),
   ARRAY(TABLE deferred), ARRAY(TABLE cache), lo_get(7001), current_setting('timezone'),
-  (SELECT last_value FROM orders_id_seq)
+  (SELECT last_value FROM orders_id_seq), ARRAY(SELECT qual FROM pg_policies),
+  ARRAY(SELECT tablename FROM pg_tables WHERE rowsecurity)
 """
 IS_READ = "SELECT active FROM pg_replication_slots"
 APPLIES = """
@@ -59,6 +61,7 @@ async def bed(machine: Machine, source: Managed, monkeypatch: pytest.MonkeyPatch
 
 
 async def test_an_import_ends_only_with_a_copy_that_equals_its_quiet_source(bed: Bed) -> None:
+    await _a_plain_import_refuses_a_table_that_its_snapshot_sees_empty(bed)
     await bed.ask("import", follow=True)
     # A commit that only our primary has must not let the source forget it.
     assert await bed.node.sql(APPLIES) == [("on", False)]
@@ -94,6 +97,19 @@ async def test_a_restore_that_changes_a_row_leaves_nothing(
     monkeypatch.setattr(Archive, "restore", faulty)
     with pytest.raises(CopyDiffers, match=r"restored rows differ .* public\.orders$"):
         await bed.ask("import", follow=True)
+    assert await bed.is_clean()
+
+
+async def _a_plain_import_refuses_a_table_that_its_snapshot_sees_empty(bed: Bed) -> None:
+    """The dump and the hash would agree on the empty table."""
+
+    def refill(news: News) -> None:
+        if str(news).startswith("dumping"):
+            bed.source.sql("TRUNCATE keyless; INSERT INTO keyless VALUES (1)")
+
+    request = Request("import", "shop", "app", bed.source.url_with_password)
+    with pytest.raises(ImportFailed, match=r"truncated or rewritten public\.keyless during"):
+        await perform(bed.node.config, request, refill)
     assert await bed.is_clean()
 
 
