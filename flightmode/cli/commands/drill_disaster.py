@@ -25,7 +25,7 @@ On = Annotated[
     list[str] | None,
     typer.Option(
         "--on",
-        metavar="HOST…",
+        metavar="HOST...",
         help="The IP addresses of three bare machines. If you have a witness, the last becomes it.",
     ),
 ]
