@@ -117,7 +117,10 @@ def _report(seen: Watched) -> None:
 
 async def _watch(lab: Lab, wish: Wish) -> Watched:
     clock = SystemClock()
-    async with lab, DemoCluster(lab, POSTGRES, backups=wish.backups) as cluster:
+    async with (
+        lab,
+        DemoCluster(lab, POSTGRES, backups=wish.backups and far.backups_in(lab)) as cluster,
+    ):
         if isinstance(lab, ChaosLab):
             for name in NODES:
                 await asyncio.to_thread(lab.disks.put_under, name, cluster.directory / name)

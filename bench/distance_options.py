@@ -8,7 +8,9 @@ import typer
 
 from chaos.delay_line import Distance
 from chaos.distant_lab import DistantLab
+from flightmode.demo.cluster.files import give_away
 from flightmode.demo.cluster.names import NODES
+from flightmode.demo.lab.port import Lab
 
 RoundTrip = Annotated[
     float, typer.Option(min=0, max=1000, help="Between any two hosts. Implies --namespaces.")
@@ -18,7 +20,7 @@ Loss = Annotated[float, typer.Option(min=0, max=20, help="Lost packets, in each 
 Congestion = Annotated[
     str | None, typer.Option(help="TCP's congestion control: bbr or cubic. Else this machine's.")
 ]
-Backups = Annotated[bool, typer.Option(help="Back up, and so end a WAL segment every 10 s.")]
+Backups = Annotated[bool, typer.Option(help="Back up, and so end a WAL segment each minute.")]
 
 
 def distance_of(round_trip_ms: float, jitter_ms: float, loss_percent: float) -> Distance | None:
@@ -35,3 +37,11 @@ def distant_lab(
 ) -> DistantLab:
     """A lab in which each node has a disk of its own."""
     return DistantLab(hosts, distance, with_disks=NODES, logs=Path(logs), congestion=congestion)
+
+
+def backups_in(lab: Lab) -> str:
+    """Make a directory for backups, and return its table.  The demo's own archives more often."""
+    path = lab.scratch / "repository"
+    path.mkdir(mode=0o700)
+    give_away(path)
+    return f'[backup]\nkind = "directory"\npath = "{path}"\n'

@@ -156,7 +156,12 @@ async def _measure(
     results: dict[str, list[Result]] = {name: [] for name in chosen}
     # The guard against a crash loop would, rightly, end a series of crashes.
     guards = {"crashes_max": 100}
-    async with lab, DemoCluster(lab, POSTGRES, guards=guards, backups=backups) as cluster:
+    async with (
+        lab,
+        DemoCluster(
+            lab, POSTGRES, guards=guards, backups=backups and far.backups_in(lab)
+        ) as cluster,
+    ):
         if isinstance(lab, ChaosLab):
             for name in NODES:
                 await asyncio.to_thread(lab.disks.put_under, name, cluster.directory / name)
