@@ -265,11 +265,15 @@ async def test_a_failed_or_cancelled_import_leaves_nothing(bed: Bed) -> None:
     ids=["latin1", "icu"],
 )
 async def test_the_encoding_and_the_sort_order_stay(bed: Bed) -> None:
+    """A server that was built without ICU, like conda-forge's 16, says that it sorts otherwise."""
+    warns = "ORDER BY can differ" in " ".join((await bed.ask("plan"))["notes"])
     await bed.follow()
     bed.source.sql(CHANGES + """UPDATE keyless SET what = '"ß"'""")
     await bed.ask("finish")
-    asked = "SELECT current_setting('server_encoding'), 'a' < 'B', what::text FROM keyless LIMIT 1"
+    asked = "SELECT current_setting('server_encoding'), what::text FROM keyless LIMIT 1"
     assert bed.sql(asked) == bed.source.sql(asked)
+    assert (bed.sql("SELECT 'a' < 'B'") != bed.source.sql("SELECT 'a' < 'B'")) == warns
+    assert not (warns and bed.sql("SELECT 1 FROM pg_collation WHERE collname = 'de-x-icu'"))
 
 
 async def test_each_obstacle_is_named_and_its_remedy_works(bed: Bed) -> None:
