@@ -10,6 +10,7 @@ from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY
 from flightmode.postgres.major.old_wal import OldWal
 from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.wal.idle import ProbedPrimary
+from flightmode.postgres.wal.padding import pad
 from flightmode.postgres.wal.retention import Archiving
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.repository import ancestry_file
@@ -20,6 +21,7 @@ from flightmode.steward.backups import (
     base_backup,
     highest_timeline,
     old_version,
+    pad_wal,
     rehearsal,
     retain_wal,
 )
@@ -64,9 +66,11 @@ def backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]
     ancestry = partial(ancestry_file.read, own.data_dir, config.cluster.name)
     old = old_version.OldVersion(old_wal, archive, archive.ended, ancestry, plan)
     alone = partial(old.unless_undecided, keep.alone)
+    padding = partial(pad_wal.work, lambda: keep.ending, partial(pad, own))
     return (
         rehearse,
         Duty(ARCHIVE_DUTY, Where.LEADER, 5.0, keep.work, alone=alone, urgent=back_up.is_proving),
+        Duty(pad_wal.NAME, Where.EVERYWHERE, 5.0, padding),
         Duty(old_version.NAME, Where.EVERYWHERE, 5.0, old.work),
         Duty(BACKUP_DUTY, Where.LEADER, 5.0, back_up.work, urgent=back_up.is_proving),
         Duty(highest_timeline.NAME, Where.EVERYWHERE, highest_timeline.EVERY_S, highest),

@@ -31,6 +31,7 @@ from flightmode.model.archive import (
 from flightmode.model.cluster import ClusterState
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History
+from flightmode.postgres.wal.padding import Ending
 from flightmode.postgres.wal.retention import Written
 from flightmode.repository.port import Archive
 from flightmode.steward.backups import upload_wal
@@ -93,6 +94,8 @@ class KeepArchive:
         """`Written.settled` at the last sample."""
         self._open: tuple[int, float] = (0, 0.0)
         """The number of the unfinished segment, and when it was first seen."""
+        self.ending: Ending | None = None
+        """The unfinished segment, if it had a change at the last look."""
         self._primary: tuple[str, History, int] | None = None
         """The system identifier, history and term of the last round."""
         self._first_seen_s = 0.0
@@ -205,7 +208,9 @@ class KeepArchive:
         if number != self._open[0]:
             self._open = (number, wall_s)
         has_change = self._samples[-1].position > number * written.segment_bytes
-        return has_change and not 0 <= wall_s - self._open[1] < self._every_s - _ROUND_S
+        lasts_s = self._every_s - _ROUND_S
+        self.ending = Ending(*self._open, self._open[1] + lasts_s) if has_change else None
+        return has_change and not 0 <= wall_s - self._open[1] < lasts_s
 
     def _forget(self, written: Written, wall_s: float) -> None:
         """Drop what was known of an earlier primary, whose WAL positions may be reused."""

@@ -1,0 +1,69 @@
+"""Fills a WAL segment little by little, so that it is full before it must be ended.
+
+PostgreSQL streams the unused rest of an ended segment, and commits wait behind it.  Over a distant
+link that loses packets, 4 MB at once take seconds.  In small steps, they hardly delay anybody.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.sql.connection import fetch, local
+
+STEP_S: Final = 0.2
+_EARLY_S: Final = 3.0
+"""If the segment filled up just when it is due, the steward could end the next, empty one."""
+_LEAST_BYTES: Final = 4 << 10
+_MOST_BYTES: Final = 128 << 10
+_ANSWER_S: Final = 10.0
+_LOOK: Final = """
+SELECT (pg_current_wal_insert_lsn() - '0/0')::bigint,
+  pg_size_bytes(current_setting('wal_segment_size'))::bigint,
+  (SELECT min(pg_current_wal_flush_lsn() - flush_lsn)::bigint FROM pg_stat_replication
+   WHERE sync_state IN ('sync', 'quorum')),
+  EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'logical')
+"""
+_PAD: Final = "SELECT pg_logical_emit_message(true, 'flightmode', repeat(' ', %s))::text"
+"""A long probe, so it does not count as a change (idle.py)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ending:
+    """A segment that has a change, and so will be ended.  The times are on the wall clock."""
+
+    number: int
+    opened_s: float
+    due_s: float
+
+
+def step_bytes(ending: Ending, wall_s: float, size: int, free: int, unconfirmed: int) -> int:
+    """Return how much padding is due now.  Pure.
+
+    The segment fills evenly until its end, so a server that writes enough gets none.
+    `unconfirmed` is what the standby has not got yet: a slow link is not given more.
+    """
+    full_s = ending.due_s - _EARLY_S
+    left_s = full_s - wall_s
+    if free * (full_s - ending.opened_s) <= size * left_s or unconfirmed > _MOST_BYTES:
+        return 0
+    return int(min(max(free * STEP_S / max(left_s, STEP_S), _LEAST_BYTES), _MOST_BYTES))
+
+
+async def pad(
+    config: PostgresConfig, ending: Ending, wall_s: Callable[[], float] = time.time
+) -> None:
+    """Fill the segment until it is full, or due.  Raises PostgresError.
+
+    Does nothing if commits wait for no standby, or if a logical consumer would get the padding.
+    """
+    async with local(config) as link:
+        while ending.opened_s <= (now_s := wall_s()) < ending.due_s:
+            ((at, size, unconfirmed, is_decoded),) = await fetch(link, _LOOK, within_s=_ANSWER_S)
+            if at // size != ending.number or unconfirmed is None or is_decoded:
+                return
+            if step := step_bytes(ending, now_s, size, size - at % size, unconfirmed):
+                await fetch(link, _PAD, (step,), within_s=_ANSWER_S)
+            await asyncio.sleep(STEP_S)

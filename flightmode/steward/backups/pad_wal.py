@@ -1,0 +1,22 @@
+"""The leader's duty `pad`: keeps the end of a WAL segment from delaying commits at a distance."""
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from flightmode.model.distance import NEAR_S, longest_s
+from flightmode.postgres.wal.padding import Ending
+from flightmode.steward.duty import DutyContext
+
+NAME: Final = "pad"
+
+
+async def work(
+    ending: Callable[[], Ending | None],
+    pad: Callable[[Ending], Awaitable[None]],
+    context: DutyContext,
+) -> None:
+    """Pad the segment that the duty `archive` will end, if the synchronous standby is distant."""
+    mine = (each.round_trips for each in context.members if each.name == context.me)
+    trips = (each for each in next(mine, ()) if each.to in context.state.sync)
+    if context.leads and longest_s(trips) >= NEAR_S and (segment := ending()) is not None:
+        await pad(segment)

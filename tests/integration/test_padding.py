@@ -1,0 +1,78 @@
+"""Padding fills a real server's segment, counts as no change, and spares logical consumers."""
+
+import time
+from dataclasses import replace
+
+import pytest
+
+from flightmode.postgres.wal import padding
+from flightmode.postgres.wal.idle import ProbedPrimary
+from flightmode.postgres.wal.waldump import SegmentReader
+from flightmode.steward.backups.archive_wal import KeepArchive
+from simulator.memory.repository import MemoryArchive, MemoryRepository
+from tests.integration.postgres_server import Machine, Node, need
+
+pytestmark = pytest.mark.integration
+
+_WHERE = "SELECT (pg_current_wal_insert_lsn() - '0/0')::bigint"
+
+
+async def padded(primary: Node, ending: padding.Ending, size: int) -> int:
+    """Pad with a clock that moves a step at each look, and return what is then free."""
+    steps = iter(range(10**6))
+    await padding.pad(
+        primary.config, ending, lambda: ending.opened_s + next(steps) * padding.STEP_S
+    )
+    ((at,),) = await primary.sql(_WHERE)
+    return (ending.number + 1) * size - at
+
+
+@pytest.mark.parametrize("flavour", ["15", pytest.param("18", marks=pytest.mark.slow)])
+async def test_a_segment_with_a_change_is_padded_and_the_next_one_rests(flavour: str) -> None:
+    need(flavour)
+    async with Machine(flavour) as machine:
+        ams = await machine.primary(archive_every_s=60, parameters=(("wal_level", "logical"),))
+        await machine.standby("fra", ams)
+        await ams.sql("CREATE TABLE orders (id int) WITH (autovacuum_enabled = off)")
+        server, now_s = ProbedPrimary(ams.config), time.time()
+        written = await server.written()
+        assert written is not None
+        size, reader = written.segment_bytes, SegmentReader(ams.config, machine.base / "read")
+        repository = MemoryRepository()
+        archive = MemoryArchive(repository, written.system_identifier, machine.base, time.time)
+        keep = KeepArchive(server, archive, reader, lambda: now_s)
+
+        async def ending_after(seconds: float) -> padding.Ending | None:
+            nonlocal now_s
+            now_s += seconds
+            await keep.alone()
+            return keep.ending
+
+        for _ in range(3):
+            await ending_after(60)
+        await ams.sql("INSERT INTO orders VALUES (0)")
+        await ending_after(60)
+        assert await ending_after(1) is None
+        await ams.sql("INSERT INTO orders VALUES (1)")
+        ending = await ending_after(1)
+        assert ending is not None
+        assert ending.due_s - ending.opened_s == 55
+        soon = replace(ending, due_s=ending.opened_s + 0.5)
+        assert await padded(ams, soon, size) > size - 65536, "commits wait for no standby"
+
+        await ams.server.set_sync_names(("fra",))
+        await ams.until("fra counts", lambda seen: seen.replica("fra").sync_state == "quorum")
+        await ams.sql("SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
+        assert await padded(ams, soon, size) > size - 65536, "a consumer would get it"
+        await ams.sql("SELECT pg_drop_replication_slot('cdc')")
+        assert await padded(ams, replace(soon, number=soon.number - 1), size) > -65536
+
+        await ending_after(1)
+        before = await server.written()
+        assert await padded(ams, soon, size) < size - 65536
+        after = await server.written()
+        assert before is not None
+        assert after is not None
+        assert after.settled == before.settled is not None
+        await ending_after(60)
+        assert await ending_after(1) is None
