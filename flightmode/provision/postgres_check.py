@@ -61,7 +61,13 @@ async def overridden(config: Config, wanted: Wanted, facts: Facts, remote: Remot
     if not (new and facts.has_data):
         return []
     path = shlex.quote(f"{wanted.data_dir}/{AUTO}")
-    settings = _ALTERED.findall((await remote.run(f"grep -i {PRELOAD} {path}")).out)
+    ran = await remote.run(f"[ ! -e {path} ] || grep -i {PRELOAD} {path}")
+    if ran.status not in (0, 1):  # 1 means that no line matches.
+        return [
+            f"can't tell whether ALTER SYSTEM has set {PRELOAD}, because {path} can't be read: "
+            "check that node's disk, and run the command again"
+        ]
+    settings = _ALTERED.findall(ran.out)
     lost = [e for e in new if settings and known(e).preload not in libraries_in(settings[-1])]
     if not lost:
         return []

@@ -8,15 +8,15 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.errors import HostUnfit
+from flightmode.errors import DatabaseNotMade, HostUnfit
 from flightmode.model.member import NodeKind
 from flightmode.model.printable import printable
+from flightmode.operations.clients.psql import Superuser
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.provision.psql import script_runner
 from flightmode.remote.port import Remote
 
 USED: Final = (
-    b"SELECT DISTINCT unnest(ARRAY[datcollate, datctype]) FROM pg_database WHERE datallowconn"
+    "SELECT DISTINCT unnest(ARRAY[datcollate, datctype]) FROM pg_database WHERE datallowconn"
 )
 MISSING: Final = """while IFS= read -r name; do
     [ -z "$(env LC_ALL="$name" locale 2>&1 >/dev/null)" ] || printf '%s\\n' "$name"
@@ -30,15 +30,20 @@ async def check_locales(
     """Ask one of the `others` for the locales.  Raises HostUnfit, HostUnreachable."""
     if config.nodes[name].kind is not NodeKind.DATABASE:
         return
+    unknown, why = f"It is unknown whether {name} has the databases' locales", "no database answers"
     for other in (each for each in others if config.nodes[each].kind is NodeKind.DATABASE):
-        used = await remotes[other].run(script_runner(config, other, "postgres"), stdin=USED)
-        if used.status == 0:
+        try:
+            used = await Superuser(config, other, remotes[other]).run("list the locales", USED)
             break
+        except DatabaseNotMade as failure:
+            why = failure.message
     else:
-        report(Caution(f"It is unknown whether {name} has the databases' locales: none answers."))
+        report(Caution(f"{unknown}: {printable(why)}"))
         return
-    missing = (await remotes[name].run(MISSING, stdin=used.out.encode())).out.splitlines()
-    if missing:
+    ran = await remotes[name].run(MISSING, stdin=used.encode())
+    if ran.status != 0:
+        report(Caution(f"{unknown}: the check ended with status {ran.status} there"))
+    if missing := ran.out.splitlines():
         raise HostUnfit(
             f"nothing was changed:\n  {name} lacks the locale {printable(' and '.join(missing))}, "
             "which a database uses: run `apt-get install locales && dpkg-reconfigure locales` "

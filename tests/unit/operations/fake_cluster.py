@@ -50,6 +50,8 @@ class World:
     build_fails: bool = False
     locales: dict[str, str | None] = field(default_factory=dict)
     """The locales of each node's databases, one a line.  None: its PostgreSQL does not answer."""
+    short_of_memory: set[str] = field(default_factory=set)
+    """The machines on which the check of the locales is killed."""
     port_check: str = ""
     """What each machine prints in the port check."""
     reloaded: list[tuple[str, int]] = field(default_factory=list)
@@ -204,9 +206,11 @@ class Machine:
             return Ran(0, '["shop"]', "")
         if stdin == UNLOADABLE.encode():
             return Ran(0, '["no vector.so"]' if name in self.world.lacks_library else "[]", "")
-        if stdin == USED:
+        if stdin == USED.encode():
             used = self.world.locales.get(name, "")
             return Ran(2, "", "no server") if used is None else Ran(0, used, "")
+        if command == MISSING and name in self.world.short_of_memory:
+            return Ran(137, "", "Killed")
         if command == MISSING and stdin:
             out = subprocess.check_output(["sh", "-c", command], input=stdin)  # noqa: ASYNC221
             return Ran(0, out.decode(), "")

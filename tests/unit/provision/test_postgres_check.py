@@ -45,12 +45,15 @@ class Node:
     installed: dict[str, list[str]] | None = None
     """The extensions of each database.  None: PostgreSQL is down."""
     confs: list[str] = field(default_factory=list)
-    altered: str = ""
+    altered: str | None = ""
+    """What ALTER SYSTEM has written.  None: the file can't be read."""
 
     async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 0) -> Ran:
         if "--simulate" in command:
             return self.apt
-        if command.startswith("grep "):
+        if "postgresql.auto.conf" in command and "grep " in command:
+            if self.altered is None:
+                return Ran(2, "", "Input/output error")
             return Ran(0 if self.altered else 1, self.altered, "")
         if "psql" not in command:
             self.confs.append(json.loads(stdin)["conf"])
@@ -177,3 +180,5 @@ async def test_a_preload_that_alter_system_would_undo_stops_the_run() -> None:
         await plan_of(config('["pgaudit", "pg_cron", "vector"]'), facts, node)
     assert (await plan_of(config('["pgaudit"]'), facts, node)).steps
     assert (await plan_of(config('["pg_cron"]'), facts, Node())).steps
+    with pytest.raises(HostUnfit, match="ams can't tell whether ALTER SYSTEM has set"):
+        await plan_of(config('["pg_cron"]'), facts, Node(altered=None))

@@ -95,12 +95,17 @@ async def test_a_database_node_needs_the_locales_of_the_databases(toml: Path) ->
     await exchanging(toml, world).exchange(Exchange("wit", "vie", witness))
 
 
-@pytest.mark.parametrize("used", ["C\nC.UTF-8\n", None])
-async def test_unknown_locales_are_reported_and_stop_nothing(toml: Path, used: str | None) -> None:
-    world, news = World(locales={"fra": used}), list[News]()
+@pytest.mark.parametrize(
+    ("used", "killed", "is_known"),
+    [("C\nC.UTF-8\n", set(), True), (None, set(), False), ("C\n", {"par"}, False)],
+)
+async def test_unknown_locales_are_reported_and_stop_nothing(
+    toml: Path, used: str | None, killed: set[str], is_known: bool
+) -> None:
+    world, news = World(locales={"fra": used}, short_of_memory=killed), list[News]()
     await Replacing(toml, wait_s=0.5, report=news.append, access=world).exchange(by("10.0.0.4"))
     cautions = [each.text for each in news if isinstance(each, Caution)]
-    assert any("locales" in each for each in cautions) == (used is None)
+    assert any("locales" in each for each in cautions) != is_known
 
 
 async def test_a_corrected_address_comes_with_a_certificate_for_it(toml: Path) -> None:
