@@ -44,9 +44,10 @@ async def extensions_work(config: Config, primary: str, remotes: Mapping[str, Re
     """
     servers = {name: Superuser(config, name, remote) for name, remote in remotes.items()}
     there = servers.pop(primary)
-    for name, standby in servers.items():
-        errors = await _errors(standby)
-        if new := sorted(errors and errors - await _errors(there)):
+    errors = {name: await _errors(standby) for name, standby in servers.items()}
+    also_there = await _errors(there) if any(errors.values()) else set()
+    for name, found in errors.items():
+        if new := sorted(found - also_there):
             raise RequestRefused(
                 f"{primary} stays the primary, because queries would fail on {name}: {new[0]}. "
                 "Fix that, and run the command again",

@@ -27,9 +27,10 @@ _MARK: Final = "flightmode.led"
 """A file in archive_status that names the node and the term that it led.  PostgreSQL ignores it.  A
 rewind or a clone removes it, or replaces it with another node's."""
 _ANSWER_S: Final = 10.0
-_LOOK: Final = """
-SELECT current_setting('archive_mode') = 'on' AND (current_setting('archive_command') <> ''
-    OR coalesce(current_setting('archive_library', true), '') <> ''),
+_HAS_TARGET: Final = """(current_setting('archive_command') <> ''
+    OR coalesce(current_setting('archive_library', true), '') <> '')"""
+_LOOK: Final = f"""
+SELECT current_setting('archive_mode') = 'on' AND {_HAS_TARGET},
   CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
     ELSE pg_current_wal_flush_lsn() END::text,
   CASE WHEN pg_is_in_recovery() THEN (SELECT timeline_id FROM pg_control_checkpoint())
@@ -37,10 +38,7 @@ SELECT current_setting('archive_mode') = 'on' AND (current_setting('archive_comm
   pg_size_bytes(current_setting('wal_segment_size'))::bigint
 """
 """Only archive_mode = on needs help.  With `always`, every node archives everything."""
-_ARCHIVES: Final = """
-SELECT current_setting('archive_mode') <> 'off' AND (current_setting('archive_command') <> ''
-    OR coalesce(current_setting('archive_library', true), '') <> '')
-"""
+_ARCHIVES: Final = f"SELECT current_setting('archive_mode') <> 'off' AND {_HAS_TARGET}"
 
 
 @dataclass(frozen=True, slots=True)
