@@ -93,7 +93,7 @@ class KeepArchive:
         self._settled: str | None = None
         """`Written.settled` at the last sample."""
         self._open: tuple[int, float] = (0, 0.0)
-        """The number of the unfinished segment, and when it was first seen."""
+        """The number of the unfinished segment, and the earliest time at which it began."""
         self.ending: Ending | None = None
         """The unfinished segment, if it had a change at the last look."""
         self._primary: tuple[str, History, int] | None = None
@@ -206,7 +206,8 @@ class KeepArchive:
         """Whether the unfinished segment has a change, and is as old as `every_s` allows."""
         number = written.position // written.segment_bytes
         if number != self._open[0]:
-            self._open = (number, wall_s)
+            # It may have begun right after the look before this one.
+            self._open = (number, self._samples[-2].wall_s)
         has_change = self._samples[-1].position > number * written.segment_bytes
         lasts_s = self._every_s - _ROUND_S
         self.ending = Ending(*self._open, self._open[1] + lasts_s) if has_change else None

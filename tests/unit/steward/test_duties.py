@@ -345,6 +345,20 @@ async def test_steady_changes_are_stored_once_a_minute(stage: Stage) -> None:
     assert (stage.server.ended, max(ages_s)) == (4, 50)
 
 
+async def test_a_segment_that_began_between_two_looks_ends_in_time(tmp_path: Path) -> None:
+    server, world = Server(tmp_path), World()
+    archive = MemoryArchive(MemoryRepository(), "1", tmp_path, lambda: world.now, server.position)
+    keep = keeper(server, archive, world)
+    await keep.alone()
+    server.write(1)
+    server.commit()
+    changed_s, ended = world.now, server.ended
+    while server.ended == ended:
+        world.now += 5.15
+        await keep.alone()
+    assert 50 < world.now - changed_s <= 60
+
+
 async def test_wal_is_held_while_what_is_stored_is_told_of_another_term(stage: Stage) -> None:
     """After a restore to an earlier time, the cluster writes the same LSNs again."""
     held = list[Lsn]()
