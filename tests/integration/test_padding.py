@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from flightmode.postgres.sql.connection import fetch, local
 from flightmode.postgres.wal import padding
 from flightmode.postgres.wal.idle import ProbedPrimary
 from flightmode.postgres.wal.waldump import SegmentReader
@@ -67,7 +68,15 @@ async def test_a_segment_with_a_change_is_padded_and_the_next_one_rests(flavour:
         await ams.sql("SELECT pg_drop_replication_slot('cdc')")
         assert await padded(ams, replace(soon, number=soon.number - 1), size) > -65536
 
-        await ending_after(1)
+        await ams.sql("CREATE DATABASE shop")
+        slot = "SELECT pg_create_logical_replication_slot('elsewhere', 'pgoutput')"
+        async with local(ams.config, database="shop") as shop:
+            await fetch(shop, slot, within_s=60)
+        await ending_after(60)
+        await ams.sql("INSERT INTO orders VALUES (2)")
+        ending = await ending_after(1)
+        assert ending is not None
+        soon = replace(ending, due_s=ending.opened_s + 0.5)
         before = await server.written()
         assert await padded(ams, soon, size) < size - 65536
         after = await server.written()

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.postgres.settings import PostgresConfig
-from flightmode.postgres.sql.connection import fetch, local
+from flightmode.postgres.sql.connection import fetch, is_at_home, local
 
 STEP_S: Final = 0.2
 _EARLY_S: Final = 3.0
@@ -24,7 +24,7 @@ SELECT (pg_current_wal_insert_lsn() - '0/0')::bigint,
   pg_size_bytes(current_setting('wal_segment_size'))::bigint,
   (SELECT min(pg_current_wal_flush_lsn() - flush_lsn)::bigint FROM pg_stat_replication
    WHERE sync_state IN ('sync', 'quorum')),
-  EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'logical')
+  EXISTS (SELECT FROM pg_replication_slots WHERE database = current_database())
 """
 _PAD: Final = "SELECT pg_logical_emit_message(true, 'flightmode', repeat(' ', %s))::text"
 """A long probe, so it does not count as a change (idle.py)."""
@@ -58,9 +58,10 @@ async def pad(
     """Fill the segment until it is full, or due.  Raises PostgresError.
 
     Does nothing if commits wait for no standby, or if a logical consumer would get the padding.
+    PostgreSQL decodes a message only for the slots of the database that wrote it.
     """
     async with local(config) as link:
-        while ending.opened_s <= (now_s := wall_s()) < ending.due_s:
+        while is_at_home(link) and ending.opened_s <= (now_s := wall_s()) < ending.due_s:
             ((at, size, unconfirmed, is_decoded),) = await fetch(link, _LOOK, within_s=_ANSWER_S)
             if at // size != ending.number or unconfirmed is None or is_decoded:
                 return
