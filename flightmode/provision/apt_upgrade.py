@@ -70,11 +70,14 @@ done"""
 
 
 def script(wanted: Wanted) -> str:
-    """Return a shell command that updates the package lists, and prints what is outdated."""
+    """Return a shell command that updates the package lists, and prints what is outdated.
+
+    apt's `Err:` lines don't tell a failure: it also prints them for a try that the next one mends.
+    """
     return f"""
 export LC_ALL=C
-said=$({locked_apt(UPDATE)}) || exit 1
-echo "$said" | sed -n 's/^Err:[0-9]* /unread /p'
+said=$({locked_apt(UPDATE)} 2>&1 >/dev/null) || {{ echo "$said" >&2; exit 1; }}
+echo "$said" | sed -n 's,/dists/.*,,; s/^W: Failed to fetch /unread /p'
 apt-get -s {_UPGRADE} || exit 1
 {stale_units(wanted.units)}
 [ ! -e /run/reboot-required ] || echo reboot

@@ -75,6 +75,9 @@ def test_a_source_that_apt_could_not_read_is_no_success(
     apt.write_text("""#!/bin/sh
 echo "Hit:1 http://debian.example bookworm InRelease"
 echo "Err:2 https://pgdg.example/apt bookworm-pgdg InRelease"
+echo "Err:3 file:/srv/apt ./ Packages"
+echo "Get:3 file:/srv/apt ./ Packages [210 B]"
+echo "W: Failed to fetch https://pgdg.example/apt/dists/bookworm-pgdg/InRelease  No route" >&2
 """)
     apt.chmod(0o755)
     monkeypatch.setattr(apt_upgrade, "locked_apt", lambda verb: f"{apt} {verb}")
