@@ -27,6 +27,8 @@ from simulator.backups.world import World
 _LASTING: Final = ("storage_", "etcd_", "idle")
 """These steps only begin a fault of their name, which `ports.py` or the clients then look at."""
 _HOUR_S: Final = 3601.0
+_FUTILE: Final = 3
+"""After this many recent full backups, damaged WAL causes an alarm, but no backup (FM978)."""
 
 
 class Steps:
@@ -226,8 +228,12 @@ class Steps:
         cluster = self.cluster
         await self.upgrade()
         await (self.audit() if cluster.stanza.unseen else self._heal())
-        if any(each.damaged for each in cluster.backups()):
-            # After a damaged backup, the next one only comes on schedule.
+        since_s = self._world.wall_s() - self._world.plan.every_s
+        full = [x for x in cluster.backups() if x.kind is BackupKind.FULL]
+        is_futile = sum(each.began_wall_s > since_s for each in full) >= _FUTILE
+        is_alarmed = bool((await cluster.offer()).wal_damage)
+        if any(each.damaged for each in cluster.backups()) or (is_futile and is_alarmed):
+            # The next backup only comes on schedule, so the operator follows the runbook.
             self._ask(BACKUP_DUTY, BackupRequest("last", BackupKind.FULL, "ann"))
         for _ in range(24):
             await self._sleep(10)
