@@ -11,7 +11,7 @@ from psycopg import sql
 from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
 from flightmode.errors import ArchiveUnreachable, MomentUnreachable
-from flightmode.model.archive import BackupKind, expected
+from flightmode.model.archive import BackupKind, Segment, expected
 from flightmode.operations.backups.end_marker import have_marked
 from flightmode.operations.backups.restore import Restoring, Wanted
 from flightmode.operations.local.progress import ignore
@@ -86,7 +86,15 @@ async def scene() -> AsyncIterator[Scene]:
         await archive.back_up(BackupKind.FULL)
         server, scratch = Archiving(config), Scratch(config, room / "restored")
         steward = asyncio.create_task(stores(archive, server))
-        yield Scene(primary, Restoring(archive, server, scratch, ignore), steward)
+        restoring = Restoring(archive, server, scratch, ignore)
+
+        async def is_restorable() -> bool:
+            catalog = await restoring.catalog()
+            (backup,), size = catalog.contents.backups, catalog.contents.segment_bytes
+            return Segment(backup.timeline, (backup.stop - 1) // size).name(size) in catalog.files
+
+        await until(is_restorable, "the backup's WAL to be stored")
+        yield Scene(primary, restoring, steward)
         steward.cancel()
         await scratch.remove()
 

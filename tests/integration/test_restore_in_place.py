@@ -13,7 +13,7 @@ from flightmode.demo.cluster.cluster import Picture
 from flightmode.demo.cluster.names import DATABASES
 from flightmode.demo.lab.loopback import LoopbackLab
 from tests.integration.live_cluster import Live, Shared, needs_servers
-from tests.integration.test_backups import backed_up, listed
+from tests.integration.test_backups import listed
 from tests.wait import until
 
 pytestmark = [
@@ -34,9 +34,12 @@ async def shared() -> AsyncIterator[Shared]:
 
 async def written(here: Live) -> tuple[Picture, str]:
     """Write 1000 rows, and then 500 more.  Return the cluster's state and the moment between."""
-    await backed_up(here)
     before = await here.whole()
     leader = before.state.leader
+    # After a restore in place, the restorable moments begin when the steward sees the new primary.
+    started = "SELECT extract(epoch FROM pg_postmaster_start_time())::float8"
+    ((started_s,),) = await here.sql(leader, started)
+    await listed(here, lambda found: (found["newest_wall_s"] or 0) > started_s, "its WAL")
     await here.sql(leader, "DROP TABLE IF EXISTS orders")
     await here.sql(leader, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
     moment = datetime.now(UTC).isoformat()
@@ -124,7 +127,6 @@ async def test_what_is_cut_off_in_the_middle_leaves_one_history(here: Live, at: 
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "flightmode.cli.main", *went, "--config", str(here.toml)),
         stdout=asyncio.subprocess.DEVNULL,
-        stderr=asyncio.subprocess.DEVNULL,
     )
 
     def there(now: Picture) -> bool:
