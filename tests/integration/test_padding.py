@@ -85,3 +85,27 @@ async def test_a_segment_with_a_change_is_padded_and_the_next_one_rests(flavour:
         assert after.settled == before.settled is not None
         await ending_after(60)
         assert await ending_after(1) is None
+
+
+async def test_nothing_is_padded_while_the_database_postgres_takes_no_logins() -> None:
+    """A connection that stays in template1 would make CREATE DATABASE fail."""
+    need("15")
+    async with Machine("15") as machine:
+        ams = await machine.primary()
+        await machine.standby("fra", ams)
+        await ams.server.set_sync_names(("fra",))
+        await ams.until("fra counts", lambda seen: seen.replica("fra").sync_state == "quorum")
+        written = await ProbedPrimary(ams.config).written()
+        assert written is not None
+
+        async def added(logins: str) -> int:
+            async with local(ams.config, database="template1") as link:
+                await link.execute(f"ALTER DATABASE postgres ALLOW_CONNECTIONS {logins}")
+                await link.execute("SELECT pg_switch_wal()")
+                await link.execute("SELECT pg_logical_emit_message(true, 'test', 'a change')")
+                ((at,),) = await fetch(link, _WHERE, within_s=60)
+            size = written.segment_bytes
+            free = await padded(ams, padding.Ending(at // size, 0.0, 0.5), size)
+            return size - at % size - free
+
+        assert await added("false") < 65536 < await added("true")
