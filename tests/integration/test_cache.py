@@ -133,6 +133,7 @@ class Writer:
     key: str
     acknowledged: list[tuple[float, int]] = field(default_factory=list)
     """When each write was acknowledged, and its number."""
+    refused: int = 0
 
     async def run(self) -> None:
         for number in range(10**9):
@@ -141,6 +142,9 @@ class Writer:
                 self.acknowledged.append((time.monotonic(), number))
             except redis.ConnectionError:
                 await asyncio.sleep(0.03)
+            except redis.ReadOnlyError:
+                # The old primary can be back as a replica before the proxy's next check.
+                self.refused += 1
             await asyncio.sleep(0.02)
 
     async def writes(self) -> float:
@@ -182,6 +186,7 @@ async def writers(machines: Machines) -> AsyncIterator[dict[str, Writer]]:
     await asyncio.wait(tasks)
     for each in made.values():
         await each.cache.aclose()
+    assert [task.exception() for task in tasks if not task.cancelled()] == []
 
 
 async def test_the_primary_loses_power_and_returns_and_takes_no_write(
@@ -219,6 +224,7 @@ async def test_the_primary_loses_power_and_returns_and_takes_no_write(
     assert await writers["fra"].cache.sismember("fra", writers["fra"].acknowledged[0][1])
     with capsys.disabled():
         print(f"\nwithout a cache: {without_s:.1f} s after a power loss, {planned_s:.1f} s planned")
+        print(f"writes that a replica refused: {sum(each.refused for each in writers.values())}")
 
 
 async def test_a_primary_that_is_cut_off_with_its_application_loses_its_clients(
