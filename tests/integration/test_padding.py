@@ -24,7 +24,8 @@ async def padded(primary: Node, ending: padding.Ending, size: int) -> int:
     await padding.pad(
         primary.config, ending, lambda: ending.opened_s + next(steps) * padding.STEP_S
     )
-    ((at,),) = await primary.sql(_WHERE)
+    async with local(primary.config) as link:
+        ((at,),) = await fetch(link, _WHERE, within_s=60)
     return (ending.number + 1) * size - at
 
 
