@@ -30,7 +30,13 @@ class Application(Section):
     )
     workers: dict[Line, Line] = Field(
         default={},
-        description="Background processes, by name. Each shell command runs on every machine.",
+        description="Background processes, by name. Each shell command runs on every machine, "
+        "unless `run_once` names it.",
+    )
+    run_once: tuple[Line, ...] = Field(
+        default=(),
+        description="The names of `workers` that run on one machine only, such as `celery beat`. "
+        "If that machine dies, the worker moves to another.",
     )
     packages: tuple[Line, ...] = Field(
         default=(), description="The Debian packages that the application needs."

@@ -33,6 +33,7 @@ def _without_command(app: Application) -> Iterator[Problem]:
 
 
 def _workers(app: Application) -> Iterator[Problem]:
+    yield from _check_run_once(app)
     for name, command in app.workers.items():
         if not re.fullmatch(NAME, name):
             better = re.sub(r"[^a-z0-9]+", "-", name.lower())[:42].strip("-") or "mail"
@@ -40,6 +41,16 @@ def _workers(app: Application) -> Iterator[Problem]:
             yield Problem(f"app.workers.{name}", text)
         elif not command.strip():
             yield Problem(f"app.workers.{name}", "is blank: write its command, or remove the line")
+
+
+def _check_run_once(app: Application) -> Iterator[Problem]:
+    for index, name in enumerate(app.run_once):
+        if name in app.run_once[:index]:
+            yield Problem(f"app.run_once.{index}", f'"{name}" is listed twice: remove one')
+        elif name not in app.workers:
+            likely = get_close_matches(name, app.workers, n=1)
+            remedy = f'write "{likely[0]}"' if likely else 'add it there, like beat = "celery beat"'
+            yield Problem(f"app.run_once.{index}", f'[app.workers] has no "{name}": {remedy}')
 
 
 def _packages(app: Application) -> Iterator[Problem]:
