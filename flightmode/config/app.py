@@ -61,6 +61,11 @@ class Application(Section):
         pattern=LINE,
         description="A shell command that `deploy` runs once, before any machine gets the release.",
     )
+    static: dict[Line, Line] = Field(
+        default={},
+        description="Folders of your project whose files the entry serves, by the start of their "
+        'URL, like `"/static/" = "staticfiles"`. They must exist after the build.',
+    )
     lock_timeout_s: float = seconds(
         5.0, 0.1, 600, "How long a migration may wait for a lock, while customers wait behind it."
     )

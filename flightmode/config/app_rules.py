@@ -9,6 +9,7 @@ from flightmode.config.app import Application
 from flightmode.config.patterns import CALLED, NAME
 from flightmode.config.problem import Problem
 from flightmode.config.schema import Config
+from flightmode.config.static_rules import check_static
 
 _PACKAGE: Final = re.compile(r"[a-z0-9][a-z0-9+-]+(\.[a-z0-9][a-z0-9+-]*)*(?<!-)")
 """Debian Policy 5.6.1, without what apt reads as an option, a pattern, or an order to remove."""
@@ -20,7 +21,13 @@ def app_problems(config: Config) -> list[Problem]:
     app = config.app
     if not app.command.strip():
         return list(_without_command(app))
-    return [*_workers(app), *_packages(app), *_database(config), *_health_path(config)]
+    return [
+        *_workers(app),
+        *_packages(app),
+        *check_static(config),
+        *_database(config),
+        *_health_path(config),
+    ]
 
 
 def _without_command(app: Application) -> Iterator[Problem]:
