@@ -1,5 +1,6 @@
 """Where the application lives on its machines.  `provision`, `deploy` and the jobs share this."""
 
+from dataclasses import dataclass
 from typing import Final
 
 USER: Final = "flightmode-app"
@@ -24,3 +25,67 @@ WEB_UNIT: Final = "flightmode-app.service"
 def worker_unit(name: str) -> str:
     """Return the unit of one of `app.workers`."""
     return f"flightmode-worker-{name}.service"
+
+
+@dataclass(frozen=True, slots=True)
+class Instance:
+    """One installation of the application: production or the staging site.
+
+    They share no user, directory, unit or lock.  The constants above are production's.
+    """
+
+    prefix: str
+    """Each name begins with it."""
+    directory: str
+    slice: str
+
+    @property
+    def user(self) -> str:
+        return f"{self.prefix}-app"
+
+    @property
+    def home(self) -> str:
+        return f"/var/lib/{self.user}"
+
+    @property
+    def root(self) -> str:
+        return f"/opt/{self.user}"
+
+    @property
+    def releases(self) -> str:
+        return f"{self.root}/releases"
+
+    @property
+    def current(self) -> str:
+        return f"{self.root}/current"
+
+    @property
+    def record(self) -> str:
+        return f"{self.root}/deploys.json"
+
+    @property
+    def environment(self) -> str:
+        return f"{self.directory}/environment"
+
+    @property
+    def run(self) -> str:
+        return f"{self.directory}/run"
+
+    @property
+    def deploy_dir(self) -> str:
+        """Holds the lock of its deploys, and the script of a step."""
+        return f"/run/{self.prefix}-deploy"
+
+    @property
+    def web_unit(self) -> str:
+        return self.name_unit("app")
+
+    def name_unit(self, part: str) -> str:
+        """Return the service of a part, like `build` or `worker-mail`."""
+        return f"{self.prefix}-{part}.service"
+
+
+PRODUCTION: Final = Instance("flightmode", DIRECTORY, "system-flightmode_app.slice")
+STAGING: Final = Instance(
+    "flightmode-staging", "/etc/flightmode/staging-app", "system-flightmode_staging.slice"
+)
