@@ -32,6 +32,9 @@ WATCHER: Final = "watcher"
 """The account of proxies and stewards.  It only asks for roles."""
 WATCHER_SECRET: Final = "cache-watcher"
 
+QUEUE_DATABASE: Final = 15
+"""The database of `QUEUE_URL`.  Nothing is evicted from it, and clearing the cache leaves it."""
+
 GROUP: Final = "cache"
 """The Sentinels' name for the servers."""
 PEER_NAME: Final = "cache.flightmode"

@@ -12,7 +12,7 @@ from flightmode.config import Config
 from flightmode.errors import AppSecretsWrong, typed
 from flightmode.model.text_file import decoded
 from flightmode.pki.files import check_private
-from flightmode.provision.cache_bundle import cache_url
+from flightmode.provision.cache_bundle import cache_url, queue_url
 from flightmode.provision.logins import url_of
 
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
@@ -27,7 +27,12 @@ def environment_of(config: Config, home: Path) -> dict[str, str]:
     Raises AppSecretsWrong, FileMissing, FileUnsafe.
     """
     ours = _ours(config, home)
-    return {**secrets_of(config, home, reserved=ours), **ours}
+    return {**_build_defaults(config, home), **secrets_of(config, home, reserved=ours), **ours}
+
+
+def _build_defaults(config: Config, home: Path) -> dict[str, str]:
+    """Return the variables that the user's own replace.  `QUEUE_URL` may name another service."""
+    return {} if config.cache.memory_mb is None else {"QUEUE_URL": queue_url(config, home)}
 
 
 def _ours(config: Config, home: Path) -> dict[str, str]:
@@ -117,9 +122,10 @@ def environment_file(variables: Mapping[str, str]) -> bytes:
 def secrets_in(environment: bytes, config: Config, home: Path) -> str:
     """Return the text of a secrets file from a machine's `environment_file`, for `regain`."""
     pairs = re.findall(r'(?ms)^(\w+)="((?:\\.|[^"\\])*)"$', environment.decode())
-    ours, lines = _ours(config, home), []
+    ours, defaults, lines = _ours(config, home), _build_defaults(config, home), []
     for name, value in pairs:
         # python-dotenv has the same escapes for quotes and backslashes, and none for these two.
         plain = re.sub(r"\\(.)", lambda found: found[1] if found[1] in "`$" else found[0], value)
-        lines += [] if name in ours else [f'{name}="{plain}"\n'.replace("\r", "\\r")]
+        is_ours = name in ours or defaults.get(name) == plain
+        lines += [] if is_ours else [f'{name}="{plain}"\n'.replace("\r", "\\r")]
     return "".join(lines)

@@ -9,7 +9,16 @@ from flightmode.config import Config
 from flightmode.config.cache import cache_clients
 from flightmode.config.derive import cache_of
 from flightmode.errors import BundleMissing
-from flightmode.model.cache import APP, NODE, PEER_NAME, SECRET, STEERER, WATCHER, WATCHER_SECRET
+from flightmode.model.cache import (
+    APP,
+    NODE,
+    PEER_NAME,
+    QUEUE_DATABASE,
+    SECRET,
+    STEERER,
+    WATCHER,
+    WATCHER_SECRET,
+)
 from flightmode.model.member import NodeKind
 from flightmode.pki import Authority, applications, make_secrets, read_secret, write_public
 from flightmode.pki.files import APPS
@@ -27,7 +36,16 @@ def password(home: Path, account: str) -> str:
 
 def cache_url(config: Config, home: Path) -> str:
     """Return `CACHE_URL`, which is the same on every application machine."""
-    return f"redis://:{password(home, APP)}@127.0.0.1:{config.cache.port}/0"
+    return _build_url(config, home, 0)
+
+
+def queue_url(config: Config, home: Path) -> str:
+    """Return `QUEUE_URL`: the cache's server, and a database that only queues use."""
+    return _build_url(config, home, QUEUE_DATABASE)
+
+
+def _build_url(config: Config, home: Path, database: int) -> str:
+    return f"redis://:{password(home, APP)}@127.0.0.1:{config.cache.port}/{database}"
 
 
 def cache_machines(config: Config) -> tuple[str, ...]:

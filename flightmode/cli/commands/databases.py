@@ -8,6 +8,7 @@ import typer
 from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.show import as_json, err
 from flightmode.config.databases import owner_of
+from flightmode.errors import RequestWrong
 from flightmode.operations.cache_url import cache_url_for
 from flightmode.operations.checks.outdated_copy import is_known_current
 from flightmode.operations.databases import default_database, shell_on_primary, url_for
@@ -28,6 +29,7 @@ def url(
         bool, typer.Option("--socket", help="Use the Unix socket in `proxy.socket_dir`.")
     ] = False,
     cache: Annotated[bool, typer.Option("--cache", help="Print CACHE_URL instead.")] = False,
+    queue: Annotated[bool, typer.Option("--queue", help="Print QUEUE_URL instead.")] = False,
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,
 ) -> None:
@@ -38,8 +40,11 @@ def url(
     copy of the cluster's directory has changed a password.
     """
     here = place(config)
-    if cache:
-        found = cache_url_for(here, machine, of_database=socket or database is not None)
+    if cache and queue:
+        raise RequestWrong("choose either --cache or --queue", hint="flightmode url --queue")
+    if cache or queue:
+        of_database = socket or database is not None
+        found = cache_url_for(here, machine, of_database=of_database, of_queue=queue)
     else:
         found = url_for(here, machine, database or default_database(here.config), socket=socket)
         if not asyncio.run(is_known_current(here)):
@@ -48,7 +53,7 @@ def url(
         as_json({"url": found})
     else:
         typer.echo(found)
-    if not cache and here.config.proxy.users_file is not None:
+    if not (cache or queue) and here.config.proxy.users_file is not None:
         err.print("This URL works only if proxy.users_file has the same user and password.")
 
 

@@ -13,9 +13,10 @@ from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER, 
 from flightmode.operations.credentials.certificates import issue
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.rollout.trust_new_ca import trusting
+from flightmode.pki import write_private
 from flightmode.pki.validity import is_the_cluster_s
 from flightmode.provision import cache_facts, cache_units, service_check
-from flightmode.provision.app_environment import environment_of
+from flightmode.provision.app_environment import environment_file, environment_of, secrets_in
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.cache_bundle import cache_tls, password
 from flightmode.provision.cache_facts import CacheFacts
@@ -190,6 +191,21 @@ def test_the_witness_gets_no_key_to_the_data_and_certificates_are_renewed(
     (renewed,) = (each for each in host("ams").files if each.path.endswith("peer.pem"))
     assert renewed.content.decode() != text_of(before, "peer.pem")
     assert (renewed.restarts, renewed.owned.mode) == ((SENTINEL, SERVER, PROXY), 0o640)
+
+
+def test_queues_get_a_database_of_their_own_unless_the_secrets_name_another_service(
+    toml: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    app = '\n[app]\ncommand = "serve"\nsecrets_file = "secrets/app.env"\n'
+    toml.write_text(toml.read_text() + TABLE + app)
+    config, home = place(toml).config, toml.parent
+    url = flightmode(capsys, "url", "--queue", "--config", toml).out.strip()
+    assert url == f"redis://:{password(home, 'default')}@127.0.0.1:6379/15"
+    for secrets, expected in (("", url), ('QUEUE_URL="sqs://mine"\n', "sqs://mine")):
+        write_private(home / "secrets/app.env", secrets)
+        variables = environment_of(config, home)
+        assert variables["QUEUE_URL"] == expected
+        assert secrets_in(environment_file(variables), config, home) == secrets
 
 
 def test_a_missing_locale_of_the_host_stops_no_server_and_no_sentinel() -> None:
