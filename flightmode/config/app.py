@@ -21,12 +21,24 @@ class Application(Section):
         description="The shell command of the web server. It runs in the release's directory, and "
         "must listen on 127.0.0.1:$PORT. Default: Flightmode runs no application.",
     )
+    project: Location | None = Field(
+        default=None,
+        description="Your project's directory on your computer. `check` reads it, and `deploy` "
+        "sends it. Default: `deploy` sends the current directory.",
+    )
     health_path: str | None = Field(
         default=None,
         max_length=200,
         pattern=URL_PATH,
         description="A page that shows that the application runs. It must not use the database. "
         "Default: `entry.health_path`.",
+    )
+    check_path: str | None = Field(
+        default=None,
+        max_length=200,
+        pattern=URL_PATH,
+        description="For an application without a health page: an ordinary page, like `/`. It may "
+        "use the database, redirect, or ask for a login. A release fails if it answers 400 or 5xx.",
     )
     workers: dict[Line, Line] = Field(
         default={},
@@ -44,6 +56,12 @@ class Application(Section):
     secrets_file: Location | None = Field(
         default=None,
         description="A file of mode 0600 with NAME=value lines, for the application's environment.",
+    )
+    environment: dict[Line, Line] = Field(
+        default={},
+        description="Variables that are no secrets. `{database.PART}` and `{cache.PART}` stand for "
+        "a part of that address: `url`, `host`, `port`, `name`, `user`, `password`, or `location`, "
+        "which is the URL behind its `://`.",
     )
     database: str = Field(
         default="app",

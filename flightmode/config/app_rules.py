@@ -6,6 +6,7 @@ from difflib import get_close_matches
 from typing import Final
 
 from flightmode.config.app import Application
+from flightmode.config.environment_rules import check_environment
 from flightmode.config.patterns import CALLED, NAME
 from flightmode.config.problem import Problem
 from flightmode.config.schema import Config
@@ -27,6 +28,8 @@ def app_problems(config: Config) -> list[Problem]:
         *check_static(config),
         *_database(config),
         *_health_path(config),
+        *_check_ordinary_page(config),
+        *check_environment(config),
     ]
 
 
@@ -86,3 +89,12 @@ def _health_path(config: Config) -> Iterator[Problem]:
     if "health_path" in entry.model_fields_set and ours not in (None, entry.health_path):
         text = f'found "{ours}", but entry.health_path is "{entry.health_path}": remove one of them'
         yield Problem("app.health_path", text)
+
+
+def _check_ordinary_page(config: Config) -> Iterator[Problem]:
+    others = ["app.health_path"] if config.app.health_path else []
+    given = config.entry.model_fields_set
+    others += [f"entry.{key}" for key in ("health_path", "health_status") if key in given]
+    if config.app.check_path and others:
+        text = f"is for an application without a health page, but {others[0]} is set: remove one"
+        yield Problem("app.check_path", text)

@@ -23,6 +23,7 @@ _EXAMPLES: Mapping[str, str] = {
     "provision.apps": '[provision.apps.web]\nhost = "10.0.0.9"',
     "databases": '[databases.app]\nextensions = ["pg_trgm"]',
     "entry.addresses": '[entry.addresses]\nams = ["203.0.113.1", "2001:db8::1"]',
+    "app.environment": '[app.environment]\nDB_HOST = "{database.host}"',
     "app.workers": '[app.workers]\nmail = "python manage.py send_mail_forever"',
     "jobs": '[jobs.invoices]\nschedule = "30 4 * * *"\ncommand = "python manage.py send_invoices"',
     "people": '[people.owner]\nname = "Jo"\n\n[people.anna]\nname = "Anna"\ndeputy = true',

@@ -29,7 +29,8 @@ def site_of(config: "Config") -> Site | None:
         tuple(map(domain_of, entry.domains)),
         tuple(_machine(config, name) for name in entry_machines(config)),
         port=entry.port,
-        health_path=config.app.health_path or entry.health_path,
+        health_path=get_checked_path(config),
+        has_health_page=config.app.check_path is None,
         health_status=entry.health_status,
         http_port=entry.http_port,
         https_port=entry.https_port,
@@ -43,6 +44,11 @@ def site_of(config: "Config") -> Site | None:
         floating=floating_of(config),
         publish_s=0 if entry.dns.provider in ("", "rfc2136") else _PUBLISH_S,
     )
+
+
+def get_checked_path(config: "Config") -> str:
+    """Return the application's health page, or the ordinary page that stands in for it."""
+    return config.app.check_path or config.app.health_path or config.entry.health_path
 
 
 def floating_of(config: "Config") -> Floating | None:

@@ -24,6 +24,7 @@ from flightmode.errors import FlightmodeError
 from flightmode.job_runner.command import execute
 from flightmode.job_runner.runner import Runner
 from flightmode.job_runner.supervisor import Supervisor
+from flightmode.model.database_url import remove_driver
 from flightmode.model.jobs import Job, RunnerSettings
 from flightmode.postgres.jobs import Claims
 from flightmode.store import codec
@@ -103,7 +104,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     log_as_json()
     try:
         settings = codec.load(RunnerSettings, asked.settings.read_bytes())
-        claims = Claims(os.environ["DATABASE_URL"])
+        claims = Claims(remove_driver(os.environ["DATABASE_URL"]))
         if not asked.supervise:
             asyncio.run(run(asked.settings, settings, claims))
             return 0

@@ -51,6 +51,13 @@ _CHECKED: Final = (
     " observe layer4 error-limit 1 on-error mark-down"
 )
 """A failed connection marks the server down at once.  Only then does a retry go to a backup."""
+_ANSWERS_PROBES: Final = f"""
+    http-request return status 200 if health {{ nbsrv({APPS}) gt 0 }}
+    http-request return status 503 if health"""
+_WORKS: Final = "200-399,401-499"
+"""The answers of an ordinary page that works.  After another, the other machines are preferred."""
+_RUNS: Final = "200-599"
+"""Without the database every machine's page fails, and each must still take requests."""
 
 
 @lru_cache(maxsize=4)
@@ -208,7 +215,8 @@ def _https(plan: Plan) -> str:
     is_withdrawn = settings.machine in plan.wishes.withdrawn
     alpn = "http/1.1" if is_withdrawn else "h2,http/1.1"
     # During maintenance, customers must not get through to a health path that is the home page.
-    only_probes = " probe" if site.health_path == "/" else ""
+    only_probes = " probe" if site.probe_path == "/" else ""
+    answers_probes = "" if site.has_health_page else _ANSWERS_PROBES
     return f"""frontend https
     {_binds(plan, site.https_port, f"ssl crt {_file(plan, plan.certificate)} alpn {alpn}")}
     maxconn 10000
@@ -220,7 +228,7 @@ def _https(plan: Plan) -> str:
     {_challenge(plan)}
     {_headers(plan)}
     acl probe req.fhdr(user-agent) -m beg Flightmode-probe
-    acl health pathq -m str -- {quoted(site.health_path)}
+    acl health pathq -m str -- {quoted(site.probe_path)}{answers_probes}
     use_backend probes if METH_GET health{only_probes}
     use_backend probes if probe !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
     use_backend {MAINTENANCE} if {{ srv_is_up({MAINTENANCE_SWITCH}) }}
@@ -291,13 +299,13 @@ frontend router
 """
 
 
-def _check(settings: EntrySettings) -> str:
+def _check(settings: EntrySettings, of_ordinary_page: str) -> str:
     site = settings.site
     host = quoted(site.domains[0].replace("%", "%%"))
     return f"""option httpchk
     http-check send meth GET uri {quoted(site.health_path)} ver HTTP/1.1 hdr Host {host} \
 hdr X-Forwarded-Proto https hdr User-Agent Flightmode-probe hdr {_CHECK_HEADER} 1
-    http-check expect status {site.health_status}"""
+    http-check expect status {site.health_status if site.has_health_page else of_ordinary_page}"""
 
 
 def _others(settings: EntrySettings) -> tuple[EntryMachine, ...]:
@@ -345,7 +353,7 @@ def _apps(plan: Plan, switches: Wishes) -> str:
     srvtcpka-idle 4s
     srvtcpka-intvl 2s
     timeout check 5s
-    {_check(settings)}
+    {_check(settings, _WORKS)}
     {lines}
 """
 
@@ -369,15 +377,15 @@ frontend peers
     timeout http-keep-alive 120s
     {listed}
     acl check req.hdr({_CHECK_HEADER}) -m found
-    http-request deny deny_status 403 unless listed
-    http-request return status {site.health_status} if check {{ srv_is_up({LOCAL}) }}
+    http-request return status {site.health_status} if listed check {{ srv_is_up({LOCAL}) }}
     http-request return status 503 if check
+    http-request deny deny_status 403 unless listed
     default_backend local
 
 # This check is patient.  During a failover all workers may wait for the database, and
 # customers should wait with them.
 backend local
     timeout check {round(site.timeout_s * 1000)}ms
-    {_check(settings)}
+    {_check(settings, _RUNS)}
     server app {app} {_CHECKED} inter 5s pool-max-conn 0
 """

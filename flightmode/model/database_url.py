@@ -1,5 +1,6 @@
 """Builds the URL with which an application connects to a database."""
 
+import re
 from urllib.parse import quote
 
 
@@ -13,3 +14,8 @@ def database_url(*, host: str, port: int, user: str, password: str, database: st
         return f"postgresql://{who}@/{path}?host={quote(host)}&port={port}"
     where = f"[{quote(host, safe=':')}]" if ":" in host else host
     return f"postgresql://{who}@{where}:{port}/{path}"
+
+
+def remove_driver(url: str) -> str:
+    """Return a URL of SQLAlchemy, such as postgresql+asyncpg://…, as libpq reads it."""
+    return re.sub(r"^(\w+)\+\w+://", r"\1://", url)

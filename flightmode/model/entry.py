@@ -75,11 +75,18 @@ class Site:
     floating: Floating | None = None
     publish_s: int = 0
     """How long the provider's name servers may lag behind its API."""
+    has_health_page: bool = True
+    """False: `health_path` is an ordinary page, which fails while the database is away."""
 
     @property
     def addresses(self) -> dict[str, str]:
         """The machine of each public address."""
         return {address: each.name for each in self.machines for address in each.addresses}
+
+    @property
+    def probe_path(self) -> str:
+        """What the nodes ask an entry for.  Without a health page, the entry itself answers."""
+        return self.health_path if self.has_health_page else "/.well-known/flightmode-probe"
 
     @property
     def probed(self) -> tuple[str, ...]:

@@ -9,13 +9,14 @@ from typing import Final
 from dotenv.parser import Binding, parse_stream
 
 from flightmode.config import Config
+from flightmode.config.environment_rules import VARIABLE
 from flightmode.errors import AppSecretsWrong, typed
+from flightmode.model.placeholders import fill_placeholders
 from flightmode.model.text_file import decoded
 from flightmode.pki.files import check_private
 from flightmode.provision.cache_bundle import cache_url, queue_url
 from flightmode.provision.logins import url_of
 
-_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _ALWAYS_OURS: Final = ("PORT", "DATABASE_URL")
 _LONGEST_BYTES: Final = 128 * 1024 - 1
 """Linux starts no program with a longer NAME=value (execve(2), MAX_ARG_STRLEN)."""
@@ -36,12 +37,13 @@ def _build_defaults(config: Config, home: Path) -> dict[str, str]:
 
 
 def _ours(config: Config, home: Path) -> dict[str, str]:
-    """Return the variables that Flightmode sets."""
-    return {
+    """Return the variables that Flightmode sets, with those of [app.environment]."""
+    ours = {
         "PORT": str(config.entry.port),
         "DATABASE_URL": url_of(config, home, config.app.database),
         **({} if config.cache.memory_mb is None else {"CACHE_URL": cache_url(config, home)}),
     }
+    return ours | fill_placeholders(config.app.environment, ours)
 
 
 def secrets_of(
@@ -57,6 +59,9 @@ def secrets_of(
     if reserved is _ALWAYS_OURS and config.cache.memory_mb is not None:
         reserved = (*_ALWAYS_OURS, "CACHE_URL")
     for each in parse_stream(io.StringIO(_text_of(path))):
+        if each.key in config.app.environment:
+            text = f"sets {each.key}, and so does [app.environment]: remove one of them"
+            raise _wrong(path, f"line {_line_of(each)} {text}")
         if wrong := _wrong_with(each, reserved):
             raise _wrong(path, f"line {_line_of(each)} {wrong}")
         if each.key is not None and each.value is not None:
@@ -81,7 +86,7 @@ def _wrong_with(each: Binding, reserved: Container[str]) -> str:
         return "is not NAME=value. Close each quote, and put a value of several lines in quotes"
     if each.key is None or each.value is None:
         return ""
-    if not _NAME.fullmatch(each.key):
+    if not VARIABLE.fullmatch(each.key):
         return "has no valid name: use letters, digits and _, and begin with a letter"
     if each.key in reserved:
         return f"sets {each.key}, which Flightmode sets itself: remove the line, or rename it"

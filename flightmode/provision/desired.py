@@ -352,7 +352,7 @@ def _with_entry(config: Config, site: Site, host: Wanted, bundle: Bundle) -> Wan
         HAPROXY: entry_units.haproxy_unit(site.floating),
         CONTROLLER: entry_units.controller_unit(site.floating),
     }
-    rules, own = entry_units.entry_rules(site).encode(), Owned(0o600, f"{user}:{user}")
+    rules, own = entry_units.entry_rules(config, site).encode(), Owned(0o600, f"{user}:{user}")
     files = [
         *unit_files(units),
         File(entry_units.RULES, rules, PUBLIC, (CONTROLLER,), judge="nft -c -f -"),

@@ -13,7 +13,8 @@ def check(settings):
     site = settings["site"]
     headers = {"Host": site["domains"][0], "X-Forwarded-Proto": "https"}
     headers["User-Agent"] = "Flightmode-probe"
-    return settings["app_host"], site["port"], site["health_path"], headers, site["health_status"]
+    wanted = site["health_status"] if site.get("has_health_page", True) else None
+    return settings["app_host"], site["port"], site["health_path"], headers, wanted
 
 def fault(host, port, path, headers, wanted):
     try:
@@ -22,6 +23,8 @@ def fault(host, port, path, headers, wanted):
         status = there.getresponse().status
     except (OSError, http.client.HTTPException) as wrong:
         return str(wrong) or "no answer"
+    if wanted is None:
+        return f"HTTP {status}" if status == 400 or status >= 500 else ""
     return "" if status == wanted else f"HTTP {status}, and not {wanted}"
 
 new = check(json.load(sys.stdin))

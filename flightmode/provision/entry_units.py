@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from flightmode.config import Config
 from flightmode.model.entry import Site
 from flightmode.model.entry_settings import DIRECTORY, USER
 from flightmode.model.fault import ENTRY_RUNNER, SOCKET_VARIABLE, socket_of
@@ -97,14 +98,18 @@ WantedBy=multi-user.target
 """
 
 
-def entry_rules(site: Site) -> str:
+def entry_rules(config: Config, site: Site) -> str:
     """Render the rules that open the peer port only to the entries.
 
     Nothing is dropped.  After a refusal a client tries the next address at once, but after silence
     it may wait for minutes.
+
+    The port of an application that Flightmode runs is closed too.  A server from a Procfile listens
+    on all addresses, and would believe a stranger's X-Forwarded-For.
     """
     peers = [host for each in site.machines for host in (each.host, *each.addresses)]
     admitted = "".join(f"    {rule}\n" for rule in admit((site.peer_port,), peers))
+    app = f"    tcp dport {site.port} reject with tcp reset\n" if config.app.command else ""
     return f"""# Made by `flightmode provision`.
 table {TABLE}
 delete table {TABLE}
@@ -113,6 +118,6 @@ table {TABLE} {{
     type filter hook input priority filter; policy accept;
     iif "lo" accept
 {admitted}    tcp dport {site.peer_port} reject with tcp reset
-  }}
+{app}  }}
 }}
 """

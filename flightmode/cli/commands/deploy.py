@@ -34,7 +34,8 @@ def deploy(
         list[str] | None,
         typer.Argument(
             metavar="[PROJECT]",
-            help="Your project's directory, in a git repository. Default: the current one.",
+            help="Your project's directory, in a git repository. Default: app.project, or "
+            "else the current one.",
         ),
     ] = None,
     commit: Annotated[
@@ -67,7 +68,8 @@ def deploy(
         text = "name one project, or a command that contains {host}: -- ./release.sh {host}"
         raise RequestWrong(text, hint="flightmode deploy --help")
     deploys.refuse_without_app()
-    packed = pack(Path(*words), "HEAD" if commit is None else commit, deploys.here.config.app)
+    project = Path(*words) if words else deploys.here.config.app.project or Path()
+    packed = pack(project, "HEAD" if commit is None else commit, deploys.here.config.app)
     deploys.report(f"release {packed.release}: {packed.subject}")
     if packed.caution:
         deploys.report(Caution(packed.caution))

@@ -7,17 +7,20 @@ library.  It exits with `UNHEALTHY`, and prints why, if the application does not
 import http.client
 import json
 import os
+import string
 import subprocess
 import sys
 import time
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import quote, urljoin, urlsplit
 
 UNHEALTHY = 3
 _POLL_S = 0.2
 _ANSWER_S = 5.0
 _LOG_LINES = 40
+_REDIRECTS = 8
 _CRASHES = 2
 """After this many, waiting is useless.  A single one may come from a failover."""
 _LISTENS = "0A"
@@ -32,7 +35,8 @@ class Check:
     port: int
     host: str
     path: str
-    status: int
+    status: int | None
+    """None: the path is an ordinary page, and any answer but 400 and 5xx will do."""
     units: list[str]
     """The web server's unit, and then the workers'.  Empty if they are not Flightmode's."""
     within_s: float
@@ -76,17 +80,45 @@ def _problem(check: Check, states: dict[str, dict[str, str]]) -> tuple[str, str]
 
 
 def _ask(check: Check) -> str:
-    what = f"GET {check.path} at 127.0.0.1:{check.port} (Host: {check.host})"
+    """Follow an ordinary page's redirects within the site, because the login page may be broken."""
+    path, cookies = check.path, dict[str, str]()
+    for _ in range(_REDIRECTS):
+        what = f"GET {path} at 127.0.0.1:{check.port} (Host: {check.host})"
+        try:
+            status, target = _get_page(check, path, cookies)
+        except (OSError, ValueError, http.client.HTTPException) as failure:
+            return f"{what} fails: {getattr(failure, 'strerror', None) or failure}"
+        if check.status is not None:
+            return "" if status == check.status else f"{what} answers {status}, not {check.status}"
+        if status == 400:
+            return f"{what} answers 400: is {check.host} among the application's allowed hosts?"
+        if status >= 500:
+            return f"{what} answers {status}"
+        if not target:
+            return ""
+        path = target
+    return f"{what} redirects in a circle: the application must trust X-Forwarded-Proto"
+
+
+def _get_page(check: Check, path: str, cookies: dict[str, str]) -> tuple[int, str]:
+    """Return the status, and the path of a redirect within the site.  Keeps new cookies."""
     link = http.client.HTTPConnection("127.0.0.1", check.port, timeout=_ANSWER_S)
     headers = {"Host": check.host, "X-Forwarded-Proto": "https", "User-Agent": "Flightmode-probe"}
+    if cookies:
+        headers["Cookie"] = "; ".join(cookies.values())
     try:
-        link.request("GET", check.path, headers=headers)
-        status = link.getresponse().status
-    except (OSError, http.client.HTTPException) as failure:
-        return f"{what} fails: {getattr(failure, 'strerror', None) or failure}"
+        link.request("GET", path, headers=headers)
+        answer = link.getresponse()
     finally:
         link.close()
-    return "" if status == check.status else f"{what} answers {status}, not {check.status}"
+    for each in answer.headers.get_all("Set-Cookie", ()):
+        cookies[each.partition("=")[0]] = each.partition(";")[0]
+    location = answer.getheader("Location") if 300 <= answer.status < 400 else None
+    target = urlsplit(urljoin(f"https://{check.host}{path}", location))
+    if not location or target.hostname != check.host:
+        return answer.status, ""
+    inside = (target.path or "/") + (f"?{target.query}" if target.query else "")
+    return answer.status, quote(inside, safe=string.punctuation, encoding="latin-1")
 
 
 def _state_of(unit: str) -> dict[str, str]:

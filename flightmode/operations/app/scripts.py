@@ -9,7 +9,7 @@ from shlex import join, quote
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.site import site_of
+from flightmode.config.site import get_checked_path, site_of
 from flightmode.model.app import CURRENT, RECORD, RELEASES, ROOT, RUN, USER, WEB_UNIT, worker_unit
 from flightmode.operations.app import health_check, lock_scripts
 from flightmode.operations.app.lock_scripts import BUILD_UNIT, MIGRATE_UNIT
@@ -233,8 +233,8 @@ def check(
     wanted = health_check.Check(
         config.entry.port,
         site.domains[0] if site else "localhost",
-        config.app.health_path or config.entry.health_path,
-        config.entry.health_status,
+        get_checked_path(config),
+        None if config.app.check_path else config.entry.health_status,
         list(units),
         within_s,
         STEADY_S if is_steady and units[1:] else 0.0,

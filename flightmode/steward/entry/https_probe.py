@@ -73,7 +73,7 @@ class HttpsProbe:
         self._lax = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._lax.check_hostname, self._lax.verify_mode = False, ssl.CERT_NONE
         headers = [("Host", site.domains[0]), ("User-Agent", "Flightmode-probe")]
-        self._request = h11.Request(method="GET", target=site.health_path, headers=headers)
+        self._request = h11.Request(method="GET", target=site.probe_path, headers=headers)
         self._open: dict[str, _Connection] = {}
 
     async def __call__(self, address: str, verifies: bool) -> Result | None:

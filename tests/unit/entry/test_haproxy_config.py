@@ -99,3 +99,12 @@ def test_challenges_go_to_the_application_if_the_certificate_is_the_users() -> N
 def test_a_value_that_would_not_stay_text_is_refused(plan: Plan) -> None:
     with pytest.raises(HaproxyRefuses):
         render(plan)
+
+
+def test_an_ordinary_page_that_fails_leaves_the_machine_as_the_last_resort() -> None:
+    plan = plan_of(health_path="/", has_health_page=False)
+    preferred, patient = (line.split()[-1] for line in lines_of(plan, "http-check expect"))
+    assert (preferred, patient) == ("200-399,401-499", "200-599")
+    assert lines_of(plan, "acl health")[0].endswith(" '/.well-known/flightmode-probe'")
+    assert lines_of(plan, "http-request return status 200 if health { nbsrv(apps) gt 0 }")
+    assert "if health" not in render(plan_of())

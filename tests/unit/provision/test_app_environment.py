@@ -10,9 +10,15 @@ import tomlkit
 from flightmode.config import parse
 from flightmode.errors import AppSecretsWrong, FileUnsafe
 from flightmode.model import app
+from flightmode.model.database_url import remove_driver
 from flightmode.operations.local.cluster_dir import place
 from flightmode.pki import read_secret, write_private
-from flightmode.provision.app_environment import environment_file, secrets_in, secrets_of
+from flightmode.provision.app_environment import (
+    environment_file,
+    environment_of,
+    secrets_in,
+    secrets_of,
+)
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import Owned
 from flightmode.provision.parts import wanted
@@ -121,3 +127,33 @@ def test_only_root_on_the_application_s_machines_gets_the_secrets(
     assert ran.error["hint"].endswith("logs --app")
     ran = flightmode(capsys, "logs", "--app", "--node", "ams", "--config", toml, "--json")
     assert "choose from: fra" in ran.error["message"]
+
+
+PARTS = """
+[app.environment]
+DB = "{database.user}:{database.password} at {database.host}:{database.port}/{database.name}"
+DATABASE_URL = "postgresql+asyncpg://{database.location}"
+REDIS = '{"at": "{cache.host}:{cache.port}"}'
+
+[cache]
+memory_mb = 64
+"""
+
+
+def test_placeholders_follow_the_password_and_never_become_secrets_of_the_user(
+    tmp_path: Path,
+) -> None:
+    config = parse(TEXT + APP + PARTS, name="it")
+    (tmp_path / "secrets").mkdir(mode=0o700)
+    write_private(tmp_path / "app.env", "KEY=k\n")
+    for password, escaped in (("old", "old"), ("n@w/{a.b}", "n%40w%2F%7Ba.b%7D")):
+        write_private(tmp_path / "secrets" / "app", password)
+        found, location = environment_of(config, tmp_path), f"app:{escaped}@127.0.0.1:6432/app"
+        assert found["DB"] == f"app:{password} at 127.0.0.1:6432/app"
+        assert found["DATABASE_URL"] == f"postgresql+asyncpg://{location}"
+        assert remove_driver(found["DATABASE_URL"]) == f"postgresql://{location}"
+    assert found["REDIS"] == '{"at": "127.0.0.1:6379"}'
+    assert secrets_in(environment_file(found), config, tmp_path) == 'KEY="k"\n'
+    write_private(tmp_path / "app.env", "\nDB=mine\n")
+    with pytest.raises(AppSecretsWrong, match=r"line 2 sets DB, and so does \[app.environment\]"):
+        secrets_of(config, tmp_path)

@@ -12,7 +12,7 @@ from flightmode.model.entry_settings import DIRECTORY, EntrySettings
 from flightmode.provision import entry_facts, processes, service_check
 from flightmode.provision.desired import AGENT, PROXY, PROXY_SOCKET, STEWARD, UNITS, Wanted
 from flightmode.provision.entry_facts import EntryFacts, Holder
-from flightmode.provision.entry_units import CONTROLLER, HAPROXY
+from flightmode.provision.entry_units import CONTROLLER, HAPROXY, RULES
 from flightmode.provision.facts import Facts, Held
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import TAKEOVER, Plan, plan, summary
@@ -166,3 +166,12 @@ def test_the_script_names_the_program_on_a_port() -> None:
 def test_the_script_s_lines_are_read() -> None:
     said = "entry installed\nentry open\nentry predates\nentry debian used\nentry holder 80 - a b"
     assert entry_facts.read(said) == EntryFacts(True, True, True, "used", (Holder(80, "", "a b"),))
+
+
+def test_the_port_of_an_application_that_we_run_is_closed_to_strangers() -> None:
+    def read_rules(more: str) -> str:
+        host = wanted(parse(f"{TEXT}[entry]\n{ENTRY}{more}"), "web", BUNDLE)
+        return next(each.content.decode() for each in host.files if each.path == RULES)
+
+    assert "tcp dport 8000 reject" in read_rules('[app]\ncommand = "serve"')
+    assert "8000" not in read_rules("")

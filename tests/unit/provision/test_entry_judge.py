@@ -40,6 +40,8 @@ def site() -> Iterator[Site]:
         ({}, {"health_path": "/helth"}, "HTTP 404, and not 200"),
         ({}, {"domains": ("new.example", "shop.example")}, "Host new.example gives HTTP 400"),
         ({}, {"health_path": "/healthz"}, ""),
+        ({}, {"health_path": "/", "has_health_page": False}, ""),
+        ({}, {"domains": ("new.example",), "has_health_page": False}, "gives HTTP 400"),
         ({"health_path": "/up"}, {"health_path": "/helth"}, ""),
         (None, {"health_path": "/helth"}, ""),
     ],

@@ -67,3 +67,40 @@ def test_a_switch_watches_the_workers_for_a_while_and_waits_for_the_start() -> N
     web, mail = "flightmode-app.service", "flightmode-worker-mail.service"
     assert asked('workers = { mail = "send" }') == ([web, mail], 77, 5)
     assert asked("") == ([web], 77, 0)
+
+
+class Pages(BaseHTTPRequestHandler):
+    """/302/500 redirects to /500, which answers 500."""
+
+    def do_GET(self) -> None:
+        first, slash, rest = self.path[1:].partition("/")
+        targets = {"circle": f"https://shop.example{self.path}", "away": "https://sso.example/500"}
+        if first == "cookie":
+            targets["cookie"] = "/200" if self.headers["Cookie"] == "seen=1" else self.path
+        self.send_response_only(302 if first in targets else int(first))
+        self.send_header("Location", targets.get(first, slash + rest))
+        self.send_header("Set-Cookie", "seen=1; Secure")
+        self.end_headers()
+
+
+def test_an_ordinary_page_passes_unless_customers_would_get_an_error() -> None:
+    passing = ("/200", "/401", "/403", "/404", "/302/200", "/away", "/cookie")
+    failing = {
+        "/500": "answers 500",
+        "/503": "answers 503",
+        "/302/301/500": "GET /500",
+        "/400": "allowed hosts",
+        "/circle": "X-Forwarded-Proto",
+    }
+    with HTTPServer(("127.0.0.1", 0), Pages) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        check = Check(server.server_port, "shop.example", "/", None, [], 0, 0)
+        found = {path: wait(replace(check, path=path))[0] for path in (*passing, *failing)}
+        server.shutdown()
+    assert [path for path, problem in found.items() if not problem] == list(passing)
+    assert all(why in found[path] for path, why in failing.items())
+
+
+def test_check_path_asks_for_no_certain_status() -> None:
+    script = scripts.switch(parse(f'{WITH_ENTRY}check_path = "/shop"\n'), "a")
+    assert '"path": "/shop", "status": null' in script
