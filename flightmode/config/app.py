@@ -4,12 +4,27 @@ from typing import TYPE_CHECKING
 
 from pydantic import Field
 
-from flightmode.config.patterns import LINE, URL_PATH, Line
+from flightmode.config.patterns import LINE, URL, URL_PATH, Line
 from flightmode.config.section import Location, Section, seconds
 from flightmode.config.site import possible_machines
 
 if TYPE_CHECKING:
     from flightmode.config.schema import Config
+
+
+class Frontend(Section):
+    """A front end whose output is not in git. `deploy` builds it on your own computer."""
+
+    command: str = Field(
+        pattern=LINE,
+        description="The shell command that builds it, like `npm ci && npm run build`. It runs in "
+        "the project's directory, in a clean copy of the commit.",
+    )
+    output: str = Field(
+        pattern=LINE,
+        description="The folder that the command writes, from the project's directory. It joins "
+        "the release.",
+    )
 
 
 class Application(Section):
@@ -53,6 +68,18 @@ class Application(Section):
     packages: tuple[Line, ...] = Field(
         default=(), description="The Debian packages that the application needs."
     )
+    python_packages: tuple[Line, ...] = Field(
+        default=(),
+        description="More Python packages, such as a server that the project does not list. They "
+        "never change a version that the project has locked or pinned.",
+    )
+    python_mirror: str | None = Field(
+        default=None,
+        pattern=URL,
+        description="Where the machines download a Python that Debian lacks: a mirror of uv's "
+        "downloads, or your own list of downloads, whose URL ends in `.json`. Default: uv's.",
+    )
+    frontend: Frontend | None = Field(default=None, description="The front end's build.")
     secrets_file: Location | None = Field(
         default=None,
         description="A file of mode 0600 with NAME=value lines, for the application's environment.",

@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from difflib import get_close_matches
 from typing import Final
 
+from packaging.requirements import InvalidRequirement, Requirement
+
 from flightmode.config.app import Application
 from flightmode.config.environment_rules import check_environment
 from flightmode.config.patterns import CALLED, NAME
@@ -25,6 +27,8 @@ def app_problems(config: Config) -> list[Problem]:
     return [
         *_workers(app),
         *_packages(app),
+        *_check_python_packages(app),
+        *_check_frontend(app),
         *check_static(config),
         *_database(config),
         *_health_path(config),
@@ -72,6 +76,26 @@ def _packages(app: Application) -> Iterator[Problem]:
         quoted = ", ".join(f'"{each}"' for each in likely)
         text = f"must be one Debian package's name, without a version or an option, like {quoted}"
         yield Problem(f"app.packages.{index}", f'found "{name}", {text}')
+
+
+def _check_python_packages(app: Application) -> Iterator[Problem]:
+    for index, text in enumerate(app.python_packages):
+        try:
+            Requirement(text)
+        except InvalidRequirement:
+            text = f'found "{text}", must be one Python package, like "gunicorn" or "gunicorn>=23"'
+            yield Problem(f"app.python_packages.{index}", text)
+
+
+def _check_frontend(app: Application) -> Iterator[Problem]:
+    if app.frontend is None:
+        return
+    if not app.frontend.command.strip():
+        yield Problem("app.frontend.command", 'is blank: write one, like "npm ci && npm run build"')
+    output = app.frontend.output
+    if output.startswith(("/", "~")) or not output.strip("./ "):
+        text = f'found "{output}", must be a folder in the project, like "static/dist"'
+        yield Problem("app.frontend.output", text)
 
 
 def _database(config: Config) -> Iterator[Problem]:

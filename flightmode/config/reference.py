@@ -25,6 +25,7 @@ _EXAMPLES: Mapping[str, str] = {
     "entry.addresses": '[entry.addresses]\nams = ["203.0.113.1", "2001:db8::1"]',
     "app.environment": '[app.environment]\nDB_HOST = "{database.host}"',
     "app.workers": '[app.workers]\nmail = "python manage.py send_mail_forever"',
+    "app.frontend": '[app.frontend]\ncommand = "npm ci && npm run build"\noutput = "dist"',
     "jobs": '[jobs.invoices]\nschedule = "30 4 * * *"\ncommand = "python manage.py send_invoices"',
     "people": '[people.owner]\nname = "Jo"\n\n[people.anna]\nname = "Anna"\ndeputy = true',
     "websites": '[websites.shop]\nurl = "https://shop.example/"\ncontains = "Add to basket"',

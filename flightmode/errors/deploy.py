@@ -64,3 +64,25 @@ class NoEarlierRelease(ProvisionError):
     code = "FM827"
     exit_status = 66
     hint = "flightmode deploy --help"
+
+
+class PythonUnfit(ProjectUnfit):
+    """The project's files ask for a Python that does not exist, or contradict each other."""
+
+    code = "FM828"
+    hint = "git grep -n -i python -- '*.python-version' '*runtime.txt' '*pyproject.toml' '*Pipfile'"
+
+
+class LockStale(ProjectUnfit):
+    """A lock file does not match the packages that the project asks for. Nothing was changed."""
+
+    code = "FM829"
+    hint = "uv lock"
+
+
+class FrontendFailed(ProvisionError):
+    """`app.frontend.command` has failed, or has written no output. Nothing was changed."""
+
+    code = "FM830"
+    exit_status = 65
+    hint = "flightmode deploy --help"

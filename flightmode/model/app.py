@@ -9,6 +9,8 @@ HOME: Final = "/var/lib/flightmode-app"
 ROOT: Final = "/opt/flightmode-app"
 RELEASES: Final = f"{ROOT}/releases"
 """Each release is a directory here, with its own `.venv`."""
+PROJECT_LINK: Final = ".flightmode-project"
+"""A relative link in a release, to the project's directory.  Without it, that is the release."""
 CURRENT: Final = f"{ROOT}/current"
 """A link to the release that runs.  Without it, the units don't start."""
 RECORD: Final = f"{ROOT}/deploys.json"
@@ -17,8 +19,8 @@ DIRECTORY: Final = "/etc/flightmode/app"
 ENVIRONMENT: Final = f"{DIRECTORY}/environment"
 """For systemd's `EnvironmentFile`: the user's secrets and our variables.  Only root reads it."""
 RUN: Final = f"{DIRECTORY}/run"
-"""The script `run RELEASE_DIRECTORY COMMAND`.  It runs a shell command in that directory, behind
-links, with the release's `.venv/bin` first on the PATH."""
+"""The script `run RELEASE_DIRECTORY COMMAND`.  It runs a shell command in the project's directory,
+behind links, with the release's `.venv/bin` first on the PATH."""
 WEB_UNIT: Final = "flightmode-app.service"
 
 

@@ -20,6 +20,7 @@ set -e
 # Behind the link, a running process never imports the modules of a later release.
 cd -P -- "$1"
 export VIRTUAL_ENV="$PWD/.venv" PATH="$PWD/.venv/bin:$PATH"
+[ ! -L {app.PROJECT_LINK} ] || cd -P ./{app.PROJECT_LINK}
 # In this mode, memory that is reserved and never used is lost to PostgreSQL too.
 if grep -qsx 2 /proc/sys/vm/overcommit_memory; then
     ulimit -d "$(awk '/^MemTotal:/ {{ print int($2 * {MEMORY_PERCENT} / 100) }}' /proc/meminfo)"

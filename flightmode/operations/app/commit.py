@@ -19,6 +19,9 @@ from flightmode.model.app import HOME
 from flightmode.model.plural import counted
 from flightmode.operations.app.package_lists import left_out
 from flightmode.pki.passwords import BOTH, SECRETS
+from flightmode.project.build_plan import BuildPlan, plan_build
+from flightmode.project.files import Project
+from flightmode.project.workspace import is_member
 from flightmode.repository.settings import KEY, PASSPHRASE, SSH_KEY
 
 _LFS_POINTER: Final = b"version https://git-lfs.github.com/spec/"
@@ -44,7 +47,6 @@ _OF_A_CLUSTER: Final = (
     "tls/node.key",
 )
 """Beside a flightmode.toml, paths with these ends show that the cluster's secrets are committed."""
-_LISTS_PACKAGES: Final = ("requirements.txt", "pyproject.toml")
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,8 +62,31 @@ class Packed:
     caution: str = ""
 
 
-def pack(project: Path, revision: str, app: Application) -> Packed:
-    """Pack the project's directory as it is in that commit.  Raises ProjectUnfit."""
+@dataclass(frozen=True, slots=True)
+class _Export:
+    """What git has of a project."""
+
+    commit: str
+    prefix: str
+    """The project's directory in the repository: empty, or with a final slash."""
+    what: str
+    """The project and its commit, for messages."""
+    tar: bytes
+    submodules: tuple[str, ...]
+    project: Project
+
+
+def read_project(directory: Path, revision: str = "HEAD") -> Project:
+    """Read the files that a deploy of that commit would send.  Raises ProjectUnfit."""
+    return _export_commit(directory, revision).project
+
+
+def check_project(directory: Path, app: Application, revision: str = "HEAD") -> BuildPlan:
+    """Raise ProjectUnfit for whatever would stop a deploy, without a server or a build."""
+    return _check_export(_export_commit(directory, revision), app)
+
+
+def _export_commit(project: Path, revision: str) -> _Export:
     if not project.is_dir():
         raise ProjectUnfit(
             f"{project} is not a directory. Name your project's directory.\n"
@@ -73,16 +98,46 @@ def pack(project: Path, revision: str, app: Application) -> Packed:
     name = ("rev-parse", "--verify", "--end-of-options", f"{revision}^{{commit}}")
     commit = _text(project, f"the repository has no commit {revision!r}", *name)
     what = f"{project.absolute()} in commit {commit[:12]}"
-    listed = _text(project, f"{what} can't be read", "ls-tree", "-r", "-z", commit).split("\0")
-    paths = {each.partition("\t")[2]: each for each in listed if each}
-    if not paths.keys() & _LISTS_PACKAGES:
-        raise ProjectUnfit(
-            f"{what} has no requirements.txt and no pyproject.toml.\n"
-            "Name your project's directory, or commit one of these files."
-        )
-    tar = _git(project, f"{what} can't be packed", "archive", "--format=tar", commit)
-    submodules = (path for path, line in paths.items() if line.startswith(_SUBMODULE))
-    if holes := [*(f"{each} is a submodule" for each in submodules), *_holes_in(tar)]:
+    member = _find_member(project, commit, prefix)
+    root = project.resolve().joinpath(*(".." for _ in Path(member).parts))
+    listed = _text(root, f"{what} can't be read", "ls-tree", "-r", "-z", commit).split("\0")
+    if not any(listed):
+        raise ProjectUnfit(f"{what} has no files.\nCommit your project, or name its directory.")
+    submodules = (each.partition("\t")[2] for each in listed if each.startswith(_SUBMODULE))
+    tar = _git(root, f"{what} can't be packed", "archive", "--format=tar", commit)
+    return _Export(commit, prefix, what, tar, tuple(submodules), Project(_read_files(tar), member))
+
+
+def _find_member(project: Path, commit: str, prefix: str) -> str:
+    """Return the project's directory in its uv workspace, or `.` if it is no member of one."""
+    above = [str(each / "pyproject.toml") for each in Path(prefix, "x").parents]
+    words = ("ls-tree", "--full-tree", "--name-only", "-z", commit, "--", *above)
+    found = _text(project, "git can't list the commit", *words).split("\0")
+    if above[0] not in found:
+        return "."
+    for path in (each for each in above[1:] if each in found):
+        content = _git(project, f"{path} can't be read", "cat-file", "blob", f"{commit}:{path}")
+        member = str(Path(prefix).relative_to(Path(path).parent))
+        if is_member(Project({"pyproject.toml": content}), member):
+            return member
+    return "."
+
+
+def _read_files(tar: bytes) -> dict[str, bytes]:
+    with tarfile.open(fileobj=io.BytesIO(tar)) as archive:
+        links = {each.name: _follow_link(each) for each in archive if each.issym()}
+        opened = ((each.name, archive.extractfile(each)) for each in archive if each.isfile())
+        files = {name: file.read() for name, file in opened if file}
+    return files | {name: files[to] for name, to in links.items() if to in files}
+
+
+def _follow_link(link: tarfile.TarInfo) -> str:
+    return posixpath.normpath(posixpath.join(posixpath.dirname(link.name), link.linkname))
+
+
+def _check_export(export: _Export, app: Application) -> BuildPlan:
+    what, tar = export.what, export.tar
+    if holes := [*(f"{each} is a submodule" for each in export.submodules), *_holes_in(tar)]:
         raise ProjectUnfit(
             f"{what} would arrive incomplete:\n  " + "\n  ".join(holes[:10]) + "\n"
             "Commit these files themselves, or install them as a package."
@@ -93,7 +148,18 @@ def pack(project: Path, revision: str, app: Application) -> Packed:
             "read them, and take the cluster over.\n"
             "Remove the cluster's directory from git, add it to .gitignore, and commit."
         )
-    decides = (prefix, app.build, app.migrate, app.database)
+    try:
+        return plan_build(export.project, app.python_packages)
+    except ProjectUnfit as unfit:
+        raise type(unfit)(f"{what}: {unfit.message}", hint=unfit.hint_text) from None
+
+
+def pack(project: Path, revision: str, app: Application) -> Packed:
+    """Pack the project's directory as it is in that commit.  Raises ProjectUnfit."""
+    export = _export_commit(project, revision)
+    _check_export(export, app)
+    commit, what, tar = export.commit, export.what, export.tar
+    decides = (export.prefix, app.build, app.migrate, app.database)
     recipe = hashlib.sha256("\0".join(decides).encode()).hexdigest()
     subject = _text(project, f"{what} can't be read", "log", "-1", "--format=%s", commit, "--")
     if why := left_out(tar):
@@ -106,7 +172,7 @@ def _holes_in(tar: bytes) -> Iterator[str]:
     with tarfile.open(fileobj=io.BytesIO(tar)) as files:
         for each in files:
             if each.issym():
-                to = posixpath.normpath(posixpath.join(posixpath.dirname(each.name), each.linkname))
+                to = _follow_link(each)
                 if to.partition("/")[0] in ("..", "") and not f"{to}/".startswith(_ON_THE_MACHINES):
                     yield f"{each.name} is a link out of the project"
             elif (file := files.extractfile(each)) and file.read(100).startswith(_LFS_POINTER):

@@ -1,0 +1,75 @@
+"""The files of one commit of the user's project."""
+
+import json
+import posixpath
+import tomllib
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from flightmode.errors import ProjectUnfit
+from flightmode.model.text_file import decoded
+
+
+@dataclass(frozen=True, slots=True)
+class Project:
+    """What a release holds.  Each method takes a path from the project's directory."""
+
+    files: Mapping[str, bytes] = field(repr=False)
+    """By path from the release's root.  A link to a file has that file's content."""
+    directory: str = "."
+    """The project's directory.  It differs from the root only in a uv workspace."""
+
+    @property
+    def root(self) -> "Project":
+        """The same files, seen from the release's root."""
+        return Project(self.files)
+
+    def locate(self, path: str) -> str:
+        """Return the path from the release's root."""
+        return posixpath.normpath(posixpath.join(self.directory, path))
+
+    def has(self, path: str) -> bool:
+        return self.locate(path) in self.files
+
+    def list_paths(self) -> list[str]:
+        """Return the files in the project's directory and below it, sorted."""
+        prefix = "" if self.directory == "." else f"{self.directory}/"
+        return sorted(each.removeprefix(prefix) for each in self.files if each.startswith(prefix))
+
+    def read_text(self, path: str) -> str:
+        """Decode a file as people save it.  A missing one is empty.  Raises ProjectUnfit."""
+        try:
+            return decoded(self.files.get(self.locate(path), b""))
+        except ValueError as wrong:
+            raise self._refuse(path, wrong) from None
+
+    def read_toml(self, path: str) -> dict[str, Any]:
+        """Parse a TOML file.  A missing one is empty.  Raises ProjectUnfit."""
+        try:
+            return tomllib.loads(self.read_text(path))
+        except tomllib.TOMLDecodeError as wrong:
+            raise self._refuse(path, wrong) from None
+
+    def read_json(self, path: str) -> dict[str, Any]:
+        """Parse a file with a JSON object.  A missing one is empty.  Raises ProjectUnfit."""
+        try:
+            value = json.loads(self.read_text(path)) if self.has(path) else {}
+        except json.JSONDecodeError as wrong:
+            raise self._refuse(path, wrong) from None
+        if not isinstance(value, dict):
+            raise self._refuse(path, "it holds no JSON object")
+        return value
+
+    def _refuse(self, path: str, why: object) -> ProjectUnfit:
+        return ProjectUnfit(
+            f"{self.locate(path)} can't be read: {why}.\nRepair that file, and commit it."
+        )
+
+
+def find_table(document: Mapping[str, Any], *keys: str) -> dict[str, Any]:
+    """Return a nested table of a parsed file.  It is empty if there is none."""
+    value: Any = document
+    for key in keys:
+        value = value.get(key) if isinstance(value, Mapping) else None
+    return dict(value) if isinstance(value, Mapping) else {}
