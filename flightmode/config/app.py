@@ -1,12 +1,14 @@
 """[app] of flightmode.toml: the application that Flightmode runs and deploys."""
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ClassVar
 
 from pydantic import Field
 
 from flightmode.config.patterns import LINE, URL, URL_PATH, Line
 from flightmode.config.section import Location, Section, seconds
 from flightmode.config.site import possible_machines
+from flightmode.config.staging_site import StagingTable
+from flightmode.model.app import PRODUCTION, Instance
 
 if TYPE_CHECKING:
     from flightmode.config.schema import Config
@@ -29,6 +31,9 @@ class Frontend(Section):
 
 class Application(Section):
     """Your application. It runs on the machines of `entry.machines`, as an unprivileged user."""
+
+    instance: ClassVar[Instance] = PRODUCTION
+    """Where it is installed.  Only `derive_staging_config` makes settings with another one."""
 
     command: str = Field(
         default="",
@@ -116,6 +121,9 @@ class Application(Section):
     )
     start_s: float = seconds(60.0, 1, 3600, "How long a release may take to become healthy.")
     stop_s: float = seconds(30.0, 1, 3600, "How long a process may take to stop after SIGTERM.")
+    staging: StagingTable = Field(
+        default_factory=StagingTable, description="A site for `flightmode deploy --staging`."
+    )
 
 
 def app_machines(config: "Config") -> tuple[str, ...]:

@@ -12,6 +12,7 @@ from flightmode.config.environment_rules import check_environment
 from flightmode.config.patterns import CALLED, NAME
 from flightmode.config.problem import Problem
 from flightmode.config.schema import Config
+from flightmode.config.staging_site_rules import find_staging_problems
 from flightmode.config.static_rules import check_static
 
 _PACKAGE: Final = re.compile(r"[a-z0-9][a-z0-9+-]+(\.[a-z0-9][a-z0-9+-]*)*(?<!-)")
@@ -34,6 +35,7 @@ def app_problems(config: Config) -> list[Problem]:
         *_health_path(config),
         *_check_ordinary_page(config),
         *check_environment(config),
+        *find_staging_problems(config),
     ]
 
 

@@ -63,6 +63,8 @@ def with_entries(text: str, before: Config, out: str, joining: Mapping[str, Addr
     if {*(before.entry.machines or default)} != {*machines}:
         entry["machines"] = machines
         document.setdefault("entry", entry)
+    if out == before.app.staging.machine:
+        del cast(Table, cast(Table, document["app"])["staging"])["machine"]
     if out in before.entry.addresses:
         del cast(Table, entry["addresses"])[out]
     for name, addresses in joining.items():

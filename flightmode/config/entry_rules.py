@@ -88,6 +88,11 @@ def _wrong_with_name(typed: str, least_labels: int) -> str | None:
     return 'must be a domain name like "shop.example.org": only letters, digits, - and dots'
 
 
+def is_domain(typed: str) -> bool:
+    """Whether this is one valid domain name, and no wildcard."""
+    return "*" not in typed and _is_name(typed, 2)
+
+
 def _is_name(typed: str, least_labels: int) -> bool:
     try:
         name = domain_of(typed)

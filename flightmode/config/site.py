@@ -25,8 +25,9 @@ def site_of(config: "Config") -> Site | None:
     entry = config.entry
     if not entry.domains:
         return None
+    staging = domain_of(config.app.staging.domain)
     return Site(
-        tuple(map(domain_of, entry.domains)),
+        (*map(domain_of, entry.domains), *([staging] if staging else [])),
         tuple(_machine(config, name) for name in entry_machines(config)),
         port=entry.port,
         health_path=get_checked_path(config),
@@ -43,6 +44,7 @@ def site_of(config: "Config") -> Site | None:
         ttl_s=entry.dns.ttl_s if entry.dns.provider else None,
         floating=floating_of(config),
         publish_s=0 if entry.dns.provider in ("", "rfc2136") else _PUBLISH_S,
+        staging_domain=staging,
     )
 
 

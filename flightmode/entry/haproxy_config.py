@@ -21,6 +21,13 @@ from functools import lru_cache
 from ipaddress import ip_network
 from typing import Final
 
+from flightmode.entry.haproxy_staging import (
+    STAGING_BACKEND,
+    STAGING_HERE,
+    STAGING_MARK,
+    render_staging_acl,
+    render_staging_backends,
+)
 from flightmode.errors import HaproxyRefuses
 from flightmode.model.entry import EntryMachine, Wishes, name_of_entry
 from flightmode.model.entry_settings import EntrySettings
@@ -52,8 +59,8 @@ _CHECKED: Final = (
 )
 """A failed connection marks the server down at once.  Only then does a retry go to a backup."""
 _ANSWERS_PROBES: Final = f"""
-    http-request return status 200 if health {{ nbsrv({APPS}) gt 0 }}
-    http-request return status 503 if health"""
+    http-request return status 200 if health !staging {{ nbsrv({APPS}) gt 0 }}
+    http-request return status 503 if health !staging"""
 _WORKS: Final = "200-399,401-499"
 """The answers of an ordinary page that works.  After another, the other machines are preferred."""
 _RUNS: Final = "200-599"
@@ -136,6 +143,7 @@ def _sections(plan: Plan, switches: Wishes) -> str:
             _to_router(plan, switches),
             _apps(plan, switches),
             _peers(plan),
+            _render_staging(plan),
         )
     )
 
@@ -227,8 +235,10 @@ def _https(plan: Plan) -> str:
     clitcpka-idle 60s
     {_challenge(plan)}
     {_headers(plan)}
+    {render_staging_acl(settings.staging)}
     acl probe req.fhdr(user-agent) -m beg Flightmode-probe
     acl health pathq -m str -- {quoted(site.probe_path)}{answers_probes}
+    use_backend {STAGING_BACKEND} if staging
     use_backend probes if METH_GET health{only_probes}
     use_backend probes if probe !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
     use_backend {MAINTENANCE} if {{ srv_is_up({MAINTENANCE_SWITCH}) }}
@@ -322,16 +332,13 @@ def _apps(plan: Plan, switches: Wishes) -> str:
     def server(name: str, address: str, options: str) -> str:
         return f"server {_word(name.partition('/')[2])} {address} weight {weight[name]} {options}"
 
-    # HAProxy also accepts the common name for `verifyhost`, and that names the machine.
     # The checks' handshakes are most of an idle entry's work.  TLS 1.2 halves their cost.
     servers = [
         server(
             server_of(each.name),
             _address(each.host, settings.site.peer_port),
             f"backup {_CHECKED} inter 10s init-addr libc,none tcp-ut 8s ssl-max-ver TLSv1.2"
-            f" ssl crt {_file(plan, plan.setup.peer_certificate)} verify required"
-            f" ca-file {_file(plan, plan.setup.peer_authority)}"
-            f" verifyhost {_word(name_of_entry(each.name))} alpn http/1.1",
+            f" {_render_tls_to(plan, each.name)}",
         )
         for each in _others(settings)
     ]
@@ -358,6 +365,27 @@ def _apps(plan: Plan, switches: Wishes) -> str:
 """
 
 
+def _render_tls_to(plan: Plan, machine: str) -> str:
+    """HAProxy also accepts the common name for `verifyhost`, and that names the machine."""
+    return (
+        f"ssl crt {_file(plan, plan.setup.peer_certificate)} verify required"
+        f" ca-file {_file(plan, plan.setup.peer_authority)}"
+        f" verifyhost {_word(name_of_entry(machine))} alpn http/1.1"
+    )
+
+
+def _render_staging(plan: Plan) -> str:
+    settings, local, peer = plan.setup.settings, "", ""
+    staging = settings.staging
+    if staging is not None:
+        _word(staging.domain + staging.digest)
+        for each in (each for each in _others(settings) if each.name == staging.machine):
+            address = _address(each.host, settings.site.peer_port)
+            peer = f"{address} init-addr libc,none {_render_tls_to(plan, each.name)}"
+        local = "" if peer else _address(settings.app_host, staging.port)
+    return render_staging_backends(staging, local, peer, _CHECK_HEADER)
+
+
 def _peers(plan: Plan) -> str:
     settings, site = plan.setup.settings, plan.setup.settings.site
     tls = (
@@ -377,9 +405,12 @@ frontend peers
     timeout http-keep-alive 120s
     {listed}
     acl check req.hdr({_CHECK_HEADER}) -m found
-    http-request return status {site.health_status} if listed check {{ srv_is_up({LOCAL}) }}
-    http-request return status 503 if check
+    acl staging req.hdr({_CHECK_HEADER}) -m str {STAGING_MARK}
+    http-request return status {site.health_status} \
+if listed check !staging {{ srv_is_up({LOCAL}) }}
+    http-request return status 503 if check !staging
     http-request deny deny_status 403 unless listed
+    use_backend {STAGING_HERE} if staging
     default_backend local
 
 # This check is patient.  During a failover all workers may wait for the database, and

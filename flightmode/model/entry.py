@@ -77,6 +77,8 @@ class Site:
     """How long the provider's name servers may lag behind its API."""
     has_health_page: bool = True
     """False: `health_path` is an ordinary page, which fails while the database is away."""
+    staging_domain: str = ""
+    """The last of `domains`, if that is the staging site's.  No customer uses it."""
 
     @property
     def addresses(self) -> dict[str, str]:

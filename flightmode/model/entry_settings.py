@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.model.entry import Site
+from flightmode.model.staging_site import StagingSite
 
 USER: Final = "flightmode-entry"
 DIRECTORY: Final = "/etc/flightmode/entry"
@@ -29,3 +30,4 @@ class EntrySettings:
     app_host: str = "127.0.0.1"
     state_dir: str = "/var/lib/flightmode-entry"
     run_dir: str = "/run/flightmode-entry"
+    staging: StagingSite | None = None

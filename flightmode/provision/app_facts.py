@@ -13,6 +13,9 @@ SCRIPT: Final = f"""[ ! -e {app.DIRECTORY} ] || echo "app installed"
 [ ! -e {BEFORE} ] || echo "app unfinished"
 [ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode/config/app.py \
 >/dev/null 2>&1 || echo "app predates"
+[ ! -e {app.STAGING.directory} ] || echo "app staging"
+[ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode/config/staging_site.py \
+>/dev/null 2>&1 || echo "app unstaged"
 for name in $({INSTALLED}); do
     echo "app unit $name $(systemctl is-active "$name" 2>/dev/null)"
     ! systemctl is-enabled --quiet "$name" 2>/dev/null || echo "app enabled $name"
@@ -30,6 +33,9 @@ class AppFacts:
     """Whether a change of its settings was interrupted."""
     flightmode_predates: bool = False
     """Whether the installed Flightmode knows no [app]."""
+    has_staging_site: bool = False
+    predates_staging_site: bool = False
+    """Whether the installed Flightmode knows no [app.staging]."""
     units: Mapping[str, str] = field(default_factory=dict)
     """The state of each installed unit, like `active`."""
     enabled: frozenset[str] = frozenset()
@@ -56,6 +62,8 @@ def read(answer: str) -> AppFacts:
         has_release="released" in words,
         is_unfinished="unfinished" in words,
         flightmode_predates="predates" in words,
+        has_staging_site="staging" in words,
+        predates_staging_site="unstaged" in words,
         units=units,
         enabled=frozenset(enabled),
     )

@@ -12,9 +12,11 @@ from flightmode.config.databases import OWNER_SECRET
 from flightmode.config.derive import api_url, bootstrap_of
 from flightmode.config.site import entry_machines, site_of
 from flightmode.model import entry_settings
+from flightmode.model.app import STAGING as STAGING_SITE
 from flightmode.model.entry import Site
 from flightmode.model.floating import OWN_HOOK, SECRET
 from flightmode.model.member import NodeKind
+from flightmode.model.staging_site import StagingSite
 from flightmode.pki.files import APPS, CLIENTS
 from flightmode.pki.password_changes import CHANGES
 from flightmode.pki.passwords import BOTH
@@ -159,6 +161,10 @@ class Wanted:
         return HAPROXY in self.units
 
     @property
+    def has_staging_site(self) -> bool:
+        return STAGING_SITE.directory in self.directories
+
+    @property
     def has_proxy(self) -> bool:
         return PROXY in self.units
 
@@ -178,6 +184,8 @@ class Bundle:
     """The cache's TLS files by path, and its passwords by account."""
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The application's variables.  Only its machines have them."""
+    staging: StagingSite | None = None
+    """What its web entry must know of the staging site."""
 
 
 def without_parts(config: Config, name: str, bundle: Bundle) -> Wanted:
@@ -346,7 +354,9 @@ def _with_entry(config: Config, site: Site, host: Wanted, bundle: Bundle) -> Wan
     """Add the web entry.  Its files restart only the controller, which then reloads HAProxy."""
     user, home = entry_settings.USER, entry_settings.DIRECTORY
     nodes = tuple(api_url(config, each) for each in config.nodes)
-    settings = codec.dump(entry_settings.EntrySettings(host.name, site, nodes))
+    settings = codec.dump(
+        entry_settings.EntrySettings(host.name, site, nodes, staging=bundle.staging)
+    )
     path = f"{home}/{entry_settings.SETTINGS}"
     units = {
         HAPROXY: entry_units.haproxy_unit(site.floating),

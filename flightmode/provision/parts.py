@@ -13,6 +13,7 @@ from flightmode.provision.desired import Bundle, Role, Wanted, without_parts
 from flightmode.provision.fault_units import with_faults
 from flightmode.provision.job_units import with_jobs
 from flightmode.provision.proxy_socket_dir import with_socket_dir
+from flightmode.provision.staging_site_part import with_staging_site
 
 Part = Callable[[Config, Wanted, Bundle], Wanted]
 """Adds a part's packages, files and units.  It returns a host without that part unchanged."""
@@ -30,6 +31,7 @@ PARTS: Final[tuple[Part, ...]] = (
     with_socket_dir,
     with_jobs,
     with_cache,
+    with_staging_site,
     with_faults,
     with_automatic_updates,
 )

@@ -8,10 +8,18 @@ from shlex import join, quote
 from flightmode.config import Config
 from flightmode.config.derive import parameters_of
 from flightmode.model import cache
+from flightmode.model.app import STAGING
 from flightmode.model.app import USER as APP_USER
 from flightmode.model.entry_settings import DIRECTORY
 from flightmode.model.entry_settings import USER as ENTRY_USER
-from flightmode.provision import cache_plan, host_firewall, job_units, memory, nat
+from flightmode.provision import (
+    cache_plan,
+    host_firewall,
+    job_units,
+    memory,
+    nat,
+    staging_site_plan,
+)
 from flightmode.provision.adopt_cutover import changing_over, guarding
 from flightmode.provision.adopt_obstacles import taken_over
 from flightmode.provision.app_plan import app_steps, app_work, with_idle_files
@@ -78,6 +86,7 @@ def plan(
     if names_extensions and facts.predates_extensions and facts.release == release:
         unfit += ("runs a release that knows no postgres.extensions: run `flightmode upgrade`",)
     unfit += tuple(cache_plan.reasons_against(config, wanted, facts, release))
+    unfit += staging_site_plan.find_obstacles(config, facts, release)
     unfit += nat.reasons_against(wanted, config.proxy.port) if facts.behind_nat else ()
     if not facts.release:  # A machine that serves must not block a run that helps the others.
         unfit += tuple(memory.too_little(wanted, facts.memory_mb))
@@ -98,6 +107,7 @@ def plan(
         *_release(facts, release),
         *_unwanted(wanted, facts),
         *_jobs_leave(wanted, facts),
+        *staging_site_plan.plan_removal(wanted, facts),
         *cache_plan.removal(wanted, facts),
         *host_firewall.steps(wanted, facts.front),
         *_units(config, wanted, facts, release),
@@ -143,6 +153,7 @@ def _masks(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
         # Only if we bring the package.  An HAProxy that is there already is the user's.
         missing.append(DEBIAN_HAPROXY)
     missing += cache_plan.masks(config, wanted, facts)
+    missing += staging_site_plan.list_masks(config, wanted, facts)
     steps = []
     if missing:
         names = " ".join(dict.fromkeys(missing))
@@ -174,12 +185,13 @@ def _users(wanted: Wanted, facts: Facts) -> list[Step]:
     make = "useradd --system --user-group --no-create-home --shell /usr/sbin/nologin"
     of_cache = cache.USER if wanted.cache_ports else ""
     of_parts = (ENTRY_USER if wanted.has_entry else "", APP_USER if wanted.app_files else "")
+    of_staging = STAGING.user if wanted.has_staging_site else ""
     return [
         Step(
             f"add the user {name}",
             f"getent passwd {quote(name)} >/dev/null || {make} {quote(name)}",
         )
-        for name in (OWN_USER, wanted.staging_user, *of_parts, of_cache)
+        for name in (OWN_USER, wanted.staging_user, *of_parts, of_cache, of_staging)
         if name and name not in facts.users
     ]
 

@@ -37,6 +37,7 @@ from flightmode.provision.desired import (
 from flightmode.provision.facts import RELEASES
 from flightmode.provision.plan import Plan, Step
 from flightmode.provision.proxy_socket_dir import AT_BOOT
+from flightmode.provision.staging_site_plan import REMOVE_SITE
 from flightmode.provision.staging_units import STAGING, TABLE
 from flightmode.provision.units import FIREWALL_OFF
 
@@ -88,6 +89,7 @@ def removal(wanted: Wanted, *, had_app: bool = False) -> Plan:
     jobs = Step("stop the jobs", job_units.removal_command(ends_runs=True))
     steps = [
         *([jobs] if job_units.RUNNER in units else []),
+        *([REMOVE_SITE] if has_app else []),
         *(app_removal(wanted).steps if has_app else ()),
         Step("stop everything", stop_command(units)),
         *_opening(wanted),

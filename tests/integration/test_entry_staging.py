@@ -1,0 +1,107 @@
+"""Two real entries in front of production, and of a staging site on the second machine."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+
+from chaos.entries import DOMAIN
+from flightmode.model.entry import Drain, Maintenance, Wishes
+from flightmode.model.staging_site import StagingSite, build_authorization, digest_password
+from tests.integration.entry_bed import Answer, Bed, bed_of
+
+pytestmark = pytest.mark.integration
+
+NAME = f"staging.{DOMAIN}"
+SITE = StagingSite(NAME, "web2", 18001, digest_password("sesame"))
+LOGIN = {"Authorization": build_authorization("sesame")}
+MACHINES = ("web1", "web2")
+
+
+async def answer_as_staging(request: web.BaseRequest) -> web.StreamResponse:
+    headers = [(name.lower(), value) for name, value in request.headers.items()]
+    return web.json_response({"app": "staging", "headers": headers})
+
+
+@asynccontextmanager
+async def run_site(bed: Bed) -> AsyncIterator[None]:
+    runner = web.ServerRunner(web.Server(answer_as_staging), shutdown_timeout=0.01)
+    await runner.setup()
+    await web.TCPSite(runner, bed.entries["web2"].address, SITE.port).start()
+    try:
+        yield
+    finally:
+        await runner.cleanup()
+
+
+async def ship_site(bed: Bed, machine: str) -> None:
+    bed.entries[machine].ship(replace(bed.entries[machine].settings, staging=SITE))
+    assert (await bed.controllers[machine].step()).problem == ""
+
+
+async def ask_staging(bed: Bed, machine: str, path: str = "/", **headers: str) -> Answer:
+    return await bed.ask(machine, path, headers={"Host": NAME, "Connection": "close", **headers})
+
+
+async def ask_raw(bed: Bed, machine: str, request: str) -> int:
+    """Send a request that no library would, and return its status."""
+    where = bed.entries[machine].address, bed.entries.site.https_port
+    reader, writer = await asyncio.open_connection(*where, ssl=bed.trust, server_hostname=NAME)
+    writer.write(f"{request}\r\n\r\n".encode())
+    try:
+        return int((await reader.readline()).split()[1])
+    finally:
+        writer.transport.abort()
+
+
+async def check_closed(bed: Bed, machine: str) -> None:
+    wrong = {"Authorization": build_authorization("sesam")}
+    stolen = {"Cookie": f"__Host-flightmode-staging={SITE.digest}"}
+    probe = {"User-Agent": "Flightmode-probe", "X-Forwarded-Check": "staging"}
+    for headers in ({}, wrong, stolen, probe):
+        for path in ("/", "/health", "/static/app.css", "/.well-known/acme-challenge/../x"):
+            answer = await ask_staging(bed, machine, path, **headers)
+            assert (answer.status, answer.headers["WWW-Authenticate"][:6]) == (401, "Basic ")
+    for host in (NAME.upper(), f"{NAME}.", f"{NAME}:443", f"{NAME}.:18443"):
+        assert (await ask_staging(bed, machine, Host=host)).status == 401
+        assert (await ask_staging(bed, machine, Host=host, **LOGIN)).app == "staging"
+    assert await ask_raw(bed, machine, "GET / HTTP/1.0") == 401
+    assert await ask_raw(bed, machine, f"GET https://{NAME}/ HTTP/1.1\r\nHost: {DOMAIN}") == 400
+
+
+async def check_open(bed: Bed, machine: str) -> None:
+    first = await ask_staging(bed, machine, "/health", **LOGIN)
+    assert (first.app, first.headers["X-Robots-Tag"]) == ("staging", "noindex, nofollow")
+    assert first.headers["Cache-Control"] == "no-store"
+    assert not {"authorization", "x-forwarded-check"} & dict(first.sent).keys()
+    cookie = first.headers["Set-Cookie"].partition(";")[0]
+    later = await ask_staging(bed, machine, Cookie=f"a=b; {cookie}", Authorization="Bearer mine")
+    assert (later.app, dict(later.sent)["authorization"]) == ("staging", "Bearer mine")
+
+
+async def test_only_the_password_opens_the_site_and_production_never_answers(
+    tmp_path: Path,
+) -> None:
+    async with bed_of(tmp_path, 2, domains=(DOMAIN, NAME)) as bed:
+        async with run_site(bed):
+            await ship_site(bed, "web1")
+            assert (await ask_staging(bed, "web1", **LOGIN)).status == 503, "web2 knows no site"
+            await ship_site(bed, "web2")
+            for machine in MACHINES:
+                await check_closed(bed, machine)
+                await check_open(bed, machine)
+                marked = {**LOGIN, "X-Forwarded-Check": "staging"}
+                assert (await bed.ask(machine, "/shop", headers=marked)).app == machine
+                wishes = Wishes(drains=(Drain("web2"),), maintenance=Maintenance())
+                await bed.order(machine, wishes)
+                assert (await ask_staging(bed, machine, **LOGIN)).app == "staging"
+        for machine in MACHINES:
+            down = await ask_staging(bed, machine, **LOGIN)
+            assert (down.status, b"deploy --staging" in down.body) == (503, True)
+            assert bed.apps[machine].seen == [("GET", "/shop")]
+            report = await bed.controllers[machine].step()
+            assert (report.requests <= 1, report.failed) == (True, 0), "only /shop counts"

@@ -1,0 +1,69 @@
+"""What `provision` plans for the staging site.  tests/hosts/ shows what the kernel does with it."""
+
+from dataclasses import replace
+from pathlib import Path
+
+from flightmode.config import parse
+from flightmode.model.app import STAGING
+from flightmode.model.staging_site import SECRET, digest_password
+from flightmode.provision import app_facts
+from flightmode.provision import staging_site_units as site
+from flightmode.provision.desired import UNITS
+from flightmode.provision.parts import wanted
+from flightmode.provision.plan import plan
+from flightmode.provision.staging_password import describe_staging_site
+from flightmode.provision.staging_site_plan import REMOVE_SITE
+from flightmode.provision.uninstall import removal
+from tests.unit.config.test_staging_site_rules import STAGED, TABLE
+from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, done
+
+WITH_CACHE = f"{STAGED}[cache]\nmemory_mb = 64\n"
+
+
+def list_titles(text: str, name: str, said: str = "") -> list[str]:
+    """Plan a machine that has everything but the site, and whose facts say this."""
+    before = done(wanted(parse(STAGED.replace(TABLE, "")), name, BUNDLE))
+    facts = replace(before, app=app_facts.read(said))
+    made = plan(parse(text), wanted(parse(text), name, BUNDLE), facts, RELEASE, NOW_S)
+    return [*made.unfit, *made.titles]
+
+
+def test_only_the_site_s_machine_gets_its_user_firewall_and_slice() -> None:
+    steps = {f"add the user {STAGING.user}", f"write {UNITS}/{STAGING.slice}"}
+    steps |= {f"write {site.RULES}", f"start {site.FIREWALL_UNIT}"}
+    assert steps <= {*list_titles(STAGED, "fra")}
+    assert not steps & {*list_titles(STAGED, "ams")}
+    assert f"BindsTo={site.FIREWALL_UNIT}\nAfter={site.FIREWALL_UNIT}\n" in site.SLICE_UNIT
+
+
+def test_a_site_that_has_left_the_machine_is_removed() -> None:
+    assert REMOVE_SITE.title in list_titles(STAGED.replace(TABLE, ""), "fra", "app staging")
+    assert REMOVE_SITE.title in list_titles(STAGED, "ams", "app staging")
+    assert REMOVE_SITE.title not in list_titles(STAGED, "fra", "app staging")
+    assert REMOVE_SITE in removal(wanted(parse(STAGED), "fra", BUNDLE)).steps
+
+
+def test_an_older_flightmode_gets_no_table_that_it_can_t_read() -> None:
+    assert "knows no [app.staging]" in list_titles(STAGED, "wit", "app unstaged")[0]
+
+
+def test_the_rules_close_every_machine_and_every_port_of_production() -> None:
+    text = f'{WITH_CACHE}[entry.addresses]\nams = ["203.0.113.1", "2001:db8::1"]\n'
+    lines = [each.strip() for each in site.render_rules(parse(text)).splitlines()]
+    places = [f"ip daddr {each}" for each in ("10.0.0.1", "10.0.0.2", "10.0.0.3", "203.0.113.1")]
+    for place in (*places, "ip6 daddr 2001:db8::1", 'oifname "lo"'):
+        assert f"{place} goto refuse" in lines
+    (ports,) = (each for each in lines if each.startswith("tcp dport"))
+    assert {"5432", "6432", "6379", "6380", "26379", "8000"} <= {*ports.replace(",", "").split()}
+    assert {"flags owner", f'meta skuid "{STAGING.user}" jump site'} <= {*lines}
+
+
+def test_the_password_is_made_once_and_entries_get_only_its_hash(tmp_path: Path) -> None:
+    made = describe_staging_site(parse(STAGED), tmp_path)
+    password = (tmp_path / "secrets" / SECRET).read_text().strip()
+    assert made == describe_staging_site(parse(STAGED), tmp_path)
+    assert made is not None
+    assert (made.machine, made.digest) == ("fra", digest_password(password))
+    files = wanted(parse(STAGED), "ams", replace(BUNDLE, staging=made)).files
+    shipped = b"".join(each.content for each in files).decode()
+    assert (made.digest in shipped, password in shipped) == (True, False)
