@@ -75,7 +75,7 @@ def test_a_worker_from_before_a_reload_ends() -> None:
 
 
 def test_the_home_page_as_health_path_is_closed_to_customers_during_maintenance() -> None:
-    assert lines_of(plan_of(health_path="/"), "use_backend")[0].endswith("health probe")
+    assert lines_of(plan_of(health_path="/"), "use_backend probes")[0].endswith("health probe")
 
 
 def test_challenges_go_to_the_application_if_the_certificate_is_the_users() -> None:
@@ -106,5 +106,5 @@ def test_an_ordinary_page_that_fails_leaves_the_machine_as_the_last_resort() -> 
     preferred, patient = (line.split()[-1] for line in lines_of(plan, "http-check expect"))
     assert (preferred, patient) == ("200-399,401-499", "200-599")
     assert lines_of(plan, "acl health")[0].endswith(" '/.well-known/flightmode-probe'")
-    assert lines_of(plan, "http-request return status 200 if health { nbsrv(apps) gt 0 }")
+    assert lines_of(plan, "http-request return status 200 if health !staging { nbsrv(apps) gt 0 }")
     assert "if health" not in render(plan_of())
