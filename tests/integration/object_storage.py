@@ -10,6 +10,7 @@ import signal
 import subprocess
 import tempfile
 import time
+import urllib.request
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
@@ -78,6 +79,11 @@ class ObjectStorage:
             assert time.monotonic() < until_s, "the S3 does not serve"
             time.sleep(0.2)
         return self
+
+    def create_bucket(self, name: str) -> None:
+        """Add a bucket, which is a directory of the server's file system."""
+        where = f"http://{self._address}:{self._filer}/buckets/{name}/"
+        urllib.request.urlopen(urllib.request.Request(where, method="POST"), timeout=60).close()
 
     def keep_versions(self, on: bool) -> None:
         """Turn the bucket's versioning on or off, as one does at a provider."""
