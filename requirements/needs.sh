@@ -67,6 +67,7 @@ missing_servers() {
     command -v haproxy >/dev/null || echo haproxy
     command -v knotd >/dev/null || echo knot
     command -v pebble >/dev/null || echo pebble
+    missing_cache
 }
 
 missing_router() { command -v bird >/dev/null || echo bird2; }
@@ -233,7 +234,7 @@ need_image() {
 # ------------------------------------------------------------------ the longer tiers
 
 need_extended() {
-    need servers peers browser curl router wrk cache
+    need servers peers browser curl router wrk
     need_node_driver
     need_promtool
     step "unpack Debian 13's pgBackRest" "can apt-get reach a mirror?" \

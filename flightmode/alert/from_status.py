@@ -13,7 +13,7 @@ from flightmode.model.customers import Verdict
 from flightmode.model.status import Status, StatusFinding
 from flightmode.preflight import entry_shortfalls as entry_lacks
 from flightmode.preflight import shortfalls as lacks
-from flightmode.preflight.cache import CacheDown
+from flightmode.preflight.cache import CacheDown, CacheFull
 from flightmode.preflight.entry_facts import PLANNED_S
 
 BLIND: Final = AgentsSilent.code
@@ -27,6 +27,7 @@ _NEXT: Final = "Your customers are served, but the next failure would stop them.
 _EXPIRES: Final = "Your customers are served, but a certificate expires soon."
 _NOTHING: Final = "Your customers notice nothing."
 _NO_CACHE: Final = "Your application has no cache, so your customers may get errors."
+_CACHE_FULL: Final = "Your cache is about to refuse new tasks, so your customers may get errors."
 
 FAILOVER_S: Final = 8.0
 """A failover that keeps its promise is over by then: only what lasts longer is an alarm."""
@@ -36,6 +37,8 @@ _LEAVES_DNS_S: Final = 25.0
 """A dead address is out of DNS by then, also if the duty `dns` has to pass to another node."""
 _STEERED: Final = frozenset({entry_lacks.DeadAddress.code, entry_lacks.AddressFails.code})
 """A steward usually ends these by itself."""
+_BURST_S: Final = 25.0
+"""By then the steward has seen a full cache three times, so it is no burst of writes."""
 _HEALS_S: Final = 120.0
 """A machine that reboots, or a standby that catches up, is back by then."""
 _ALARM_S: Final = 1800.0
@@ -161,6 +164,8 @@ def _signal(finding: StatusFinding) -> Signal:
         return Signal(code, subject, Level.WARNING, _NOTHING, cause, command, after_s=after_s)
     if code == CacheDown.code:
         return Signal(code, subject, Level.ALARM, _NO_CACHE, cause, command, after_s=_HEALS_S)
+    if code == CacheFull.code:
+        return Signal(code, subject, Level.ALARM, _CACHE_FULL, cause, command, after_s=_BURST_S)
     if code == entry_lacks.Drained.code:
         customers = _NEXT if finding.level == "alarm" else _NOTHING
         signal = Signal(code, subject, Level.WARNING, customers, cause, command, after_s=PLANNED_S)

@@ -2,11 +2,13 @@
 
 import asyncio
 import ssl
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
 from flightmode.model.cache import (
+    FULL_ABOVE,
     GROUP,
     PEER_NAME,
     WATCHER,
@@ -17,6 +19,20 @@ from flightmode.model.cache import (
 )
 
 WITHIN_S: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Connection:
+    """A connection that stays open."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+    async def call(self, *words: str) -> Any:
+        """Send one command, and wait for as long as it takes.  Raises OSError."""
+        parts = (b"$%d\r\n%b\r\n" % (len(each), each) for each in map(str.encode, words))
+        self.writer.write(b"*%d\r\n%b" % (len(words), b"".join(parts)))
+        return await reply(self.reader)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +56,19 @@ class Client:
                 return [await reply(reader) for _ in lines][1:]
             finally:
                 writer.close()
+
+    @asynccontextmanager
+    async def connect_to_server(self, host: str) -> AsyncIterator[Connection]:
+        """Log in to a server.  Raises OSError."""
+        reader, writer = await asyncio.open_connection(
+            host, self.cache.server_port, ssl=self.tls, server_hostname=PEER_NAME
+        )
+        try:
+            connection = Connection(reader, writer)
+            await connection.call("AUTH", self.account, self.password)
+            yield connection
+        finally:
+            writer.close()
 
     async def look(self) -> CacheSeen:
         """Ask everybody at once."""
@@ -91,6 +120,7 @@ def server_seen(host: str, info: str) -> ServerSeen:
     told = dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
     is_loading = told.get("loading") == "1"
     has_keys = any(value.startswith("keys=") for value in told.values())
+    used_bytes = int(told.get("used_memory", 0)) - int(told.get("mem_not_counted_for_evict", 0))
     return ServerSeen(
         host,
         follows=told.get("master_host", ""),
@@ -99,6 +129,7 @@ def server_seen(host: str, info: str) -> ServerSeen:
         is_empty=not (has_keys or is_loading),
         is_loading=is_loading,
         is_saving="1" in (told.get("aof_rewrite_in_progress"), told.get("aof_rewrite_scheduled")),
+        is_full=0 < FULL_ABOVE * int(told.get("maxmemory", 0)) < used_bytes,
     )
 
 

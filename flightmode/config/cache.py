@@ -23,7 +23,7 @@ class CacheTable(Section):
         ge=16,
         le=1_000_000,
         description="The memory for keys and values, at most a sixth of a database node's. "
-        "Default: there is no cache.",
+        "Eviction keeps a quarter of it free. Default: there is no cache.",
     )
     eviction: Literal[
         "allkeys-lru",
@@ -36,7 +36,8 @@ class CacheTable(Section):
         "noeviction",
     ] = Field(
         default="allkeys-lru",
-        description="Which keys a full cache drops, as in Redis' `maxmemory-policy`.",
+        description="Which cached values a full cache drops, named as in Redis' "
+        "`maxmemory-policy`. `lfu` works like `lru`. No value drops a queue.",
     )
     server: Literal["redis", "valkey"] = Field(
         default="redis", description="Debian 12 has only Redis. Debian 13 has both."

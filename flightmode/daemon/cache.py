@@ -17,6 +17,7 @@ from typing import Final
 
 from flightmode.cache import rules
 from flightmode.cache.client import Client
+from flightmode.cache.eviction import evict_keys
 from flightmode.model import cache as names
 from flightmode.model.cache import GROUP, NODE, STEERER, WATCHER, CacheSeen, CacheSettings
 from flightmode.pki.files import write_private
@@ -79,7 +80,9 @@ def run_server(local: Local) -> None:
     lines = f"dir {local.data}\nreplica-priority 0\n"
     lines += f"replicaof {role.follows} {local.cache.server_port}\n" if role.follows else ""
     python = [sys.executable, *sys.orig_argv[1:-2]]
-    subprocess.run(["setsid", "--fork", *python, "admit", str(local.directory)], check=True)
+    # They stay in the unit's cgroup, so they end with the server.
+    for verb in ("evict", "admit"):
+        subprocess.run(["setsid", "--fork", *python, verb, str(local.directory)], check=True)
     local.become(names.SERVER_CONF, local.settings.run_dir, lines)
 
 
@@ -99,6 +102,22 @@ async def admit(local: Local) -> None:
             else:
                 return
         await asyncio.sleep(_POLL_S if waited_s < rules.YIELDS_S else 2.0)
+
+
+async def keep_room(local: Local) -> None:
+    """Evict cached values whenever this server is a primary that fills up.  Never returns."""
+    policy, told = (local.directory / names.EVICTION).read_text().strip(), ""
+    while True:
+        try:
+            async with local.client(NODE).connect_to_server(local.me) as connection:
+                while True:
+                    pause_s = await evict_keys(connection, policy)
+                    await asyncio.sleep(pause_s)
+        except OSError as failure:
+            if str(failure) != told:
+                print(f"eviction waits for the server: {failure}", file=sys.stderr)
+            told = str(failure)
+            await asyncio.sleep(_POLL_S)
 
 
 async def hand_over(local: Local) -> None:
@@ -151,6 +170,7 @@ VERBS: Final[dict[str, Callable[[Local], None]]] = {
     "sentinel": run_sentinel,
     "server": run_server,
     "admit": lambda local: asyncio.run(admit(local)),
+    "evict": lambda local: asyncio.run(keep_room(local)),
     "hand-over": lambda local: asyncio.run(hand_over(local)),
     "check": lambda local: asyncio.run(check(local)),
     "restart-sentinel": lambda local: asyncio.run(restart(local, names.SENTINEL)),

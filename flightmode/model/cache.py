@@ -35,6 +35,13 @@ WATCHER_SECRET: Final = "cache-watcher"
 QUEUE_DATABASE: Final = 15
 """The database of `QUEUE_URL`.  Nothing is evicted from it, and clearing the cache leaves it."""
 
+EVICTION: Final = "eviction"
+"""A file with the value of `cache.eviction`."""
+EVICTS_ABOVE: Final = 0.75
+"""The share of the memory limit above which cached values go.  The rest takes bursts of writes."""
+FULL_ABOVE: Final = 0.9
+"""The share at which a server counts as full.  At its limit, it refuses writes."""
+
 GROUP: Final = "cache"
 """The Sentinels' name for the servers."""
 PEER_NAME: Final = "cache.flightmode"
@@ -91,6 +98,8 @@ class ServerSeen:
     is_loading: bool = False
     is_saving: bool = False
     """Whether its append-only file is being rewritten."""
+    is_full: bool = False
+    """Whether it nears the limit at which it refuses writes."""
 
 
 @dataclass(frozen=True, slots=True)

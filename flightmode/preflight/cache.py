@@ -1,9 +1,9 @@
-"""The findings about the cache, FM780 to FM783.  None of them concerns the database."""
+"""The findings about the cache, FM780 to FM783 and FM857.  None concerns the database."""
 
 from collections.abc import Iterator
 from typing import Final
 
-from flightmode.model.cache import CacheSeen
+from flightmode.model.cache import FULL_ABOVE, CacheSeen
 from flightmode.preflight.facts import Facts
 from flightmode.preflight.finding import Finding
 from flightmode.preflight.shortfalls import Shortfall
@@ -40,6 +40,13 @@ class CacheUnseen(Shortfall):
     hint = "flightmode explain FM783"
 
 
+class CacheFull(Shortfall):
+    """The cache is nearly full of keys that may not be evicted. At its limit it refuses tasks."""
+
+    code = "FM857"
+    hint = "flightmode explain FM857"
+
+
 def the_cache_can_fail_over(facts: Facts) -> Iterator[Finding]:
     """Judge the steward's report, if flightmode.toml has a cache."""
     evidence, report = facts.evidence, facts.evidence.cache
@@ -55,6 +62,9 @@ def cache_findings(seen: CacheSeen) -> Iterator[Finding]:
     """Yield what the cache lacks."""
     if seen.primary is None:
         yield CacheDown.found(f"The cache has no primary: {_why_none(seen)}.")
+    elif (primary := seen.server(seen.primary)) is not None and primary.is_full:
+        what = f"The cache uses more than {FULL_ABOVE:.0%} of cache.memory_mb, and can't make room."
+        yield CacheFull.found(what)
     for node in seen.cache.servers if seen.primary else ():
         if node.host not in (seen.primary, *seen.replicas):
             what = f"The cache has no replica on {node.name}: {_why_no_replica(seen, node.host)}."

@@ -26,7 +26,9 @@ _MADE: Final = "# Made by `flightmode provision`."
 
 _RIGHTS: Final = {
     # The Sentinels believe what is published in the channel __sentinel__:hello.
-    APP: "~* &* +@all -@admin -migrate -publish (+publish &[^_]* &_[^_]* &__[^s]*)",
+    # FLUSHALL and SWAPDB would take the queues along with the cache.
+    APP: "~* &* +@all -@admin -migrate -flushall -swapdb -publish "
+    "(+publish &[^_]* &_[^_]* &__[^s]*)",
     NODE: "~* &* +@all",
     # Source: Redis' manual, "ACL rules for Sentinel and Replicas".
     STEERER: "&__sentinel__:hello +multi +slaveof +replicaof +ping +exec +subscribe +role +publish "
@@ -59,7 +61,10 @@ def replica_buffer_mb(memory_mb: int) -> int:
 
 
 def server_conf(table: CacheTable, host: str, passwords: Mapping[str, str]) -> str:
-    """Render a server's file.  Its role is added at each start (`daemon/cache.py`)."""
+    """Render a server's file.  Its role is added at each start (`daemon/cache.py`).
+
+    The server itself evicts nothing, because it would drop queues (`cache/eviction.py`).
+    """
     users = "\n".join(_user(name, passwords[name], rights) for name, rights in _RIGHTS.items())
     return f"""{_listening(host, table.server_port)}
 replica-announce-ip {host}
@@ -67,7 +72,7 @@ masteruser {NODE}
 masterauth {passwords[NODE]}
 {users}
 maxmemory {table.memory_mb}mb
-maxmemory-policy {table.eviction}
+maxmemory-policy noeviction
 maxmemory-clients {replica_buffer_mb(table.memory_mb or 0)}mb
 client-output-buffer-limit replica {replica_buffer_mb(table.memory_mb or 0)}mb 0 0
 repl-diskless-sync-delay 0

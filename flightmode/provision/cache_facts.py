@@ -22,7 +22,7 @@ class CacheFacts:
     """The addresses of the replicas and Sentinels that its Sentinel knows."""
     lacks_rules: bool = False
     release_predates: bool = False
-    """Whether the installed release knows no [cache]."""
+    """Whether the installed release knows no [cache], or would leave a full one as it is."""
     memory_mb: int | None = None
     holders: tuple[Holder, ...] = ()
 
@@ -34,7 +34,7 @@ for unit in {" ".join(names.UNITS)}; do [ ! -e {UNITS}/$unit ] || echo "cache un
 """
     if not wanted.cache_ports:
         return of_all
-    module = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/cache.py"
+    module = f"{CURRENT}/lib/python3*/site-packages/flightmode/cache/eviction.py"
     return f"""{of_all}[ ! -e {CURRENT} ] || ls {module} >/dev/null 2>&1 || echo "cache predates"
 nft list table {TABLE} >/dev/null 2>&1 || echo "cache open"
 awk '$1 == "MemTotal:" {{ print "cache memory", int($2 / 1024) }}' /proc/meminfo

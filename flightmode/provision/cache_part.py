@@ -32,6 +32,7 @@ def with_cache(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
         units[SERVER], ports[table.server_port] = cache_units.server_unit(table.memory_mb), SERVER
         text = cache_conf.server_conf(table, me.host, passwords)
         files.append(_file(names.SERVER_CONF, text, SERVER))
+        files.append(_file(names.EVICTION, f"{table.eviction}\n", SERVER))
     if host.name in cache_clients(config):
         units[PROXY], ports[table.port] = cache_units.proxy_unit(), PROXY
         packages.append("haproxy")

@@ -22,7 +22,7 @@ def reasons_against(config: Config, wanted: Wanted, facts: Facts, release: str) 
     """List why the cache can't run on this host.  Each sentence continues after its name."""
     table, found = config.cache, facts.cache
     if found.release_predates and facts.release == release != "":
-        yield "runs a release that knows no [cache]: run `flightmode provision` instead"
+        yield "runs a release that knows no [cache] with queues: run `flightmode provision` instead"
     needs_valkey = "valkey-server" in {*wanted.packages} - facts.packages
     if SENTINEL in wanted.units and needs_valkey and facts.version == "12":
         yield 'has no Valkey to install: Debian 12 has only Redis. Set cache.server = "redis"'

@@ -61,7 +61,7 @@ def test_an_empty_server_waits_and_then_starts_as_a_replica_without_priority(nod
     copy = node.home / "own/server.conf"
     assert copy.read_text().endswith(f"replica-priority 0\nreplicaof {FRA} 6380\n")
     node.programs.execv.assert_called_once_with("/bin/redis", ["/bin/redis", str(copy)])
-    assert node.programs.run.call_args.args[0][-2] == "admit"
+    assert [call.args[0][-2] for call in node.programs.run.call_args_list] == ["evict", "admit"]
 
 
 def test_a_sentinel_starts_from_what_it_last_wrote(node: Node) -> None:

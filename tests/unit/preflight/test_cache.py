@@ -35,7 +35,9 @@ EXPECTED = replace(expected_of(parse(GOOD + TABLE)), apps=(), sites=())
 def found(report: CacheReport | None, listened_s: float = 0) -> list[str]:
     about = view("wit")
     findings = findings_at(about, about.now_s, Evidence(EXPECTED, listened_s, cache=report))
-    return [f"{each.code} {each.node}" for each in findings if each.code.startswith("FM78")]
+    return [
+        f"{each.code} {each.node}" for each in findings if each.code.startswith(("FM78", "FM857"))
+    ]
 
 
 @pytest.mark.parametrize(
@@ -45,6 +47,7 @@ def found(report: CacheReport | None, listened_s: float = 0) -> list[str]:
         (seen(REPLICA), ["FM780 None"]),
         (seen(replace(PRIMARY, follows=FRA), REPLICA), ["FM780 None"]),
         (seen(PRIMARY, REPLICA, names=(AMS,)), ["FM780 None", "FM782 fra", "FM782 wit"]),
+        (seen(replace(PRIMARY, is_full=True), REPLICA), ["FM857 None"]),
         (seen(PRIMARY), ["FM781 fra"]),
         (seen(PRIMARY, ServerSeen(FRA)), ["FM781 fra"]),
         (seen(PRIMARY, replace(REPLICA, is_synced=False)), ["FM781 fra"]),
@@ -63,6 +66,11 @@ def test_an_old_or_missing_report_is_unknown() -> None:
 def test_no_primary_is_an_alarm_and_no_replica_a_warning() -> None:
     signals = signals_of(Status(findings=(StatusFinding("FM780"), StatusFinding("FM781"))))
     assert [each.level for each in signals] == [Level.ALARM, Level.WARNING]
+
+
+def test_a_full_cache_is_an_alarm() -> None:
+    (signal,) = signals_of(Status(findings=(StatusFinding("FM857"),)))
+    assert signal.level is Level.ALARM
 
 
 async def test_the_steward_s_report_reaches_the_api(

@@ -103,7 +103,7 @@ def test_a_new_limit_restarts_the_replica_first_and_each_server_once(tmp_path: P
     is_new = then.command.partition(" || ")[0]
     for path in (RUN_DIR, f"{DIRECTORY}/tls", DIRECTORY, "/etc/systemd/system"):
         is_new = is_new.replace(f"{path}/", f"{tmp_path}/")
-    for name in (SERVER, "server.conf", "peer.pem"):
+    for name in (SERVER, "server.conf", "eviction", "peer.pem"):
         (tmp_path / name).touch()
 
     def is_skipped() -> bool:

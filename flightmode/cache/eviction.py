@@ -1,0 +1,107 @@
+"""Makes room in the cache's server, and never drops a key of a queue.
+
+Redis can't do that: `allkeys-*` drops queues, and `volatile-*` drops RQ's jobs and Celery's results
+and chords, which expire.  So the server runs with `noeviction`, and the script below evicts.  It
+runs inside the server, so no key changes before its deletion, and writers wait for it.
+"""
+
+from typing import Final
+
+from flightmode.cache.client import Connection
+from flightmode.model.cache import EVICTS_ABOVE, QUEUE_DATABASE
+
+QUEUE_PREFIXES: Final = ("rq:", "redbeat:", "arq:", "saq:", "dramatiq:", "huey.", "bull:")
+"""The beginnings of the keys of RQ, of Celery's scheduler RedBeat, and of other task queues."""
+QUEUE_WORDS: Final = (
+    "_kombu.",
+    "unacked",
+    "celery-task-meta-",
+    "celery-taskset-meta-",
+    "chord-unlock-",
+)
+"""Parts of the keys of Celery, whose `global_keyprefix` may precede them."""
+
+_EVERY_S: Final = 0.02
+_STUCK_S: Final = 1.0
+"""The pause after a round that found nothing to evict, and on a replica."""
+
+
+def _list_in_lua(texts: tuple[str, ...]) -> str:
+    return "{" + ", ".join(f"'{each}'" for each in texts) + "}"
+
+
+# ARGV: `allkeys` or `volatile`; the order.  Returns how many keys it dropped; -1: it can't.
+_SCRIPT: Final = f"""
+local prefixes, words = {_list_in_lua(QUEUE_PREFIXES)}, {_list_in_lua(QUEUE_WORDS)}
+
+local function count_excess_bytes()
+    local info = redis.call('INFO', 'memory')
+    local function read(name) return tonumber(info:match('\\n' .. name .. ':(%d+)')) end
+    local used = read('used_memory') - read('mem_not_counted_for_evict')
+    return used - read('maxmemory') * {EVICTS_ABOVE}
+end
+
+local function may_evict(key, ttl_ms)
+    for _, prefix in ipairs(prefixes) do
+        if key:sub(1, #prefix) == prefix then return false end
+    end
+    for _, word in ipairs(words) do
+        if key:find(word, 1, true) then return false end
+    end
+    local kind = redis.call('TYPE', key).ok
+    if kind == 'list' or kind == 'stream' then return false end
+    return ttl_ms >= 0 or (kind == 'string' and ARGV[1] == 'allkeys')
+end
+
+local function rank_key(key, ttl_ms)
+    if ARGV[2] == 'ttl' then return -ttl_ms end
+    if ARGV[2] == 'random' then return math.random() end
+    return redis.call('OBJECT', 'IDLETIME', key)
+end
+
+local function sample_keys(databases)
+    local found = {{}}
+    for _, database in ipairs(databases) do
+        redis.call('SELECT', database)
+        for _ = 1, 20 do
+            local key = redis.call('RANDOMKEY')
+            local ttl_ms = key and redis.call('PTTL', key)
+            if key and may_evict(key, ttl_ms) then
+                table.insert(found, {{database, key, rank_key(key, ttl_ms)}})
+            end
+        end
+    end
+    table.sort(found, function(one, other) return one[3] > other[3] end)
+    return found
+end
+
+local function read_clock_ms()
+    local now = redis.call('TIME')
+    return now[1] * 1000 + now[2] / 1000
+end
+
+if count_excess_bytes() <= 0 then return 0 end
+if not redis.call('INFO', 'replication'):find('role:master') then return -1 end
+local databases, dropped, until_ms = {{}}, 0, read_clock_ms() + 50
+for database in redis.call('INFO', 'keyspace'):gmatch('db(%d+):') do
+    if database ~= '{QUEUE_DATABASE}' then table.insert(databases, database) end
+end
+repeat
+    local found = sample_keys(databases)
+    for place = 1, math.ceil(#found / 5) do
+        redis.call('SELECT', found[place][1])
+        dropped = dropped + redis.call('DEL', found[place][2])
+    end
+until #databases == 0 or count_excess_bytes() <= 0 or read_clock_ms() > until_ms
+return dropped > 0 and dropped or -1
+"""
+
+
+async def evict_keys(connection: Connection, policy: str) -> float:
+    """Run one round of `cache.eviction`, and return the seconds until the next.  Raises OSError."""
+    if policy == "noeviction":
+        return _STUCK_S
+    dropped = int(await connection.call("EVAL", _SCRIPT, "0", *policy.split("-")))
+    if dropped < 0:
+        return _STUCK_S
+    return 0.0 if dropped else _EVERY_S

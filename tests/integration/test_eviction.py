@@ -1,0 +1,117 @@
+"""What a full cache drops and what it keeps, with a real Redis."""
+
+import asyncio
+from collections.abc import Iterator
+
+import pytest
+import redis
+
+from flightmode.cache.eviction import evict_keys
+from flightmode.daemon.cache import keep_room
+from flightmode.model.cache import NODE, QUEUE_DATABASE
+from tests.integration.cache_server import CacheServer, run_cache_server
+from tests.integration.server_dirs import room
+from tests.wait import until
+
+pytestmark = pytest.mark.integration
+
+PAGE = b"x" * 50_000
+HOUR_S = 3600
+
+
+@pytest.fixture
+def server(request: pytest.FixtureRequest) -> Iterator[CacheServer]:
+    with room("fm-cache-") as home, run_cache_server(home, getattr(request, "param", "")) as made:
+        yield made
+
+
+def fill_cache(client: redis.Redis, name: str, ttl_s: int | None) -> None:
+    """Write pages until the server refuses one."""
+    with pytest.raises(redis.OutOfMemoryError):
+        [client.set(f"{name}{number}", PAGE, ex=ttl_s) for number in range(1000)]
+
+
+async def is_full(server: CacheServer) -> bool:
+    seen = await until(lambda: server.local.client().server("127.0.0.1"), "Redis answers")
+    return bool(seen.is_full)
+
+
+async def evict_all_that_may_go(server: CacheServer, client: redis.Redis, left: set[bytes]) -> None:
+    """Lower the limit so far that the server stays full, and wait until only `left` is left."""
+    with server.connect(account=NODE) as admin:
+        admin.config_set("maxmemory", "1")
+    evicting = asyncio.create_task(keep_room(server.local))
+    try:
+        await until(
+            lambda: set(client.keys()), "only what is spared is left", holds=left.issuperset
+        )
+        # The server runs this after the round that dropped the last page.
+        assert set(client.keys()) == left
+    finally:
+        evicting.cancel()
+        await asyncio.wait([evicting])
+
+
+async def test_a_full_cache_drops_its_values_and_no_key_of_a_queue(server: CacheServer) -> None:
+    with server.connect() as cache, server.connect(QUEUE_DATABASE) as queue:
+        queue.set("any key", 1, ex=HOUR_S)
+        cache.lpush("celery", "task")
+        cache.xadd("tasks", {"id": 1})
+        cache.hset("rq:job:1", "data", "x")
+        cache.hset("jobs of another library", "data", "x")
+        for key in ("celery-task-meta-1", "shop_chord-unlock-1", "celery-taskset-meta-1.t"):
+            cache.set(key, 1, ex=HOUR_S)
+        cache.set("unacked_mutex", 1, ex=HOUR_S)
+        cache.sadd("_kombu.binding.celery", "x")
+        for key in ("celery", "tasks", "rq:job:1", "_kombu.binding.celery"):
+            cache.expire(key, HOUR_S)
+        spared = set(cache.keys())
+        cache.set(b"\xff no expiry", 1)
+        cache.hset("cached hash", "a", "1")
+        cache.expire("cached hash", HOUR_S)
+        assert not await is_full(server)
+
+        fill_cache(cache, "page", HOUR_S)
+        assert await is_full(server)
+        await evict_all_that_may_go(server, cache, spared)
+        assert queue.keys() == [b"any key"]
+
+        cache.flushdb()
+        for command in ("FLUSHALL", f"SWAPDB 0 {QUEUE_DATABASE}"):
+            with pytest.raises(redis.exceptions.NoPermissionError):
+                cache.execute_command(*command.split())
+        assert queue.keys() == [b"any key"]
+
+
+@pytest.mark.parametrize("server", ['eviction = "volatile-ttl"'], indirect=True)
+async def test_a_volatile_policy_keeps_values_without_an_expiry(server: CacheServer) -> None:
+    with server.connect() as cache:
+        cache.set("for ever", 1)
+        fill_cache(cache, "page", HOUR_S)
+        await evict_all_that_may_go(server, cache, {b"for ever"})
+
+
+async def test_eviction_makes_room_and_stops_there(server: CacheServer) -> None:
+    with server.connect() as cache:
+        fill_cache(cache, "page", None)
+        before = cache.dbsize()
+        async with server.local.client(NODE).connect_to_server("127.0.0.1") as connection:
+            await evict_keys(connection, "noeviction")
+            assert cache.dbsize() == before
+            while await evict_keys(connection, "allkeys-lru") == 0:
+                pass
+        assert 0.6 * before < cache.dbsize() < 0.8 * before
+        assert not await is_full(server)
+
+
+@pytest.mark.slow
+async def test_values_that_are_in_use_stay(server: CacheServer) -> None:
+    with server.connect() as cache:
+        fill_cache(cache, "page", None)
+        await until(lambda: cache.object("idletime", "page200"), holds=lambda idle_s: idle_s > 2)
+        used = [f"page{number}" for number in range(50)]
+        cache.touch(*used)
+        async with server.local.client(NODE).connect_to_server("127.0.0.1") as connection:
+            while await evict_keys(connection, "allkeys-lru") == 0:
+                pass
+        assert cache.exists(*used) == len(used)
