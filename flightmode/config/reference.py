@@ -146,7 +146,8 @@ def reference() -> str:
         "One file for the whole cluster, the same on every node. `flightmode init` writes it with "
         "every setting explained, and `flightmode check` reports mistakes in it. An unknown key "
         "is an error. Times are in seconds. Relative paths start at the directory "
-        "of the file; `{node}` in a path stands for the name of the node that reads it."
+        "of the file; `{node}` in a path stands for the name of the node that reads it. "
+        "[`provision` copies the files](../how-to/files.md) that the machines need."
     ]
     for name, field in Config.model_fields.items():
         section = section_of(field)

@@ -36,6 +36,7 @@ from flightmode.provision.cache_bundle import (
 from flightmode.provision.desired import Bundle
 from flightmode.provision.entry_bundle import files_of_entry, secrets_of_nodes, tls_of
 from flightmode.provision.logins import files_of_logins
+from flightmode.provision.named_files import read_named_files
 from flightmode.provision.node_secrets import OF_THE_ENTRY
 from flightmode.provision.staging_password import describe_staging_site
 from flightmode.repository.settings import PASSPHRASE, all_secrets
@@ -55,6 +56,7 @@ def bundle_of(config: Config, toml: Path, name: str) -> Bundle:
     if name in app_machines(config):
         own = replace(own, environment=environment_of(config, home))
     own = replace(own, cache=files_of_cache(config, home, name))
+    own = replace(own, named=read_named_files(config, toml, name))
     if name in entry_machines(config):
         own = replace(own, staging=describe_staging_site(config, home))
     return replace(own, entry=files_of_entry(config, home, name))

@@ -16,6 +16,7 @@ from flightmode.model.app import STAGING as STAGING_SITE
 from flightmode.model.entry import Site
 from flightmode.model.floating import OWN_HOOK, SECRET
 from flightmode.model.member import NodeKind
+from flightmode.model.named_file import NamedFile
 from flightmode.model.staging_site import StagingSite
 from flightmode.pki.files import APPS, CLIENTS
 from flightmode.pki.password_changes import CHANGES
@@ -155,6 +156,8 @@ class Wanted:
     """The application's environment and units.  `app_plan.py` says when they may change."""
     proxy_writes: str = ""
     """A directory that the proxy needs, and that its sandbox closes unless its unit opens it."""
+    named: tuple[NamedFile, ...] = ()
+    """The user's files that it reads.  `named_files_plan.py` adds them to `files`."""
 
     @property
     def has_entry(self) -> bool:
@@ -184,6 +187,7 @@ class Bundle:
     """The cache's TLS files by path, and its passwords by account."""
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The application's variables.  Only its machines have them."""
+    named: tuple[NamedFile, ...] = ()
     staging: StagingSite | None = None
     """What its web entry must know of the staging site."""
 

@@ -18,6 +18,7 @@ from flightmode.provision import (
     entry_facts,
     host_firewall,
     memory,
+    named_files_plan,
     nat,
     processes,
 )
@@ -275,7 +276,8 @@ def _paths(wanted: Wanted) -> Iterable[str]:
     """The files and directories whose state matters."""
     files = (file.path for file in (*wanted.files, *wanted.app_files))
     unwanted = (*wanted.unwanted, *outdated(wanted), *nat.PATHS)
-    return dict.fromkeys([*wanted.directories, *files, *unwanted, KERNEL, AGENT_S, JOBS])
+    named = named_files_plan.list_paths(wanted)
+    return dict.fromkeys([*wanted.directories, *files, *unwanted, *named, KERNEL, AGENT_S, JOBS])
 
 
 def _disks(wanted: Wanted) -> str:

@@ -12,6 +12,7 @@ from flightmode.provision.cache_part import with_cache
 from flightmode.provision.desired import Bundle, Role, Wanted, without_parts
 from flightmode.provision.fault_units import with_faults
 from flightmode.provision.job_units import with_jobs
+from flightmode.provision.named_files_plan import with_named_files
 from flightmode.provision.proxy_socket_dir import with_socket_dir
 from flightmode.provision.staging_site_part import with_staging_site
 
@@ -34,6 +35,7 @@ PARTS: Final[tuple[Part, ...]] = (
     with_staging_site,
     with_faults,
     with_automatic_updates,
+    with_named_files,
 )
 
 

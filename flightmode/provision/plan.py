@@ -45,6 +45,7 @@ from flightmode.provision.desired import (
 from flightmode.provision.entry_units import CONTROLLER, DEBIAN_HAPROXY
 from flightmode.provision.facts import CLOCKS, CURRENT, Above, Facts
 from flightmode.provision.host_checks import POSTGRESQL, has_own_home, reasons_against, unmasked
+from flightmode.provision.named_files_plan import add_copies, list_missing
 from flightmode.provision.parameter_check import changes, judged, judging
 from flightmode.provision.postgres_check import uncertain_needs
 from flightmode.provision.postgres_packages import NO_DEFAULT_CLUSTER, install_step
@@ -87,12 +88,14 @@ def plan(
         unfit += ("runs a release that knows no postgres.extensions: run `flightmode upgrade`",)
     unfit += tuple(cache_plan.reasons_against(config, wanted, facts, release))
     unfit += staging_site_plan.find_obstacles(config, facts, release)
+    present = frozenset(path for path, held in facts.held.items() if held.digest)
+    unfit += tuple(list_missing(wanted, present))
     unfit += nat.reasons_against(wanted, config.proxy.port) if facts.behind_nat else ()
     if not facts.release:  # A machine that serves must not block a run that helps the others.
         unfit += tuple(memory.too_little(wanted, facts.memory_mb))
     if unfit:
         return Plan(wanted.name, unfit, ())
-    wanted = memory.fitted(wanted, facts.memory_mb)
+    wanted = memory.fitted(add_copies(wanted, present), facts.memory_mb)
     wanted = with_idle_files(nat.behind_nat(wanted) if facts.behind_nat else wanted, facts)
     steps = [
         *_masks(config, wanted, facts),

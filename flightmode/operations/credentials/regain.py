@@ -27,6 +27,7 @@ from flightmode.pki import (
 from flightmode.pki.files import CLIENTS, make_directory, write_public
 from flightmode.pki.validity import APPS, besides
 from flightmode.provision.app_environment import secrets_in
+from flightmode.provision.named_files import read_named_files
 from flightmode.provision.node_secrets import share_secrets
 
 _TOML = "flightmode.toml"
@@ -61,6 +62,7 @@ def regain(here: ClusterDir, node: str, directory: Path) -> ClusterDir:
         made = place(directory / _TOML)
         _of_the_entry(made, here.path.absolute().parent / "entry")
         _of_the_app(made, here.path.absolute().parent / "app" / "environment")
+        _save_named_files(made, here, node)
         issue(made)
         _speak_as_the_node(places.tls_dir, directory / "operator")
         for name, each in made.config.nodes.items():
@@ -120,6 +122,19 @@ def _of_the_app(made: ClusterDir, environment: Path) -> None:
     if path is not None and path.resolve().is_relative_to(home.resolve()) and environment.exists():
         make_directory(path.parent)
         write_private(path, secrets_in(environment.read_bytes(), made.config, home))
+
+
+def _save_named_files(made: ClusterDir, here: ClusterDir, node: str) -> None:
+    """Save the files that flightmode.toml names in the directory, as far as this node has them."""
+    home = made.path.absolute().parent
+    for each in read_named_files(here.config, here.path.absolute(), node):
+        target = home / each.written
+        if each.content is not None and target.resolve().is_relative_to(home.resolve()):
+            # A copy of this node's own key would later pass for that of every machine.
+            is_the_node_s = Path(each.source).parent == here.locations(node).tls_dir
+            if not is_the_node_s:
+                make_directory(target.parent)
+                write_private(target, each.content)
 
 
 def _speak_as_the_node(tls_dir: Path, operator: Path) -> None:

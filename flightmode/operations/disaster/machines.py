@@ -1,10 +1,13 @@
 """Takes the spare machines for a copy, and removes the copy from them."""
 
 import asyncio
+import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from flightmode.errors import CopyLeft, FlightmodeError, HostRefused, NotASpare, typed
+from flightmode.config.derive import bootstrap_of
+from flightmode.errors import CopyLeft, FlightmodeError, HostRefused, HostUnfit, NotASpare, typed
+from flightmode.model.named_file import NamedFile
 from flightmode.operations.clients.ssh import login_of
 from flightmode.operations.disaster.copy_dir import delete_directory, removal_command
 from flightmode.operations.disaster.port import Access
@@ -16,6 +19,7 @@ from flightmode.provision.desired import AUTHORITY, Wanted
 from flightmode.provision.disaster import spares
 from flightmode.provision.disaster.steps import claim_command, removal_with_data
 from flightmode.provision.forbidden_edits import is_another_s
+from flightmode.provision.named_files_plan import locate_on_host
 from flightmode.provision.parts import wanted
 from flightmode.provision.release.wheels import Release
 from flightmode.remote.port import Remote
@@ -46,6 +50,19 @@ async def check_spares(production: ClusterDir, copy: ClusterDir, access: Access)
         )
     known, own = _text(login_of(production).known_hosts), _text(Path(spares.BOOT_ID)).strip()
     refuse(spares.obstacles(production.config, known, found, own))
+
+
+async def check_ca_file(file: NamedFile | None, copy: ClusterDir, access: Access) -> None:
+    """Raise HostUnfit unless this computer or the spare that restores has `backup.ca_file`."""
+    if file is None or file.content is not None:
+        return
+    name, path = bootstrap_of(copy.config), locate_on_host(file)
+    async with access.remotes(copy, hosts_of(copy)) as remotes:
+        ran = await remotes[name].run(f"test -f {shlex.quote(path)}")
+    if ran.status != 0:
+        here = file.problem or f"{file.source} is not on this computer"
+        text = f"the drill needs the file of {file.setting}, but {copy.host_of(name)} has no {path}"
+        raise HostUnfit(f"nothing was changed: {text}, and {here}", hint="flightmode check")
 
 
 async def claim(copy: ClusterDir, access: Access) -> None:

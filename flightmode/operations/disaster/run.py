@@ -13,6 +13,7 @@ from secrets import token_hex
 from typing import Final
 
 from flightmode.config import Config, parse
+from flightmode.config.derive import bootstrap_of
 from flightmode.errors import (
     ClusterUnclear,
     ConfigInvalid,
@@ -26,6 +27,7 @@ from flightmode.errors import (
 )
 from flightmode.model.drill import Figures, Kind, Result, Verdict
 from flightmode.model.duration import duration
+from flightmode.model.named_file import FileReader, NamedFile
 from flightmode.model.progress import Progress
 from flightmode.operations.backups.backup import check_configured
 from flightmode.operations.disaster import copy_dir, machines
@@ -38,6 +40,7 @@ from flightmode.provision.disaster.copy_config import copy_toml, name_of_copy
 from flightmode.provision.disaster.spares import named_wrongly
 from flightmode.provision.disaster.steps import RESTORE, with_drill
 from flightmode.provision.from_backup import FromBackup
+from flightmode.provision.named_files import read_named_files
 from flightmode.repository import ancestry_file
 from flightmode.repository.settings import PASSPHRASE, all_secrets
 
@@ -55,6 +58,7 @@ class Planned:
     toml: str
     copy: Config
     secrets: Mapping[str, str] = field(repr=False)
+    ca_file: NamedFile | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +96,10 @@ def plan(production: ClusterDir, hosts: Sequence[str], passphrase: Path | None =
     home = production.path.absolute().parent / "secrets"
     paths = {name: home / name for name in all_secrets(config.backup.kind)}
     paths |= {} if passphrase is None else {PASSPHRASE: passphrase}
-    return Planned(production, toml, copy, {name: private_text(at) for name, at in paths.items()})
+    secrets = {name: private_text(at) for name, at in paths.items()}
+    named = read_named_files(config, production.path.absolute(), bootstrap_of(config))
+    ca_file = next((each for each in named if each.reader is FileReader.BACKUPS), None)
+    return Planned(production, toml, copy, secrets, ca_file)
 
 
 @dataclass
@@ -121,6 +128,7 @@ class Drill:
         copy = copy_dir.make_directory(planned.copy.cluster.name, planned.toml)
         try:
             await machines.check_spares(planned.production, copy, self.access)
+            await machines.check_ca_file(planned.ca_file, copy, self.access)
         except BaseException as failure:
             copy_dir.delete_directory(copy)
             if isinstance(failure, FlightmodeError):
@@ -157,7 +165,8 @@ class Drill:
         production = self.planned.production.config
         await machines.claim(copy, self.access)
         checked_s = time.monotonic()
-        amend = partial(with_drill, production, copy.config, self.planned.secrets, self.backup)
+        secrets, ca_file = self.planned.secrets, self.planned.ca_file
+        amend = partial(with_drill, production, copy.config, secrets, self.backup, ca_file=ca_file)
         try:
             await self.access.provision(copy, amend, self.wait_s, self._hear)
         except (StepFailed, RequestUnfinished) as failure:

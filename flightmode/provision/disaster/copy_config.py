@@ -81,6 +81,9 @@ SILENCED: Final[Mapping[str, str]] = {
 }
 """The PostgreSQL settings that keep restored data from starting any work."""
 
+STORAGE_CA: Final = "secrets/storage-ca.pem"
+"""The restore's copy of `backup.ca_file`."""
+
 _NAME: Final = re.compile(r"drill-\d{8}-\d{4}-[0-9a-f]{4}")
 _AMOUNT: Final = re.compile(r"-?\d+(\.\d+)? ?([kMGT]?B|us|ms|s|min|h|d)?")
 
@@ -106,8 +109,9 @@ def restore_toml(production: Config, copy: Config, room: Path) -> str:
     repeats them, stay in `room`.
     """
     hosts = [each.host for each in copy.nodes.values()]
+    backup = production.backup.model_dump(mode="json", exclude_defaults=True)
     only_here = {
-        "backup": production.backup.model_dump(mode="json", exclude_defaults=True),
+        "backup": backup | ({"ca_file": str(room / STORAGE_CA)} if "ca_file" in backup else {}),
         "secrets": {"directory": str(room / "secrets")},
         "paths": {"state_dir": str(room / "state")},
     }

@@ -17,11 +17,13 @@ from flightmode.config.backup import Backup
 from flightmode.config.derive import bootstrap_of
 from flightmode.config.storage import Kind
 from flightmode.model.member import NodeKind
+from flightmode.model.named_file import NamedFile
 from flightmode.postgres.settings import quoted
 from flightmode.provision.desired import ETC, FENCE, STATE, UNITS, Wanted
-from flightmode.provision.disaster.copy_config import SILENCED, restore_toml
+from flightmode.provision.disaster.copy_config import SILENCED, STORAGE_CA, restore_toml
 from flightmode.provision.disaster.spares import MARK
 from flightmode.provision.from_backup import FromBackup, before_postgres, restore_step
+from flightmode.provision.named_files_plan import locate_on_host
 from flightmode.provision.postgres_packages import Needs, backrest_for, install_step
 from flightmode.provision.step import Plan, Step
 from flightmode.provision.uninstall import KEPT, removal, stop_command
@@ -92,10 +94,11 @@ def with_drill(
     secrets: Mapping[str, str],
     backup: FromBackup,
     plans: list[Plan],
+    ca_file: NamedFile | None = None,
 ) -> list[Plan]:
     """Add the firewall to each database node's plan, and the restore to the first one's."""
     install = install_step(Needs((PROGRAM,), backrest_for(copy.cluster.postgres_major)))
-    restore = _restore(production, copy, secrets, backup)
+    restore = _restore(production, copy, secrets, backup, ca_file)
 
     def amended(plan: Plan) -> Plan:
         if copy.nodes[plan.name].kind is NodeKind.WITNESS:
@@ -116,14 +119,21 @@ def _firewall(copy: Config) -> Step:
 
 
 def _restore(
-    production: Config, copy: Config, secrets: Mapping[str, str], backup: FromBackup
+    production: Config,
+    copy: Config,
+    secrets: Mapping[str, str],
+    backup: FromBackup,
+    ca_file: NamedFile | None,
 ) -> Step:
     name = bootstrap_of(copy)
     data_dir, user = locations_of(copy, name).data_dir, shlex.quote(copy.postgres.user)
     # What production has set with ALTER SYSTEM came with the data, and overrides flightmode.toml.
     silenced = "".join(f"\n{key} = {quoted(value)}" for key, value in SILENCED.items())
     auto = shlex.quote(str(data_dir / "postgresql.auto.conf"))
+    # The restore trusts the operator's file, and one that was put on the spare by hand.
+    by_hand = shlex.quote(locate_on_host(ca_file) if ca_file else "")
     script = f"""cp -p {ETC}/secrets/* {ROOM}/secrets/
+[ ! -f {by_hand} ] || cat {by_hand} >> {ROOM}/{STORAGE_CA}
 install -d -o {user} -m 0700 {ROOM}/state
 chown -R {user} {ROOM}/secrets
 export FLIGHTMODE_CONFIG={ROOM}/flightmode.toml
@@ -137,6 +147,8 @@ sync {auto}
         "restore.sh": script,
         **{f"secrets/{key}": f"{value}\n" for key, value in secrets.items()},
     }
+    if ca_file is not None and ca_file.content is not None:
+        files[STORAGE_CA] = f"{ca_file.content.decode()}\n"
     command = f"""set -e
 printf %s {shlex.quote(_RESTORE_UNIT)} > {_UNIT_FILE}
 systemctl daemon-reload

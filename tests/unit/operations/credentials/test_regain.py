@@ -11,7 +11,14 @@ from flightmode.operations.credentials.certificates import issue
 from flightmode.operations.credentials.regain import regain
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.local.pending_changes import authority_before, nothing_is_unfinished
-from flightmode.pki import SECRETS, Authority, check_certificate, keys_of
+from flightmode.pki import (
+    SECRETS,
+    Authority,
+    check_certificate,
+    keys_of,
+    private_text,
+    write_private,
+)
 from flightmode.provision.bundle import bundle_of
 from tests.unit.cli.test_local_commands import local
 from tests.unit.commands import flightmode
@@ -48,6 +55,16 @@ def test_a_new_directory_is_made_of_what_a_node_has(
         assert check_certificate(made / "nodes" / name / "tls", "node").name == name
         assert (made / "nodes" / name / "secrets" / "app").exists() is (name != "wit")
     assert check_certificate(made / "apps" / "web" / "tls", "client").name == "web"
+
+
+def test_the_files_that_flightmode_toml_names_are_saved(node: Path, tmp_path: Path) -> None:
+    node.write_text(
+        node.read_text().replace("\n[proxy]\n", '\n[proxy]\nusers_file = "own/users"\n')
+    )
+    (node.parent / "own").mkdir()
+    write_private(node.parent / "own/users", '"shop" "word"')
+    regain(place(node), "ams", tmp_path / "found")
+    assert private_text(tmp_path / "found/own/users") == '"shop" "word"'
 
 
 def test_both_authorities_are_trusted_until_every_machine_has_a_new_certificate(

@@ -3,11 +3,14 @@
 import io
 import subprocess
 import tarfile
+from pathlib import Path
 
+from flightmode.config import parse
 from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
+from flightmode.model.named_file import FileReader, NamedFile
 from flightmode.provision.desired import FENCE, Bundle
-from flightmode.provision.disaster.steps import RESTORE, removal_with_data, rules, with_drill
+from flightmode.provision.disaster.steps import RESTORE, ROOM, removal_with_data, rules, with_drill
 from flightmode.provision.from_backup import FromBackup
 from flightmode.provision.parts import wanted
 from flightmode.provision.step import Plan, Step
@@ -24,8 +27,8 @@ PLANS = with_drill(
 (STEP,) = (step for plan in PLANS for step in plan.steps if step.title == RESTORE)
 
 
-def packed(name: str) -> str:
-    with tarfile.open(fileobj=io.BytesIO(STEP.stdin)) as archive:
+def packed(name: str, step: Step = STEP) -> str:
+    with tarfile.open(fileobj=io.BytesIO(step.stdin)) as archive:
         assert archive.getmember(name).mode == 0o600
         file = archive.extractfile(name)
         assert file is not None
@@ -36,6 +39,18 @@ def allowed_by(text: str) -> list[str]:
     mine = [each.partition('"postgres" ')[2] for each in text.splitlines() if "skuid" in each]
     assert mine[-1] == "reject"
     return [each.removesuffix(" accept") for each in mine if each.endswith(" accept")]
+
+
+def test_the_restore_trusts_the_ca_file_of_the_operator_and_of_the_spare() -> None:
+    backup = PRODUCTION.backup.model_copy(update={"ca_file": Path("/srv/ca.pem")})
+    production = PRODUCTION.model_copy(update={"backup": backup})
+    file = NamedFile(("backup", "ca_file"), "/srv/ca.pem", FileReader.BACKUPS, "", b"PEM")
+    plans = with_drill(production, COPY, {}, FromBackup(None), [Plan("spare1", (), USUAL)], file)
+    (step,) = (each for each in plans[0].steps if each.title == RESTORE)
+    path = parse(packed("flightmode.toml", step)).backup.ca_file
+    assert path is not None
+    assert packed(str(path.relative_to(ROOM)), step) == "PEM\n"
+    assert f"cat /srv/ca.pem >> {path}" in packed("restore.sh", step)
 
 
 def test_postgres_starts_behind_the_firewall_on_each_node_and_after_the_restore() -> None:
