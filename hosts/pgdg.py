@@ -2,7 +2,7 @@
 
 It has PGDG's layout, a test key, and packages made from conda-forge's builds and Debian's.  Hosts
 find it under PGDG's own address, so `provision` runs unchanged.  It offers PostgreSQL 18 to
-Debian 12, and 15 to Debian 13.
+Debian 12 and 13, and 15 to Debian 13.
 """
 
 import hashlib
@@ -28,7 +28,7 @@ from hosts.lab import Hosts
 MAJOR = 18
 VECTOR = {15: "0.5.1", MAJOR: "0.8.1"}
 """conda-forge's newest pgvector for each major version."""
-_MADE_AS = 2
+_MADE_AS = 3
 _FOR_TRIXIE = ("postgresql-15", "postgresql-client-15", "libicu72", "libldap-2.5-0", "libllvm14")
 """Debian 12's PostgreSQL, and those of its libraries that Debian 13 lacks.  It uses the C library
 of Debian 13 there."""
@@ -104,7 +104,7 @@ def _make(draft: Path) -> None:
         _server(trees, pool)
         _extensions(trees, pool)
         _from_debian(trees, pool)
-        _download(trees / "apt", SUITE, _FOR_TRIXIE, pool.with_name("trixie"))
+        _for_trixie(trees, pool)
     _index(top, draft / "key.asc")
     subject = ("-subj", "/CN=test", "-addext", f"subjectAltName=DNS:{_URL.hostname}")
     files = ("-keyout", str(draft / "tls.key"), "-out", str(draft / "tls.crt"))
@@ -167,6 +167,15 @@ def _from_debian(trees: Path, pool: Path) -> None:
     )
     libraries = "libgssapi-krb5-2, libldap-2.5-0, libssl3"
     _pack(unpacked(trees, "libpq5", SUITE), f"{MAJOR}.0", libraries, pool)
+
+
+def _for_trixie(trees: Path, pool: Path) -> None:
+    """Fill Debian 13's pool.  conda-forge's server brings its libraries, so it runs there too."""
+    to = pool.with_name("trixie")
+    _download(trees / "apt", SUITE, _FOR_TRIXIE, to)
+    shutil.copy(next(pool.glob(f"postgresql-{MAJOR}_*.deb")), to)
+    libraries = "libgssapi-krb5-2, libldap2, libssl3t64"
+    _pack(unpacked(trees / "trixie", "libpq5", "trixie"), f"{MAJOR}.0", libraries, to)
 
 
 def unpacked(trees: Path, package: str, suite: str) -> Path:
