@@ -15,7 +15,7 @@ from flightmode import process
 from flightmode.acme.port import Advice
 from flightmode.entry.renewal import Issued
 from flightmode.errors import AcmeError, OrderFailed
-from flightmode.model.entry import OpenOrder, Subject
+from flightmode.model.entry import ChallengeRecord, OpenOrder, Subject
 
 WITHIN_S: Final = 180.0
 
@@ -40,6 +40,12 @@ class ChildAuthority:
 
     async def place(self, account_key: str) -> OpenOrder:
         return OpenOrder(*await self._call("place", account_key))
+
+    async def list_challenges(
+        self, account_key: str, order: OpenOrder
+    ) -> tuple[ChallengeRecord, ...]:
+        found = await self._call("list_challenges", account_key, order.url)
+        return tuple(ChallengeRecord(*each) for each in found)
 
     async def finish(self, account_key: str, order: OpenOrder) -> tuple[str, Issued]:
         pem, facts = await self._call("finish", account_key, order.url, order.key)

@@ -10,7 +10,7 @@ import signal
 import ssl
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import astuple
 from typing import Any, Final
 
@@ -27,6 +27,7 @@ from josepy.jwk import JWK
 from flightmode.acme.network import Network
 from flightmode.acme.problems import problem_of, refusal_of
 from flightmode.errors import AcmeError, OrderFailed, SiteCertificateInvalid
+from flightmode.model.entry import is_wildcard, strip_wildcard
 from flightmode.pki.site_certificate import checked, facts_of
 
 _FAILURES: Final = (errors.Error, JoseError, OSError, ValueError, LookupError, TypeError)
@@ -41,6 +42,7 @@ class Client:
 
     def __init__(self, directory: str, domains: Sequence[str], email: str, net: Network) -> None:
         self._domains, self._email, self._net = list(domains), email, net
+        self._uses_dns = any(map(is_wildcard, domains))
         self._acme = ClientV2(ClientV2.get_directory(directory, net), net)
         # Any JSON object passes for a directory.
         self._nonces: str = self._acme.directory["newNonce"]
@@ -60,6 +62,19 @@ class Client:
         if not order.uri:
             raise ValueError("an order without a URL")
         return order.uri, key, self._net.wall_s()
+
+    def list_challenges(self, account_key: str, url: str) -> list[tuple[str, str]]:
+        self._log_in(account_key)
+        order = self._order(url)
+        if order.status != messages.STATUS_PENDING or not self._uses_dns:
+            return []
+        offers = list(self._find_offers(order))
+        if not {domain for domain, _ in offers} <= {*map(strip_wildcard, self._domains)}:
+            raise OrderFailed("the authority asks for a domain that is not ours. Ask its operator")
+        return [
+            (offer.chall.validation_domain_name(domain), offer.chall.validation(self._net.key))
+            for domain, offer in offers
+        ]
 
     def finish(self, account_key: str, url: str, key: str) -> tuple[str, tuple[Any, ...]]:
         self._log_in(account_key)
@@ -130,17 +145,23 @@ class Client:
         found = (self._fetch(each).json() for each in order.authorizations)
         return [messages.Authorization.from_json(each) for each in found]
 
-    def _answer(self, order: Any) -> None:
-        """Tell the authority that the entries are ready.  They answer any token."""
+    def _find_offers(self, order: Any) -> Iterator[tuple[str, Any]]:
+        """Yield each domain that is not validated yet, without its `*.`, and its challenge."""
+        kind, way = (challenges.DNS01, "DNS") if self._uses_dns else (challenges.HTTP01, "HTTP")
         for each in self._authorizations(order):
             if each.status != messages.STATUS_PENDING:
                 continue
-            offer = next((c for c in each.challenges if type(c.chall) is challenges.HTTP01), None)
+            offer = next((c for c in each.challenges if type(c.chall) is kind), None)
             if offer is None:
                 raise OrderFailed(
-                    f"the authority does not validate {each.identifier.value} over HTTP. Choose "
+                    f"the authority does not validate {each.identifier.value} over {way}. Choose "
                     'another entry.acme_directory, or set entry.certificate = "own"'
                 )
+            yield strip_wildcard(each.identifier.value.lower()), offer
+
+    def _answer(self, order: Any) -> None:
+        """Tell the authority that the TXT records or the entries are ready."""
+        for _, offer in self._find_offers(order):
             if offer.status == messages.STATUS_PENDING:
                 self._acme.answer_challenge(offer, offer.chall.response(self._net.key))
 
@@ -153,7 +174,7 @@ class Client:
         for each in found:
             for offer in each.challenges:
                 if offer.error is not None:
-                    return refusal_of(offer.error, each.identifier.value)
+                    return refusal_of(offer.error, each.identifier.value, by_dns=self._uses_dns)
         return refusal_of(order.error) if order.error else "the order has expired"
 
     def _fetch(self, url: str) -> requests.Response:

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from flightmode.entry.renewal import Issued
-from flightmode.model.entry import OpenOrder
+from flightmode.model.entry import ChallengeRecord, OpenOrder
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +32,14 @@ class Authority(Protocol):
 
     async def place(self, account_key: str) -> OpenOrder:
         """Place an order, and open the account if necessary.  Nothing is validated or issued."""
+
+    async def list_challenges(
+        self, account_key: str, order: OpenOrder
+    ) -> tuple[ChallengeRecord, ...]:
+        """Return the TXT records that the order still needs.  Nothing is validated.
+
+        Only an order with a wildcard has any.  They must be in DNS before `finish`.
+        """
 
     async def finish(self, account_key: str, order: OpenOrder) -> tuple[str, Issued]:
         """Have the domains validated, and return the checked certificate with its chain and key.

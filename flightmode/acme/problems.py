@@ -10,6 +10,7 @@ from acme import messages
 _LONGEST_DETAIL: Final = 300
 _REACH: Final = "Check that port 80 of each address in DNS reaches an entry from the internet"
 _DNS: Final = "Check the domain's name servers and its A and AAAA records"
+_TXT: Final = "Check that the domain's NS records name the provider of [entry.dns], and its DNSSEC"
 _NAMES: Final = "Correct entry.domains"
 _EMAIL: Final = "Correct entry.acme_email"
 _STATUS: Final = "Look at the authority's status page"
@@ -31,13 +32,15 @@ _TO_DO: Final[Mapping[str | None, str]] = {
 }
 
 
-def refusal_of(refusal: messages.Error, domain: str = "") -> str:
+def refusal_of(refusal: messages.Error, domain: str = "", *, by_dns: bool = False) -> str:
     """Describe an error of the authority.  `domain`: the one whose validation has failed."""
     said = str(refusal.detail or refusal.description or refusal.typ)
     words = "".join(each if each.isprintable() else " " for each in said).split()
     detail = " ".join(words)[:_LONGEST_DETAIL].rstrip(".")
     what = f"could not validate {domain}" if domain else "refuses"
     to_do = _TO_DO.get(refusal.code, _REACH if domain else "Run `flightmode explain FM730`")
+    if by_dns and to_do in (_REACH, _DNS):
+        to_do = _TXT
     return f'the authority {what}: "{detail}". {to_do}'
 
 

@@ -78,7 +78,8 @@ class Entry(Section):
 
     domains: tuple[Line, ...] = Field(
         default=(),
-        description="The names that customers type, like shop.example.org. Default: no entry.",
+        description="The names that customers type, like shop.example.org, or `*.example.org` for "
+        "a subdomain per customer. Default: no entry.",
     )
     machines: tuple[Machine, ...] = Field(
         default=(),

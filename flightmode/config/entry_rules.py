@@ -12,7 +12,14 @@ from flightmode.config.entry import Dns, Entry
 from flightmode.config.problem import Problem
 from flightmode.config.schema import Config
 from flightmode.config.site import domain_of, entry_machines, possible_machines, zone_of
-from flightmode.model.entry import kind_of, machine_of, name_of_entry
+from flightmode.model.entry import (
+    choose_host,
+    is_wildcard,
+    kind_of,
+    machine_of,
+    name_of_entry,
+    strip_wildcard,
+)
 from flightmode.model.member import NodeKind
 
 _LABEL: Final = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
@@ -35,7 +42,7 @@ def entry_problems(config: Config) -> list[Problem]:
     machines = list(_machines(config))
     addresses = [] if machines else list(_addresses(config))
     return [
-        *(names or _domains_are_in_zones(config)),
+        *(names or (*_domains_are_in_zones(config), *_check_wildcards(config.entry))),
         *(machines or addresses or _addresses_are_public(config)),
         *_ports(config),
         *_provider(config.entry.dns),
@@ -61,6 +68,8 @@ def _names(path: str, typed: tuple[str, ...], *, least_labels: int = 2) -> Itera
     seen = set()
     for index, each in enumerate(typed):
         wrong = _wrong_with_name(each, least_labels)
+        if path == "entry.domains" and wrong is not None:
+            wrong = _judge_wildcard(each.strip(), wrong)
         if wrong is None and domain_of(each) in seen:
             wrong = "which is listed twice: remove one"
         if wrong is None:
@@ -74,8 +83,8 @@ def _wrong_with_name(typed: str, least_labels: int) -> str | None:
     if _is_name(typed, least_labels):
         return None
     typed = typed.strip()
-    if typed.startswith("*"):
-        return "but wildcards are not supported: list each name"
+    if is_wildcard(typed) and _is_name(strip_wildcard(typed), least_labels):
+        return f'which can\'t be a wildcard here: write "{strip_wildcard(typed)}"'
     if is_address(typed.strip("[]")):
         return "must be a domain name. A machine's IP address belongs in [entry.addresses]"
     parts = re.split(r"[,;\s]+", typed)
@@ -91,6 +100,29 @@ def _wrong_with_name(typed: str, least_labels: int) -> str | None:
 def is_domain(typed: str) -> bool:
     """Whether this is one valid domain name, and no wildcard."""
     return "*" not in typed and _is_name(typed, 2)
+
+
+def _judge_wildcard(typed: str, wrong: str) -> str | None:
+    """Return what is wrong with a domain that is no plain name, or None for a valid wildcard."""
+    # The probes need room for a name below it.
+    if is_wildcard(typed) and _is_name(choose_host(typed), 3):
+        return None
+    if typed.startswith(".") and _is_name(typed[1:], 2):
+        return f'must be a name or a wildcard: write "{typed[1:]}", "*{typed}"'
+    if "*" in typed and not re.search(r"[,;\s]", typed):
+        return (
+            'must be a wildcard like "*.example.org": one *, as the whole first label of a domain'
+        )
+    return "must be one name in each string" if "*" in typed else wrong
+
+
+def _check_wildcards(entry: Entry) -> Iterator[Problem]:
+    wildcard = next((each for each in entry.domains if is_wildcard(each.strip())), None)
+    if wildcard is not None and entry.certificate == "acme" and not entry.dns.provider:
+        own = 'set entry.certificate = "own"'
+        to_do = own if entry.floating.hook else f"add [entry.dns] with your provider, or {own}"
+        text = f'found "{wildcard}", whose certificate needs a TXT record in your DNS: {to_do}'
+        yield Problem("entry.domains", text)
 
 
 def _is_name(typed: str, least_labels: int) -> bool:

@@ -3,7 +3,7 @@
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 
-from flightmode.model.entry import EntryMachine, Site, zone_in
+from flightmode.model.entry import EntryMachine, Site, is_wildcard, strip_wildcard, zone_in
 from flightmode.model.floating import Floating
 from flightmode.model.member import NodeKind
 
@@ -76,6 +76,8 @@ def possible_machines(config: "Config") -> tuple[str, ...]:
 def domain_of(typed: str) -> str:
     """Return a domain name as DNS spells it.  Raises UnicodeError."""
     name = typed.strip()
+    if is_wildcard(name):
+        return f"*.{domain_of(strip_wildcard(name))}"
     if not name.isascii():
         # Python's own codec is IDNA 2003, which turns straße.de into another domain, strasse.de.
         # The library's tables are large, so only such a name loads them.

@@ -45,7 +45,7 @@ from flightmode.errors import FileMissing, FileUnsafe
 from flightmode.machine.processes import provisioned_wall_s
 from flightmode.model.contact import canonical
 from flightmode.model.deputy import name_of_deputy
-from flightmode.model.entry import name_of_entry
+from flightmode.model.entry import is_covered, name_of_entry
 from flightmode.model.member import OPERATOR
 from flightmode.model.record import FILE as RECORD_FILE
 from flightmode.pki import read_secret, server_context
@@ -181,7 +181,11 @@ def expected_of(config: Config, provisioned_s: float | None = None) -> Expected:
         tuple(config.websites),
         config.alerts.background_roles,
         provisioned_s,
-        tuple(name for name, host in hosts.items() if site and domain_of(host) in site.domains),
+        tuple(
+            name
+            for name, host in hosts.items()
+            if site and is_covered(domain_of(host), site.domains)
+        ),
         has_cache=config.cache.memory_mb is not None,
         uses_origins=uses_origins(config),
     )

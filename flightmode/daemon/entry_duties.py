@@ -1,7 +1,7 @@
 """Builds the steward's duties for the web entry."""
 
 import ssl
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -10,17 +10,18 @@ import structlog
 from flightmode.acme.child import ChildAuthority
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
-from flightmode.config.site import CA_SECRET, zone_of
+from flightmode.config.site import CA_SECRET, domain_of, zone_of
 from flightmode.daemon.dns_provider import name_servers_of, provider_of
-from flightmode.entry.renewal import subject_of
+from flightmode.entry.renewal import needs_dns, subject_of
 from flightmode.errors import FileMissing, FileUnsafe
 from flightmode.floating.hook import Program
 from flightmode.model.entry import Site
 from flightmode.model.floating import OWN_HOOK, SECRET
 from flightmode.pki.files import private_text
 from flightmode.steward.duty import Duty
-from flightmode.steward.entry.certificate import KeepCertificate
+from flightmode.steward.entry.certificate import KeepCertificate, Obstacle
 from flightmode.steward.entry.challenge import Challenge
+from flightmode.steward.entry.dns_challenge import DnsChallenge
 from flightmode.steward.entry.floating import Mover
 from flightmode.steward.entry.https_probe import HttpsProbe
 from flightmode.steward.entry.probes import Prober
@@ -42,7 +43,7 @@ def entry_duties(config: "Config", site: Site, node: str, store: Store) -> tuple
     secrets_dir, clock = locations_of(config, node).secrets_dir, SystemClock()
     clocks = Clocks(clock.now_s, clock.wall_s)
     shared = SharedState(EntryRecords(store, config.cluster.name), clocks)
-    probe = HttpsProbe(site, _roots(secrets_dir))
+    probe = HttpsProbe(site, partial(_roots, secrets_dir))
     prober = Prober(node, site, site.probed, probe, shared, clocks)
     duties = [prober.duty()]
     if site.ttl_s is not None:
@@ -70,14 +71,28 @@ def _certificate(
     subject = subject_of(entry.acme_directory, site.domains)
     authority = ChildAuthority(subject, entry.acme_email, lambda: _roots(secrets_dir) or "")
     challenge = Challenge(site, entry.dns.name_servers, entry.dns.port, me=node)
-    return KeepCertificate(records, subject, authority, challenge.obstacle, clocks).duty()
+    obstacle: Obstacle = challenge.obstacle
+    dns = None
+    if site.ttl_s is not None:
+        provider, servers = provider_of(config, secrets_dir), partial(name_servers_of, config)
+        zones = tuple(map(domain_of, entry.dns.zones))
+        dns = DnsChallenge(site, subject.domains, zones, provider, servers, clocks)
+        obstacle = dns.find_obstacle if needs_dns(subject) else obstacle
+    return KeepCertificate(records, subject, authority, obstacle, clocks, dns).duty()
 
 
 def _roots(secrets_dir: Path) -> str | None:
     """Return the user's own roots.  A damaged file must not stop the steward's other work."""
     path = secrets_dir / CA_SECRET
-    if not path.exists():
+    try:
+        found = path.stat()
+    except OSError:
         return None
+    return _read_roots(path, (found.st_ino, found.st_ctime_ns, found.st_size))
+
+
+@lru_cache(maxsize=1)
+def _read_roots(path: Path, _version: tuple[int, int, int]) -> str | None:
     try:
         # The text around the certificates may be in any language, and `ssl` takes only ASCII.
         roots = private_text(path).encode("ascii", "ignore").decode()

@@ -16,6 +16,8 @@ from flightmode.dns.records import Place, Record, quoted
 from flightmode.errors import DnsError, DnsRefused
 
 _PLAIN: Final = {"Name", "Type", "TTL", "ResourceRecords"}
+_STAR: Final = r"\052"
+"""How Route 53 lists and sorts the `*` of a wildcard."""
 _BUSY: Final = ("Throttling", "ThrottlingException", "PriorRequestNotComplete")
 _ENVIRONMENT: Final = {
     "AWS_CONFIG_FILE": os.devnull,
@@ -62,7 +64,7 @@ class Route53(LexiconApi):
 
     def _sets_at(self, place: Place) -> list[Any]:
         """List from the name on, until another name comes."""
-        found, start = [], {"StartRecordName": f"{place.name}."}
+        found, start = [], {"StartRecordName": f"{place.name}.".replace("*", _STAR)}
         client, zone = self._provider.r53_client, self._provider.domain_id
         while True:
             page = client.list_resource_record_sets(HostedZoneId=zone, MaxItems="20", **start)
@@ -102,4 +104,4 @@ class Route53(LexiconApi):
 
 
 def _is_at(place: Place, listed: str) -> bool:
-    return listed.lower().removesuffix(".") == place.name
+    return listed.lower().replace(_STAR, "*").removesuffix(".") == place.name

@@ -19,7 +19,7 @@ from flightmode.entry.overview import (
     records_for,
 )
 from flightmode.model.duration import duration
-from flightmode.model.entry import AppState, Drain, EntryReport
+from flightmode.model.entry import AppState, Drain, EntryReport, is_covered
 from flightmode.model.entry_overview import EntryOverview
 from flightmode.model.plural import counted
 
@@ -176,7 +176,7 @@ def _lacks_certificate(seen: EntryOverview, name: str, report: EntryReport) -> s
         return f"{name} has no valid certificate"
     if seen.site.has_own_certificate or not knows_records(seen):
         return ""
-    if missing := [each for each in seen.site.domains if each not in seen.certificate.domains]:
+    if missing := [e for e in seen.site.domains if not is_covered(e, seen.certificate.domains)]:
         return f"the authority has issued no certificate for {', '.join(missing)} yet"
     is_old = report.fingerprint != seen.certificate.fingerprint
     return f"{name} does not have the newest certificate yet" if is_old else ""

@@ -311,7 +311,7 @@ frontend router
 
 def _check(settings: EntrySettings, of_ordinary_page: str) -> str:
     site = settings.site
-    host = quoted(site.domains[0].replace("%", "%%"))
+    host = quoted(site.host.replace("%", "%%"))
     return f"""option httpchk
     http-check send meth GET uri {quoted(site.health_path)} ver HTTP/1.1 hdr Host {host} \
 hdr X-Forwarded-Proto https hdr User-Agent Flightmode-probe hdr {_CHECK_HEADER} 1

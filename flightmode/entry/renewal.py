@@ -11,11 +11,14 @@ from typing import Final
 from flightmode.model.entry import (
     Attempts,
     Certificate,
+    ChallengeRecord,
     DnsLedger,
     Issuance,
     OpenOrder,
     Site,
     Subject,
+    is_covered,
+    is_wildcard,
 )
 
 HOUR_S: Final = 3600.0
@@ -54,8 +57,18 @@ class Wait:
 
 
 def subject_of(directory: str, domains: tuple[str, ...]) -> Subject:
-    """Return what to order.  The order of the domains does not matter."""
-    return Subject(directory, tuple(sorted(set(domains))))
+    """Return what to order.  The order of the domains does not matter.
+
+    Let's Encrypt refuses an order with a name that one of its wildcards covers.
+    """
+    wildcards = {each for each in domains if is_wildcard(each)}
+    others = {each for each in domains if not is_covered(each, wildcards)}
+    return Subject(directory, tuple(sorted(wildcards | others)))
+
+
+def needs_dns(subject: Subject) -> bool:
+    """Whether TXT records prove the domains (DNS-01), and not the entries (HTTP-01)."""
+    return any(map(is_wildcard, subject.domains))
 
 
 def is_for(record: Certificate, subject: Subject) -> bool:
@@ -130,6 +143,11 @@ def begun(record: Certificate, subject: Subject, wall_s: float) -> Certificate:
 def with_order(record: Certificate, order: OpenOrder | None) -> Certificate:
     """Record the open order, or that it has ended without a certificate."""
     return replace(record, attempts=replace(record.attempts, order=order))
+
+
+def note_challenges(record: Certificate, needed: tuple[ChallengeRecord, ...]) -> Certificate:
+    """Record TXT records before they are added, so that any node can remove them."""
+    return replace(record, challenges=tuple(dict.fromkeys((*record.challenges, *needed))))
 
 
 def failed(record: Certificate, problem: str, retry_after_s: float, wall_s: float) -> Certificate:

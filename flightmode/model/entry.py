@@ -4,7 +4,7 @@ An *entry* is HAProxy on an application's machine.  All records are stored or se
 needs a default.
 """
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -16,6 +16,9 @@ REPORT_PATH: Final = "/entry/report"
 """Each entry posts its `EntryReport` here, on every node.  The answer has its `Orders`."""
 REPORT_EVERY_S: Final = 5.0
 _PREFIX: Final = "entry."
+_WILDCARD: Final = "*."
+PROBE_LABEL: Final = "flightmode-probe"
+"""It takes the place of the `*` wherever a request needs a host."""
 
 
 def name_of_entry(machine: str) -> str:
@@ -38,6 +41,26 @@ def zone_in(zones: Iterable[str], name: str) -> str | None:
     return max((each for each in zones if f".{name}".endswith(f".{each}")), key=len, default=None)
 
 
+def is_wildcard(domain: str) -> bool:
+    """Whether the domain is like `*.example.org`."""
+    return domain.startswith(_WILDCARD)
+
+
+def strip_wildcard(domain: str) -> str:
+    """Return the domain without its `*.`, if it has one."""
+    return domain.removeprefix(_WILDCARD)
+
+
+def choose_host(domain: str) -> str:
+    """Return a name that a client can ask for: the domain, or one name of a wildcard."""
+    return f"{PROBE_LABEL}.{strip_wildcard(domain)}" if is_wildcard(domain) else domain
+
+
+def is_covered(domain: str, names: Container[str]) -> bool:
+    """Whether a certificate for these names is valid for the domain.  A `*` is one label."""
+    return domain in names or f"{_WILDCARD}{domain.partition('.')[2]}" in names
+
+
 # ------------------------------------------------------------------------- settings
 
 
@@ -57,7 +80,7 @@ class Site:
     """[entry] of flightmode.toml, with the machines filled in.  `config/entry.py` has the keys."""
 
     domains: tuple[str, ...]
-    """In lower case and ASCII, without a final dot."""
+    """In lower case and ASCII, without a final dot.  They may be wildcards."""
     machines: tuple[EntryMachine, ...]
     port: int = 8000
     health_path: str = "/health"
@@ -79,6 +102,12 @@ class Site:
     """False: `health_path` is an ordinary page, which fails while the database is away."""
     staging_domain: str = ""
     """The last of `domains`, if that is the staging site's.  No customer uses it."""
+
+    @property
+    def host(self) -> str:
+        """The `Host` of probes and health checks: the first domain that is no wildcard, if any."""
+        of_customers = (each for each in self.domains if each != self.staging_domain)
+        return choose_host(min(of_customers, key=is_wildcard))
 
     @property
     def addresses(self) -> dict[str, str]:
@@ -251,6 +280,14 @@ class OpenOrder:
 
 
 @dataclass(frozen=True, slots=True)
+class ChallengeRecord:
+    """A TXT record that proves to the authority that a domain is ours."""
+
+    name: str
+    value: str
+
+
+@dataclass(frozen=True, slots=True)
 class Issuance:
     """A certificate that the authority has issued, or may have."""
 
@@ -296,6 +333,8 @@ class Certificate:
     attempts: Attempts = Attempts()
     issuances: tuple[Issuance, ...] = ()
     """Those that still count toward the authority's weekly limit."""
+    challenges: tuple[ChallengeRecord, ...] = ()
+    """Those that may be in DNS.  No other TXT record of their names is ever removed."""
 
     def without_keys(self) -> "Certificate":
         """Return the record without any private key, for showing."""

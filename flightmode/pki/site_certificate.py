@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from flightmode.errors import SiteCertificateInvalid
+from flightmode.model.entry import is_covered
 from flightmode.model.text_file import decoded
 
 _Key = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
@@ -143,7 +144,7 @@ def _names(certificate: x509.Certificate) -> list[str]:
 
 def _check_names(leaf: x509.Certificate, domains: Iterable[str]) -> None:
     names = _names(leaf)
-    missing = [d for d in domains if d not in names and f"*.{d.partition('.')[2]}" not in names]
+    missing = [each for each in domains if not is_covered(each, names)]
     if missing:
         has = ", ".join(names) or "no DNS name"
         raise SiteCertificateInvalid(

@@ -6,6 +6,7 @@ from typing import Final
 
 from flightmode.entry.overview import knows_records
 from flightmode.model.duration import duration
+from flightmode.model.entry import is_covered
 from flightmode.preflight import entry_shortfalls as lacks
 from flightmode.preflight.clients import quoted
 from flightmode.preflight.entry_facts import FOLLOWS_S, SiteFacts
@@ -47,7 +48,7 @@ def _of_order(entry: SiteFacts) -> Iterator[Finding]:
     seen, stored = entry.seen, entry.seen.certificate
     why = f": {quoted(stored.problem)}" if stored.problem else ""
     failing_s = entry.since_s(stored.problem_wall_s) if stored.problem else 0.0
-    missing = [each for each in seen.site.domains if each not in stored.domains]
+    missing = [each for each in seen.site.domains if not is_covered(each, stored.domains)]
     if missing:
         found = lacks.NoCertificate.found(f"{', '.join(missing)}: there is no certificate yet{why}")
         ours, used = seen.site.addresses.keys(), {*missing} - {seen.site.staging_domain}

@@ -11,7 +11,9 @@ import http.client, json, sys
 
 def check(settings):
     site = settings["site"]
-    headers = {"Host": site["domains"][0], "X-Forwarded-Proto": "https"}
+    domains = [each for each in site["domains"] if each != site.get("staging_domain")]
+    host = min(domains, key=lambda each: "*" in each).replace("*", "flightmode-probe")
+    headers = {"Host": host, "X-Forwarded-Proto": "https"}
     headers["User-Agent"] = "Flightmode-probe"
     wanted = site["health_status"] if site.get("has_health_page", True) else None
     return settings["app_host"], site["port"], site["health_path"], headers, wanted

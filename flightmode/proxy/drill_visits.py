@@ -38,7 +38,7 @@ class Visitor:
 
         The request carries no secret, and the stewards' probes verify the certificate.
         """
-        domain = self._site.domains[0]
+        domain = self._site.host
         url = URL.build(scheme="https", host=address, port=self._site.https_port, path="/")
         headers = {"Host": domain, "User-Agent": "Flightmode-drill"}
         timeout = aiohttp.ClientTimeout(sock_connect=_CONNECT_S)

@@ -61,7 +61,7 @@ class World:
             EntryMachine(name, name, (f"192.0.2.{number}",))
             for number, name in enumerate(self.plan.machines, 1)
         )
-        domains = ("shop.example", "www.shop.example")[: self.plan.domains]
+        domains = ("shop.example", "*.shop.example")[: self.plan.domains]
         self.site = Site(domains, machines, ttl_s=TTL_S)
         self.zone: dict[str, set[str]] = {name: set() for name in domains}
         if self.plan.floats:

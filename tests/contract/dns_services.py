@@ -329,7 +329,12 @@ class Route53(HttpService):
 
     def listed(self) -> list[Row]:
         return [
-            Row(label_of(each.name), each.type, value.strip('"'), int(each.ttl))
+            Row(
+                label_of(each.name.replace(r"\052", "*")),
+                each.type,
+                value.strip('"'),
+                int(each.ttl),
+            )
             for each in self._zone.rrsets
             if each.type not in ("NS", "SOA")
             for value in each.records
@@ -348,6 +353,8 @@ class Route53(HttpService):
             journal = self._zone.rr_changes
             sets = [(each["ResourceRecordSet"], each) for each in journal]
             journal[:] = {(one["Name"], one["Type"]): change for one, change in sets}.values()
+        # Route 53 stores the `*` of a wildcard in octal.  moto stores what it gets.
+        request.raw = request.raw.replace(b"<Name>*.", rb"<Name>\052.")
         reply = self._moto.open(
             request.path,
             method=request.method,

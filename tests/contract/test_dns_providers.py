@@ -107,6 +107,19 @@ async def test_the_apex_a_text_and_any_spelling_of_ipv6_work(
     }
 
 
+@on(*ALL, *QUICK)
+async def test_a_wildcard_has_records_of_its_own_and_lends_them_to_no_name(
+    service: Any, provider: Provider
+) -> None:
+    before, star = zone_of(service), RecordSet(f"*.{ZONE}", "A")
+    await provider.add(star, "192.0.2.1", 120)
+    await provider.add(replace(star, values=("192.0.2.1",)), "192.0.2.2", 120)
+    for name in (f"customer.{ZONE}", f"*.customer.{ZONE}"):
+        assert await provider.read(name, "A") == RecordSet(name, "A")
+    await provider.remove(await provider.read(star.name, "A"), "192.0.2.1")
+    assert zone_of(service) ^ before == {("*", "A", "192.0.2.2", 120)}
+
+
 @on(*ALL)
 async def test_a_stale_look_a_cname_a_wrong_zone_and_a_wrong_token_change_nothing(
     service: Any, provider: Provider, tmp_path: Path

@@ -17,7 +17,7 @@ from chaos.entries import DOMAIN, HAPROXY, Entries, Entry, loopback_site, real_e
 from flightmode.daemon.entry import prepare
 from flightmode.entry_control.controller import Controller
 from flightmode.entry_control.state_dir import StateDir
-from flightmode.model.entry import REPORT_PATH, EntryReport, Orders, Wishes
+from flightmode.model.entry import REPORT_PATH, EntryReport, Orders, Wishes, is_covered
 from flightmode.pki import Authority, server_context
 from flightmode.store import codec
 from tests.wait import until
@@ -51,7 +51,9 @@ class App:
             self._runner = None
 
     async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
-        if request.url.host != DOMAIN or request.headers.get("X-Forwarded-Proto") != "https":
+        host = request.url.host or "*"
+        is_allowed = "*" not in host and is_covered(host, self._entry.settings.site.domains)
+        if not is_allowed or request.headers.get("X-Forwarded-Proto") != "https":
             return web.Response(status=400)
         if request.raw_path == self._entry.settings.site.health_path:
             if self.is_busy:

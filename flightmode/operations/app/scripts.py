@@ -232,7 +232,7 @@ def check(
     site, units = site_of(config), units_of(config) if units is None else units
     wanted = health_check.Check(
         config.entry.port,
-        site.domains[0] if site else "localhost",
+        site.host if site else "localhost",
         get_checked_path(config),
         None if config.app.check_path else config.entry.health_status,
         list(units),

@@ -10,7 +10,7 @@ from flightmode.config.site import site_of
 from flightmode.entry.departure import until_gone
 from flightmode.entry.overview import remembered_s
 from flightmode.errors import EntryUnfinished, NoEntry, RecordUnreadable, typed
-from flightmode.model.entry import Site
+from flightmode.model.entry import Site, choose_host
 from flightmode.model.entry_settings import DIRECTORY, SETTINGS, EntrySettings
 from flightmode.operations.clients.requests import by_operator
 from flightmode.operations.clients.ssh import remotes_of
@@ -117,7 +117,7 @@ async def still_named(
     """Ask the machine's resolver which domains may lead to it.  The user keeps these records."""
     found = []
     for domain in domains:
-        answer = await link.run(shlex.join(["getent", "ahosts", domain]))
+        answer = await link.run(shlex.join(["getent", "ahosts", choose_host(domain)]))
         resolved = {*answer.out.split()}
         named = resolved & {*going} - {*staying}
         if answer.status != 0:

@@ -1,8 +1,8 @@
 """The duty `certificate`: orders the site's certificate, and renews it.
 
 Each step is in etcd before the next one begins: the account's key, the attempt, the order with its
-key, the certificate.  So any node can continue after any failure, and a certificate that could not
-be stored is fetched again.
+key, the TXT records for a wildcard, the certificate.  So any node can continue after any failure, a
+certificate that could not be stored is fetched again, and no TXT record is forgotten.
 """
 
 from collections.abc import Awaitable, Callable
@@ -13,9 +13,10 @@ import structlog
 
 from flightmode.acme.port import Authority
 from flightmode.entry import renewal
-from flightmode.errors import AcmeError, DutyLost, OrderFailed
+from flightmode.errors import AcmeError, DnsError, DutyLost, OrderFailed
 from flightmode.model.entry import Certificate, DnsLedger, Subject
 from flightmode.steward.duty import Duty, Where
+from flightmode.steward.entry.dns_challenge import DnsChallenge
 from flightmode.steward.loop import Clocks
 from flightmode.store.entry_records import EntryRecords, Stored
 
@@ -33,6 +34,7 @@ _ASK_RANGE_S: Final = (60.0, renewal.DAY_S)
 _ASK_AGAIN_RANGE_S: Final = (10.0, 900.0)
 """After a failure, the pause doubles within this range."""
 _RECHECK_S: Final = 60.0
+_DNS_RECHECK_S: Final = 15.0
 
 Obstacle = Callable[[str, DnsLedger, float], Awaitable[str]]
 """Takes the thumbprint, the ledger and the local time.  Returns why a validation could fail."""
@@ -48,9 +50,11 @@ class KeepCertificate:
         authority: Authority,
         obstacle: Obstacle,
         clocks: Clocks,
+        dns: DnsChallenge | None = None,
     ) -> None:
+        """`dns` is None without a DNS provider.  The subject then has no wildcard."""
         self._records, self._subject, self._authority = records, subject, authority
-        self._obstacle, self._clocks = obstacle, clocks
+        self._obstacle, self._clocks, self._dns = obstacle, clocks, dns
         self._read_s = self._ask_s = float("-inf")
         """When to read etcd next, and when to ask the authority next."""
         self._offset_s: float | None = None
@@ -69,6 +73,7 @@ class KeepCertificate:
             return
         state = await self._records.read()
         stored = await self._with_advice(await self._with_account(state.certificate))
+        stored = await self._remove_challenges(stored)
         rest_s = await self._renew(stored, state.dns.value)
         self._read_s = min(self._clocks.now_s() + min(rest_s, READ_EVERY_S), self._ask_s)
 
@@ -129,7 +134,8 @@ class KeepCertificate:
             return 0.0
         await self._report(stored, obstacle)
         if not renewal.works(record, self._subject, wall_s):
-            return 0.0
+            # A DNS provider limits its requests.
+            return _DNS_RECHECK_S if renewal.needs_dns(self._subject) else 0.0
         return min((record.ends_wall_s - wall_s) / 100, _RECHECK_S)
 
     async def _attempt(self, stored: Stored[Certificate]) -> None:
@@ -139,17 +145,35 @@ class KeepCertificate:
             if order is None:
                 order = await self._authority.place(account_key)
                 stored = await self._put(stored, renewal.with_order(stored.value, order))
+            if self._dns is not None and renewal.needs_dns(self._subject):
+                needed = await self._authority.list_challenges(account_key, order)
+                stored = await self._put(stored, renewal.note_challenges(stored.value, needed))
+                await self._dns.publish(needed)
             pem, issued = await self._authority.finish(account_key, order)
-        except AcmeError as failure:
+        except (AcmeError, DnsError) as failure:
             _log.warning("the order of a certificate failed", why=failure.message)
             record = stored.value
             if isinstance(failure, OrderFailed):
                 record = renewal.with_order(record, None)
-            record = renewal.failed(record, failure.message, failure.retry_after_s, self._wall_s())
+            retry_after_s = failure.retry_after_s if isinstance(failure, AcmeError) else 0.0
+            record = renewal.failed(record, failure.message, retry_after_s, self._wall_s())
             await self._put(stored, record)
             return
         await self._put(stored, renewal.renewed(stored.value, pem, issued, self._wall_s()))
         _log.info("new certificate", domains=self._subject.domains, fingerprint=issued.fingerprint)
+
+    async def _remove_challenges(self, stored: Stored[Certificate]) -> Stored[Certificate]:
+        """Remove the TXT records of ended orders.  After a failure, the next round tries again."""
+        record = stored.value
+        is_open = record.attempts.order is not None and record.attempts.subject == self._subject
+        if self._dns is None or not record.challenges or is_open:
+            return stored
+        try:
+            await self._dns.remove(record.challenges)
+        except DnsError as failure:
+            _log.warning("the authority's TXT records were not removed", why=failure.message)
+            return stored
+        return await self._put(stored, replace(record, challenges=()))
 
     async def _report(self, stored: Stored[Certificate], problem: str) -> None:
         if problem != stored.value.problem:

@@ -8,7 +8,9 @@ import asyncio
 import errno
 import socket
 import ssl
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Final
 
 import h11
@@ -64,15 +66,15 @@ class _Connection:
 class HttpsProbe:
     """Probes the addresses of one site, at most once at a time each."""
 
-    def __init__(self, site: Site, roots: str | None, within_s: float = EVERY_S) -> None:
-        """`roots`: CA certificates in PEM, trusted besides the system's."""
+    def __init__(
+        self, site: Site, roots: Callable[[], str | None], within_s: float = EVERY_S
+    ) -> None:
+        """`roots` returns certificates in PEM, trusted besides the system's.  They may change."""
         self._site, self._within_s = site, within_s
-        # The directory is read on demand, so a new root counts at once, and costs no memory before.
-        self._strict = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._strict.load_verify_locations(capath="/etc/ssl/certs", cadata=roots)
+        self._roots, self._build_strict = roots, lru_cache(maxsize=1)(_build_strict)
         self._lax = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._lax.check_hostname, self._lax.verify_mode = False, ssl.CERT_NONE
-        headers = [("Host", site.domains[0]), ("User-Agent", "Flightmode-probe")]
+        headers = [("Host", site.host), ("User-Agent", "Flightmode-probe")]
         self._request = h11.Request(method="GET", target=site.probe_path, headers=headers)
         self._open: dict[str, _Connection] = {}
 
@@ -123,8 +125,8 @@ class HttpsProbe:
         streams = await asyncio.open_connection(
             address,
             self._site.https_port,
-            ssl=self._strict if verifies else self._lax,
-            server_hostname=self._site.domains[0],
+            ssl=self._build_strict(self._roots()) if verifies else self._lax,
+            server_hostname=self._site.host,
         )
         self._open[address] = _Connection(*streams, verifies)
         return self._open[address]
@@ -132,6 +134,15 @@ class HttpsProbe:
     def _close(self, address: str) -> None:
         if (connection := self._open.pop(address, None)) is not None:
             connection.writer.transport.abort()
+
+
+def _build_strict(roots: str | None) -> ssl.SSLContext:
+    strict = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # `roots` may hold the site's certificate itself: see `pki/site_trust.py`.
+    strict.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    # The directory is read on demand, so a new root counts at once, and costs no memory before.
+    strict.load_verify_locations(capath="/etc/ssl/certs", cadata=roots)
+    return strict
 
 
 def _family(address: str) -> socket.AddressFamily:

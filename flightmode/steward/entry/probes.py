@@ -9,7 +9,7 @@ import structlog
 
 from flightmode.entry.streaks import EVERY_S, Result, Streaks, is_deciding, is_news
 from flightmode.errors import StoreError
-from flightmode.model.entry import Look, Probes, Site
+from flightmode.model.entry import Look, Probes, Site, is_covered
 from flightmode.steward.duty import Duty, DutyContext, Where
 from flightmode.steward.entry.shared_state import SharedState
 from flightmode.steward.loop import Clocks
@@ -75,9 +75,8 @@ class Prober:
         if self._shared.last is None:
             return False
         stored = self._shared.last.state.certificate.value
-        return (
-            self._site.domains[0] in stored.domains and self._clocks.wall_s() < stored.ends_wall_s
-        )
+        is_current = self._clocks.wall_s() < stored.ends_wall_s
+        return is_current and is_covered(self._site.host, stored.domains)
 
     async def _publish(self) -> None:
         last: tuple[Look, ...] = ()

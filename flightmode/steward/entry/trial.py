@@ -12,7 +12,7 @@ from typing import Final
 
 from flightmode.dns.port import NameServer, NameServers, Provider
 from flightmode.errors import DnsError
-from flightmode.model.entry import Trial
+from flightmode.model.entry import Trial, strip_wildcard
 from flightmode.steward.duty import Duty, DutyContext, Where
 from flightmode.steward.entry.shared_state import SharedState
 from flightmode.steward.loop import TICK_S, Clocks
@@ -27,7 +27,7 @@ _TRIES: Final = 3
 def trial_name(node: str, domain: str) -> str:
     """Return the name of a node's test record."""
     label = f"_flightmode-{node}".replace(".", "_")[:63]
-    return f"{label}.{domain}"
+    return f"{label}.{strip_wildcard(domain)}"
 
 
 @dataclass(slots=True)

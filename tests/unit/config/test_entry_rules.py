@@ -52,7 +52,13 @@ def test_a_domain_is_spelled_as_dns_spells_it(typed: str, spelled: str) -> None:
         ({"domains": ["https://a.org/x"]}, "domains.0", 'write "a.org"'),
         ({"domains": ["a.org:443"]}, "domains.0", 'write "a.org"'),
         ({"domains": ["a.org, b.org"]}, "domains.0", 'write "a.org", "b.org"'),
-        ({"domains": ["*.a.org"]}, "domains.0", "wildcards"),
+        ({"domains": ["*.a.org"]}, "domains", "add [entry.dns]"),
+        ({"domains": ["*.org"]}, "domains.0", "whole first label"),
+        ({"domains": ["*.*.a.org"]}, "domains.0", "whole first label"),
+        ({"domains": ["shop.*.a.org"]}, "domains.0", "whole first label"),
+        ({"domains": ["*a.org"]}, "domains.0", "whole first label"),
+        ({"domains": [".a.org"]}, "domains.0", 'write "a.org", "*.a.org"'),
+        ({"domains": ["*.a.org", "*.A.org."]}, "domains.1", "twice"),
         ({"domains": ["203.0.113.1"]}, "domains.0", "[entry.addresses]"),
         ({"domains": ["my_shop.org"]}, "domains.0", "only letters"),
         ({"domains": ["a.org } || { always_true"]}, "domains.0", "only letters"),
@@ -159,3 +165,23 @@ def test_the_sample_and_the_reference_explain_the_table_of_the_provider() -> Non
     assert tomllib.loads(sample(nodes | {"entry": ENTRY | {"dns": DNS}}))["entry"]["dns"] == DNS
     assert "## `[entry.dns]`" in reference()
     assert ": None" not in reference()
+
+
+@pytest.mark.parametrize(
+    ("domains", "spelled", "host"),
+    [
+        (["*.A.org.", "a.org"], "*.a.org", "a.org"),
+        (["*.straße.de"], "*.xn--strae-oqa.de", "flightmode-probe.xn--strae-oqa.de"),
+    ],
+)
+def test_a_wildcard_is_never_the_host_of_a_probe(
+    domains: list[str], spelled: str, host: str
+) -> None:
+    site = site_of(parse(with_entry(domains=domains, certificate="own")))
+    assert site is not None
+    assert (site.domains[0], site.host) == (spelled, host)
+
+
+def test_the_staging_site_is_never_the_host_of_a_probe() -> None:
+    site = Site(("*.a.org", "staging.a.org"), (), staging_domain="staging.a.org")
+    assert site.host == "flightmode-probe.a.org"

@@ -10,7 +10,14 @@ import pytest
 from flightmode.acme.port import Advice
 from flightmode.entry.renewal import DAY_S, HOUR_S, WEEK_S, Issued, subject_of
 from flightmode.errors import AcmeError, DutyLost, OrderFailed, StoreError, StoreUnknown
-from flightmode.model.entry import Certificate, DnsLedger, OpenOrder, Subject
+from flightmode.model.entry import (
+    Certificate,
+    ChallengeRecord,
+    DnsLedger,
+    OpenOrder,
+    Subject,
+    strip_wildcard,
+)
 from flightmode.steward.entry.certificate import KeepCertificate
 from flightmode.steward.loop import Clocks
 from flightmode.store.entry_records import EntryRecords
@@ -109,6 +116,12 @@ class Authority:
         if world.refusal is not None:
             raise world.refusal
         return OpenOrder(f"order {len(world.placed)}", "key", world.wall_s)
+
+    async def list_challenges(
+        self, account_key: str, order: OpenOrder
+    ) -> tuple[ChallengeRecord, ...]:
+        names = (f"_acme-challenge.{strip_wildcard(each)}" for each in self.subject.domains)
+        return tuple(ChallengeRecord(name, f"{order.url} {n}") for n, name in enumerate(names))
 
     async def finish(self, account_key: str, order: OpenOrder) -> tuple[str, Issued]:
         world, now_s = self.world, self.world.wall_s

@@ -57,7 +57,7 @@ def site(entry: Entry) -> Site:
 
 
 async def probed(site: Site, roots: str | None = ROOTS, verifies: bool = True) -> Result:
-    with closing(HttpsProbe(site, roots, NEVER_S)) as probe:
+    with closing(HttpsProbe(site, lambda: roots, NEVER_S)) as probe:
         found = await probe("127.0.0.1", verifies)
     assert found is not None
     return found
@@ -78,14 +78,14 @@ async def test_the_certificate_counts_once_there_should_be_one(site: Site) -> No
 
 
 async def test_a_closed_port_is_a_failure(site: Site) -> None:
-    found = await HttpsProbe(site, None, NEVER_S)("127.0.0.2", True)
+    found = await HttpsProbe(site, lambda: None, NEVER_S)("127.0.0.2", True)
     assert found == Result(False, "the connection failed: Connection refused")
 
 
 async def test_a_connection_serves_some_probes_and_its_end_is_no_failure(
     site: Site, entry: Entry
 ) -> None:
-    with closing(HttpsProbe(site, ROOTS, NEVER_S)) as probe:
+    with closing(HttpsProbe(site, lambda: ROOTS, NEVER_S)) as probe:
         for _ in range(PROBES_A_CONNECTION + 1):
             assert await probe("127.0.0.1", True) == Result(True)
         assert entry.handshakes == 2
@@ -96,7 +96,7 @@ async def test_a_connection_serves_some_probes_and_its_end_is_no_failure(
 async def test_an_entry_that_only_serves_its_old_connections_fails(
     site: Site, entry: Entry
 ) -> None:
-    with closing(HttpsProbe(site, ROOTS, NEVER_S)) as probe:
+    with closing(HttpsProbe(site, lambda: ROOTS, NEVER_S)) as probe:
         await probe("127.0.0.1", True)
         entry.server.close()
         refused = Result(False, "the connection failed: Connection refused")
@@ -104,6 +104,6 @@ async def test_an_entry_that_only_serves_its_old_connections_fails(
 
 
 async def test_a_connection_from_before_the_certificate_proves_nothing(site: Site) -> None:
-    with closing(HttpsProbe(site, None, NEVER_S)) as probe:
+    with closing(HttpsProbe(site, lambda: None, NEVER_S)) as probe:
         assert await probe("127.0.0.1", False) == Result(True)
         assert await probe("127.0.0.1", True) != Result(True)

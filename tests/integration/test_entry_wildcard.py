@@ -1,0 +1,93 @@
+"""A wildcard from flightmode.toml to a customer: the shipped duties, HAProxy, Knot and pebble."""
+
+import asyncio
+import time
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from bench.ports import free_port
+from chaos.knot import ZONE, real_knot
+from chaos.pebble import real_pebble
+from flightmode.api.state.entries import Entries
+from flightmode.config import parse
+from flightmode.config.site import CA_SECRET, DNS_SECRET
+from flightmode.daemon import entry_duties as wiring
+from flightmode.pki import write_private
+from flightmode.store.entry_records import EntryRecords
+from simulator.memory.store import MemoryCluster, MemoryStore
+from tests.integration.entry_bed import bed_of
+from tests.unit.config.test_entry_rules import with_entry
+from tests.wait import until
+
+pytestmark = pytest.mark.slow
+
+STAR, CUSTOMER, CHALLENGE = f"*.{ZONE}", f"alice.{ZONE}", f"_acme-challenge.{ZONE}"
+FOREIGN = '"of another program"'
+
+
+@pytest.mark.parametrize("domains", [(STAR, ZONE, f"www.{ZONE}"), (STAR,)], ids=["three", "alone"])
+async def test_a_customer_s_subdomain_gets_addresses_a_certificate_and_a_failover(
+    domains: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lines = (f"_acme-challenge 60 TXT {FOREIGN}", '* 60 TXT "answers for any name"')
+    options = {"domains": domains, "has_own_certificate": False, "ttl_s": 60, "after_s": 3.0}
+    with (
+        real_knot(tmp_path, free_port(), records=lines) as knot,
+        real_pebble(tmp_path / "pebble", dns=(knot.address, knot.port)) as pebble,
+    ):
+        write_private(tmp_path / DNS_SECRET, knot.secret)
+        write_private(tmp_path / CA_SECRET, pebble.roots)
+        places = type("Places", (), {"secrets_dir": tmp_path})
+        monkeypatch.setattr(wiring, "locations_of", lambda *_: places)
+        toml = with_entry(domains=domains, acme_directory=pebble.directory, dns=knot.settings)
+        config, store = parse(toml), MemoryStore(MemoryCluster())
+        records = EntryRecords(store, config.cluster.name)
+        async with bed_of(tmp_path, 2, **options) as bed:
+            site, both = bed.entries.site, tuple(each.address for each in bed.entries)
+            api = Entries(site, records, time.monotonic, time.time)
+            nodes = [
+                {each.name: each for each in wiring.entry_duties(config, site, node, store)}
+                for node in ("ams", "fra")
+            ]
+            probing = [
+                asyncio.ensure_future(e["entry-probes"].work(cast(Any, None))) for e in nodes
+            ]
+
+            async def work() -> tuple[str, ...]:
+                """Run one round of everything, and return the addresses that a customer gets."""
+                for name in ("dns", "certificate"):
+                    await nodes[0][name].work(cast(Any, None))
+                await api.refresh()
+                for controller in bed.controllers.values():
+                    if orders := api.orders_for(await controller.step()):
+                        controller.take(orders)
+                return knot.lookup(CUSTOMER)[0]
+
+            async def visit(machine: str) -> int:
+                await work()
+                more: Any = {"ssl": pebble.trust(), "server_hostname": CUSTOMER}
+                url, host = bed.url(machine, "/"), {"Host": CUSTOMER}
+                async with bed.session.get(url, headers=host, **more) as reply:
+                    return reply.status
+
+            try:
+                await until(work, equals=both)
+                await until(lambda: visit("web1"), equals=200, not_yet=OSError)
+                await until(lambda: visit("web2"), equals=200, not_yet=OSError)
+                assert (pebble.orders(), knot.lookup(CHALLENGE, "TXT")[0]) == (1, (FOREIGN,))
+                url, host = f"http://{both[0]}:{site.http_port}/a", {"Host": CUSTOMER}
+                async with bed.session.get(url, headers=host, allow_redirects=False) as reply:
+                    assert reply.headers["Location"] == f"https://{CUSTOMER}:{site.https_port}/a"
+
+                # The probes verify the certificate by now, and only then is web2 a spare.
+                bed.entries["web1"].stop()
+                del bed.controllers["web1"]
+                await until(work, equals=both[1:])
+                await work()
+                assert {knot.lookup(each)[0] for each in domains} == {both[1:]}
+            finally:
+                for each in probing:
+                    each.cancel()
+                await asyncio.wait(probing)
