@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.site import (
@@ -25,10 +26,14 @@ from flightmode.model.entry_settings import CERTIFICATE, PAGE, PAGE_BYTES
 from flightmode.model.text_file import decoded
 from flightmode.pki import Authority, applications, private_text
 from flightmode.pki.entries import issue_entry
-from flightmode.pki.files import check_private
+from flightmode.pki.files import check_private, make_directory, write_private
 from flightmode.pki.site_certificate import checked
+from flightmode.pki.site_trust import find_pin, merge_pins
 from flightmode.pki.validity import certificates_in
 from flightmode.provision.floating_address import hook_files
+
+_ROOTS: Final = f"secrets/{CA_SECRET}"
+_PINS: Final = "site-certificates.pem"
 
 
 def tls_of(home: Path, machine: str) -> Path:
@@ -68,16 +73,54 @@ def files_of_entry(config: Config, home: Path, machine: str) -> dict[str, bytes]
 def secrets_of_nodes(config: Config, home: Path) -> dict[str, bytes]:
     """Return the entry's secrets that every node gets.  Raises EntryFileWrong, FileUnsafe."""
     hook = hook_files(config, home, of_entry=False)
-    return {**dns_credentials(config, home), **roots(config, home), **hook}
+    return {**dns_credentials(config, home), **_gather_trust(config, home), **hook}
+
+
+def _gather_trust(config: Config, home: Path) -> dict[str, bytes]:
+    """Return the user's roots, and the own certificates that no root vouches for.
+
+    The operator's directory remembers earlier ones, because the entries don't all change at once.
+    """
+    files, path = roots(config, home), home / "entries" / _PINS
+    if not config.entry.domains or config.entry.certificate != "own":
+        return files
+    earlier = certificates_in(path.read_text(errors="replace")) if path.exists() else b""
+    pins = merge_pins(earlier, _pin_certificate(config, home))
+    if pins != earlier:
+        make_directory(path.parent)
+        write_private(path, pins)
+    return {_ROOTS: files.get(_ROOTS, b"") + pins} if pins else files
+
+
+def _pin_certificate(config: Config, home: Path) -> bytes:
+    """Return the own certificate if the nodes must trust it directly.  Raises EntryError."""
+    site, pem = site_of(config), own_certificate(config, home).get(CERTIFICATE)
+    if site is None or pem is None:
+        return b""
+    try:
+        return find_pin(pem, site.host, roots(config, home).get(_ROOTS, b"").decode())
+    except SiteCertificateInvalid as wrong:
+        path = home / "secrets" / CERTIFICATE_SECRET
+        raise SiteCertificateInvalid(f"{path}: {wrong.message}") from None
 
 
 def problems_of_files(config: Config, home: Path) -> Iterator[FlightmodeError]:
     """Yield each error with which `provision` would refuse the user's files.  Changes nothing."""
-    for read in (page, own_certificate, dns_credentials, roots, _hooks):
+    told = set[str]()
+    for read in (page, own_certificate, dns_credentials, roots, _pin_certificate, _hooks):
         try:
             read(config, home)
         except FlightmodeError as wrong:
-            yield wrong
+            if wrong.message not in told:
+                told.add(wrong.message)
+                yield wrong
+
+
+def list_warnings(config: Config, home: Path) -> Iterator[tuple[str, str]]:
+    """Yield each warning and its hint, for files without problems."""
+    if _pin_certificate(config, home):
+        text = "no public authority has signed your own certificate: browsers refuse it"
+        yield f"{text}, unless a CDN is in front", "flightmode explain FM729"
 
 
 def _hooks(config: Config, home: Path) -> dict[str, bytes]:
@@ -142,7 +185,7 @@ def roots(config: Config, home: Path) -> dict[str, bytes]:
     found = certificates_in(private_text(path))
     if not found:
         raise _wrong(path, f"{path} must hold root certificates in PEM, and has no valid one")
-    return {f"secrets/{CA_SECRET}": found}
+    return {_ROOTS: found}
 
 
 def _need(path: Path, why: str) -> None:

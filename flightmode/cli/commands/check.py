@@ -53,11 +53,14 @@ def _of_the_entry(here: ClusterDir) -> list[Finding]:
     if not (here.config.entry.domains and (home / "nodes").is_dir()):
         return []
     # Imported here, because a cluster without an entry needs none of this.
-    from flightmode.provision.entry_bundle import problems_of_files
+    from flightmode.provision.entry_bundle import list_warnings, problems_of_files
 
     wrong = problems_of_files(here.config, home)
     found = [Finding("error", each.message, each.hint_text) for each in wrong]
-    return found or [Finding("ok", "the files of the web entry can be used")]
+    if found:
+        return found
+    warnings = (Finding("warning", *each) for each in list_warnings(here.config, home))
+    return [Finding("ok", "the files of the web entry can be used"), *warnings]
 
 
 def _of_the_app(here: ClusterDir) -> list[Finding]:

@@ -13,6 +13,7 @@ from flightmode.config import parse
 from flightmode.config.reference import reference, sample
 from flightmode.config.site import site_of, zone_of
 from flightmode.errors import ConfigInvalid
+from flightmode.model.entry import Site
 from tests.unit.config.test_parsing import GOOD, changed, problems
 
 ADDRESSES = {"ams": ["203.0.113.1", "2001:DB8:0::1"], "fra": ["203.0.113.2"]}

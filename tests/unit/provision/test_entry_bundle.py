@@ -13,7 +13,7 @@ from flightmode.operations.init import renew_cluster
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.rollout.trust_new_ca import trusting
 from flightmode.pki import Authority, check_certificate, write_private
-from flightmode.pki.validity import is_the_cluster_s
+from flightmode.pki.validity import certificates_in, is_the_cluster_s
 from flightmode.provision.bundle import bundle_of, end_soon
 from flightmode.provision.desired import Bundle
 from flightmode.provision.entry_bundle import problems_of_files, tls_of
@@ -149,3 +149,12 @@ def test_logs_says_where_an_entry_s_log_is(site: Path, capsys: pytest.CaptureFix
     assert ran.error["hint"].endswith("logs --entry")
     ran = flightmode(capsys, "logs", "--entry", "--node", "wit", "--config", site, "--json")
     assert "choose from: ams, fra" in ran.error["message"]
+
+
+def test_nodes_trust_the_old_and_the_new_private_certificate_and_get_no_key(site: Path) -> None:
+    path = site.parent / "secrets/entry-certificate"
+    (site.parent / "secrets/entry-ca").unlink()
+    old, new = path.read_bytes(), certificate_for(DOMAIN)
+    assert bundle(site, "wit").files["secrets/entry-ca"] == certificates_in(old.decode())
+    write_private(path, new)
+    assert bundle(site, "wit").files["secrets/entry-ca"] == certificates_in((old + new).decode())
