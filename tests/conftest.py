@@ -29,6 +29,8 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 # Tests look for whole sentences in the output.  The fixture `wrapping` is for those of the layout.
 os.environ["FLIGHTMODE_WRAP"] = "0"
+# This machine and the test hosts have Debian 12's PostgreSQL.
+os.environ["FLIGHTMODE_NEW_POSTGRES"] = "15"
 
 # No deadline, because a busy machine makes any example slow. Each run tries the same examples.
 settings.register_profile("flightmode", deadline=None, derandomize=True)

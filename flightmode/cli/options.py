@@ -1,9 +1,23 @@
 """The options that every verb shares."""
 
+import sys
 from pathlib import Path
 from typing import Annotated
 
 import typer
+
+from flightmode.operations.local.config_file import choose_default_config
+
+
+def _find_config(context: typer.Context, option: typer.CallbackParam, path: Path) -> Path:
+    source = context.get_parameter_source(option.name or "")
+    if source is None or source.name != "DEFAULT":
+        return path
+    found = choose_default_config()
+    if found != path and sys.stderr.isatty():
+        print(f"using {str(found)!r}", file=sys.stderr)
+    return found
+
 
 ConfigPath = Annotated[
     Path,
@@ -11,7 +25,9 @@ ConfigPath = Annotated[
         "--config",
         "-c",
         envvar="FLIGHTMODE_CONFIG",
-        help="The cluster's flightmode.toml.",
+        callback=_find_config,
+        help="The cluster's flightmode.toml. On your own computer, the default is the one in the "
+        "current directory or just below.",
         # As one word, the path would be cut off beside a long option.
         show_default="flightmode.toml in /etc/flightmode",
     ),

@@ -91,9 +91,9 @@ class Application(Section):
     )
     environment: dict[Line, Line] = Field(
         default={},
-        description="Variables that are no secrets. `{database.PART}` and `{cache.PART}` stand for "
-        "a part of that address: `url`, `host`, `port`, `name`, `user`, `password`, or `location`, "
-        "which is the URL behind its `://`.",
+        description="Variables that are no secrets. `{database.PART}`, `{cache.PART}` and "
+        "`{queue.PART}` stand for a part of that address: `url`, `host`, `port`, `name`, `user`, "
+        "`password`, or `location`, which is the URL behind its `://`.",
     )
     database: str = Field(
         default="app",

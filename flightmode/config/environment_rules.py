@@ -17,7 +17,7 @@ _OTHER_SCHEME: Final = re.compile(r"postgres(ql)?(\+\w+)?://\{database\.location
 def check_environment(config: Config) -> Iterator[Problem]:
     """Yield the mistakes in [app.environment]."""
     services = _list_services(config)
-    ours = ("PORT", *(SERVICES[each] for each in services))
+    ours = ("PORT", *(SERVICES[each] for each in services if each != "queue"))
     for name, text in config.app.environment.items():
         key = f"app.environment.{name}"
         if not VARIABLE.fullmatch(name):
@@ -34,7 +34,7 @@ def check_environment(config: Config) -> Iterator[Problem]:
 
 
 def _list_services(config: Config) -> list[str]:
-    return ["database", *([] if config.cache.memory_mb is None else ["cache"])]
+    return ["database", *([] if config.cache.memory_mb is None else ["cache", "queue"])]
 
 
 def _check_placeholder(found: re.Match[str], services: list[str]) -> str:
@@ -43,5 +43,5 @@ def _check_placeholder(found: re.Match[str], services: list[str]) -> str:
         (likely,) = get_close_matches(found[0].lower(), known, n=1, cutoff=0)
         return f"there is no placeholder {found[0]}: did you mean {likely}?"
     if found[1] not in services:
-        return f"{found[0]} needs a {found[1]}: add it in [cache]"
+        return f"{found[0]} needs a cache: set memory_mb in [cache]"
     return ""

@@ -1,6 +1,6 @@
 """The reference page and the commented sample, made from the schema: one source of truth."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum
 from pathlib import Path
 from textwrap import wrap
@@ -13,6 +13,7 @@ from pydantic_core import PydanticUndefined
 
 from flightmode.config.describe import allowed, plain_type, section_of
 from flightmode.config.schema import Config
+from flightmode.model.printable import printable
 
 _WIDTH = 98
 _PASTED = ("entry", "app", "cache")
@@ -24,6 +25,7 @@ _EXAMPLES: Mapping[str, str] = {
     "databases": '[databases.app]\nextensions = ["pg_trgm"]',
     "entry.addresses": '[entry.addresses]\nams = ["203.0.113.1", "2001:db8::1"]',
     "app.environment": '[app.environment]\nDB_HOST = "{database.host}"',
+    "app.static": '[app.static]\n"/static/" = "staticfiles"',
     "app.workers": '[app.workers]\nmail = "python manage.py send_mail_forever"',
     "app.frontend": '[app.frontend]\ncommand = "npm ci && npm run build"\noutput = "dist"',
     "jobs": '[jobs.invoices]\nschedule = "30 4 * * *"\ncommand = "python manage.py send_invoices"',
@@ -38,10 +40,11 @@ _EXAMPLES: Mapping[str, str] = {
 """Examples for the tables that have no default content, by path."""
 
 
-def sample(given: Mapping[str, Any]) -> str:
+def sample(given: Mapping[str, Any], guesses: Sequence[str] = ()) -> str:
     """Render a full flightmode.toml with the `given` settings.  All others are commented out.
 
     `given` is nested as the file is: {"cluster": {"name": "main"}, "nodes": {"ams": {…}}}.
+    `guesses` become comments above [app].
     """
     parts = [
         "# flightmode.toml: one file for the whole cluster, the same on every node.\n"
@@ -51,6 +54,9 @@ def sample(given: Mapping[str, Any]) -> str:
     for name, field in Config.model_fields.items():
         section = section_of(field)
         assert section is not None
+        if name == "app" and guesses:
+            said = ("`flightmode init` has guessed [app] from your project.", *guesses)
+            parts.append("\n".join(_comment(printable(each)) for each in said))
         if name == "nodes":
             parts += _nodes(field, section, given.get("nodes", {}))
         elif name in _EXAMPLES:

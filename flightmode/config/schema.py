@@ -45,8 +45,8 @@ class Cluster(Section):
         default=15,
         ge=14,
         le=18,
-        description="The major version of PostgreSQL, the same on all nodes. Take 18 for a new "
-        "cluster. If the system lacks it, `provision` adds the PostgreSQL project's repository.",
+        description="The major version of PostgreSQL, the same on all nodes. `init` writes 18. "
+        "If the system lacks it, `provision` adds the PostgreSQL project's repository.",
     )
     bootstrap: str | None = Field(
         default=None,

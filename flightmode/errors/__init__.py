@@ -19,7 +19,12 @@ may match on it.  `exit_status` follows sysexits.h where it has a word for it.
 """
 
 from flightmode.errors.agent import AgentError, DutyLost
-from flightmode.errors.app import AppChangeFailed, AppSecretsWrong
+from flightmode.errors.app import (
+    AppChangeFailed,
+    AppProgramMissing,
+    AppSecretsWrong,
+    ProjectUnclear,
+)
 from flightmode.errors.backup import (
     ArchiveError,
     ArchiveRefused,
@@ -231,6 +236,7 @@ __all__ = [
     "AgentsSilent",
     "AlreadyThere",
     "AppChangeFailed",
+    "AppProgramMissing",
     "AppSecretsWrong",
     "ArchiveError",
     "ArchiveRefused",
@@ -357,6 +363,7 @@ __all__ = [
     "PostgresError",
     "PostgresPortTaken",
     "ProgramMissing",
+    "ProjectUnclear",
     "ProjectUnfit",
     "ProvisionError",
     "ProxyError",

@@ -1,5 +1,6 @@
 """Errors in setting up the user's application."""
 
+from flightmode.errors.deploy import ProjectUnfit
 from flightmode.errors.provision import ProvisionError
 
 
@@ -20,3 +21,17 @@ class AppChangeFailed(ProvisionError):
     code = "FM817"
     exit_status = 78
     hint = "flightmode provision"
+
+
+class ProjectUnclear(ProjectUnfit):
+    """`init --app` can't tell how the project's web server starts. Nothing was written."""
+
+    code = "FM836"
+    hint = "flightmode init --help"
+
+
+class AppProgramMissing(ProjectUnfit):
+    """A command of `[app]` runs a program that the project's packages lack. Nothing was changed."""
+
+    code = "FM837"
+    hint = "flightmode check"

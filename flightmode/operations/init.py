@@ -17,6 +17,13 @@ from flightmode.errors import AlreadyThere, ConfigInvalid, PlaceUnusable, Reques
 from flightmode.model.contact import SSH_PORT, SSH_USER
 from flightmode.model.extensions import in_use
 from flightmode.model.member import OPERATOR, NodeKind
+from flightmode.operations.app.describe import (
+    SiteOptions,
+    build_app_tables,
+    build_entry_table,
+    describe_app,
+    write_secrets,
+)
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.local.gitignore import ignore_secrets
 from flightmode.operations.local.progress import Caution, Report
@@ -24,6 +31,7 @@ from flightmode.pki import Authority, applications, make_secrets
 from flightmode.pki.files import APPS, CLIENTS, write_private, write_public
 from flightmode.postgres.adopt.obstacles import Adoptable, inspect
 from flightmode.postgres.system.environment import ENVIRONMENT, environment_text
+from flightmode.project.describe.description import Description
 from flightmode.provision.adopt_inspect import look_from_afar
 from flightmode.provision.cache_bundle import issue_cache
 from flightmode.provision.entry_bundle import issue_entries
@@ -31,6 +39,10 @@ from flightmode.provision.node_secrets import share_secrets
 from flightmode.remote.ssh import Login
 
 _TOML: Final = "flightmode.toml"
+ADVISED_POSTGRES: Final = 18
+"""For new clusters.  A file that names no version still means the schema's default."""
+_NEEDS_AN_EDIT: Final = ("entry.addresses.", "entry.dns.server")
+"""`init` has no option for these, so it writes the file, and says what to add."""
 _PORT: Final = NodeSettings.model_fields["postgres_port"].default
 
 
@@ -42,7 +54,8 @@ class Made:
     """The path of its flightmode.toml."""
     config: Config
     notes: tuple[str, ...] = ()
-    """Notes about the adopted PostgreSQL."""
+    """Notes about the adopted PostgreSQL, and the edits that the file still needs."""
+    description: Description | None = None
 
 
 def make_cluster(
@@ -53,6 +66,8 @@ def make_cluster(
     adopt: str | None,
     login: tuple[str, int, Path | None],
     report: Report,
+    postgres_major: int,
+    site: SiteOptions,
 ) -> Made:
     """Create a cluster's directory.  Never overwrites anything.
 
@@ -61,11 +76,17 @@ def make_cluster(
     ConfigInvalid, AlreadyThere, PlaceUnusable, NotAdoptable and related errors.
     """
     nodes, ssh = _nodes(*machines), Login(*login, directory / "known_hosts")
+    given, description = build_entry_table(site), describe_app(site)
+    if site.project is not None and description is not None:
+        given |= build_app_tables(description, site.project, directory)
     found = _adopted(adopt, ssh, report)
-    config = _begin(directory, name, nodes, _settings(found, nodes, ssh))
+    major = found.get("postgres_major", postgres_major)
+    given |= _settings(found, nodes, ssh)
+    given |= {"cluster": {"name": name, "postgres_major": major}, "nodes": nodes}
+    config, edits = _begin(directory, given, description)
     _brought(directory, found)
     _issue(directory, config, renew=False)
-    return Made(directory / _TOML, config, tuple(found.get("notes", ())))
+    return Made(directory / _TOML, config, (*found.get("notes", ()), *edits), description)
 
 
 def renew_cluster(directory: Path) -> Made:
@@ -131,7 +152,6 @@ def _settings(
     also_at = [each for each in found["also_at"] if each != databases[0]["host"]]
     return {
         **given,
-        "cluster": {"postgres_major": found["postgres_major"]},
         "postgres": {
             **{key: found[key] for key in ("data_dir", "parameters", "hba")},
             "also_at": also_at,
@@ -152,31 +172,33 @@ def _brought(directory: Path, found: Mapping[str, Any]) -> None:
 
 
 def _begin(
-    directory: Path, name: str, nodes: Mapping[str, Any], adopted: Mapping[str, dict[str, Any]]
-) -> Config:
+    directory: Path, given: Mapping[str, Any], description: Description | None
+) -> tuple[Config, list[str]]:
+    """Write flightmode.toml and the application's secrets.  Also returns the missing edits."""
     path = directory / _TOML
     if path.exists():
         raise AlreadyThere(
             f"{path} already exists", hint=f"flightmode check --config {typed(path)}"
         )
-    given = {
-        "cluster": {"name": name, **adopted.get("cluster", {})},
-        "nodes": nodes,
-        "postgres": adopted.get("postgres", {}),
-        "provision": adopted.get("provision", {}),
-    }
-    text = sample(given)
+    text, edits = sample(given, description.guesses if description else ()), []
     try:
         config = parse(text)
     except ConfigInvalid as wrong:
-        # Drop the line numbers, because the file was never written.
-        problems = tuple(re.sub(r" \(line \d+\)", "", each) for each in wrong.problems)
-        raise ConfigInvalid("the command line", problems, hint="flightmode init --help") from None
+        if not all(each.startswith(_NEEDS_AN_EDIT) for each in wrong.problems):
+            # Drop the line numbers, because the file was never written.
+            problems = tuple(re.sub(r" \(line \d+\)", "", each) for each in wrong.problems)
+            hint = "flightmode init --help"
+            raise ConfigInvalid("the command line", problems, hint=hint) from None
+        # An entry gets its certificate later, when `provision` first asks for it.
+        config = parse(sample({key: value for key, value in given.items() if key != "entry"}))
+        edits = [f"Edit {path}: {each}" for each in wrong.problems]
     with _writing(directory):
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         ignore_secrets(directory)
-        path.write_text(text)
-    return config
+        path.write_text(text, encoding="utf-8")
+        if description is not None:
+            write_secrets(description, directory)
+    return config, edits
 
 
 @contextmanager

@@ -43,7 +43,7 @@ def _ours(config: Config, home: Path) -> dict[str, str]:
         "DATABASE_URL": url_of(config, home, config.app.database),
         **({} if config.cache.memory_mb is None else {"CACHE_URL": cache_url(config, home)}),
     }
-    return ours | fill_placeholders(config.app.environment, ours)
+    return ours | fill_placeholders(config.app.environment, _build_defaults(config, home) | ours)
 
 
 def secrets_of(

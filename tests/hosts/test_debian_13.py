@@ -17,7 +17,7 @@ pytestmark = [
 async def test_a_cluster_on_debian_13_gets_over_the_death_of_its_primary() -> None:
     with founder("trixie", bare=("ams",)) as me:
         me.begins()
-        me.edits("#postgres_major = 15", "postgres_major = 17")
+        me.edits("postgres_major = 15", "postgres_major = 17")
         assert "the cluster is healthy" in me.does("provision").out
         me.make_database()
         with me.tunnel() as conninfo:

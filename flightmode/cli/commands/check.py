@@ -9,7 +9,13 @@ from rich.text import Text
 from flightmode.cli.options import AsJson, ConfigPath, NodeName
 from flightmode.cli.show import as_json, out
 from flightmode.daemon.check import Finding, amounts, look_around
-from flightmode.errors import CheckFailed, FlightmodeError
+from flightmode.errors import (
+    AppSecretsWrong,
+    CheckFailed,
+    FileUnsafe,
+    FlightmodeError,
+    ProjectUnfit,
+)
 from flightmode.model.plural import counted
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
 
@@ -27,7 +33,7 @@ def check(
     """Check flightmode.toml and this machine for problems. Changes nothing.
 
     If this machine is not a node and --node is not given, only the file is checked, with the
-    secrets of your application, and the secrets and the maintenance page of its web entry.
+    secrets and the last commit of your application, and the files of its web entry.
     Exit status: 0 no errors; 78 something must be fixed first.
     """
     here = place(config)
@@ -36,7 +42,7 @@ def check(
     findings = [Finding("ok", f"{config} is valid: {counted(len(here.config.nodes), 'node')}")]
     findings += amounts(here)
     if not file_only:
-        findings += _of_the_entry(here) + _of_the_app(here)
+        findings += _of_the_entry(here) + _of_the_app(here) + _check_project(here)
     if name is not None and not file_only:
         findings += look_around(here, name)
     if json:
@@ -76,6 +82,26 @@ def _of_the_app(here: ClusterDir) -> list[Finding]:
     except FlightmodeError as wrong:
         return [Finding("error", wrong.message, wrong.hint_text)]
     return [Finding("ok", f"{path} has {counted(len(found), 'variable')} for your application")]
+
+
+def _check_project(here: ClusterDir) -> list[Finding]:
+    """Check the last commit of `app.project`.  A node has no project."""
+    home, project = here.path.absolute().parent, here.config.app.project
+    if project is None or not (home / "nodes").is_dir():
+        return []
+    # Imported here, because a cluster without an application needs none of this.
+    from flightmode.operations.app.project_check import check_app
+
+    try:
+        warnings = [Finding("warning", each) for each in check_app(here.config, home)]
+    except ProjectUnfit as unfit:
+        return [Finding("error", f"{unfit.code}: {unfit.message}", unfit.hint_text)]
+    except (AppSecretsWrong, FileUnsafe):
+        return [
+            Finding("warning", "the project's variables are checked once the secrets are right")
+        ]
+    fine = "the project's Python, its packages and its server program fit"
+    return [Finding("ok", fine), *warnings]
 
 
 def _show(findings: list[Finding]) -> None:

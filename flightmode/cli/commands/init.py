@@ -5,10 +5,57 @@ from typing import Annotated
 
 import typer
 
+from flightmode.cli.init_report import show_made
 from flightmode.cli.progress import reporter
-from flightmode.cli.show import as_json, out
 from flightmode.model.contact import SSH_PORT, SSH_USER
-from flightmode.operations.init import Made, make_cluster, renew_cluster
+from flightmode.operations.app.describe import SiteOptions
+from flightmode.operations.init import ADVISED_POSTGRES, make_cluster, renew_cluster
+
+App = Annotated[
+    Path | None,
+    typer.Option(
+        "--app",
+        metavar="DIRECTORY",
+        help="Your project, in a git repository. Its last commit is read, and never run, to write "
+        "the settings of your application.",
+    ),
+]
+Domains = Annotated[
+    list[str] | None,
+    typer.Option("--domain", metavar="NAME", help="A name of your site; may be repeated."),
+]
+DnsProvider = Annotated[
+    str,
+    typer.Option(
+        "--dns",
+        metavar="PROVIDER",
+        help="Your DNS provider, like cloudflare. Without it, you set the records yourself, and "
+        "they keep a dead machine's address.",
+    ),
+]
+DnsZones = Annotated[
+    list[str] | None,
+    typer.Option("--dns-zone", metavar="ZONE", help="Its zone. Default: the registered domain."),
+]
+Postgres = Annotated[
+    int,
+    typer.Option(
+        "--postgres",
+        envvar="FLIGHTMODE_NEW_POSTGRES",
+        metavar="MAJOR",
+        help="The version of PostgreSQL. An adopted server keeps its own.",
+    ),
+]
+Adopt = Annotated[
+    str | None,
+    typer.Option(
+        "--adopt",
+        metavar="[HOST:]DATA_DIR",
+        help="Adopt the PostgreSQL in this data directory, on the first database node. "
+        "With HOST, it is inspected over SSH and keeps running meanwhile. Refused, with "
+        "the reason, if it can't be adopted safely.",
+    ),
+]
 
 
 def init(
@@ -23,16 +70,12 @@ def init(
     witness: Annotated[
         str, typer.Option("--witness", metavar="NAME=HOST", help="The witness.")
     ] = "wit=10.0.0.3",
-    adopt: Annotated[
-        str | None,
-        typer.Option(
-            "--adopt",
-            metavar="[HOST:]DATA_DIR",
-            help="Adopt the PostgreSQL in this data directory, on the first database node. "
-            "With HOST, it is inspected over SSH and keeps running meanwhile. Refused, with "
-            "the reason, if it can't be adopted safely.",
-        ),
-    ] = None,
+    app: App = None,
+    domain: Domains = None,
+    dns: DnsProvider = "",
+    dns_zone: DnsZones = None,
+    postgres: Postgres = ADVISED_POSTGRES,
+    adopt: Adopt = None,
     ssh_user: Annotated[
         str, typer.Option("--ssh-user", help="The SSH user: root, or a user with sudo rights.")
     ] = SSH_USER,
@@ -48,8 +91,8 @@ def init(
 ) -> None:
     """Write a commented flightmode.toml, and create the cluster's certificates and passwords.
 
-    Never overwrites anything. Afterwards, edit the file and copy nodes/NAME/ to /etc/flightmode/ on
-    each node. Keep ca/ and operator/ private: anybody with ca.key can impersonate any node.
+    Never overwrites anything. With --app and --domain, it also describes your application, and
+    says what it guessed. Keep ca/ and operator/ private: with ca.key, anybody can pose as a node.
     If the certificates have expired, use --renew on that directory, then `flightmode provision`.
     """
     if renew:
@@ -57,31 +100,15 @@ def init(
     else:
         machines = (database or ["ams=10.0.0.1", "fra=10.0.0.2"], witness)
         login, report = (ssh_user, ssh_port, ssh_key), reporter(json=json)
-        made = make_cluster(directory, name, machines, adopt=adopt, login=login, report=report)
-    config = made.config
-    steps = [*made.notes, *_next_steps(made, is_new=not renew)]
-    if json:
-        as_json({"directory": str(directory), "nodes": list(config.nodes), "next": steps})
-        return
-    out.print(f"{directory} holds the cluster {config.cluster.name}. Next steps:")
-    for number, step in enumerate(steps, start=1):
-        out.print(f"  {number}. {step}")
-
-
-def _next_steps(made: Made, *, is_new: bool) -> list[str]:
-    path, directory = made.path, made.path.parent
-    nodes = ", ".join(made.config.nodes)
-    advice = (
-        f"Set postgres_major = 18 in {path}, unless you need an older PostgreSQL. Without that "
-        "you get 15, whose fixes end in November 2027"
-    )
-    is_chosen = "postgres_major" in made.config.cluster.model_fields_set
-    return [
-        *([advice] if is_new and not is_chosen else []),
-        f"Read {path}, and check it: flightmode check --file-only --config {path}",
-        "Only if you have changed a node's name or host in that file, make new certificates: "
-        f"flightmode init {directory} --renew",
-        f"Install {nodes} on bare hosts: flightmode provision --config {path} "
-        f"(or by hand: each host gets its part of {directory}/nodes/ as /etc/flightmode/)",
-        f"Look at the cluster: flightmode status --config {path}",
-    ]
+        site = SiteOptions(app, tuple(domain or ()), dns, tuple(dns_zone or ()))
+        made = make_cluster(
+            directory,
+            name,
+            machines,
+            adopt=adopt,
+            login=login,
+            report=report,
+            postgres_major=postgres,
+            site=site,
+        )
+    show_made(made, is_renewal=renew, json=json)

@@ -11,12 +11,14 @@ from flightmode.cli.options import AsJson, BackupsOf, ConfigPath, DuringFlight
 from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out
 from flightmode.cli.times import moment_of
-from flightmode.errors import RequestWrong, typed
+from flightmode.errors import ProjectUnfit, RequestWrong, typed
 from flightmode.model.plural import counted
+from flightmode.operations.app.project_check import check_app
 from flightmode.operations.backups.backup import check_configured
 from flightmode.operations.backups.parse_time import my_zone_name, written
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
 from flightmode.operations.local.pending_changes import nothing_is_unfinished
+from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.rollout.provision import plans_of
 from flightmode.operations.rollout.provision import provision as bring
 from flightmode.provision.from_backup import FromBackup, leaves_traffic_alone, runs_no_jobs
@@ -99,6 +101,7 @@ def provision(
         leaves_traffic_alone(here.config)
     if from_backup and not runs_jobs:
         runs_no_jobs(here.config)
+    _warn_about_project(here, report)
     if plan:
         show_plan(asyncio.run(plans_of(here, names, report)), json=json)
         return
@@ -117,6 +120,16 @@ def provision(
             "Debian's security updates were not installed. To install them: "
             f"flightmode upgrade --system --config {typed(here.path)}"
         )
+
+
+def _warn_about_project(here: ClusterDir, report: Report) -> None:
+    """Say at once what `check` knows.  The machines must be repairable without the project."""
+    try:
+        warnings = check_app(here.config, here.path.absolute().parent)
+    except ProjectUnfit as unfit:
+        warnings = [f"`flightmode deploy` will fail with {unfit.code}: {unfit.message}"]
+    for each in warnings:
+        report(Caution(f"warning: {each}"))
 
 
 def _agrees(pending: str) -> bool:

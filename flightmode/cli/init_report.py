@@ -1,0 +1,88 @@
+"""Prints what `flightmode init` has guessed, and what to type next."""
+
+from collections.abc import Iterator
+from shlex import quote
+
+from flightmode.cli.show import as_json, out
+from flightmode.config.site import DNS_SECRET, site_of
+from flightmode.operations.app.describe import SECRETS_FILE
+from flightmode.operations.init import Made
+from flightmode.operations.local.config_file import list_nearby_configs
+from flightmode.project.describe.description import Description
+
+
+def show_made(made: Made, *, is_renewal: bool, json: bool) -> None:
+    """Print the guesses about the project, its dangers, and the next steps."""
+    found, directory = made.description, made.path.parent
+    later = _list_cluster_steps(made) if found is None else _list_app_steps(made, found)
+    steps = [*made.notes, *(() if is_renewal else _list_dns_steps(made)), *later]
+    guesses, dangers = ([], []) if found is None else (_list_guesses(found), found.dangers)
+    if json:
+        told = {"directory": str(directory), "nodes": list(made.config.nodes), "next": steps}
+        as_json({**told, "guessed": guesses, "warnings": dangers})
+        return
+    if guesses:
+        out.print(f"This was guessed from your project. Correct it in [app] of {made.path}:")
+    for each in guesses:
+        out.print(f"  - {each}")
+    for each in dangers:
+        out.print(f"warning: {each}")
+    out.print(f"{directory} holds the cluster {made.config.cluster.name}. Next steps:")
+    for number, step in enumerate(steps, start=1):
+        out.print(f"  {number}. {step}")
+
+
+def _list_guesses(found: Description) -> list[str]:
+    settings = {
+        "web server": found.command,
+        **{f"worker {name}": command for name, command in found.workers.items()},
+        "build": " && ".join(found.build),
+        "migration": " && ".join(found.migrate),
+        "static files": ", ".join(f"{url} from {folder}" for url, folder in found.static.items()),
+        "Debian's packages": ", ".join(found.packages),
+        "variables": ", ".join(found.environment),
+        "new secrets": ", ".join(found.generated),
+    }
+    return [*found.guesses, *(f"{name}: {text}" for name, text in settings.items() if text)]
+
+
+def _list_app_steps(made: Made, found: Description) -> Iterator[str]:
+    home, site = made.path.parent, site_of(made.config)
+    is_found = [each.resolve() for each in list_nearby_configs()] == [made.path.resolve()]
+    option = "" if is_found else f" --config {quote(str(made.path))}"
+    if found.needed:
+        yield f"Set {', '.join(found.needed)} in {home / SECRETS_FILE}. Only you know these."
+    elif found.optional:
+        yield f"Add your own settings, such as those for mail, to {home / SECRETS_FILE}."
+    yield f"Install the machines: flightmode provision{option}"
+    yield f"Start your application: flightmode deploy{option}"
+    if site is not None or made.notes:
+        yield f"Wait for DNS and the certificate: flightmode entry --wait{option}"
+
+
+def _list_dns_steps(made: Made) -> Iterator[str]:
+    site, dns = site_of(made.config), made.config.entry.dns
+    if site is not None and dns.provider:
+        path = quote(str(made.path.parent / "secrets" / DNS_SECRET))
+        yield (
+            f"Save your token of {dns.provider} for the zone {', '.join(dns.zones)}: "
+            f"(umask 077; echo YOUR-TOKEN > {path})"
+        )
+    elif site is not None:
+        yield (
+            f"Point {', '.join(site.domains)} at {' and '.join(site.addresses)} in your DNS. "
+            "Flightmode takes a dead machine's address out only if you fill in [entry.dns]."
+        )
+
+
+def _list_cluster_steps(made: Made) -> list[str]:
+    path, directory = made.path, made.path.parent
+    nodes = ", ".join(made.config.nodes)
+    return [
+        f"Read {path}, and check it: flightmode check --file-only --config {path}",
+        "Only if you have changed a node's name or host in that file, make new certificates: "
+        f"flightmode init {directory} --renew",
+        f"Install {nodes} on bare hosts: flightmode provision --config {path} "
+        f"(or by hand: each host gets its part of {directory}/nodes/ as /etc/flightmode/)",
+        f"Look at the cluster: flightmode status --config {path}",
+    ]

@@ -1,0 +1,112 @@
+"""Keeps what a project has for development out of production: DEBUG, keys, a committed .env."""
+
+import ast
+import io
+import re
+from collections.abc import Sequence
+from shlex import quote
+from typing import Final
+
+from dotenv import dotenv_values
+
+from flightmode.project.describe.description import Description
+from flightmode.project.describe.modules import Module, name_module
+from flightmode.project.describe.variables import Variable
+from flightmode.project.files import Project
+
+_OPPOSITES: Final = {"True": "False", "true": "false", "TRUE": "FALSE", "1": "0", "on": "off"} | {
+    "yes": "no",
+    "y": "n",
+    "t": "f",
+}
+_RANDOM: Final = re.compile(
+    r"((DJANGO|FLASK|APP|JWT|SESSION|CSRF|WTF_CSRF|AUTH)_)?SECRET(_KEY)?|SECURITY_PASSWORD_SALT"
+    r"|(DJANGO_|FIRST_|INITIAL_)?(ADMIN|SUPERUSER)_PASSWORD"
+)
+"""Not every …_SECRET_KEY: that of a bucket or of a payment service is the user's to give."""
+_STAGE: Final = re.compile(r"(\w+_)?(ENV|ENVIRONMENT|MODE|STAGE|CONFIG|SETTINGS)(_NAME|_TYPE)?")
+_DEVELOPMENT: Final = re.compile(r"dev|development|local|default|debug", re.IGNORECASE)
+_PLACEHOLDER: Final = re.compile(
+    r"localhost|127\.0\.0\.1|example\.|change.?(this|me)|sqlite|^(dev|development|local)$",
+    re.IGNORECASE,
+)
+_SECRET: Final = re.compile(r"SECRET|PASS|TOKEN|KEY|DSN|_UR[LI]")
+
+
+def describe_switches(
+    variables: Sequence[Variable], modules: Sequence[Module], found: Description
+) -> None:
+    """Switch debugging off, choose production's configuration, and name the keys to generate."""
+    for each in variables:
+        if each.name in found.environment or each.name in found.generated:
+            continue
+        if _RANDOM.fullmatch(each.name) or each.setting == "SECRET_KEY":
+            if not each.name.endswith(("_FILE", "_PATH")):
+                found.generated.append(each.name)
+                found.safeguards[each.name] = "the application may use a value that is in git"
+        elif (value := _choose_stage(each, modules)) is not None:
+            found.environment[each.name] = value
+            found.safeguards[each.name] = "the application runs as in development"
+
+
+def _choose_stage(variable: Variable, modules: Sequence[Module]) -> str | None:
+    name, default = variable.name, variable.default or ""
+    if name == "DYNO":
+        # Many projects take this variable of Heroku as the sign of production.
+        return "web.1"
+    if re.fullmatch(r"(\w+_)?DEBUG", name) and (variable.setting == "DEBUG" or name == "DEBUG"):
+        if variable.is_text:
+            return "" if default or variable.is_required else None
+        if variable.is_required:
+            return "0" if "int(" in variable.code else "False"
+        return _OPPOSITES.get(default)
+    if variable.setting == "DEBUG" and re.match(r"not |'\w+' not in ", variable.code):
+        return "1"
+    if not _STAGE.fullmatch(name):
+        return None
+    if re.search(r"\.\w*(Dev|Local)\w*$", default) or (
+        not default and "from_object" in variable.code
+    ):
+        return _find_production_class(modules)
+    choices = (*variable.choices, default)
+    if not any(_DEVELOPMENT.fullmatch(each) or each.startswith("prod") for each in choices):
+        return None
+    source = variable.code if "Literal" in variable.code else "".join(e.text for e in modules)
+    spelled = re.search(r"""["'](production|prod)["']""", f"{choices}{source}", re.IGNORECASE)
+    return spelled[1] if spelled else None if "Literal" in variable.code else "production"
+
+
+def _find_production_class(modules: Sequence[Module]) -> str | None:
+    for module in (each for each in modules if "class Prod" in each.text):
+        for node in module.tree.body:
+            if isinstance(node, ast.ClassDef) and node.name.startswith("Prod"):
+                return f"{name_module(module.path)}.{node.name}"
+    return None
+
+
+def describe_dotenv(
+    project: Project, variables: Sequence[Variable], found: Description
+) -> set[str]:
+    """Keep a committed .env for development out of the release.  Returns the variables that stay.
+
+    An empty variable can't always override such a file, so the build removes it.
+    """
+    staying, required = set[str](), {each.name for each in variables if each.is_required}
+    above = "../" * len(project.directory.split("/")) if project.directory != "." else ""
+    for path in filter(project.has, dict.fromkeys((".env", f"{above}.env", ".flaskenv"))):
+        text = io.StringIO(project.read_text(path))
+        values = {k: v or "" for k, v in dotenv_values(stream=text, interpolate=False).items()}
+        local = {
+            name
+            for name, value in values.items()
+            if _PLACEHOLDER.search(value) or (name.endswith("DEBUG") and value in _OPPOSITES)
+        }
+        if not local:
+            staying |= values.keys()
+            continue
+        found.build.insert(0, f"rm -f {quote(path)}")
+        found.guesses.append(f"{path} is in git and is for development, so the build removes it.")
+        for name in sorted(required & values.keys() - local - {*found.generated}):
+            if not _SECRET.search(name) and not re.search(r"[{\x00-\x1f]", values[name]):
+                found.environment.setdefault(name, values[name])
+    return staying
