@@ -69,7 +69,13 @@ class Program:
 class FenceProcess:
     """A fence process, its temporary directory, and a client for it."""
 
-    def __init__(self, *options: str, environment: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        *options: str,
+        environment: Mapping[str, str] | None = None,
+        through: tuple[str, ...] = (),
+    ) -> None:
+        """`through`: a command that replaces itself with the fence."""
         self.user = postgres_user()
         self.home = Path(tempfile.mkdtemp(prefix="fence-test-"))
         self._logs = ExitStack()
@@ -81,7 +87,7 @@ class FenceProcess:
             os.chown(self.work, self.user.pw_uid, self.user.pw_gid)
         self.socket = self.home / "fence.sock"
         self.client = FenceClient(self.socket, timeout_s=WAIT_S)
-        self._options = options
+        self._options, self._through = options, through
         self._environment = {**os.environ, **(environment or {})}
         self._processes: list[subprocess.Popen[bytes]] = []
 
@@ -106,7 +112,7 @@ class FenceProcess:
         argv = [binary(), "--socket", str(self.socket), "--node", "ams", "--log-level", "debug"]
         if os.geteuid() == 0:
             argv += ["--postgres-uid", str(self.user.pw_uid)]
-        self._spawn([*argv, *self._options])
+        self._spawn([*self._through, *argv, *self._options])
         await until(self._answers, "the fence answers")
 
     def _spawn(self, argv: list[str]) -> None:

@@ -257,6 +257,14 @@ async def test_what_cannot_be_executed_is_told(node: Node) -> None:
     await node.start()
 
 
+async def test_a_fence_whose_parent_ignores_sigchld_learns_how_its_child_ended() -> None:
+    async with FenceProcess(through=("env", "--ignore-signal=CHLD")) as fence:
+        await fence.client.lift(1)
+        program = fence.program("/bin/sleep", "60")
+        fence.kill_child(await fence.client.start(StartRequest(program, Role.PRIMARY, 1, None)))
+        await until(lambda: "signal Some(9)" in fence.words(), "the fence reports the exit")
+
+
 async def test_a_second_start_is_refused(node: Node) -> None:
     await node.start()
     with pytest.raises(FenceRefused) as refused:

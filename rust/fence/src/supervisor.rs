@@ -116,6 +116,9 @@ impl Supervisor {
             set.add(signal);
         }
         set.thread_block()?;
+        // If our parent ignored SIGCHLD, the kernel would reap the postmaster and tell us nothing.
+        // SAFETY: the default action runs none of our code.
+        unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
         let flags = SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK;
         let supervisor = Self {
             fittings,
