@@ -36,6 +36,7 @@ from flightmode.demo.cluster.names import APP, NODES
 from flightmode.demo.lab.namespaces import NamespaceLab
 from flightmode.demo.lab.sweep import sweep
 from flightmode.errors import FlightmodeError
+from flightmode.signals import reset_signals
 
 app = typer.Typer(add_completion=False, pretty_exceptions_enable=False)
 _BIN = Path("/usr/lib/postgresql/15/bin")
@@ -253,4 +254,5 @@ class Torture:
 
 
 if __name__ == "__main__":
+    reset_signals()
     app()

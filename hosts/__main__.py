@@ -10,6 +10,7 @@ from typing import Annotated
 
 import typer
 
+from flightmode.signals import reset_signals
 from hosts.commands import HostsFailed
 from hosts.image import image, image_with_packages
 from hosts.lab import Hosts
@@ -51,4 +52,5 @@ def up(names: Annotated[list[str], typer.Argument(help="What they are called.")]
 
 
 if __name__ == "__main__":
+    reset_signals()
     app()

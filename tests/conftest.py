@@ -9,6 +9,7 @@ from contextlib import nullcontext
 import pytest
 from hypothesis import settings
 
+from flightmode.signals import reset_signals
 from tests.tiers import durations
 from tests.tiers.marks import (
     CORE,
@@ -22,10 +23,11 @@ from tests.tiers.marks import (
 
 pytest_plugins = ["tests.failure_logs"]
 
-# A shell's background job ignores SIGINT, and whatever it starts inherits that: programs that the
-# tests interrupt would go on.
-if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
-    signal.signal(signal.SIGINT, signal.default_int_handler)
+reset_signals()
+# Under `nohup` the tests outlive the terminal.  But children don't inherit a handler, so the
+# programs that the tests start get the default action.
+if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+    signal.signal(signal.SIGHUP, lambda *_: None)
 
 # Tests look for whole sentences in the output.  The fixture `wrapping` is for those of the layout.
 os.environ["FLIGHTMODE_WRAP"] = "0"

@@ -30,6 +30,7 @@ from flightmode.demo.lab.namespaces import NamespaceLab
 from flightmode.demo.lab.sweep import sweep
 from flightmode.demo.load.direct import Workload
 from flightmode.errors import FlightmodeError
+from flightmode.signals import reset_signals
 
 _BIN = Path("/usr/lib/postgresql/15/bin")
 _TOLD_S = 90.0
@@ -163,5 +164,6 @@ def _words(status: dict[str, Any] | None, defect: Defect) -> str:
 
 
 if __name__ == "__main__":
+    reset_signals()
     os.environ.setdefault("PYTHONUNBUFFERED", "1")
     typer.run(main)

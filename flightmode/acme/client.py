@@ -29,6 +29,7 @@ from flightmode.acme.problems import problem_of, refusal_of
 from flightmode.errors import AcmeError, OrderFailed, SiteCertificateInvalid
 from flightmode.model.entry import is_wildcard, strip_wildcard
 from flightmode.pki.site_certificate import checked, facts_of
+from flightmode.signals import reset_signals
 
 _FAILURES: Final = (errors.Error, JoseError, OSError, ValueError, LookupError, TypeError)
 """The last three come from an answer that is not ACME."""
@@ -225,4 +226,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     main()

@@ -12,6 +12,7 @@ import typer
 
 from flightmode.cli.verbs import Verbs
 from flightmode.errors import FlightmodeError, StepFailed, Unforeseen
+from flightmode.signals import reset_signals
 from flightmode.version import exact
 
 app = typer.Typer(
@@ -45,6 +46,7 @@ def run(argv: Sequence[str] | None = None) -> None:
 
     Typer itself exits with 2 on a usage error, and with 130 on Ctrl-C.
     """
+    reset_signals()
     words = list(sys.argv[1:] if argv is None else argv)
     try:
         app(args=words, prog_name="flightmode")

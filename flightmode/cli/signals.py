@@ -16,7 +16,7 @@ def run_cancellable(work: Coroutine[Any, Any, T]) -> T:
     """Like `asyncio.run`, but SIGTERM and SIGHUP cancel `work`, as Ctrl-C does.
 
     When `work` has cleaned up, the command exits with 143 or 129.  More signals don't interrupt the
-    clean-up.  A signal that is ignored, as under `nohup`, stays ignored.
+    clean-up.  Under `nohup`, SIGHUP stays ignored.
     """
     received = list[int]()
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from flightmode.daemon.reexec import handed
 from flightmode.daemon.skip_rich import colourless
+from flightmode.signals import reset_signals
 
 
 def main() -> None:
@@ -30,4 +31,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     main()

@@ -53,6 +53,7 @@ from flightmode.pki.admissions import Admission, read_admissions
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.preflight.evidence import Expected
 from flightmode.recorder.reader import Reader
+from flightmode.signals import reset_signals
 from flightmode.store.entry_records import EntryRecords
 
 _log = structlog.get_logger("api")
@@ -217,4 +218,5 @@ def _token(places: Locations) -> str | None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     main()

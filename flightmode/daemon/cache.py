@@ -21,6 +21,7 @@ from flightmode.cache.eviction import evict_keys
 from flightmode.model import cache as names
 from flightmode.model.cache import GROUP, NODE, STEERER, WATCHER, CacheSeen, CacheSettings
 from flightmode.pki.files import write_private
+from flightmode.signals import reset_signals
 from flightmode.store import codec
 
 _POLL_S: Final = 0.25
@@ -179,6 +180,7 @@ VERBS: Final[dict[str, Callable[[Local], None]]] = {
 }
 
 if __name__ == "__main__":
+    reset_signals()
     try:
         VERBS[sys.argv[1]](Local(Path(sys.argv[2])))
     except OSError as failure:

@@ -27,6 +27,7 @@ from flightmode.haproxy.judge import PROGRAM
 from flightmode.haproxy.master import Master
 from flightmode.model.entry import Site
 from flightmode.model.entry_settings import DIRECTORY, EntrySettings
+from flightmode.signals import reset_signals
 
 CHECK_S: Final = 30.0
 
@@ -129,4 +130,5 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 if __name__ == "__main__":
+    reset_signals()
     sys.exit(main())

@@ -18,6 +18,7 @@ from flightmode.fault.ledger import Ledger
 from flightmode.fault.runner import LONGEST_LINE, serve
 from flightmode.fault.systemd import Scope, SystemdTarget
 from flightmode.model.fault import MOST_IN_A_DAY, Fault
+from flightmode.signals import reset_signals
 
 
 def scope_of(argv: Sequence[str]) -> Scope:
@@ -39,4 +40,5 @@ async def _serve(scope: Scope) -> None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     asyncio.run(_serve(scope_of(sys.argv[1:])))

@@ -22,6 +22,7 @@ from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.local.progress import Caution, News
 from flightmode.postgres.imports.facts import Request
 from flightmode.postgres.settings import PostgresConfig
+from flightmode.signals import reset_signals
 
 
 def _tell(kind: str, what: object) -> None:
@@ -83,4 +84,5 @@ def main(path: str, node: str) -> None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     main(*sys.argv[1:])

@@ -27,6 +27,7 @@ from flightmode.job_runner.supervisor import Supervisor
 from flightmode.model.database_url import remove_driver
 from flightmode.model.jobs import Job, RunnerSettings
 from flightmode.postgres.jobs import Claims
+from flightmode.signals import reset_signals
 from flightmode.store import codec
 
 WATCH_S: Final = 5.0
@@ -119,4 +120,5 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 if __name__ == "__main__":
+    reset_signals()
     sys.exit(main())

@@ -25,6 +25,7 @@ from flightmode.postgres.major.rehearsal import upgrade_copy
 from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.system.bin_dir import bin_dir_of
 from flightmode.postgres.wal.user_archive import is_archiving
+from flightmode.signals import reset_signals
 
 _POLL_S: Final = 1.0
 
@@ -86,4 +87,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     main()

@@ -16,6 +16,7 @@ from flightmode.config.derive import api_url
 from flightmode.errors import StoreUnknown
 from flightmode.operations.local.cluster_dir import place
 from flightmode.pki import client_context
+from flightmode.signals import reset_signals
 from flightmode.store import keys
 from flightmode.store.etcd import EtcdStore
 
@@ -49,4 +50,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     main()

@@ -21,6 +21,7 @@ from flightmode.model.staging import EMPTY, RUN, SETTINGS
 from flightmode.postgres.staging import directory
 from flightmode.postgres.system.bin_dir import bin_dir_of
 from flightmode.proxy.staging_main import report_refusals, started
+from flightmode.signals import reset_signals
 
 _LOOKS_EVERY_S: Final = 0.2
 
@@ -81,4 +82,5 @@ def _serve(home: Path, bin_dir: Path, proxy: _native.Proxy) -> None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     main()

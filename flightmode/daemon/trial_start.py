@@ -18,6 +18,7 @@ from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.settings import Changing, PostgresConfig
 from flightmode.postgres.system import commands, files
 from flightmode.postgres.system.run import run
+from flightmode.signals import reset_signals
 
 _MEMORY = ("huge_pages", "min_dynamic_shared_memory")
 """Left out of the trial: the running server holds that memory, and its size was checked before."""
@@ -52,4 +53,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     main()

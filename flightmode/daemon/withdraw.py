@@ -10,6 +10,7 @@ from pathlib import Path
 from flightmode.errors import FlightmodeError
 from flightmode.floating.announcer import anycast_hook
 from flightmode.model.entry_settings import SETTINGS, EntrySettings
+from flightmode.signals import reset_signals
 from flightmode.store import codec
 
 
@@ -22,6 +23,7 @@ async def withdraw(settings: EntrySettings, directory: Path) -> None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     home = Path(sys.argv[1])
     try:
         asyncio.run(withdraw(codec.load(EntrySettings, (home / SETTINGS).read_bytes()), home))

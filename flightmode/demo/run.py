@@ -109,7 +109,9 @@ async def _interruptible(lab: Lab, console: Console, wanted: Wanted) -> int:
     assert task is not None
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        loop.add_signal_handler(number, task.cancel)
+        # Under `nohup`, SIGHUP stays ignored.
+        if signal.getsignal(number) is not signal.SIG_IGN:
+            loop.add_signal_handler(number, task.cancel)
     async with lab:
         if wanted.keep:
             lab.keep()

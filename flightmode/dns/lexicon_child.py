@@ -18,6 +18,7 @@ from flightmode.dns.records import place_of
 from flightmode.dns.route53 import Route53
 from flightmode.errors import DnsError
 from flightmode.model.entry import RecordSet
+from flightmode.signals import reset_signals
 
 _APIS: Mapping[str, type[LexiconApi]] = {
     "digitalocean": DigitalOcean,
@@ -60,4 +61,5 @@ async def _answer(call: Mapping[str, Any]) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
+    reset_signals()
     main()

@@ -8,6 +8,7 @@ from ipaddress import ip_address
 from typing import Any
 
 from flightmode.floating.cloud import Api, NotYet, Refused, main
+from flightmode.signals import reset_signals
 
 
 def assign(api: Api, address: str, own: Sequence[str]) -> None:
@@ -39,4 +40,5 @@ def _has(droplet: Any, addresses: Sequence[str]) -> bool:
 
 
 if __name__ == "__main__":
+    reset_signals()
     main("DigitalOcean", "https://api.digitalocean.com/v2", assign)

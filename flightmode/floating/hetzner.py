@@ -5,6 +5,7 @@ from ipaddress import ip_address, ip_network
 from typing import Any
 
 from flightmode.floating.cloud import Api, NotYet, Refused, main
+from flightmode.signals import reset_signals
 
 
 def assign(api: Api, address: str, own: Sequence[str]) -> None:
@@ -58,4 +59,5 @@ def _has(networks: Iterable[str], addresses: Sequence[str]) -> bool:
 
 
 if __name__ == "__main__":
+    reset_signals()
     main("Hetzner", "https://api.hetzner.cloud/v1", assign)

@@ -4,6 +4,8 @@ import json
 import sys
 from typing import Any
 
+from flightmode.signals import reset_signals
+
 
 def main() -> int:
     """Send the message, or with `read`, print the parts of the address.
@@ -67,4 +69,5 @@ def _of_ntfy(found: Any) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
+    reset_signals()
     sys.exit(main())

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from flightmode import _native
+from flightmode.signals import reset_signals
 
 _PR_SET_PDEATHSIG: Final = 1
 _LOOKS_EVERY_S: Final = 0.5
@@ -43,4 +44,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     main()

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from flightmode.signals import reset_signals
 from tests.tiers import durations, rotation
 from tests.tiers.marks import EXTENDED, PARALLEL, STORY, unit_of
 
@@ -171,4 +172,5 @@ def _skipped_files(found: Sequence[durations.Outcome]) -> list[str]:
 
 
 if __name__ == "__main__":
+    reset_signals()
     sys.exit(main(sys.argv[1:]))

@@ -30,6 +30,7 @@ from flightmode.fault.ledger import Ledger
 from flightmode.fault.runner import LONGEST_LINE, serve
 from flightmode.fault.systemd import kill_postmaster, run_command
 from flightmode.model.fault import Fault, FaultOrder, Obstacles
+from flightmode.signals import reset_signals
 from flightmode.store import codec
 
 _MOST_IN_A_DAY: Final = 1000
@@ -149,4 +150,5 @@ async def _serve(told: Nodes) -> None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     asyncio.run(_serve(codec.load(Nodes, Path(sys.argv[1]).read_bytes())))

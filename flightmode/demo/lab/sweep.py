@@ -12,6 +12,7 @@ from types import MappingProxyType
 from flightmode.demo.lab import loopback, namespaces
 from flightmode.demo.lab.run_record import Record, records
 from flightmode.errors import RequestWrong
+from flightmode.signals import reset_signals
 
 Kinds = Mapping[str, Callable[[Record], None]]
 """How a run of each kind is removed."""
@@ -54,5 +55,6 @@ def remove_run(name: str) -> None:
 
 
 if __name__ == "__main__":
+    reset_signals()
     for gone in sweep(kept_too=True):
         sys.stderr.write(f"removed what run {gone.run_id} had left\n")
