@@ -76,6 +76,24 @@ def last_moment(text: str, now_s: float, zone: tzinfo) -> float:
     return moment(text, now_s, zone)
 
 
+def parse_since(text: str, now_s: float, zone: tzinfo) -> float:
+    """The start of a period, such as "10m", "1 hour ago" or a day.  Raises MomentUnclear."""
+    bare = " ".join(text.lower().split()).removeprefix("-")
+    for each in (bare, f"{bare} ago"):
+        if _AGO.fullmatch(each):
+            return moment(each, now_s, zone)
+    if _CLOCK.search(text) or re.search(r"\b(now|noon|midnight)\b", bare):
+        return last_moment(text, now_s, zone)
+    if _DAY.fullmatch(bare) or re.search(r"[a-z]{3}|\d[-/.]\d+[-/.]\d", bare):
+        try:
+            return moment(f"{text} 00:00", now_s, zone)
+        except MomentUnclear as unclear:
+            if _EXAMPLES not in unclear.message:
+                raise
+    examples = '10m, "1 hour ago", yesterday, 2026-12-21 or "2026-12-21 14:03"'
+    raise MomentUnclear(f"{text!r} is not a valid time: write it like {examples}")
+
+
 def moment_ahead(text: str, now_s: float, zone: tzinfo) -> float:
     """A moment that is still to come.  Raises MomentUnclear."""
     ahead = _IN.fullmatch(text.strip())

@@ -219,6 +219,12 @@ from flightmode.errors.proxy import (
     TakeOverFailed,
 )
 from flightmode.errors.record import RecordUnavailable, RecordUnwritable
+from flightmode.errors.run_and_logs import (
+    CommandCutOff,
+    CommandNotStarted,
+    LogsIncomplete,
+    NoMachineToRunOn,
+)
 from flightmode.errors.store import (
     RecordUnreadable,
     StoreError,
@@ -255,6 +261,8 @@ __all__ = [
     "ChangesIncomplete",
     "CheckFailed",
     "ClusterUnclear",
+    "CommandCutOff",
+    "CommandNotStarted",
     "ConfigError",
     "ConfigInvalid",
     "ConfigMissing",
@@ -323,6 +331,7 @@ __all__ = [
     "KeysRunOut",
     "LimitsUnknown",
     "LockStale",
+    "LogsIncomplete",
     "MachineLeftOut",
     "MajorGivenUp",
     "MajorRefused",
@@ -336,6 +345,7 @@ __all__ = [
     "NoEarlierRelease",
     "NoEntry",
     "NoIncident",
+    "NoMachineToRunOn",
     "NoRecord",
     "NoRoomForCopy",
     "NoSuchTransaction",

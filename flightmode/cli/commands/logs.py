@@ -1,90 +1,156 @@
 """`flightmode logs`: the logs of Flightmode's services, of PostgreSQL and of the application."""
 
-from typing import Annotated
+import asyncio
+import time
+from datetime import datetime
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any, Final
 
 import typer
 
-from flightmode.cli.options import AsJson, ConfigPath, NodeName
+from flightmode.backup.times import parse_since
+from flightmode.cli.options import AsJson, ConfigPath
+from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json
-from flightmode.errors import RequestWrong
-from flightmode.model.app import WEB_UNIT, worker_unit
+from flightmode.errors import MomentUnclear, RequestWrong
 from flightmode.model.printable import printable
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
-from flightmode.operations.logs import (
-    app_is_here,
-    entry_is_here,
-    following,
-    journald,
-    log_file,
-    refuse_elsewhere,
-    tail,
-)
-from flightmode.provision.entry_units import CONTROLLER, HAPROXY
+from flightmode.operations.backups.parse_time import my_zone
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.operations.logs import local
+from flightmode.operations.logs.machines import LogLine, MachineLog, show_logs
+from flightmode.operations.logs.sources import LogPeriod, LogSource, choose_machines, find_source
 
-_UNITS = {"agent": "flightmode-agent", "fence": "flightmode-fence", "steward": "flightmode-steward"}
+_HELP: Final = "flightmode logs --help"
+_USUAL_LINES: Final = 100
+_OF_A_NODE: Final = ("agent", "fence", "steward", "postgres")
+"""A node that runs without systemd writes these to files."""
+
+
+def _make_flag(name: str, what: str) -> Any:
+    return typer.Option(f"--{name}", help=f"Show the log of {what}.")
+
+
+Machine = Annotated[
+    str | None,
+    typer.Option(
+        "--node",
+        "--machine",
+        "-n",
+        envvar="FLIGHTMODE_NODE",
+        metavar="NAME",
+        help="Show only the lines of this machine.",
+    ),
+]
+Since = Annotated[
+    str | None,
+    typer.Option(metavar="TIME", help='Start at this time: 10m, "1 hour ago", 14:03 or a date.'),
+]
+Lines = Annotated[
+    int | None, typer.Option(help="How many lines. Default: 100, or all with --since.", min=1)
+]
 
 
 def logs(
     config: ConfigPath = DEFAULT_CONFIG,
-    node: NodeName = None,
-    postgres: Annotated[
-        bool, typer.Option("--postgres", help="Show the log of PostgreSQL.")
-    ] = False,
-    fence: Annotated[bool, typer.Option("--fence", help="Show the log of the fence.")] = False,
-    steward: Annotated[
-        bool, typer.Option("--steward", help="Show the log of the steward.")
-    ] = False,
-    entry: Annotated[
-        bool, typer.Option("--entry", help="Show the log of HAProxy and its controller.")
-    ] = False,
-    app: Annotated[
-        bool, typer.Option("--app", help="Show the log of your application and its workers.")
-    ] = False,
+    node: Machine = None,
+    app: Annotated[bool, _make_flag("app", "your application and its workers")] = False,
+    worker: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Show the log of one worker.")
+    ] = None,
+    jobs: Annotated[bool, _make_flag("jobs", "the runner of your jobs")] = False,
+    postgres: Annotated[bool, _make_flag("postgres", "PostgreSQL")] = False,
+    fence: Annotated[bool, _make_flag("fence", "the fence")] = False,
+    steward: Annotated[bool, _make_flag("steward", "the steward")] = False,
+    entry: Annotated[bool, _make_flag("entry", "HAProxy and its controller")] = False,
+    proxy: Annotated[bool, _make_flag("proxy", "the database proxy")] = False,
+    cache: Annotated[bool, _make_flag("cache", "the cache")] = False,
+    etcd: Annotated[bool, _make_flag("etcd", "etcd")] = False,
     follow: Annotated[
         bool, typer.Option("--follow", "-f", help="Show new lines until Ctrl-C.")
     ] = False,
-    lines: Annotated[int, typer.Option("--lines", help="How many lines.", min=1)] = 100,
+    since: Since = None,
+    lines: Lines = None,
     json: AsJson = False,
 ) -> None:
-    """Show the newest log lines of this machine's agent, or of another of its services.
+    """Show the newest log lines of the agents, of your application, or of another service.
 
-    With --json and --follow, each line is one JSON object.
+    On your own computer, this merges the lines of all machines by time, and --json prints one
+    object for each line. On one of the machines, it shows that machine's log.
+    Exit status: 69 the lines of a machine are missing.
     """
-    if postgres + fence + steward + entry + app > 1:
-        text = "choose only one of --postgres, --fence, --steward, --entry and --app"
-        raise RequestWrong(text, hint="flightmode logs --help")
-    here = place(config)
-    if entry:
-        entry_is_here(here, node)
-        journald((HAPROXY, CONTROLLER), lines, follow=follow, json=json)
+    flags = {"app": app or worker is not None, "jobs": jobs, "postgres": postgres, "fence": fence}
+    flags |= {"steward": steward, "entry": entry, "proxy": proxy, "cache": cache, "etcd": etcd}
+    chosen = [name for name, is_set in flags.items() if is_set] or ["agent"]
+    if chosen[1:]:
+        text = f"choose only one of {' and '.join(f'--{each}' for each in chosen)}"
+        raise RequestWrong(text, hint=_HELP)
+    period, here = _parse_period(since, lines), place(config)
+    source = find_source(here.config, chosen[0], worker)
+    if not local.is_operator_machine(here, source, node):
+        _show_local(here, source, node, period, follow=follow, json=json)
         return
-    if app:
-        app_is_here(here, node)
-        workers = map(worker_unit, here.config.app.workers)
-        journald((WEB_UNIT, *workers), lines, follow=follow, json=json)
-        return
-    named = {"postgres": postgres, "fence": fence, "steward": steward}
-    what = next((name for name, wanted in named.items() if wanted), "agent")
-    asked = here.node(node)
-    path = log_file(here, asked, what)
-    refuse_elsewhere(here, asked, what)
+    names, report = choose_machines(source, node), reporter(json=json)
+    show = _print_json if json else partial(_print_line, max(map(len, names)))
+    machines = [MachineLog(here, source, name, report) for name in names]
+    asyncio.run(show_logs(machines, period, show, follow=follow))
+
+
+def _parse_period(since: str | None, lines: int | None) -> LogPeriod:
+    if since is None:
+        return LogPeriod(lines or _USUAL_LINES)
+    try:
+        return LogPeriod(lines, max(1.0, parse_since(since, time.time(), my_zone())))
+    except MomentUnclear as unclear:
+        raise MomentUnclear(f"--since: {unclear.message}", hint=_HELP) from None
+
+
+def _show_local(
+    here: ClusterDir,
+    source: LogSource,
+    node: str | None,
+    period: LogPeriod,
+    *,
+    follow: bool,
+    json: bool,
+) -> None:
+    path: Path | None = None
+    if source.name in _OF_A_NODE:
+        asked = here.node(node)
+        path = local.log_file(here, asked, source.name)
+        local.refuse_elsewhere(here, asked, source.name)
+    else:
+        local.refuse_absent(here, source, node)
     if path is None:
-        journald([_UNITS[what]], lines, follow=follow, json=json)
+        local.journald(source.filters, period, follow=follow, json=json)
     elif follow:
-        for line in following(path, lines):
+        for line in local.following(path, period):
             if json:
                 as_json({"file": str(path), "line": line}, one_line=True)
             else:
-                print(_shown(line), flush=True)
+                print(_escape_line(line), flush=True)
     elif json:
-        as_json({"file": str(path), "lines": tail(path, lines)})
+        as_json({"file": str(path), "lines": local.tail(path, period)})
     else:
-        for line in tail(path, lines):
-            print(_shown(line))
+        for line in local.tail(path, period):
+            print(_escape_line(line))
 
 
-def _shown(line: str) -> str:
-    """Escape control characters in a log line, because PostgreSQL logs client input unchanged.
+def _print_line(width: int, line: LogLine) -> None:
+    """Label each line of the text, so that none can pass for another machine's."""
+    at = datetime.fromtimestamp(line.wall_s).isoformat(" ", "milliseconds")
+    for text in line.text.removesuffix("\n").split("\n"):
+        print(_escape_line(f"{at} {line.machine:{width}} {line.service}: {text}"), flush=True)
+
+
+def _print_json(line: LogLine) -> None:
+    at = datetime.fromtimestamp(line.wall_s).astimezone().isoformat(timespec="microseconds")
+    told = {"time": at, "machine": line.machine, "service": line.service, "line": line.text}
+    as_json(told, one_line=True)
+
+
+def _escape_line(line: str) -> str:
+    """Escape control characters in a log line, because programs log client input unchanged.
 
     Tabs stay: PostgreSQL indents continuation lines with them.
     """

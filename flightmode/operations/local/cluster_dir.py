@@ -10,9 +10,10 @@ from flightmode.config import Config, Locations, locations_of, parse
 from flightmode.config.derive import contacts_of, login_at
 from flightmode.errors import NodeUnnamed, RequestWrong
 from flightmode.model.contact import Contact, canonical
+from flightmode.model.processes import CURRENT
 from flightmode.operations.local.config_file import DEFAULT_CONFIG, certificate_in, known, text_of
 
-__all__ = ["DEFAULT_CONFIG", "ClusterDir", "place", "text_of"]
+__all__ = ["DEFAULT_CONFIG", "ClusterDir", "is_installed", "place", "text_of"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +68,17 @@ class ClusterDir:
         host = socket.gethostname().partition(".")[0].lower()
         return host if not fits and host in self.config.nodes else None
 
+    @property
+    def is_installed(self) -> bool:
+        """Whether this is the copy on one of the cluster's machines."""
+        return is_installed(self.path)
+
+    def find_own_machine(self) -> str | None:
+        """Return the node or the application's machine that this is, or None if that is unclear."""
+        apps, mine = self.config.provision.apps, _own_addresses()
+        fits = [name for name, each in apps.items() if canonical(each.host) in mine or name in mine]
+        return self.here() or (fits[0] if len(fits) == 1 else None)
+
     def locations(self, node: str) -> Locations:
         """The node's paths."""
         return locations_of(self.config, node)
@@ -106,6 +118,11 @@ def _own_addresses() -> set[str]:
     }
     own = {each for each in addresses if not each.startswith("127.") and each != "::1"}
     return own | {socket.gethostname().lower(), socket.getfqdn().lower()} - {"localhost"}
+
+
+def is_installed(path: Path) -> bool:
+    """Whether `provision` has put this flightmode.toml here.  It is not the operator's then."""
+    return os.path.realpath(path) == str(DEFAULT_CONFIG) and os.path.exists(CURRENT)
 
 
 def place(path: Path) -> ClusterDir:

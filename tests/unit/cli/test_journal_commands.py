@@ -21,7 +21,7 @@ from flightmode.model.lsn import NOWHERE
 from flightmode.model.server import Run
 from flightmode.model.view import Job, JobKind
 from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.logs import log_file
+from flightmode.operations.logs.local import log_file
 from flightmode.operations.why import that_matter
 from flightmode.store import codec
 from tests.unit.commands import flightmode, local

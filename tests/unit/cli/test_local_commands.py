@@ -253,16 +253,9 @@ def test_a_hint_is_about_the_cluster_that_was_named(
     made: Path, capsys: Capsys, option: str
 ) -> None:
     path = made / "flightmode.toml"
-    ran = flightmode(capsys, "logs", *(word.format(path) for word in option.split()))
-    assert "can't tell which node this machine is" in ran.err
+    ran = flightmode(capsys, "logs", "-n", "x", *(word.format(path) for word in option.split()))
+    assert "choose from: ams, fra, wit" in ran.err
     assert f"hint: flightmode status --config {path}" in ran.err
-
-
-def test_the_log_of_another_machine_is_looked_for_there(made: Path, capsys: Capsys) -> None:
-    ran = flightmode(capsys, "logs", "--postgres", "--node", "fra", "--config", local(made))
-    assert ran.status == 64
-    assert "the logs of fra are on its own machine" in ran.err
-    assert "hint: ssh root@" in ran.err
 
 
 def test_on_a_node_the_log_of_another_is_not_its_own(
@@ -367,7 +360,7 @@ def test_a_witness_has_no_fence(made: Path) -> None:
         fence_argv(place(local(made)), "wit", root=True, postgres_uid=1)
 
 
-@pytest.mark.parametrize("verb", ["agent", "fence", "logs"])
+@pytest.mark.parametrize("verb", ["agent", "fence"])
 def test_a_verb_of_a_node_asks_which_one(made: Path, capsys: Capsys, verb: str) -> None:
     ran = flightmode(capsys, verb, "--config", made / "flightmode.toml")
     assert ran.status == 64

@@ -123,8 +123,6 @@ def test_only_root_on_the_application_s_machines_gets_the_secrets(
     url = f"postgresql://app:{read_secret(toml.parent / 'secrets', 'app')}@127.0.0.1:6432/app"
     assert {f'DATABASE_URL="{url}"', 'PORT="8123"'} < {*file.content.decode().splitlines()}
 
-    ran = flightmode(capsys, "logs", "--app", "--node", "fra", "--config", toml, "--json")
-    assert ran.error["hint"].endswith("logs --app")
     ran = flightmode(capsys, "logs", "--app", "--node", "ams", "--config", toml, "--json")
     assert "choose from: fra" in ran.error["message"]
 

@@ -144,9 +144,6 @@ def test_a_lost_directory_is_regained_with_the_entry_s_files(site: Path, tmp_pat
 
 
 def test_logs_says_where_an_entry_s_log_is(site: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    ran = flightmode(capsys, "logs", "--entry", "--node", "fra", "--config", site, "--json")
-    assert place(site).host_of("fra") in ran.error["hint"]
-    assert ran.error["hint"].endswith("logs --entry")
     ran = flightmode(capsys, "logs", "--entry", "--node", "wit", "--config", site, "--json")
     assert "choose from: ams, fra" in ran.error["message"]
 

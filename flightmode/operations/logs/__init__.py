@@ -1,0 +1,1 @@
+"""The logs of the services and of the application: `flightmode logs`."""

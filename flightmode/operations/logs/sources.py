@@ -1,0 +1,139 @@
+"""Which logs there are, which machines have them, and the commands that print them.  Pure."""
+
+import inspect
+import json
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from shlex import join
+from typing import Final
+
+from flightmode.config import Config, locations_of
+from flightmode.config.app import app_machines
+from flightmode.config.cache import cache_clients
+from flightmode.config.site import entry_machines
+from flightmode.errors import NoEntry, RequestWrong
+from flightmode.model import cache
+from flightmode.model.app import PRODUCTION
+from flightmode.model.member import NodeKind
+from flightmode.operations.logs import postgres_file
+from flightmode.provision.desired import AGENT, ETCD, FENCE, PROXY, STEWARD
+from flightmode.provision.entry_units import CONTROLLER, HAPROXY
+
+ANCHOR: Final = b"anchor "
+"""Marks the journal's newest entry of any unit.  An empty log is followed from there."""
+_JOURNAL: Final = (
+    *("journalctl", "--no-pager", "--quiet", "--all", "--output=json"),
+    "--output-fields=MESSAGE,UNIT,_PID,_SYSTEMD_UNIT",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class LogSource:
+    """One kind of log."""
+
+    name: str
+    option: str
+    """What the user types for it."""
+    machines: tuple[str, ...]
+    filters: tuple[str, ...]
+    """Options for journalctl.  Empty for PostgreSQL, which writes a file."""
+
+
+@dataclass(frozen=True, slots=True)
+class LogPeriod:
+    """Which of the past lines are wanted."""
+
+    count: int | None
+    """Only so many of the newest.  None: all."""
+    since_s: float = 0.0
+
+
+def find_source(config: Config, name: str, worker: str | None = None) -> LogSource:
+    """Return the log of that name, such as `agent`.  Raises RequestWrong, NoEntry."""
+    if name == "app":
+        return _find_app_source(config, worker)
+    nodes, apps = tuple(config.nodes), app_machines(config)
+    databases = tuple(each for each in nodes if config.nodes[each].kind is NodeKind.DATABASE)
+    proxies = (*config.provision.apps, *apps, *entry_machines(config))
+    caches = (*nodes, *cache_clients(config)) if cache_clients(config) else ()
+    machines, units = {
+        "agent": (nodes, (AGENT,)),
+        "steward": (nodes, (STEWARD,)),
+        "etcd": (nodes, (ETCD,)),
+        "fence": (databases, (FENCE,)),
+        "postgres": (databases, ()),
+        "proxy": (proxies or databases, (PROXY,)),
+        "entry": (entry_machines(config), (HAPROXY, CONTROLLER)),
+        "cache": (caches, (cache.SERVER, cache.SENTINEL, cache.PROXY)),
+        "jobs": (apps if config.jobs else (), ()),
+    }[name]
+    if not machines:
+        text = f"flightmode.toml has no [{name}]"
+        raise NoEntry(text) if name == "entry" else RequestWrong(text, hint="flightmode logs -h")
+    option = "" if name == "agent" else f"--{name}"
+    # Each run of a job has a new unit, and journalctl expands a pattern only when it starts.
+    filters = ("--identifier=flightmode-jobs",) if name == "jobs" else _select_units(units)
+    return LogSource(name, option, tuple(dict.fromkeys(machines)), filters)
+
+
+def _select_units(units: Iterable[str]) -> tuple[str, ...]:
+    return tuple(f"--unit={each}" for each in units)
+
+
+def _find_app_source(config: Config, worker: str | None) -> LogSource:
+    machines, workers = app_machines(config), config.app.workers
+    if not machines:
+        raise RequestWrong("flightmode.toml has no [app]", hint="flightmode deploy --help")
+    if worker is None:
+        units = (PRODUCTION.web_unit, *(PRODUCTION.name_unit(f"worker-{e}") for e in workers))
+        return LogSource("app", "--app", machines, _select_units(units))
+    if worker not in workers:
+        there = f"choose from: {', '.join(workers)}" if workers else "[app.workers] is empty"
+        raise RequestWrong(f"there is no worker {worker!r}; {there}", hint="flightmode logs --app")
+    unit = PRODUCTION.name_unit(f"worker-{worker}")
+    return LogSource("app", f"--worker {worker}", machines, _select_units([unit]))
+
+
+def choose_machines(source: LogSource, asked: str | None) -> Sequence[str]:
+    """Return the machine that was asked for, or all.  Raises RequestWrong."""
+    if asked is None:
+        return source.machines
+    if asked not in source.machines:
+        lacks = {"app": "runs no application", "entry": "has no web entry"}
+        what = lacks.get(source.name, f"has no {source.name}")
+        raise RequestWrong(f"{asked!r} {what}; choose from: {', '.join(source.machines)}")
+    return [asked]
+
+
+def list_past(config: Config, source: LogSource, machine: str, period: LogPeriod) -> str:
+    """Return a command that prints past lines.  Some may be older than the period."""
+    if not source.filters:
+        return _read_file(config, machine, [period.count, period.since_s])
+    # With both limits, Debian 12's journalctl would keep the first lines.
+    limit = f"--since=@{max(1, int(period.since_s))}"
+    limit = limit if period.count is None else f"--lines={period.count}"
+    anchor = f'printf "{ANCHOR.decode()}%s\\n" "$({join([*_JOURNAL, "--lines=1"])})"'
+    return f"{anchor}\nexec {_read_journal(source, limit)}"
+
+
+def follow_from(config: Config, source: LogSource, machine: str, cursor: str) -> str:
+    """Return a command that prints each line after the cursor, and perhaps the cursor's own.
+
+    `--after-cursor` would skip another line if a power cut has taken the cursor's.
+    """
+    if not source.filters:
+        return _read_file(config, machine, cursor)
+    start = [f"--cursor={cursor}"] if cursor else []
+    return f"exec {_read_journal(source, '--follow', '--no-tail', *start)}"
+
+
+def _read_journal(source: LogSource, *options: str) -> str:
+    return join([*_JOURNAL, *source.filters, *options])
+
+
+def _read_file(config: Config, node: str, asked: object) -> str:
+    """The file's directory belongs to PostgreSQL's user, who could put a link there."""
+    path = str(locations_of(config, node).postgres_log)
+    program = ["/usr/bin/python3", "-I", "-c", inspect.getsource(postgres_file)]
+    words = ["runuser", "-u", config.postgres.user, "--", *program, path, json.dumps(asked)]
+    return f"cd / && exec {join(words)}"
