@@ -5,15 +5,18 @@ import shlex
 import sys
 import traceback
 from collections.abc import Sequence
-from itertools import zip_longest
-from typing import Annotated, Any, NoReturn
+from itertools import takewhile, zip_longest
+from typing import Annotated, Any, Final, NoReturn
 
 import typer
 
+from flightmode.cli.exit_status import CommandExit, choose_status
 from flightmode.cli.verbs import Verbs
 from flightmode.errors import FlightmodeError, StepFailed, Unforeseen
 from flightmode.signals import reset_signals
 from flightmode.version import exact
+
+_USAGE: Final = 2
 
 app = typer.Typer(
     name="flightmode",
@@ -50,6 +53,10 @@ def run(argv: Sequence[str] | None = None) -> None:
     words = list(sys.argv[1:] if argv is None else argv)
     try:
         app(args=words, prog_name="flightmode")
+    except SystemExit as ended:
+        if ended.code == _USAGE and not isinstance(ended, CommandExit):
+            sys.exit(choose_status(words, _USAGE))
+        raise
     except Exception as failure:
         fail(failure, words)
 
@@ -59,16 +66,17 @@ def fail(failure: Exception, words: Sequence[str]) -> NoReturn:
 
     An unexpected exception is reported as FM599, with its traceback.
     """
+    as_json = "--json" in takewhile(lambda word: word != "--", words)
     if not isinstance(failure, FlightmodeError):
         unforeseen = Unforeseen("".join(traceback.format_exception_only(failure)).strip())
-        _tell(unforeseen, traceback.format_exception(failure), as_json="--json" in words)
-        sys.exit(unforeseen.exit_status)
+        _tell(unforeseen, traceback.format_exception(failure), as_json=as_json)
+        sys.exit(choose_status(words, unforeseen.exit_status))
     if isinstance(failure, StepFailed) and failure.hint_text == StepFailed.hint:
         # Verbs that run steps resume where they stopped, so the hint is the same command again.
         failure.hint_text = shlex.join(["flightmode", *words])
     failure.hint_text = _of_the_same(failure.hint_text, words)
-    _tell(failure, (), as_json="--json" in words)
-    sys.exit(failure.exit_status)
+    _tell(failure, (), as_json=as_json)
+    sys.exit(choose_status(words, failure.exit_status))
 
 
 def _of_the_same(hint: str, words: Sequence[str]) -> str:

@@ -114,6 +114,7 @@ _PLACES: Final = (
     ("Act", "resume", "pause:resume"),
     ("Act", "deploy", "deploy:deploy"),
     ("Act", "rollback", "deploy:rollback"),
+    ("Act", "run", "run:run"),
     ("Act", "drain", "entry:drain"),
     ("Act", "undrain", "entry:undrain"),
     ("Act", "maintenance", "entry:maintenance"),

@@ -21,7 +21,8 @@ def with_app(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
     units = app_units(config).items()
     return replace(
         host,
-        packages=tuple(dict.fromkeys((*host.packages, *config.app.packages))),
+        # `flightmode run` needs D-Bus, which a minimal image lacks.
+        packages=tuple(dict.fromkeys((*host.packages, "dbus", *config.app.packages))),
         directories={
             **host.directories,
             **dict.fromkeys((app.DIRECTORY, app.ROOT, app.RELEASES), _ROOT_S),

@@ -1,5 +1,7 @@
 """The interface to a remote host."""
 
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -30,3 +32,27 @@ class Remote(Protocol):
 
     async def close(self) -> None:
         """Let go.  May be repeated."""
+
+
+@dataclass(frozen=True, slots=True)
+class Dialogue:
+    """The input and the output of a running command."""
+
+    write: Callable[[bytes], None]
+    """Never fails.  Reading shows that the command or the link has ended."""
+    read_line: Callable[[], Awaitable[bytes]]
+    """Returns nothing at the end.  The command's errors are among the lines."""
+
+
+class Shell(Remote, Protocol):
+    """A host on which commands can also be interactive."""
+
+    def converse(self, command: str) -> AbstractAsyncContextManager[Dialogue]:
+        """Start a shell command.  Its input ends with the block."""
+
+    async def attach(self, command: str, interrupt: Callable[[], None]) -> None:
+        """Run a shell command with our standard input and output.
+
+        Without a terminal, the first Ctrl-C calls `interrupt`.  A second one exits with 130, and a
+        closed output with 141.
+        """

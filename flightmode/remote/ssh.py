@@ -34,7 +34,8 @@ with warnings.catch_warnings():
     import asyncssh
 
 Process: TypeAlias = "asyncssh.SSHClientProcess[bytes]"
-Output: TypeAlias = "asyncssh.SSHReader[bytes]"
+SshInput: TypeAlias = "asyncssh.SSHWriter[bytes]"
+SshOutput: TypeAlias = "asyncssh.SSHReader[bytes]"
 SSH_ERRORS = (asyncssh.Error, OSError)
 
 CONNECT_S = 15.0

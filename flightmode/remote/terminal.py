@@ -1,21 +1,35 @@
 """Connects a command on a host to our standard input and output, as `ssh` does."""
 
 import asyncio
+import errno
 import os
+import select
 import signal
+import sys
 import termios
 import threading
 import tty
-from collections.abc import Iterator
+from asyncio.subprocess import Process as LocalProcess
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import CancelledError
-from contextlib import ExitStack, contextmanager, suppress
-from typing import Final
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from itertools import count
+from typing import Final, TypeAlias
 
 from flightmode.errors import HostUnreachable
-from flightmode.remote.ssh import SSH_ERRORS, Output, Process, SshHost
+from flightmode.remote.port import Dialogue
+from flightmode.remote.ssh import SSH_ERRORS, Process, SshHost, SshInput, SshOutput
+
+Input: TypeAlias = "SshInput | asyncio.StreamWriter"
+Output: TypeAlias = "SshOutput | asyncio.StreamReader"
 
 _CHUNK: Final = 1 << 16
 _BY_SIGNAL: Final = 128
+
+
+def has_terminal() -> bool:
+    """Whether our input and our output are both a terminal."""
+    return os.isatty(0) and os.isatty(1)
 
 
 async def attach(host: SshHost, command: str) -> int:
@@ -23,10 +37,8 @@ async def attach(host: SshHost, command: str) -> int:
 
     It gets a terminal only if our input and output are one, so piped bytes pass unchanged.
     """
-    has_terminal = os.isatty(0) and os.isatty(1)
-    kind = os.environ.get("TERM", "dumb") if has_terminal else None
-    process = await host.start(command, kind, _size() if has_terminal else (0, 0))
-    loop, ended_by = asyncio.get_running_loop(), list[int]()
+    process = await _start_session(host, command)
+    ended_by = list[int]()
 
     def interrupt() -> None:
         # An sshd may ignore signals, so a second Ctrl-C closes the session.
@@ -36,31 +48,119 @@ async def attach(host: SshHost, command: str) -> int:
             ended_by.append(signal.SIGINT)
             process.send_signal("INT")
 
-    def resize() -> None:
-        process.change_terminal_size(*_size())
-
-    with ExitStack() as stack:
-        if has_terminal:
-            stack.enter_context(_raw())
-            loop.add_signal_handler(signal.SIGWINCH, resize)
-            stack.callback(loop.remove_signal_handler, signal.SIGWINCH)
-        loop.add_signal_handler(signal.SIGINT, interrupt)
-        stack.callback(loop.remove_signal_handler, signal.SIGINT)
-        # A thread can read files, pipes and terminals alike, and leaves them in blocking mode.
-        threading.Thread(target=_send_input, args=(process, loop), daemon=True).start()
-        try:
-            await asyncio.gather(_copy(process.stdout, 1), _copy(process.stderr, 2))
-            await process.wait_closed()
-        except BrokenPipeError:
-            return _BY_SIGNAL + signal.SIGPIPE
-        except SSH_ERRORS as wrong:
-            raise HostUnreachable(f"{host.name}: lost the SSH connection: {wrong}") from None
+    try:
+        await _relay_session(host, process, interrupt)
+    except BrokenPipeError:
+        return _BY_SIGNAL + signal.SIGPIPE
     status = process.returncode
     if status is None and not ended_by:
         raise HostUnreachable(f"{host.name}: lost the SSH connection")
     if status is None:
         return _BY_SIGNAL + ended_by[0]
     return status if status >= 0 else _BY_SIGNAL - status
+
+
+class SshShell:
+    """A host over SSH; a `Shell`."""
+
+    def __init__(self, host: SshHost) -> None:
+        self._host = host
+        self.run, self.put, self.close = host.run, host.put, host.close
+
+    @asynccontextmanager
+    async def converse(self, command: str) -> AsyncIterator[Dialogue]:
+        process = await self._host.start(f"exec 2>&1\n{command}", None, (0, 0))
+
+        def write(data: bytes) -> None:
+            with suppress(*SSH_ERRORS):
+                process.stdin.write(data)
+
+        async def read_line() -> bytes:
+            try:
+                return await process.stdout.readline()
+            except SSH_ERRORS as wrong:
+                raise _describe_loss(self._host, wrong) from None
+
+        try:
+            yield Dialogue(write, read_line)
+        finally:
+            process.close()
+
+    async def attach(self, command: str, interrupt: Callable[[], None]) -> None:
+        process = await _start_session(self._host, command)
+        with _exit_when_abandoned(interrupt) as handler:
+            await _relay_session(self._host, process, handler)
+        if process.returncode is None:
+            raise HostUnreachable(f"{self._host.name}: lost the SSH connection")
+
+
+async def relay_streams(process: LocalProcess, interrupt: Callable[[], None]) -> None:
+    """Connect the three pipes of a child to our streams, as `Shell.attach` describes."""
+    assert process.stdin is not None
+    assert process.stdout is not None
+    assert process.stderr is not None
+    with _exit_when_abandoned(interrupt) as handler:
+        await _relay(process.stdin, process.stdout, process.stderr, handler)
+        await process.wait()
+
+
+@contextmanager
+def _exit_when_abandoned(interrupt: Callable[[], None]) -> Iterator[Callable[[], None]]:
+    """Yield a handler for Ctrl-C.  Exit after the second one, or if our reader has gone."""
+    task, presses = asyncio.current_task(), count(1)
+
+    def handle() -> None:
+        if next(presses) == 1:
+            interrupt()
+        elif task is not None:
+            task.cancel()
+
+    try:
+        yield handle
+    except BrokenPipeError:
+        raise SystemExit(_BY_SIGNAL + signal.SIGPIPE) from None
+    except asyncio.CancelledError:
+        if next(presses) <= 2:
+            raise
+        raise SystemExit(_BY_SIGNAL + signal.SIGINT) from None
+
+
+async def _start_session(host: SshHost, command: str) -> Process:
+    if has_terminal():
+        return await host.start(command, os.environ.get("TERM", "dumb"), _size())
+    return await host.start(command, None, (0, 0))
+
+
+async def _relay_session(host: SshHost, process: Process, interrupt: Callable[[], None]) -> None:
+    """Pass bytes and the window's size on.  Raises BrokenPipeError, HostUnreachable."""
+    loop = asyncio.get_running_loop()
+    with ExitStack() as stack:
+        if has_terminal():
+            stack.enter_context(_raw())
+            loop.add_signal_handler(signal.SIGWINCH, lambda: process.change_terminal_size(*_size()))
+            stack.callback(loop.remove_signal_handler, signal.SIGWINCH)
+        try:
+            await _relay(process.stdin, process.stdout, process.stderr, interrupt)
+            await process.wait_closed()
+        except BrokenPipeError:
+            raise
+        except SSH_ERRORS as wrong:
+            raise _describe_loss(host, wrong) from None
+
+
+async def _relay(stdin: Input, out: Output, err: Output, interrupt: Callable[[], None]) -> None:
+    loop = asyncio.get_running_loop()
+    loop.add_signal_handler(signal.SIGINT, interrupt)
+    # A thread can read files, pipes and terminals alike, and leaves them in blocking mode.
+    threading.Thread(target=_send_input, args=(stdin, loop), daemon=True).start()
+    try:
+        await asyncio.gather(_copy(out, 1), _copy(err, 2))
+    finally:
+        loop.remove_signal_handler(signal.SIGINT)
+
+
+def _describe_loss(host: SshHost, wrong: Exception) -> HostUnreachable:
+    return HostUnreachable(f"{host.name}: lost the SSH connection: {wrong}")
 
 
 def _size() -> tuple[int, int]:
@@ -79,20 +179,34 @@ def _raw() -> Iterator[None]:
         termios.tcsetattr(0, termios.TCSADRAIN, before)
 
 
-def _send_input(process: Process, loop: asyncio.AbstractEventLoop) -> None:
+def _send_input(stdin: Input, loop: asyncio.AbstractEventLoop) -> None:
     async def send(data: bytes) -> None:
         if data:
-            process.stdin.write(data)
-            await process.stdin.drain()
+            stdin.write(data)
+            await stdin.drain()
         else:
-            process.stdin.write_eof()
+            stdin.write_eof()
 
     # The command may end before its input does.  Its exit status then says why.
     with suppress(RuntimeError, CancelledError, *SSH_ERRORS):
         data = None
         while data != b"":
-            data = os.read(0, _CHUNK)
+            data = _read_input()
             asyncio.run_coroutine_threadsafe(send(data), loop).result()
+
+
+def _read_input() -> bytes:
+    """Wait for input.  One that can't be read has ended: `nohup` opens it for writing only."""
+    while sys.__stdin__ is not None:
+        try:
+            return os.read(0, _CHUNK)
+        except BlockingIOError:
+            select.select([0], [], [])
+        except OSError as wrong:
+            if wrong.errno != errno.EBADF:
+                raise
+            break
+    return b""
 
 
 async def _copy(output: Output, descriptor: int) -> None:

@@ -13,7 +13,6 @@ from flightmode.config.cache import cache_clients
 from flightmode.config.site import entry_machines
 from flightmode.errors import NoEntry, RequestWrong
 from flightmode.model import cache
-from flightmode.model.app import PRODUCTION
 from flightmode.model.member import NodeKind
 from flightmode.operations.logs import postgres_file
 from flightmode.provision.desired import AGENT, ETCD, FENCE, PROXY, STEWARD
@@ -85,12 +84,15 @@ def _find_app_source(config: Config, worker: str | None) -> LogSource:
     if not machines:
         raise RequestWrong("flightmode.toml has no [app]", hint="flightmode deploy --help")
     if worker is None:
-        units = (PRODUCTION.web_unit, *(PRODUCTION.name_unit(f"worker-{e}") for e in workers))
+        units = (
+            config.app.instance.web_unit,
+            *(config.app.instance.name_unit(f"worker-{e}") for e in workers),
+        )
         return LogSource("app", "--app", machines, _select_units(units))
     if worker not in workers:
         there = f"choose from: {', '.join(workers)}" if workers else "[app.workers] is empty"
         raise RequestWrong(f"there is no worker {worker!r}; {there}", hint="flightmode logs --app")
-    unit = PRODUCTION.name_unit(f"worker-{worker}")
+    unit = config.app.instance.name_unit(f"worker-{worker}")
     return LogSource("app", f"--worker {worker}", machines, _select_units([unit]))
 
 

@@ -1,0 +1,40 @@
+"""`flightmode run`: one command in the application's current release."""
+
+import os
+import shlex
+from typing import Annotated
+
+import typer
+
+from flightmode.cli.exit_status import CommandExit
+from flightmode.cli.options import ConfigPath
+from flightmode.cli.progress import reporter
+from flightmode.cli.show import err
+from flightmode.cli.signals import run_cancellable
+from flightmode.errors import RequestWrong
+from flightmode.operations.app.one_off import run_command
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, is_installed, place
+
+
+def run(
+    words: Annotated[
+        list[str], typer.Argument(metavar="-- COMMAND", help="The program and its arguments.")
+    ],
+    machine: Annotated[
+        str | None,
+        typer.Option(metavar="NAME", help="Default: one that works, and has the current release."),
+    ] = None,
+    config: ConfigPath = DEFAULT_CONFIG,
+) -> None:
+    """Run a command in your application's release, with its user, environment and sandbox.
+
+    For example: `flightmode run -- python manage.py createsuperuser`. No shell reads the words.
+    The command runs once, on one machine, and is stopped if the connection is lost.
+    Exit status: that of the command; 125 Flightmode itself has failed.
+    """
+    if is_installed(config) and os.geteuid() != 0:
+        named = [] if machine is None else ["--machine", machine]
+        again = shlex.join(["sudo", "flightmode", "run", *named, "--", *words])
+        raise RequestWrong("only root can start a command as the application", hint=again)
+    report = reporter(json=False, words=err)
+    raise CommandExit(run_cancellable(run_command(place(config), words, machine, report)))

@@ -1,0 +1,16 @@
+"""Keeps the exit status of the user's command in `flightmode run` apart from our own."""
+
+from collections.abc import Sequence
+from typing import Final
+
+RUN_FAILED: Final = 125
+"""`env`, `timeout` and `docker run` use the same number for a failure of their own."""
+
+
+class CommandExit(SystemExit):
+    """Ends `flightmode run` with the status of the user's command."""
+
+
+def choose_status(words: Sequence[str], usual: int) -> int:
+    """Return the exit status for a failure of our own in this command line."""
+    return RUN_FAILED if list(words[:1]) == ["run"] else usual

@@ -1,0 +1,227 @@
+"""`flightmode run` with a real shell.  tests/hosts/test_run_and_logs.py has the real systemd."""
+
+import os
+import signal
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from flightmode.errors import (
+    CommandCutOff,
+    CommandNotStarted,
+    HostUnreachable,
+    NoMachineToRunOn,
+)
+from flightmode.model.app import PRODUCTION
+from flightmode.operations.app import one_off_scripts
+from flightmode.operations.app.one_off import run_command
+from flightmode.operations.app.one_off_rule import Candidate, choose_machine
+from flightmode.operations.app.rule import Machine, OwnDrain, Record
+from flightmode.operations.local.cluster_dir import ClusterDir, place
+from flightmode.operations.local.progress import News
+from flightmode.provision.app_units import RUN_SCRIPT, sandbox
+from flightmode.remote.local import LocalHost
+from flightmode.remote.port import Dialogue, Ran, Shell
+from flightmode.store import codec
+from tests.unit.commands import flightmode
+from tests.unit.operations.app.scratch import Scratch
+
+Capfd = pytest.CaptureFixture[bytes]
+TOML = """
+[cluster]
+name = "main"
+[nodes.ams]
+host = "127.0.0.1"
+[nodes.fra]
+host = "127.0.0.2"
+[nodes.wit]
+host = "127.0.0.3"
+kind = "witness"
+[app]
+command = "serve"
+"""
+SYSTEMD_RUN = r"""#!/bin/bash
+printf '%s\n' "$@" >> "$MACHINE/asked"
+while [[ $1 == --* ]]; do
+    [[ $1 != --property=RuntimeDirectory=* ]] || mkdir "$MACHINE/${1##*=}"
+    [[ $1 != --property=BindsTo=* || ! -e $MACHINE/refuses ]] || exit 226
+    shift
+done
+for word; do [[ ${word//\$\$/} != *\$* ]] || { echo "systemd would expand $word"; exit 1; }; done
+exec "${@//\$\$/\$}"
+"""
+
+
+class ScratchShell(LocalHost):
+    """A machine in a directory, on which `release` is the current one."""
+
+    def __init__(self, home: Path, release: str, record: Record) -> None:
+        super().__init__(home.name)
+        self.scratch = Scratch(home)
+        self.scratch.program("bin/systemd-run", SYSTEMD_RUN)
+        self.scratch.program("bin/systemctl", "#!/bin/sh\n")
+        self.scratch.program("etc/run", RUN_SCRIPT)
+        (self.scratch.root / "releases" / release).mkdir(parents=True)
+        (self.scratch.root / "current").symlink_to(self.scratch.root / "releases" / release)
+        (self.scratch.root / "deploys.json").write_bytes(codec.dump(record))
+        self.before_lease: Callable[[], object] = lambda: None
+        self.is_lost_afterwards = False
+
+    def _move(self, command: str) -> str:
+        user, home = PRODUCTION.user, self.scratch.home
+        for old in (f"-o {user} ", f"chown {user} "):
+            command = command.replace(old, old.replace(user, str(os.geteuid())))
+        command = self.scratch.moved(command.replace("install -m 400", "install -m 600"))
+        return f"export MACHINE={home} PATH={home}/bin:/usr/bin:/bin\n{command}"
+
+    async def run(self, command: str, *, stdin: bytes | None = None, within_s: float = 60) -> Ran:
+        is_health_check = "python3" in command
+        return await super().run("true" if is_health_check else self._move(command))
+
+    @asynccontextmanager
+    async def converse(self, command: str) -> AsyncIterator[Dialogue]:
+        self.before_lease()
+        async with super().converse(self._move(command)) as dialogue:
+            yield dialogue
+
+    async def attach(self, command: str, interrupt: Callable[[], None]) -> None:
+        await super().attach(self._move(command), interrupt)
+        if self.is_lost_afterwards:
+            raise HostUnreachable("lost")
+
+
+class TwoShells:
+    """`ams` has missed the deploy of b."""
+
+    def __init__(self, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        (home / "flightmode.toml").write_text(TOML)
+        self.here, self.told = place(home / "flightmode.toml"), list[News]()
+        self.ams = ScratchShell(home / "ams", "a", Record(1, ("a",)))
+        self.fra = ScratchShell(home / "fra", "b", Record(2, ("a", "b")))
+        self.up = {"ams": self.ams, "fra": self.fra}
+        on = {"a": self.ams.scratch.home, "b": self.fra.scratch.home}
+        directory = property(lambda run: str(on[run.release] / run.lease))
+        monkeypatch.setattr(one_off_scripts.OneOff, "directory", directory)
+
+    async def run(self, *words: str, machine: str | None = None) -> int:
+        async def connect(_: ClusterDir, name: str) -> Shell:
+            if name not in self.up:
+                raise HostUnreachable(f"{name} is off")
+            return self.up[name]
+
+        return await run_command(self.here, words, machine, self.told.append, connect)
+
+
+@pytest.fixture
+def two(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> TwoShells:
+    return TwoShells(tmp_path, monkeypatch)
+
+
+async def test_words_stay_words_and_the_streams_stay_apart(
+    two: TwoShells, capfdbinary: Capfd
+) -> None:
+    words = ["$HOME", "%n", "a 'b' \"c\"", "", "*", "x\ny", "\\", "`id`", os.fsdecode(b"\xff")]
+    script = 'printf "%s\\0" "$@"; basename "$PWD" >&2; exit 69'
+    assert await two.run("sh", "-c", script, "sh", *words) == 69
+    said = capfdbinary.readouterr()
+    assert (said.out, said.err) == (b"".join(os.fsencode(each) + b"\0" for each in words), b"b\n")
+    asked = (two.fra.scratch.home / "asked").read_text()
+    for line in sandbox(two.here.config).splitlines():
+        assert two.fra.scratch.moved(f"--property={line}\n") in asked
+    assert "--property=BindsTo=flightmode-lease-" in asked
+    assert "`id`" not in asked
+
+
+async def test_a_killed_or_missing_program_has_the_status_that_a_shell_gives(
+    two: TwoShells, capfdbinary: Capfd
+) -> None:
+    assert await two.run("sh", "-c", "kill $$") == 128 + signal.SIGTERM
+    assert capfdbinary.readouterr().err == b""
+    assert await two.run("A=1", "true") == 127
+
+
+async def test_a_command_that_systemd_stops_is_no_success(two: TwoShells) -> None:
+    with pytest.raises(CommandCutOff):
+        await two.run("sh", "-c", "kill $PPID; exit 0")
+
+
+async def test_after_a_lost_connection_the_command_is_not_repeated(
+    two: TwoShells, tmp_path: Path
+) -> None:
+    two.fra.is_lost_afterwards = True
+    with pytest.raises(CommandCutOff, match="some or all of its work"):
+        await two.run("sh", "-c", f"echo ran >> {tmp_path}/runs")
+    assert (tmp_path / "runs").read_text() == "ran\n"
+
+
+async def test_a_failure_of_systemd_is_not_the_command_s(two: TwoShells) -> None:
+    (two.fra.scratch.home / "refuses").touch()
+    with pytest.raises(CommandNotStarted, match="systemd on fra"):
+        await two.run("true")
+
+
+async def test_a_release_that_a_deploy_may_be_deleting_is_not_entered(two: TwoShells) -> None:
+    two.fra.before_lease = (two.fra.scratch.root / "current").unlink
+    with pytest.raises(CommandNotStarted, match="a deploy has just changed the release"):
+        await two.run("true")
+
+
+async def test_a_machine_that_is_off_is_named(two: TwoShells) -> None:
+    del two.up["ams"]
+    assert await two.run("true") == 0
+    assert "ams is off" in str(two.told)
+    del two.up["fra"]
+    with pytest.raises(NoMachineToRunOn, match="fra is off"):
+        await two.run("true")
+
+
+async def test_the_user_may_name_the_machine(two: TwoShells, capfdbinary: Capfd) -> None:
+    assert await two.run("pwd", machine="ams") == 0
+    assert capfdbinary.readouterr().out.endswith(b"/ams/app/releases/a\n")
+
+
+def test_the_best_machine_with_the_good_release_is_chosen() -> None:
+    record = Record(2, ("a", "b"))
+
+    def offer(name: str, release: str = "b", of: Record = record) -> Candidate:
+        return Candidate(Machine(name, release, has_passed=True), of, True, True)
+
+    def choose(*candidates: Candidate) -> str | None:
+        chosen = choose_machine(candidates)
+        return None if chosen is None else chosen.name
+
+    old, sick = offer("old", "a", Record(1, ("a",))), replace(offer("sick"), is_healthy=False)
+    assert choose(old, sick) == "sick"
+    assert choose(sick, offer("well")) == "well"
+    assert choose(replace(offer("cut"), has_proxy=False), sick) == "sick"
+    drains = replace(record, serial=3, drains=(OwnDrain("drained", 0),))
+    assert choose(offer("drained", of=drains), offer("well")) == "well"
+    deploying = replace(record, serial=3, target="c")
+    new = offer("new", "c", deploying)
+    assert (choose(new, sick), choose(new, old)) == ("sick", "new")
+    assert choose(replace(new, machine=Machine("new", "c")), old) is None
+    assert choose(offer("bare", "", Record())) is None
+
+
+@pytest.mark.parametrize(
+    "words", [(), ("--no-such-option", "true"), ("--machine", "wit", "--", "true", "--json")]
+)
+def test_our_own_failures_have_one_status(
+    two: TwoShells, capsys: pytest.CaptureFixture[str], words: tuple[str, ...]
+) -> None:
+    ran = flightmode(capsys, "run", "--config", two.here.path, *words)
+    assert (ran.status, ran.out) == (125, "")
+    assert not ran.err.startswith("{")
+
+
+def test_the_command_s_status_2_is_no_usage_error(
+    two: TwoShells, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def exit_with_2(*_: object) -> int:
+        return 2
+
+    monkeypatch.setattr("flightmode.cli.commands.run.run_command", exit_with_2)
+    assert flightmode(capsys, "run", "--config", two.here.path, "true").status == 2
