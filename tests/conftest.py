@@ -33,6 +33,8 @@ if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
 os.environ["FLIGHTMODE_WRAP"] = "0"
 # This machine and the test hosts have Debian 12's PostgreSQL.
 os.environ["FLIGHTMODE_NEW_POSTGRES"] = "15"
+# Stories read the steps of `provision`, and a failed test needs them in its log.
+os.environ["FLIGHTMODE_VERBOSE"] = "1"
 
 # No deadline, because a busy machine makes any example slow. Each run tries the same examples.
 settings.register_profile("flightmode", deadline=None, derandomize=True)

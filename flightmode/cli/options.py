@@ -6,15 +6,18 @@ from typing import Annotated
 
 import typer
 
-from flightmode.operations.local.config_file import choose_default_config
+from flightmode.operations.local.config_file import DEFAULT_CONFIG, choose_default_config
 
 
 def _find_config(context: typer.Context, option: typer.CallbackParam, path: Path) -> Path:
     source = context.get_parameter_source(option.name or "")
-    if source is None or source.name != "DEFAULT":
-        return path
+    return find_default_config() if source is not None and source.name == "DEFAULT" else path
+
+
+def find_default_config() -> Path:
+    """Return the file for a command without --config, and name one that was found nearby."""
     found = choose_default_config()
-    if found != path and sys.stderr.isatty():
+    if found != DEFAULT_CONFIG and sys.stderr.isatty():
         print(f"using {str(found)!r}", file=sys.stderr)
     return found
 

@@ -16,7 +16,9 @@ from typing import Any, Final
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from flightmode.cli.options import find_default_config
 from flightmode.daemon.skip_rich import colourless
+from flightmode.operations.local.config_file import DEFAULT_CONFIG
 
 _STARTED: Final = "Started by systemd"
 
@@ -66,7 +68,7 @@ def _spared(options: list[Any]) -> list[Any]:
 
 def _value_of(option: Any, context: Any, value: Any) -> Any:
     if option.name == "config" and isinstance(value, str | Path):
-        return Path(value)
+        return find_default_config() if value is DEFAULT_CONFIG else Path(value)
     if value is not None or option.required or option.multiple or option.nargs != 1:
         return type(option).process_value(option, context, value)
     return option.callback(context, option, None) if option.callback else None

@@ -3,10 +3,12 @@
 import asyncio
 import sys
 from collections.abc import Collection, Sequence
+from contextlib import nullcontext
 from typing import Annotated
 
 import typer
 
+from flightmode.cli.machine_progress import shorten_steps
 from flightmode.cli.options import AsJson, BackupsOf, ConfigPath, DuringFlight
 from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out
@@ -57,26 +59,32 @@ Updates = Annotated[
         show_default=False,
     ),
 ]
+OnlyPlans = Annotated[
+    bool, typer.Option("--plan", help="Only show what would be done. Changes nothing.")
+]
+StartsFromBackup = Annotated[
+    bool, typer.Option("--from-backup", help="Start a new cluster from its backups.")
+]
+Wait = Annotated[
+    float, typer.Option("--wait", help="Seconds to wait until the cluster is healthy.")
+]
+Verbose = Annotated[
+    bool, typer.Option("--verbose", "-v", envvar="FLIGHTMODE_VERBOSE", help="Print every step.")
+]
 
 
 def provision(
     config: ConfigPath = DEFAULT_CONFIG,
     only: Only = None,
-    plan: Annotated[
-        bool, typer.Option("--plan", help="Only show what would be done. Changes nothing.")
-    ] = False,
-    from_backup: Annotated[
-        bool,
-        typer.Option("--from-backup", help="Start a new cluster from its backups."),
-    ] = False,
+    plan: OnlyPlans = False,
+    from_backup: StartsFromBackup = False,
     at: At = None,
     backups_of: BackupsOf = None,
     takes_traffic: TakesTraffic = False,
     runs_jobs: RunsJobs = False,
     updates: Updates = None,
-    wait_s: Annotated[
-        float, typer.Option("--wait", help="Seconds to wait until the cluster is healthy.")
-    ] = 120.0,
+    wait_s: Wait = 120.0,
+    verbose: Verbose = False,
     json: AsJson = False,
     during_flight: DuringFlight = False,
 ) -> None:
@@ -106,16 +114,18 @@ def provision(
         show_plan(asyncio.run(plans_of(here, names, report)), json=json)
         return
     asks = updates is None and not json and sys.stdin.isatty() and sys.stderr.isatty()
-    run = bring(
-        here,
-        names,
-        backup=backup,
-        updates=_agrees if asks else (lambda _: True) if updates else None,
-        during_flight=during_flight,
-        wait_s=wait_s,
-        report=report,
-    )
-    if asyncio.run(run) and updates is None and not asks:
+    with nullcontext(report) if verbose or json else shorten_steps(out, report) as show:
+        run = bring(
+            here,
+            names,
+            backup=backup,
+            updates=_agrees if asks else (lambda _: True) if updates else None,
+            during_flight=during_flight,
+            wait_s=wait_s,
+            report=show,
+        )
+        is_new = asyncio.run(run)
+    if is_new and updates is None and not asks:
         report(
             "Debian's security updates were not installed. To install them: "
             f"flightmode upgrade --system --config {typed(here.path)}"

@@ -11,11 +11,13 @@ from typing import Any, Final
 from flightmode.config.site import domain_of
 from flightmode.errors import ProjectUnclear, RequestWrong
 from flightmode.operations.app.commit import read_project
+from flightmode.pki.authority import CA_DAYS, Authority
 from flightmode.pki.files import make_directory, write_private
 from flightmode.project.describe.description import Description
 from flightmode.project.describe.project import describe_project
 
 SECRETS_FILE: Final = "secrets/app.env"
+_PROXY_TLS: Final = {"tls_cert": "secrets/proxy.crt", "tls_key": "secrets/proxy.key"}
 _CACHE_MB: Final = 128
 """Fits the smallest database node."""
 
@@ -100,15 +102,21 @@ def build_app_tables(found: Description, project: Path, home: Path) -> dict[str,
         "app": {key: value for key, value in app.items() if value},
         "databases": {"app": {}},
         **({"cache": {"memory_mb": _CACHE_MB}} if found.uses_redis else {}),
+        **({"proxy": _PROXY_TLS} if found.requires_tls else {}),
     }
 
 
 def write_secrets(found: Description, home: Path) -> None:
-    """Create the secrets file, unless there is one.  Raises OSError."""
+    """Create the secrets file and the proxy's key, unless they exist.  Raises OSError."""
     path = home / SECRETS_FILE
     if not path.exists():
         make_directory(path.parent)
         write_private(path, "".join(f"{line}\n" for line in _render_secrets(found)))
+    if found.requires_tls and not (home / _PROXY_TLS["tls_key"]).exists():
+        # Only the same machine connects.  Nobody trusts this authority, so the key opens nothing.
+        leaf = Authority.create("proxy").issue_node("proxy", (), days=CA_DAYS)
+        write_private(home / _PROXY_TLS["tls_key"], leaf.key)
+        write_private(home / _PROXY_TLS["tls_cert"], leaf.certificate)
 
 
 def _render_secrets(found: Description) -> Iterator[str]:

@@ -13,7 +13,12 @@ DEFAULT_CONFIG: Final = Path("/etc/flightmode/flightmode.toml")
 
 
 def list_nearby_configs() -> list[Path]:
-    """Return the files that this user's `init` has made in the current directory, or just below."""
+    """Return the files that this user's `init` has made in the current directory, or just below.
+
+    There are none on a node, even if this user may not look into the node's own directory.
+    """
+    if os.path.exists(DEFAULT_CONFIG.parent):
+        return []
     names = sorted(glob("flightmode.toml") + glob("*/flightmode.toml"))
     made = (Path(each) for each in names if os.path.isdir(Path(each).with_name("operator")))
     return [each for each in made if each.is_file() and each.stat().st_uid == os.geteuid()]
@@ -21,8 +26,7 @@ def list_nearby_configs() -> list[Path]:
 
 def choose_default_config() -> Path:
     """Return this machine's own file, or else the only one nearby.  Raises ConfigMissing."""
-    # A node's directory counts even if this user may not look into it.
-    found = [] if os.path.exists(DEFAULT_CONFIG.parent) else list_nearby_configs()
+    found = list_nearby_configs()
     if found[1:]:
         text = f"there are several clusters here: {', '.join(map(str, found))}. Name one"
         raise ConfigMissing(text, hint=f"export FLIGHTMODE_CONFIG={typed(found[0].absolute())}")

@@ -18,6 +18,8 @@ class Description:
     frontend: dict[str, str] = field(default_factory=dict)
     environment: dict[str, str] = field(default_factory=dict)
     uses_redis: bool = False
+    requires_tls: bool = False
+    """Whether it refuses a database without TLS, as code for Heroku often does."""
 
     generated: list[str] = field(default_factory=list)
     """The secrets that may be any random text."""

@@ -1,6 +1,8 @@
 """Describes a whole project, by asking each reader in turn."""
 
+import re
 from collections.abc import Sequence
+from typing import Final
 
 from flightmode.project.describe import addresses, dangers, production
 from flightmode.project.describe.description import Description
@@ -15,7 +17,8 @@ from flightmode.project.describe.workers import describe_workers
 from flightmode.project.files import Project
 from flightmode.project.packages import list_packages
 
-_GIVEN = ("PORT", "DATABASE_URL", "CACHE_URL", "QUEUE_URL", "HOME", "PATH", "LANG", "USER")
+_REQUIRES_TLS: Final = re.compile(r"ssl_require\s*=\s*(?!False)\w|sslmode.{0,60}\brequire\b")
+_GIVEN: Final = ("PORT", "DATABASE_URL", "CACHE_URL", "QUEUE_URL", "HOME", "PATH", "LANG", "USER")
 """Flightmode or systemd sets these."""
 
 
@@ -46,6 +49,9 @@ def describe_project(
         variables += (Variable(name, "") for name in names)
     scheme = addresses.choose_scheme(packages, source)
     reads_database = addresses.describe_database(variables, scheme, found)
+    if _REQUIRES_TLS.search(source) or (django is not None and uses_heroku_helper(django)):
+        found.requires_tls = True
+        found.guesses.append("The project asks for TLS to its database, so [proxy] gets a key.")
     addresses.describe_redis(variables, packages, source, found)
     addresses.describe_site(variables, domains, found)
     production.describe_switches(variables, settings, found)

@@ -1,0 +1,94 @@
+"""`init --app`, and what `check` and `provision` then say about the project."""
+
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+import pytest
+import tomlkit
+
+from flightmode.cli.commands import provision
+from flightmode.config import parse
+from flightmode.operations.local.cluster_dir import place
+from flightmode.pki import write_private
+from flightmode.provision.app_environment import environment_of
+from flightmode.provision.named_files import read_named_files
+from tests.unit.commands import flightmode
+from tests.unit.operations.app.projects import commit
+from tests.unit.project.describe.shapes import DJANGO, FLASK
+
+NODES = ("--database=a=203.0.113.1", "--database=b=203.0.113.2", "--witness=w=203.0.113.3")
+TOML = Path("cluster/flightmode.toml")
+
+
+@pytest.fixture(autouse=True)
+def work_in_an_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("FLIGHTMODE_NEW_POSTGRES")
+    monkeypatch.delenv("FLIGHTMODE_CONFIG", raising=False)
+
+
+def test_the_files_need_no_edit_and_later_commands_find_them(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    commit(Path("hats"), {**FLASK, "hats/db.py": 'OPTIONS = {"sslmode": "require"}'})
+    site = ("--app=hats", "--domain=www.hats.co.uk", "--dns=cloudflare")
+    ran = flightmode(capsys, "init", "cluster", *NODES, *site)
+    assert "This is a Flask project" in ran.out
+    assert "flightmode provision\n" in ran.out
+    config = place(TOML).config
+    assert (config.cluster.postgres_major, config.entry.dns.zones) == (18, ("hats.co.uk",))
+    assert (config.app.check_path, config.app.run_once) == ("/", ("beat",))
+    variables = environment_of(config, TOML.parent.absolute())
+    assert variables["CELERY_BROKER_URL"] == variables["QUEUE_URL"]
+    assert len(variables["SECRET_KEY"]) == 64
+    assert variables["SECRET_KEY"] not in ran.out + TOML.read_text()
+    assert [bool(each.content) for each in read_named_files(config, TOML, "a")] == [True, True]
+    write_private(Path("cluster/secrets/dns"), "token")
+    ran = flightmode(capsys, "check", "--json")
+    assert ran.status == 0, ran.err
+    assert {each["level"] for each in ran.json["findings"]} == {"ok"}
+
+    without = TOML.read_text().replace("postgres_major = 18", "")
+    assert parse(without).cluster.postgres_major == 15
+    assert flightmode(capsys, "init", "second", "--postgres=17").status == 0
+    assert place(Path("second/flightmode.toml")).config.cluster.postgres_major == 17
+    for words in (["check"], ["passwords", "change"]):
+        assert "several clusters" in flightmode(capsys, *words, "--json").error["message"]
+    named = flightmode(capsys, "check", "--json", "--config=/etc/flightmode/flightmode.toml")
+    assert "there is no /etc" in named.error["message"]
+
+
+def test_check_finds_what_would_stop_a_deploy_or_make_it_unsafe(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def edit(**app: object) -> None:
+        document = tomlkit.parse(TOML.read_text()).unwrap()
+        TOML.write_text(tomlkit.dumps({**document, "app": document["app"] | app}))
+
+    commit(Path("hats"), DJANGO)
+    assert "Set MAIL_HOST in" in flightmode(capsys, "init", "cluster", "--app=hats").out
+    edit(environment={})
+    ran = flightmode(capsys, "check")
+    assert ran.status == 0
+    assert all(each in ran.out for each in ("variable MAIL_HOST", "STORE is not", "DEBUG is not"))
+    edit(python_packages=[])
+    ran = flightmode(capsys, "check")
+    assert (ran.status, 'write python_packages = ["gunicorn"]' in ran.out) == (78, True)
+    commit(Path("hats"), {".python-version": "2.7"})
+    assert "FM828" in flightmode(capsys, "check").out
+    monkeypatch.setattr(provision, "plans_of", AsyncMock(return_value=[]))
+    assert "deploy` will fail with FM828" in flightmode(capsys, "provision", "--plan").err
+
+
+def test_an_unknown_project_writes_nothing(capsys: pytest.CaptureFixture[str]) -> None:
+    commit(Path("hats"), {"requirements.txt": "six"})
+    assert flightmode(capsys, "init", "cluster", "--app=hats", "--json").error["code"] == "FM836"
+    assert flightmode(capsys, "init", "cluster", "--dns=cloudflare").status != 0
+    assert flightmode(capsys, "init", "cluster", "--domain=https://a.test/").status != 0
+    assert not TOML.parent.exists()
+
+
+def test_private_addresses_leave_an_edit_to_make(capsys: pytest.CaptureFixture[str]) -> None:
+    ran = flightmode(capsys, "init", "cluster", "--domain=a.test", "--json")
+    assert "10.0.0.1 is private" in ran.json["next"][0]
+    assert 'domains = ["a.test"]' in TOML.read_text()
