@@ -81,6 +81,8 @@ missing_browser() { command -v chromium >/dev/null || echo chromium; }
 
 missing_curl() { command -v curl >/dev/null || echo curl; }
 
+missing_npm() { command -v npm >/dev/null || echo npm; }
+
 missing_wrk() { command -v wrk >/dev/null || echo wrk; }
 
 missing_hosts() {
@@ -234,17 +236,18 @@ need_image() {
 # ------------------------------------------------------------------ the longer tiers
 
 need_extended() {
-    need servers peers browser curl router wrk
+    need servers peers browser curl router wrk npm
     need_node_driver
     need_promtool
     step "unpack Debian 13's pgBackRest" "can apt-get reach a mirror?" \
         as_root env -C "$ROOT" "$VENV/bin/python" -m hosts.pgbackrest
     need_conda postgresql=16 postgresql=17 postgresql=18 seaweedfs=4.18 ntfy=2.21.0
+    need_conda python=3.12 python=3.14
 }
 
 need_stories() {
     need servers hosts
-    need_conda seaweedfs=4.18 postgresql=18 pgvector=0.5.1 pgvector=0.8.1
+    need_conda seaweedfs=4.18 postgresql=18 pgvector=0.5.1 pgvector=0.8.1 python=3.12 python=3.14
     need_image
 }
 

@@ -25,7 +25,7 @@ class BuildFailed(ProvisionError):
 
     code = "FM822"
     exit_status = 65
-    hint = "flightmode deploy"
+    hint = "flightmode check"
 
 
 class MigrationFailed(ProvisionError):
@@ -33,7 +33,7 @@ class MigrationFailed(ProvisionError):
 
     code = "FM823"
     exit_status = 65
-    hint = "flightmode deploy"
+    hint = "git diff --stat HEAD~"
 
 
 class ReleaseUnhealthy(ProvisionError):

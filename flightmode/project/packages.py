@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 from packaging.utils import canonicalize_name
 
-from flightmode.errors import ProjectUnfit
+from flightmode.errors import LockStale, ProjectUnfit
 from flightmode.project import locks, requirements
 from flightmode.project.files import Project, find_table
 
@@ -14,6 +14,11 @@ def find_package_list(project: Project) -> str:
     """Return the file from which the packages are installed.  Raises ProjectUnfit."""
     if found := locks.find_locks(project):
         return found[0]
+    if stray := next(filter(project.has, locks.LOCK_FILES), ""):
+        raise LockStale(
+            f"{project.locate(stray)} is not used, because its directory belongs to a uv workspace."
+            "\nRun `uv lock`, and commit the workspace's uv.lock in its place."
+        )
     if file := requirements.find_requirements_file(project):
         return file
     if project.has("Pipfile") and not requirements.read_dependencies(project):

@@ -32,6 +32,11 @@ class PythonRange:
         allowed = SpecifierSet(self.specifier)
         return [n for n in _MINORS if any(f"3.{n}.{patch}" in allowed for patch in _PATCHES)]
 
+    def choose_minor(self) -> int:
+        """Return the one to download.  The oldest has the most wheels, but 3.11 is old enough."""
+        minors = self.list_minors()
+        return min((n for n in minors if n >= 11), default=minors[-1])
+
 
 def choose_python(project: Project) -> PythonRange:
     """Combine the first pinned version with every declared range.  Raises PythonUnfit."""
@@ -47,7 +52,11 @@ def choose_python(project: Project) -> PythonRange:
                 '\nWrite one like ">=3.12", and commit.'
             ) from None
     both = PythonRange(
-        ",".join(dict.fromkeys(each.specifier for each in ranges)),
+        ",".join(
+            dict.fromkeys(
+                str(one) for e in ranges for one in sorted(SpecifierSet(e.specifier), key=str)
+            )
+        ),
         " and ".join(dict.fromkeys(each.source for each in ranges)),
     )
     if not both.list_minors():

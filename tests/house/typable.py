@@ -36,6 +36,7 @@ PROGRAMS = [
     "ssh-keygen",
     "systemctl",
     "timedatectl",
+    "uv",
     "which",
 ]
 THEIRS = re.compile(rf"(?:sudo (?:-u \w+ )?)?(?:\./dev|{'|'.join(PROGRAMS)})( |$)")

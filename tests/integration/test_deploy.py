@@ -9,7 +9,6 @@ import socket
 import subprocess
 import tempfile
 import urllib.request
-import zipfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -27,18 +26,14 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
 from flightmode.provision.app_units import RUN_SCRIPT
 from flightmode.remote.port import Remote
+from tests.integration.build_bed import AS_USER, SYSTEMD_RUN, write_wheel
 from tests.unit.operations.app.projects import commit
-from tests.unit.operations.app.scratch import GID, NOBODY, UID, Scratch
+from tests.unit.operations.app.scratch import UID, Scratch
 from tests.unit.operations.app.two_machines import WITHOUT_ENTRY
 from tests.wait import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(300)]
 
-AS_USER = f"setpriv --reuid={UID} --regid={GID} --clear-groups" if UID == NOBODY else ""
-SYSTEMD_RUN = f"""#!/bin/sh
-while [ "${{1#--}}" != "$1" ]; do shift; done
-exec {AS_USER} "$@" >> $MACHINE/app/output.log 2>&1 9>&-
-"""
 SYSTEMCTL = f"""#!/bin/sh
 pid=$(cat $MACHINE/pid 2>/dev/null)
 runs() {{ [ -n "$pid" ] && grep -qs . /proc/$pid/cmdline; }}
@@ -66,18 +61,6 @@ TOML = WITHOUT_ENTRY.replace(
     'migrate = "migrate"',
     "migrate = 'sh migrate.sh'\nbuild = 'echo \"$(cat text) $(id -u)\" > page'",
 )
-
-
-def wheel(directory: Path, name: str, files: dict[str, bytes]) -> None:
-    info = f"{name}-0.10.dist-info"
-    files[f"{info}/METADATA"] = f"Metadata-Version: 2.1\nName: {name}\nVersion: 0.10\n".encode()
-    files[f"{info}/WHEEL"] = b"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
-    files[f"{info}/RECORD"] = "".join(f"{each},,\n" for each in files).encode()
-    with zipfile.ZipFile(directory / f"{name}-0.10-py3-none-any.whl", "w") as made:
-        for path, content in files.items():
-            member = zipfile.ZipInfo(path)
-            member.external_attr = 0o100755 << 16
-            made.writestr(member, content)
 
 
 @dataclass
@@ -132,8 +115,10 @@ def bed() -> Iterator[Bed]:
         for each in ("wheels", "uv", "shared"):
             (base / each).mkdir()
         (base / "shared").chmod(0o777)
-        wheel(base / "wheels", "hats", {"hats.py": b""})
-        wheel(base / "wheels", "uv", {"uv-0.10.data/scripts/uv": Path(find_uv_bin()).read_bytes()})
+        write_wheel(base / "wheels", "hats", {"hats.py": b""})
+        write_wheel(
+            base / "wheels", "uv", {"uv-0.10.data/scripts/uv": Path(find_uv_bin()).read_bytes()}
+        )
         (base / "pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {base}/wheels\n")
         (base / "uv/uv.toml").write_text(f'no-index = true\nfind-links = ["{base}/wheels"]\n')
         made = Bed(base, {each: machine_in(base, each) for each in ("ams", "fra")}, [])
@@ -167,7 +152,7 @@ async def test_a_project_is_built_migrated_taken_back_and_rolled_back(bed: Bed) 
     settings = {"XDG_CONFIG_DIRS": str(bed.base), "UV_NO_CACHE": "1"}
     lock = [find_uv_bin(), "lock", "--quiet", "--python", "/usr/bin/python3"]
     await asyncio.to_thread(subprocess.run, lock, cwd=bed.base / "shop", env=settings, check=True)
-    second = await bed.deploy(files | {"text": "two", "requirements.txt": "caps\n"})
+    second = await bed.deploy(files | {"text": "two"})
     assert bed.pages == {f"two {UID}"}
     kept = {each.name for each in (bed.machines["fra"].root / "releases").iterdir()}
     assert kept == {first.release, second.release}

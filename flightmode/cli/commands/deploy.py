@@ -69,6 +69,8 @@ def deploy(
         raise RequestWrong(text, hint="flightmode deploy --help")
     deploys.refuse_without_app()
     project = Path(*words) if words else deploys.here.config.app.project or Path()
+    if frontend := deploys.here.config.app.frontend:
+        deploys.report(f"building the front end: {frontend.command}")
     packed = pack(project, "HEAD" if commit is None else commit, deploys.here.config.app)
     deploys.report(f"release {packed.release}: {packed.subject}")
     if packed.caution:

@@ -1,6 +1,5 @@
 """Packs one git commit of the user's project."""
 
-import gzip
 import hashlib
 import io
 import posixpath
@@ -17,7 +16,8 @@ from flightmode.errors import ProjectUnfit
 from flightmode.model import cache
 from flightmode.model.app import HOME
 from flightmode.model.plural import counted
-from flightmode.operations.app.package_lists import left_out
+from flightmode.operations.app.archive import write_archive
+from flightmode.operations.app.frontend import build_frontend
 from flightmode.pki.passwords import BOTH, SECRETS
 from flightmode.project.build_plan import BuildPlan, plan_build
 from flightmode.project.files import Project
@@ -99,7 +99,7 @@ def _export_commit(project: Path, revision: str) -> _Export:
     commit = _text(project, f"the repository has no commit {revision!r}", *name)
     what = f"{project.absolute()} in commit {commit[:12]}"
     member = _find_member(project, commit, prefix)
-    root = project.resolve().joinpath(*(".." for _ in Path(member).parts))
+    root = _climb(project, member)
     listed = _text(root, f"{what} can't be read", "ls-tree", "-r", "-z", commit).split("\0")
     if not any(listed):
         raise ProjectUnfit(f"{what} has no files.\nCommit your project, or name its directory.")
@@ -142,11 +142,12 @@ def _check_export(export: _Export, app: Application) -> BuildPlan:
             f"{what} would arrive incomplete:\n  " + "\n  ".join(holes[:10]) + "\n"
             "Commit these files themselves, or install them as a package."
         )
-    if secret := _secret_in(tar):
+    _refuse_secrets(tar, what, "Your application")
+    output = export.project.locate(app.frontend.output) if app.frontend else ""
+    if output.partition("/")[0] in (".", "..") or output == export.project.directory:
         raise ProjectUnfit(
-            f"{what} contains the cluster's secrets, such as {secret}. Your application could "
-            "read them, and take the cluster over.\n"
-            "Remove the cluster's directory from git, add it to .gitignore, and commit."
+            f"`app.frontend.output` is no folder inside {what}.\n"
+            "Let the front end's build write into your project, and name that folder."
         )
     try:
         return plan_build(export.project, app.python_packages)
@@ -155,17 +156,43 @@ def _check_export(export: _Export, app: Application) -> BuildPlan:
 
 
 def pack(project: Path, revision: str, app: Application) -> Packed:
-    """Pack the project's directory as it is in that commit.  Raises ProjectUnfit."""
+    """Pack the project as it is in that commit.  Raises ProjectUnfit, FrontendFailed."""
     export = _export_commit(project, revision)
-    _check_export(export, app)
-    commit, what, tar = export.commit, export.what, export.tar
-    decides = (export.prefix, app.build, app.migrate, app.database)
-    recipe = hashlib.sha256("\0".join(decides).encode()).hexdigest()
+    plan, commit, what = _check_export(export, app), export.commit, export.what
+    recipe = _hash_words(export.prefix, app.build, app.migrate, app.database)[:4]
+    folder, files = "", dict[str, bytes]()
+    if app.frontend:
+        folder = export.project.locate(app.frontend.output)
+        top = _climb(project, export.prefix)
+        whole = _git(top, f"{what} can't be packed", "archive", "--format=tar", commit)
+        _refuse_secrets(whole, what, "The front end's build")
+        files = build_frontend(whole, export.prefix, app.frontend)
+    if files or app.python_packages:
+        # Two builds of one commit may differ.  One name must never stand for both.
+        sums = (f"{hashlib.sha256(data).hexdigest()} {name}" for name, data in files.items())
+        recipe += _hash_words(*app.python_packages, folder, *sums)[:8]
     subject = _text(project, f"{what} can't be read", "log", "-1", "--format=%s", commit, "--")
-    if why := left_out(tar):
-        raise ProjectUnfit(f"{what} {why}")
-    archive = gzip.compress(tar, compresslevel=3, mtime=0)
-    return Packed(f"{commit[:12]}-{recipe[:4]}", commit, subject, archive, _uncommitted(project))
+    archive = write_archive(export.tar, plan, folder, files)
+    caution = _uncommitted(_climb(project, export.project.directory))
+    return Packed(f"{commit[:12]}-{recipe}", commit, subject, archive, caution)
+
+
+def _hash_words(*words: str) -> str:
+    return hashlib.sha256("\0".join(words).encode(errors="surrogateescape")).hexdigest()
+
+
+def _climb(project: Path, path: str) -> Path:
+    """Return the directory in which the project has that path."""
+    return project.resolve().joinpath(*(".." for _ in Path(path).parts))
+
+
+def _refuse_secrets(tar: bytes, what: str, reader: str) -> None:
+    if secret := _secret_in(tar):
+        raise ProjectUnfit(
+            f"{what} contains the cluster's secrets, such as {secret}. {reader} could "
+            "read them, and take the cluster over.\n"
+            "Remove the cluster's directory from git, add it to .gitignore, and commit."
+        )
 
 
 def _holes_in(tar: bytes) -> Iterator[str]:

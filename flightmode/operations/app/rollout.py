@@ -2,7 +2,8 @@
 
 import base64
 import hashlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from shlex import join
 from typing import Final
 
 from flightmode.errors import (
@@ -13,13 +14,16 @@ from flightmode.errors import (
     ReleaseUnhealthy,
 )
 from flightmode.operations.app import rule, scripts
+from flightmode.operations.app.archive import list_paths, read_plan
 from flightmode.operations.app.machines import LONG_S, Machines, on_each, output_of
 from flightmode.operations.app.rule import Do, Failure, Given, Memory, Step
 from flightmode.operations.app.traffic import Traffic
 from flightmode.operations.local.progress import Caution
+from flightmode.project import failures
 
 CHECK_S: Final = 10.0
 """How long an application that runs already may take to answer."""
+_SHOWN_LINES: Final = 20
 _UPLOAD_S: Final = 3600.0
 
 
@@ -98,7 +102,14 @@ class Rollout:
         sent = await machines.remotes[name].run(receive, stdin=archive, within_s=_UPLOAD_S)
         if sent.status != 0:
             return output_of(sent)
-        problem = await machines.attempt(name, scripts.build(machines.config, release))
+        plan = read_plan(archive)
+        while problem := await machines.attempt(
+            name, scripts.build(machines.config, release, plan)
+        ):
+            if plan is None or not (newer := failures.require_newer_python(plan.python, problem)):
+                break
+            machines.report(f"{name}: the packages need Python 3.{newer.choose_minor()}")
+            plan = replace(plan, python=newer)
         machines.report(f"{name}: {'the build has failed' if problem else 'built'}")
         return problem
 
@@ -143,8 +154,9 @@ class Rollout:
             Do.BUILD: (BuildFailed, f"{release} could not be built"),
             Do.MIGRATE: (MigrationFailed, f"the migration of {release} has failed"),
         }.get(failure.do, (ReleaseUnhealthy, f"{release} is not healthy"))
-        lines = [f"{what} on {failure.machine}:"]
-        lines += [f"  | {line}" for line in failure.problem.splitlines()]
+        why, output = self._explain(failure), failure.problem.splitlines()
+        lines = [f"{what} on {failure.machine}:{f' {why.cause}' if why else ''}"]
+        lines += [f"  | {line}" for line in (output[-_SHOWN_LINES:] if why else output)]
         if not self.memory.switched | self.memory.taken_back:
             lines.append("No machine was switched.")
         for each in self.machines.present:
@@ -153,8 +165,27 @@ class Rollout:
             )
             but = f", but that fails too: {problem.splitlines()[0]}" if problem else "."
             lines.append(f"{each.name} has {each.current or 'no release'}{but}")
-        if failure.do is Do.MIGRATE and "lock timeout" in failure.problem:
-            lines.append("It waited longer for a lock than `app.lock_timeout_s`. Try again later.")
-        elif failure.do is not Do.MIGRATE and self.has_migrated:
+        if failure.do is not Do.MIGRATE and self.has_migrated:
             lines.append("The migration has run, and was not undone.")
-        return kind("\n".join(lines))
+        if why is None:
+            return kind("\n".join(lines))
+        hint = why.hint or self._suggest_log(failure.machine)
+        return kind("\n".join(filter(None, [*lines, why.remedy])), hint=hint)
+
+    def _suggest_log(self, name: str) -> str:
+        """Return the command that prints a step's whole output."""
+        config = self.machines.config
+        host, login = (config.nodes.get(name) or config.provision.apps[name]).host, config.provision
+        port = ["-p", str(login.ssh_port)] if login.ssh_port != 22 else []
+        sudo = [] if login.ssh_user == "root" else ["sudo"]
+        return join(["ssh", *port, f"{login.ssh_user}@{host}", *sudo, "cat", scripts.LOG])
+
+    def _explain(self, failure: Failure) -> failures.Explanation | None:
+        if failure.do is Do.MIGRATE:
+            return failures.explain_migration(failure.problem, list_paths(self.archive))
+        if failure.do is not Do.BUILD:
+            return None
+        plan = read_plan(self.archive) if self.archive else None
+        return failures.explain_build(
+            failure.problem, plan.package_list if plan else "requirements.txt"
+        )

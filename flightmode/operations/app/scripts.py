@@ -10,9 +10,28 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.site import get_checked_path, site_of
-from flightmode.model.app import CURRENT, RECORD, RELEASES, ROOT, RUN, USER, WEB_UNIT, worker_unit
+from flightmode.model.app import (
+    CURRENT,
+    PROJECT_LINK,
+    RECORD,
+    RELEASES,
+    ROOT,
+    RUN,
+    USER,
+    WEB_UNIT,
+    worker_unit,
+)
 from flightmode.operations.app import health_check, lock_scripts
+from flightmode.operations.app.install_scripts import (
+    SYSTEM_PYTHON,
+    install_packages,
+    install_tools,
+    prune_pythons,
+)
 from flightmode.operations.app.lock_scripts import BUILD_UNIT, MIGRATE_UNIT
+from flightmode.operations.app.user_shell import wrap_command
+from flightmode.project.build_plan import BuildPlan
+from flightmode.project.failures import OLD_RUN_SCRIPT
 from flightmode.provision.app_commands import INSTALLED
 from flightmode.provision.app_units import sandbox
 from flightmode.provision.desired import UNITS
@@ -26,15 +45,15 @@ STEADY_S: Final = 5.0
 SPARE_MB: Final = 500
 """What a build leaves free, because PostgreSQL may use the same disk."""
 _BUILT: Final = f"{ROOT}/built"
-"""Has a file for each complete release.  The user's code can't write here."""
+"""Has a file for each complete release, which names its Python.  Only root can write here."""
 _PREVIOUS: Final = f"{ROOT}/previous"
 _PASSED: Final = f"{ROOT}/passed"
 _MIGRATED: Final = f"{ROOT}/migrated"
-_UV: Final = f"{ROOT}/uv"
+_LAST_PYTHON: Final = f"{_BUILT}/.python"
+"""Names the Python of the last build, so that a build that fails need not download it again."""
 _CACHE: Final = f"{ROOT}/cache"
-_PYTHON: Final = "/usr/bin/python3"
-_SHELL: Final = "bash --norc -e -o pipefail -c"
-"""Runs `app.build` and `app.migrate`.  In `a; b` and in `a | b`, a failure of `a` counts too."""
+_OUTPUT_LINES: Final = 1000
+"""Enough to reach the line above a long traceback, which names the migration."""
 _FREE_MB: Final = f"$(df -B1M --output=avail {ROOT} | tail -n 1)"
 
 
@@ -87,7 +106,8 @@ for each in {RELEASES}/* {ARCHIVES}/*; do
         rm -f "{_BUILT}/$name" "{ARCHIVES}/$name"
         rm -rf "{RELEASES}/$name"
     fi
-done"""
+done
+{prune_pythons(ROOT, _BUILT)}"""
 
 
 def make_room(keep: Iterable[str], archive_bytes: int) -> str:
@@ -115,49 +135,39 @@ chmod 640 "$draft"
 mv "$draft" {ARCHIVES}/{release}"""
 
 
-def build(config: Config, release: str) -> str:
+def build(config: Config, release: str, plan: BuildPlan | None = None) -> str:
     """Unpack and build a release as the application's user, and then make it read-only."""
     home = f"{RELEASES}/{release}"
     lines = [f"ReadWritePaths={home} {_CACHE}", f"TimeoutStartSec={BUILD_S}", "Nice=19"]
     lines += ["CPUWeight=10", "IOSchedulingClass=best-effort", "IOSchedulingPriority=7"]
     lines += ["OOMScoreAdjust=1000"]
-    return f"""if ! {_UV} --version >/dev/null 2>&1; then
-    rm -rf {_UV}.new
-    nice {_PYTHON} -m venv {_UV}.new
-    nice {_UV}.new/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \\
-        --only-binary :all: 'uv>=0.9,<1'
-    sync {_UV}.new/bin/uv
-    mv {_UV}.new/bin/uv {_UV}
-    rm -rf {_UV}.new
-fi
+    script = _render_build(config, release, plan)
+    return f"""{_refuse_old_run_script() if plan and plan.directory != "." else ""}
+{install_tools(ROOT, plan, config.app.python_mirror)}
+echo "$python" > {_LAST_PYTHON}
 rm -rf {_BUILT}/{release} {home}
 install -d -m 750 -o {USER} -g {USER} {home} {_CACHE}
-{_as_user(config, BUILD_UNIT, release, _building(config, release), lines, f"rm -rf {home}")}
+{_as_user(config, BUILD_UNIT, release, script, lines, f"rm -rf {home}")}
 chown -hR root:{USER} {home}
 chmod -R u=rwX,g=rX,o= {home}
 sync -f {home}
-{_write(f"{_BUILT}/{release}", "")}"""
+cp {_LAST_PYTHON} {ROOT}/draft
+sync {ROOT}/draft
+mv {ROOT}/draft {_BUILT}/{release}
+sync {_BUILT}"""
 
 
-def _building(config: Config, release: str) -> str:
-    # uv would link to the files of its cache, and the next build could then change this release.
-    # It must not read settings from the home directory, which the running application can write.
+def _refuse_old_run_script() -> str:
+    """The script of an older Flightmode would start a workspace's member in the wrong directory."""
+    return f"grep -qF {PROJECT_LINK} {RUN} || {{ echo {quote(OLD_RUN_SCRIPT)}; exit 1; }}"
+
+
+def _render_build(config: Config, release: str, plan: BuildPlan | None) -> str:
     return f"""set -e
 tar -xzf {ARCHIVES}/{release}
-rm -rf .venv
-(
-    export UV_CACHE_DIR={_CACHE} UV_LINK_MODE=copy UV_COMPILE_BYTECODE=1 UV_NO_PROGRESS=1
-    export UV_PYTHON_DOWNLOADS=never XDG_CONFIG_HOME=/nonexistent
-    if [ -e uv.lock ]; then
-        {_UV} sync --python {_PYTHON} --no-dev --frozen
-    elif [ -e requirements.txt ]; then
-        {_UV} venv --quiet --python {_PYTHON} .venv
-        {_UV} pip install --python .venv/bin/python -r requirements.txt
-    else
-        {_UV} sync --python {_PYTHON} --no-dev
-    fi
-)
-{_SHELL} {quote(config.app.build)}
+python=$(cat {_LAST_PYTHON})
+{install_packages(ROOT, plan)}
+(cd -P {quote(f"./{plan.directory if plan else ''}")} && {join(wrap_command(config.app.build))})
 # The application can't write its own bytecode.  A file that is no Python 3 does no harm here.
 .venv/bin/python -I -m compileall -qq -x '/[.]venv/' . || :"""
 
@@ -166,7 +176,7 @@ def migrate(config: Config, release: str, attempt: str) -> str:
     """Run `app.migrate`.  libpq sends PGOPTIONS, and the proxy sets them on each server."""
     timeout = f"-c lock_timeout={round(config.app.lock_timeout_s * 1000)}"
     script = f"""export PGOPTIONS="${{PGOPTIONS:+$PGOPTIONS }}{timeout}"
-exec {_SHELL} {quote(config.app.migrate)}"""
+exec {join(wrap_command(config.app.migrate))}"""
     run = _as_user(config, MIGRATE_UNIT, release, script, ["TimeoutStartSec=infinity"], ":")
     return f"{run}\n{_write(_MIGRATED, attempt)}"
 
@@ -190,7 +200,7 @@ install -m 600 /dev/null {LOG}
 if ! said=$({join(words)} 2>&1); then
     free={_FREE_MB}
     {clean_up}
-    if [ -s {LOG} ]; then tail -n 40 {LOG} | cut -c 1-500; else echo "$said"; fi
+    if [ -s {LOG} ]; then tail -n {_OUTPUT_LINES} {LOG} | cut -c 1-500; else echo "$said"; fi
     [ $free -ge 50 ] || echo "the disk of {ROOT} is full"
     exit 1
 fi"""
@@ -240,7 +250,7 @@ def check(
         STEADY_S if is_steady and units[1:] else 0.0,
     )
     program = inspect.getsource(health_check)
-    return f"{join([_PYTHON, '-I', '-c', program, json.dumps(asdict(wanted))])} {since}"
+    return f"{join([SYSTEM_PYTHON, '-I', '-c', program, json.dumps(asdict(wanted))])} {since}"
 
 
 def _write(path: str, text: str) -> str:

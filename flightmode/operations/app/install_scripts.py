@@ -1,0 +1,173 @@
+"""The shell commands that install uv, a Python and a release's packages.  Pure.
+
+`root` is the directory that holds the releases, uv, the Pythons and the cache.
+"""
+
+from shlex import join, quote
+from typing import Final
+
+from flightmode.project import failures
+from flightmode.project.build_plan import BuildPlan, Installer
+from flightmode.project.locks import LOCK_FILES
+from flightmode.project.python_version import PythonRange
+from flightmode.provision.apt_install import install_command
+
+SYSTEM_PYTHON: Final = "/usr/bin/python3"
+_TOOLS: Final = {
+    Installer.POETRY: "poetry>=2,<3",
+    Installer.PDM: "pdm>=2.20,<3",
+    Installer.PIPENV: "pipenv>=2024",
+}
+
+
+def install_tools(root: str, plan: BuildPlan | None, mirror: str | None) -> str:
+    """Install what the build needs, as root.  Set `$python` to the release's interpreter."""
+    uv = f"{root}/uv"
+    lines = [
+        f"""install_uv() {{
+    rm -rf {uv}.new &&
+    nice {SYSTEM_PYTHON} -m venv {uv}.new &&
+    nice {uv}.new/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \\
+        --only-binary :all: 'uv>=0.9,<1' &&
+    sync {uv}.new/bin/uv &&
+    mv {uv}.new/bin/uv {uv} &&
+    rm -rf {uv}.new
+}}
+{uv} --version >/dev/null 2>&1 || install_uv
+python={SYSTEM_PYTHON}"""
+    ]
+    if plan and plan.needs_git:
+        lines.append(f"command -v git >/dev/null || {install_command(['git'])} >/dev/null")
+    if plan and plan.python.specifier:
+        lines.append(_install_python(root, plan.python, mirror))
+    return "\n".join(lines)
+
+
+def _install_python(root: str, python: PythonRange, mirror: str | None) -> str:
+    """Take Debian's Python if it fits, and else one of uv's.  Only root can write to those.
+
+    uv checks each download against the checksum in its list.  It gets that list with its own
+    release, so a newer uv may know the Python.  Its link `cpython-3.N` is removed, because it would
+    give the older releases each new patch version.
+    """
+    home, request = f"{root}/pythons", f"{python.specifier},==3.{python.choose_minor()}.*"
+    option = "--python-downloads-json-url" if (mirror or "").endswith(".json") else "--mirror"
+    source = [option, mirror.rstrip("/")] if mirror else []
+    uv = f"env -C / UV_PYTHON_INSTALL_DIR={home} UV_NO_CACHE=1 UV_NO_PROGRESS=1 PATH=/usr/bin"
+    uv += f" {root}/uv python"
+    find = f"{uv} find --system --no-project --no-python-downloads"
+    install = f"nice {uv} install --no-bin {join([*source, request])}"
+    failed = f"{failures.NO_PYTHON} {python.specifier} ({python.source or 'its packages'})"
+    return f"""if ! python=$({find} --no-managed-python {quote(python.specifier)} 2>/dev/null); then
+    mkdir -p {home}
+    for each in {home}/*; do [ -e "$each/.complete" ] || rm -rf "$each"; done
+    if ! {find} --managed-python {quote(request)} >/dev/null 2>&1; then
+        {install} 2>/dev/null || {{ install_uv; {install}; }} || {{ echo {quote(failed)}; exit 1; }}
+    fi
+    find {home} -maxdepth 1 -type l -delete
+    python=$({find} --managed-python {quote(request)})
+    if [ ! -e "${{python%/bin/*}}/.complete" ]; then
+        nice "$python" -I -m compileall -qq -x /tests?/ "${{python%/bin/*}}"/lib/python3.*/ || :
+        chown -hR "$(id -u):$(id -g)" {home}
+        chmod -R u=rwX,go=rX {home}
+        sync -f {home}
+        touch "${{python%/bin/*}}/.complete"
+    fi
+fi"""
+
+
+def prune_pythons(root: str, built: str) -> str:
+    """Delete each Python that no file in `built` names, and the packages compiled for it."""
+    return f"""for each in {root}/pythons/*; do
+    [ -e "$each" ] || continue
+    grep -rqF "$each/" {built} || {{
+        rm -f "$each/.complete"
+        rm -rf "$each" "{root}/cache/${{each##*/}}"
+    }}
+done"""
+
+
+def install_packages(root: str, plan: BuildPlan | None) -> str:
+    """Fill `.venv` for the interpreter `$python`, as the application's user.
+
+    uv would link to the files of its cache, and the next build could then change this release.
+    No installer may read settings from the home directory, which the running application can write.
+    Each of uv's Pythons has its own cache, because a compiled package may link to that Python.
+    """
+    uv = f"{root}/uv"
+    steps = _install_without_plan(uv) if plan is None else _install_by_plan(uv, plan)
+    return f"""rm -rf .venv
+(
+cache={root}/cache
+case $python in {root}/pythons/*) cache=$cache/$(basename "${{python%/bin/*}}") ;; esac
+export UV_CACHE_DIR="$cache" UV_LINK_MODE=copy UV_COMPILE_BYTECODE=1 UV_NO_PROGRESS=1
+export UV_PYTHON_DOWNLOADS=never XDG_CONFIG_HOME=/nonexistent GIT_CONFIG_GLOBAL=/dev/null
+export VIRTUAL_ENV="$PWD/.venv" UV_PROJECT_ENVIRONMENT="$PWD/.venv" GIT_TERMINAL_PROMPT=0
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+{steps}
+)"""
+
+
+def _install_without_plan(uv: str) -> str:
+    """Build an archive of an older Flightmode as that did, so that a new machine gets the same."""
+    return f"""if [ -e uv.lock ]; then
+    {uv} sync --python "$python" --no-dev --frozen
+elif [ -e requirements.txt ]; then
+    {uv} venv --quiet --python "$python" .venv
+    {uv} pip install --python .venv/bin/python -r requirements.txt
+else
+    {uv} sync --python "$python" --no-dev
+fi"""
+
+
+def _install_by_plan(uv: str, plan: BuildPlan) -> str:
+    pip = f'{uv} pip install --python "$VIRTUAL_ENV/bin/python"'
+    lines = [f'{uv} venv --quiet --no-project --python "$python" .venv']
+    if plan.package_list == "uv.lock" or plan.package_list not in LOCK_FILES:
+        lines.append(f"cd {quote(f'./{plan.directory}')}")
+    if plan.installer is Installer.UV_SYNC:
+        lock = ("--locked" if plan.is_dynamic else "--frozen") * (plan.package_list == "uv.lock")
+        lines.append(f'{uv} sync --python "$python" --no-dev {lock}')
+    elif plan.installer is Installer.UV_PIP:
+        lines.append(f"{pip} -r {quote(plan.package_list)}")
+    else:
+        lines.append(_run_owner(uv, plan))
+    if plan.expected:
+        lines.append(
+            f"{pip} --dry-run --no-config --no-index -- {join(plan.expected)} || "
+            f"{{ echo {failures.LACKS_EXTRA}; exit 1; }}"
+        )
+    if plan.additions:
+        freeze = f'{uv} pip freeze --quiet --python "$VIRTUAL_ENV/bin/python"'
+        lines.append(f"""{freeze} > "$scratch/before"
+printf '%s\\n' {join(plan.locked)} > "$scratch/pins"
+sed -n '/^[A-Za-z0-9._-]*==/p' "$scratch/before" >> "$scratch/pins"
+{pip} --constraints "$scratch/pins" -- {join(plan.additions)}
+{freeze} > "$scratch/after"
+if changed=$(grep -vxFf "$scratch/after" "$scratch/before"); then
+    echo {failures.CHANGES_LOCK} "$changed"
+    exit 1
+fi""")
+    return "\n".join(lines)
+
+
+def _run_owner(uv: str, plan: BuildPlan) -> str:
+    """Let Poetry, PDM or Pipenv fill the active environment.  The tool stays outside of it."""
+    tool = f"{uv} tool run --quiet --isolated --python {SYSTEM_PYTHON}"
+    tool += f" --from {quote(_TOOLS[plan.installer])} {plan.installer}"
+    lines = [
+        'export NETRC="${NETRC:-$HOME/.netrc}" HOME="$scratch" XDG_CACHE_HOME="$cache/tools"',
+        'export XDG_CONFIG_HOME="$scratch" NO_COLOR=1',
+    ]
+    if plan.installer is Installer.POETRY:
+        root = "" if plan.is_package else " --no-root"
+        lines += ["export POETRY_KEYRING_ENABLED=false"]
+        lines += [f"{tool} install --no-interaction --only main{root}"]
+    elif plan.installer is Installer.PDM:
+        lines += ['export PDM_CHECK_UPDATE=false PDM_PYTHON="$VIRTUAL_ENV/bin/python"']
+        lines += [f"{tool} install --check --frozen-lockfile --prod"]
+    else:
+        lines += ["export PIPENV_DONT_LOAD_ENV=1 PIPENV_NOSPIN=1 PIPENV_VERBOSITY=-1"]
+        lines += [f"{tool} {'sync' if plan.package_list == 'Pipfile.lock' else 'install'}"]
+    return "\n".join([*lines, 'python -I -m compileall -qq "$VIRTUAL_ENV/lib" || :'])

@@ -1,0 +1,116 @@
+"""Serves Pythons to uv, as `app.python_mirror` names them.  They are packed from conda-forge's.
+
+uv's own list has the checksums of its own archives.  So this mirror brings a list too.
+"""
+
+import hashlib
+import json
+import platform
+import re
+import runpy
+import shutil
+import subprocess
+import tarfile
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final
+
+from chaos.programs import bin_dir
+from hosts.image import CACHE, made_once
+
+MINORS: Final = ("3.12", "3.14")
+_ARCHIVE: Final = "python.tar.gz"
+_PREFIX: Final = "/install"
+"""uv replaces this in an interpreter's build settings by the directory where it installs it."""
+
+
+class QuietHandler(SimpleHTTPRequestHandler):
+    def log_message(self, format: str, *args: Any) -> None: ...
+
+
+@contextmanager
+def serve_pythons(address: str = "127.0.0.1", minors: Sequence[str] = MINORS) -> Iterator[str]:
+    """Listen on a free port of that address, and yield the value for `app.python_mirror`.
+
+    Hosts of the lab reach `Hosts.entrance`.
+    """
+    with (
+        TemporaryDirectory(prefix="fm-pythons-") as room,
+        ThreadingHTTPServer((address, 0), partial(QuietHandler, directory=room)) as server,
+    ):
+        url, downloads = f"http://{address}:{server.server_port}", {}
+        for minor in minors:
+            home = made_once(CACHE, f"python-{minor}", partial(_pack_python, minor))
+            Path(room, minor).symlink_to(home)
+            entry = json.loads((home / "entry.json").read_text())
+            downloads[minor] = entry | {"url": f"{url}/{minor}/{_ARCHIVE}"}
+        Path(room, "pythons.json").write_text(json.dumps(downloads))
+        thread = threading.Thread(target=server.serve_forever, args=(0.05,))
+        thread.start()
+        try:
+            yield f"{url}/pythons.json"
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+def _pack_python(minor: str, draft: Path) -> None:
+    """Write an archive with the layout of uv's own, and its entry for the list."""
+    source, home = bin_dir(f"python-{minor}").parent, draft / "python"
+    unused = shutil.ignore_patterns("__pycache__", "*.a", "pkgconfig", "cmake", "terminfo", "test")
+    for part in ("lib", f"include/python{minor}"):
+        shutil.copytree(source / part, home / part, symlinks=True, ignore=unused)
+    (home / "bin").mkdir()
+    shutil.copy(source / f"bin/python{minor}", home / "bin")
+    (home / "bin/python3").symlink_to(f"python{minor}")
+    # A package that is compiled on a host must link with that host's libraries.
+    for each in (home / "lib").glob("*.so"):
+        if each.is_symlink() and not each.name.startswith("libpython"):
+            each.unlink()
+    for each in (home / "lib").glob("libcrypto.so.*"):
+        _use_system_authorities(each, source)
+    _write_build_settings(home / f"lib/python{minor}", source, minor)
+    with tarfile.open(draft / _ARCHIVE, "w:gz", compresslevel=1) as archive:
+        archive.add(home, "python")
+    shutil.rmtree(home)
+    version = subprocess.check_output([source / "bin/python3", "--version"], text=True).split()[1]
+    entry = {
+        **dict(zip(("major", "minor", "patch"), map(int, version.split(".")), strict=True)),
+        "name": "cpython",
+        "arch": {"family": platform.machine(), "variant": None},
+        "os": "linux",
+        "libc": "gnu",
+        "sha256": hashlib.sha256((draft / _ARCHIVE).read_bytes()).hexdigest(),
+    }
+    (draft / "entry.json").write_text(json.dumps(entry))
+
+
+def _use_system_authorities(library: Path, source: Path) -> None:
+    """Replace conda's directory of certificates by Debian's, in texts of the same length."""
+    old = f"{source}/ssl".encode()
+
+    def move(found: re.Match[bytes]) -> bytes:
+        return found[0].replace(old, b"/usr/lib/ssl").ljust(len(found[0]), b"\0")
+
+    library.write_bytes(re.sub(re.escape(old) + rb"[^\0]*", move, library.read_bytes()))
+
+
+def _write_build_settings(library: Path, source: Path, minor: str) -> None:
+    """Describe a shared libpython, and drop the options that name conda's directories."""
+    (file,) = library.glob("_sysconfigdata__linux*.py")
+    for each in {*library.glob("_sysconfigdata*")} - {file}:
+        each.unlink()
+    option = re.compile(rf"(-B |-isystem |-I|-L|-Wl,-rpath(-link)?,){re.escape(str(source))}\S*")
+    settings = {
+        key: option.sub("", value).replace(str(source), _PREFIX) if type(value) is str else value
+        for key, value in runpy.run_path(str(file))["build_time_vars"].items()
+    }
+    settings |= {"Py_ENABLE_SHARED": 1, "LDLIBRARY": f"libpython{minor}.so"}
+    settings |= {"TZPATH": "/usr/share/zoneinfo"}
+    header = "# system configuration generated and used by the sysconfig module"
+    file.write_text(f"{header}\nbuild_time_vars = {json.dumps(settings, indent=1)}\n")

@@ -1,0 +1,165 @@
+"""A machine in a directory that builds releases with the real tools, and a package index for it."""
+
+import hashlib
+import shutil
+import subprocess
+import sys
+import tempfile
+import threading
+import zipfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from http.server import ThreadingHTTPServer
+from pathlib import Path
+
+from uv import find_uv_bin
+
+from flightmode.config import parse
+from flightmode.errors import BuildFailed
+from flightmode.operations.app import rule
+from flightmode.operations.app.commit import pack
+from flightmode.operations.app.machines import Machines
+from flightmode.operations.app.rollout import Rollout
+from flightmode.provision.app_units import RUN_SCRIPT
+from hosts.commands import run
+from hosts.image import CACHE, made_once
+from hosts.python_mirror import QuietHandler
+from tests.unit.operations.app.projects import commit
+from tests.unit.operations.app.scratch import GID, NOBODY, UID, Scratch
+from tests.unit.operations.app.two_machines import WITHOUT_ENTRY
+
+AS_USER = f"setpriv --reuid={UID} --regid={GID} --clear-groups" if UID == NOBODY else ""
+SYSTEMD_RUN = f"""#!/bin/sh
+while [ "${{1#--}}" != "$1" ]; do shift; done
+exec {AS_USER} "$@" >> $MACHINE/app/output.log 2>&1 9>&-
+"""
+_TOOLS = ("poetry", "pipenv", "pdm")
+_PACKAGES = {
+    ("hats", "1.0"): 'Provides-Extra: box\nRequires-Dist: boxes; extra == "box"\n',
+    ("hats", "2.0"): 'Provides-Extra: box\nRequires-Dist: boxes; extra == "box"\n',
+    ("boxes", "1.0"): "",
+    ("boxes", "2.0"): "",
+    ("caps", "1.0"): "Requires-Dist: hats>=2\n",
+    ("modern", "1.0"): "Requires-Python: >=3.12\n",
+}
+_LIST = (
+    "import importlib.metadata as m; print(*(f'{d.name}=={d.version}' for d in m.distributions()))"
+)
+
+
+def write_wheel(
+    directory: Path, name: str, files: Mapping[str, bytes], version: str = "0.10", more: str = ""
+) -> Path:
+    info, path = f"{name}-{version}.dist-info", directory / f"{name}-{version}-py3-none-any.whl"
+    metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n{more}"
+    whole = {**files, f"{info}/METADATA": metadata.encode()}
+    whole[f"{info}/WHEEL"] = b"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+    whole[f"{info}/RECORD"] = "".join(f"{e},,\n" for e in (*whole, f"{info}/RECORD")).encode()
+    with zipfile.ZipFile(path, "w") as made:
+        for each, content in whole.items():
+            member = zipfile.ZipInfo(each)
+            member.external_attr = 0o100755 << 16
+            made.writestr(member, content)
+    return path
+
+
+@dataclass
+class BuildBed:
+    base: Path
+    machine: Scratch
+    index: str
+    news: list[object] = field(default_factory=list)
+
+    @property
+    def shop(self) -> Path:
+        return self.base / "shop"
+
+    def publish(self, version: str) -> None:
+        """Put that version of each package on the index."""
+        for (name, its_version), more in _PACKAGES.items():
+            if its_version != version:
+                continue
+            home = self.base / "index" / name
+            home.mkdir(parents=True, exist_ok=True)
+            wheel = write_wheel(home, name, {f"{name}.py": b""}, version, more)
+            digest = hashlib.sha256(wheel.read_bytes()).hexdigest()
+            with (home / "index.html").open("a") as page:
+                page.write(f'<a href="{wheel.name}#sha256={digest}">{wheel.name}</a>\n')
+
+    def commit(self, files: Mapping[str, str]) -> None:
+        commit(self.shop, {name: text.replace("INDEX", self.index) for name, text in files.items()})
+
+    def run_tool(self, command: str) -> int:
+        """Run a package tool as the founder, commit what it has written, and return its status."""
+        words = (
+            command.split()[1:] if command.startswith("uv ") else ["tool", "run", *command.split()]
+        )
+        mine = {"HOME": f"{self.base}/founder", "UV_PYTHON": "/usr/bin/python3"}
+        status = subprocess.run(
+            [find_uv_bin(), *words], cwd=self.shop, env=self.machine.environment | mine, check=False
+        ).returncode
+        self.commit({".gitignore": ".venv\n.pdm-python\n"})
+        return status
+
+    async def build(self, settings: str = "", directory: str = ".") -> str:
+        """Build the newest commit, and return the release's name.  Raises what a deploy would."""
+        config = parse(WITHOUT_ENTRY.replace('migrate = "migrate"', settings), name="it")
+        packed = pack(self.shop / directory, "HEAD", config.app)
+        machines = Machines(config, {"ams": self.machine}, self.news.append)
+        async with machines.locked():
+            rollout = Rollout(machines, None, packed.archive)  # type: ignore[arg-type]
+            if problem := await rollout._build("ams", packed.release):
+                failure = rule.Failure(do=rule.Do.BUILD, machine="ams", problem=problem)
+                error = rollout._error(failure, packed.release)
+                assert isinstance(error, BuildFailed)
+                raise error
+        return packed.release
+
+    def run_in(self, release: str, command: str) -> str:
+        words = [self.machine.home / "etc/run", self.machine.root / "releases" / release, command]
+        return subprocess.check_output([*AS_USER.split(), *words], text=True).strip()
+
+    def list_installed(self, release: str) -> set[str]:
+        return set(self.run_in(release, f'python -I -c "{_LIST}"').split())
+
+
+@contextmanager
+def open_bed() -> Iterator[BuildBed]:
+    with tempfile.TemporaryDirectory(prefix="fm-build-", dir="/var/tmp") as name:
+        base = Path(name)
+        base.chmod(0o755)
+        handler = partial(QuietHandler, directory=f"{name}/index")
+        with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+            bed = BuildBed(base, Scratch(base / "ams"), f"http://127.0.0.1:{server.server_port}")
+            _set_up(bed)
+            thread = threading.Thread(target=server.serve_forever, args=(0.05,))
+            thread.start()
+            try:
+                yield bed
+            finally:
+                server.shutdown()
+                thread.join()
+
+
+def _set_up(bed: BuildBed) -> None:
+    base, machine = bed.base, bed.machine
+    tools = made_once(CACHE, "wheels-of-package-tools", _download_tools)
+    (base / "uv").mkdir()
+    (base / "uv/uv.toml").write_text(f'index-url = "{bed.index}"\nfind-links = ["{tools}"]\n')
+    (base / "pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {tools}\n")
+    machine.environment |= {"XDG_CONFIG_DIRS": str(base), "PIP_CONFIG_FILE": f"{base}/pip.conf"}
+    machine.environment |= {"HOME": f"{base}/home", "LANG": "C.UTF-8", "PDM_CHECK_UPDATE": "false"}
+    machine.program("bin/systemd-run", SYSTEMD_RUN)
+    machine.program("bin/systemctl", "#!/bin/sh\necho inactive")
+    machine.program("etc/run", RUN_SCRIPT)
+    machine.root.mkdir()
+    shutil.copy(find_uv_bin(), machine.root / "uv")
+    bed.publish("1.0")
+
+
+def _download_tools(draft: Path) -> None:
+    for each in (*_TOOLS, "uv"):
+        options = ("-q", "--only-binary=:all:", f"--dest={draft}")
+        run(sys.executable, "-m", "pip", "download", *options, each)
