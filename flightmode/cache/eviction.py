@@ -22,15 +22,15 @@ QUEUE_WORDS: Final = (
 """Parts of the keys of Celery, whose `global_keyprefix` may precede them."""
 
 _EVERY_S: Final = 0.02
-_STUCK_S: Final = 1.0
-"""The pause after a round that found nothing to evict, and on a replica."""
+_IDLE_S: Final = 0.1
+"""The pause after a round that found nothing to evict, or a nearly empty server."""
 
 
 def _list_in_lua(texts: tuple[str, ...]) -> str:
     return "{" + ", ".join(f"'{each}'" for each in texts) + "}"
 
 
-# ARGV: `allkeys` or `volatile`; the order.  Returns how many keys it dropped; -1: it can't.
+# ARGV: `allkeys` or `volatile`; the order.  Returns how many keys it dropped; -1: no hurry, or it can't.
 _SCRIPT: Final = f"""
 local prefixes, words = {_list_in_lua(QUEUE_PREFIXES)}, {_list_in_lua(QUEUE_WORDS)}
 
@@ -38,7 +38,7 @@ local function count_excess_bytes()
     local info = redis.call('INFO', 'memory')
     local function read(name) return tonumber(info:match('\\n' .. name .. ':(%d+)')) end
     local used = read('used_memory') - read('mem_not_counted_for_evict')
-    return used - read('maxmemory') * {EVICTS_ABOVE}
+    return used - read('maxmemory') * {EVICTS_ABOVE}, read('maxmemory')
 end
 
 local function may_evict(key, ttl_ms)
@@ -63,7 +63,7 @@ local function sample_keys(databases)
     local found = {{}}
     for _, database in ipairs(databases) do
         redis.call('SELECT', database)
-        for _ = 1, 20 do
+        for _ = 1, 64 do
             local key = redis.call('RANDOMKEY')
             local ttl_ms = key and redis.call('PTTL', key)
             if key and may_evict(key, ttl_ms) then
@@ -80,19 +80,26 @@ local function read_clock_ms()
     return now[1] * 1000 + now[2] / 1000
 end
 
-if count_excess_bytes() <= 0 then return 0 end
+local excess, limit = count_excess_bytes()
+if excess <= 0 then return excess < -limit / 2 and -1 or 0 end
 if not redis.call('INFO', 'replication'):find('role:master') then return -1 end
-local databases, dropped, until_ms = {{}}, 0, read_clock_ms() + 50
+local databases = {{}}
 for database in redis.call('INFO', 'keyspace'):gmatch('db(%d+):') do
     if database ~= '{QUEUE_DATABASE}' then table.insert(databases, database) end
 end
+-- If the writers are ahead, it holds them up for longer, and chooses less carefully.
+local is_behind = excess > limit / 20
+local until_ms, dropped, misses = read_clock_ms() + (is_behind and 250 or 25), 0, 0
 repeat
     local found = sample_keys(databases)
-    for place = 1, math.ceil(#found / 5) do
+    misses = #found == 0 and misses + 1 or 0
+    for place = 1, math.ceil(#found / (is_behind and 2 or 4)) do
+        if excess <= 0 then break end
         redis.call('SELECT', found[place][1])
+        excess = excess - (redis.call('MEMORY', 'USAGE', found[place][2]) or 0)
         dropped = dropped + redis.call('DEL', found[place][2])
     end
-until #databases == 0 or count_excess_bytes() <= 0 or read_clock_ms() > until_ms
+until excess <= 0 or misses == 3 or read_clock_ms() > until_ms
 return dropped > 0 and dropped or -1
 """
 
@@ -100,8 +107,8 @@ return dropped > 0 and dropped or -1
 async def evict_keys(connection: Connection, policy: str) -> float:
     """Run one round of `cache.eviction`, and return the seconds until the next.  Raises OSError."""
     if policy == "noeviction":
-        return _STUCK_S
+        return _IDLE_S
     dropped = int(await connection.call("EVAL", _SCRIPT, "0", *policy.split("-")))
     if dropped < 0:
-        return _STUCK_S
+        return _IDLE_S
     return 0.0 if dropped else _EVERY_S

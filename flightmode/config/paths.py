@@ -41,7 +41,7 @@ ON_THE_HOSTS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class FileUse:
-    """Who reads a file, and what it holds: certificates, or else a secret."""
+    """The reader of a file, and its content: certificates, or else a secret."""
 
     reader: FileReader
     has_certificates: bool = False

@@ -23,7 +23,7 @@ class NamedFile:
     source: str
     """The absolute path on the operator's machine."""
     content: bytes | None = field(default=None, repr=False)
-    """None: the file is missing, or has a problem."""
+    """The text in UTF-8, or None if the file is missing or has a problem."""
     problem: str = ""
     """Why a file that exists can't be used."""
 
