@@ -26,6 +26,7 @@ from flightmode.provision import entry_judge, entry_units
 from flightmode.provision.entry_units import CONTROLLER, HAPROXY
 from flightmode.provision.firewall import firewall
 from flightmode.provision.floating_address import hook_packages
+from flightmode.provision.logrotate import rotation
 from flightmode.provision.node_secrets import OF_THE_ENTRY, withheld_from
 from flightmode.provision.staging_units import (
     RULES,
@@ -481,34 +482,3 @@ def _copies_for_etcd(bundle: Bundle) -> list[File]:
 
 def _is_tls(path: str) -> bool:
     return path.startswith("tls/")
-
-
-def rotation(config: Config, name: str) -> str:
-    """The logrotate configuration for PostgreSQL's log. Everything else logs to journald.
-
-    It uses copytruncate, because PostgreSQL keeps the file open (O_APPEND) as long as it runs.
-    """
-    user = config.postgres.user
-    log = _for_logrotate(str(locations_of(config, name).postgres_log))
-    return (
-        "# Made by `flightmode provision`.\n"
-        f"{log} {{\n"
-        f"    su {user} {user}\n"
-        "    daily\n"
-        "    maxsize 100M\n"
-        "    rotate 14\n"
-        "    copytruncate\n"
-        "    compress\n"
-        "    delaycompress\n"
-        "    missingok\n"
-        "    notifempty\n"
-        "}\n"
-    )
-
-
-def _for_logrotate(path: str) -> str:
-    """Escape a path to match one file: logrotate expands wildcards (logrotate(8), glob(7))."""
-    plain = "".join(f"[{each}]" if each in "*?[" else each for each in path)
-    if not any(mark in path for mark in " '\"\\{}#"):
-        return plain
-    return '"' + plain.replace("\\", "\\\\").replace('"', '\\"') + '"'

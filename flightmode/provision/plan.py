@@ -77,15 +77,7 @@ def plan(
     `fence_too`: also replace a fence of another release, which restarts PostgreSQL.
     """
     unfit = reasons_against(config, wanted, facts, now_s)
-    if config.entry.domains and facts.entry.release_predates and facts.release == release != "":
-        unfit += ("runs a release that knows no [entry]: run `flightmode provision` instead",)
-    if config.app.command and facts.app.flightmode_predates and facts.release == release != "":
-        unfit += ("runs a release that knows no [app]: run `flightmode provision` instead",)
-    if config.proxy.names_replay() and facts.predates_replay and facts.release == release:
-        unfit += ("runs a release that knows no proxy.replay: run `flightmode upgrade` instead",)
-    names_extensions = "extensions" in config.postgres.model_fields_set
-    if names_extensions and facts.predates_extensions and facts.release == release:
-        unfit += ("runs a release that knows no postgres.extensions: run `flightmode upgrade`",)
+    unfit += _list_unknown_settings(config, facts, release)
     unfit += tuple(cache_plan.reasons_against(config, wanted, facts, release))
     unfit += staging_site_plan.find_obstacles(config, facts, release)
     present = frozenset(path for path, held in facts.held.items() if held.digest)
@@ -126,6 +118,21 @@ def plan(
         loses_entry=facts.entry.is_installed and not wanted.has_entry,
         app=app_work(wanted, facts, differs=any(_differs(e, facts) for e in wanted.app_files)),
     )
+
+
+def _list_unknown_settings(config: Config, facts: Facts, release: str) -> tuple[str, ...]:
+    """List the settings that the host's release would refuse, if it keeps that release."""
+    unfit: tuple[str, ...] = ()
+    if config.entry.domains and facts.entry.release_predates and facts.release == release != "":
+        unfit += ("runs a release that knows no [entry]: run `flightmode provision` instead",)
+    if config.app.command and facts.app.flightmode_predates and facts.release == release != "":
+        unfit += ("runs a release that knows no [app]: run `flightmode provision` instead",)
+    if config.proxy.names_replay() and facts.predates_replay and facts.release == release:
+        unfit += ("runs a release that knows no proxy.replay: run `flightmode upgrade` instead",)
+    names_extensions = "extensions" in config.postgres.model_fields_set
+    if names_extensions and facts.predates_extensions and facts.release == release:
+        unfit += ("runs a release that knows no postgres.extensions: run `flightmode upgrade`",)
+    return unfit
 
 
 def _home(wanted: Wanted, facts: Facts) -> list[Step]:
