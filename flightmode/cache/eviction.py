@@ -30,7 +30,7 @@ def _list_in_lua(texts: tuple[str, ...]) -> str:
     return "{" + ", ".join(f"'{each}'" for each in texts) + "}"
 
 
-# ARGV: `allkeys` or `volatile`; the order.  Returns how many keys it dropped; -1: no hurry, or it can't.
+# ARGV: `allkeys` or `volatile`; the order.  Returns how many keys it dropped, or -1 for idle.
 _SCRIPT: Final = f"""
 local prefixes, words = {_list_in_lua(QUEUE_PREFIXES)}, {_list_in_lua(QUEUE_WORDS)}
 

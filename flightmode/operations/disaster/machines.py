@@ -62,7 +62,9 @@ async def check_ca_file(file: NamedFile | None, copy: ClusterDir, access: Access
     if ran.status != 0:
         here = file.problem or f"{file.source} is not on this computer"
         text = f"the drill needs the file of {file.setting}, but {copy.host_of(name)} has no {path}"
-        raise HostUnfit(f"nothing was changed: {text}, and {here}", hint="flightmode check")
+        raise HostUnfit(
+            f"nothing was changed: {text}, and {here}", hint=f"ls -l {typed(file.source)}"
+        )
 
 
 async def claim(copy: ClusterDir, access: Access) -> None:

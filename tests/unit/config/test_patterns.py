@@ -16,7 +16,7 @@ from flightmode.config.describe import plain_type
 from flightmode.config.schema import Config
 from flightmode.errors import ConfigInvalid, FileUnsafe
 from flightmode.pki import private_text
-from flightmode.provision.desired import rotation
+from flightmode.provision.logrotate import rotation
 from flightmode.provision.units import proxy_socket, quoted
 from tests.unit.config.test_parsing import GOOD, changed, problems
 
