@@ -21,8 +21,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
+from flightmode.entry.nginx_config import render_nginx_config
 from flightmode.haproxy.judge import PROGRAM
 from flightmode.haproxy.master import SOCKET
+from flightmode.model import nginx
 from flightmode.model.entry import EntryMachine, Site
 from flightmode.model.entry_settings import CERTIFICATE, PAGE, SETTINGS, EntrySettings
 from flightmode.pki.authority import Authority
@@ -44,6 +46,9 @@ class Entry:
         self.directory = room / "etc"
         """What `provision` would ship."""
         self.log = room / "entry.log"
+        self.app_root, self.staging_root = room / "app", room / "staging"
+        """These stand for the directories of the application and of its staging site."""
+        self.nginx: subprocess.Popen[bytes] | None = None
         self.haproxy: subprocess.Popen[bytes] | None = None
         self.controller: subprocess.Popen[bytes] | None = None
         make_directory(self.directory)
@@ -75,6 +80,26 @@ class Entry:
         if haproxy.poll() is not None:
             raise RuntimeError(f"HAProxy did not start:\n{self.log.read_text()}")
 
+    def start_nginx(self) -> None:
+        """Start nginx, and wait until it listens.  Only static files and chunked bodies need it."""
+        config, run_dir = self.log.with_name("nginx.conf"), Path(self.settings.run_dir)
+        places = (run_dir, config.parent, self.app_root, self.staging_root)
+        config.write_text(render_nginx_config(*map(str, places)))
+        for path in run_dir.glob("nginx-*.sock"):
+            path.unlink()
+        # Under root, its worker would become `nobody`, who can't enter our directories.
+        user = ["-g", "user root;"] if os.geteuid() == 0 else []
+        self.nginx = started = self._start([nginx.PROGRAM, "-c", str(config), *user])
+        socket_path = run_dir / nginx.FILES_SOCKET
+        _wait(lambda: started.poll() is not None or socket_path.exists(), "nginx listens")
+        if started.poll() is not None:
+            raise RuntimeError(f"nginx did not start:\n{self.log.read_text()}")
+
+    def stop_nginx(self) -> None:
+        """Kill nginx, if it runs."""
+        _kill(self.nginx)
+        self.nginx = None
+
     def start_controller(self) -> None:
         """Start the controller."""
         self.controller = self._start(self.command())
@@ -85,7 +110,8 @@ class Entry:
         self.controller = None
 
     def stop(self) -> None:
-        """Kill both processes, if they run.  Afterwards the entry refuses connections."""
+        """Kill all processes that run.  Afterwards the entry refuses connections."""
+        self.stop_nginx()
         self.stop_controller()
         if self.haproxy is not None:
             _kill(self.haproxy)

@@ -10,7 +10,7 @@ apt_install() {
     local policy=/usr/sbin/policy-rc.d kept=/usr/sbin/policy-rc.d.kept-by-flightmode
     local cluster=/etc/postgresql-common/createcluster.d/flightmode.conf
     local mark='made by ./dev of flightmode' try known=" "
-    for try in postgresql etcd pgbouncer haproxy knot bird redis-server; do
+    for try in postgresql etcd pgbouncer haproxy nginx knot bird redis-server; do
         if [ -e "/lib/systemd/system/$try.service" ]; then known+="$try "; fi
     done
     if [ -e "$policy" ] && ! grep -q "$mark" "$policy"; then mv "$policy" "$kept"; fi
@@ -31,7 +31,7 @@ apt_install() {
     done
     apt-get install -q -y --no-install-recommends -o DPkg::Lock::Timeout=120 "$@"
     # The units that came with these packages must not start at the next boot either.
-    for try in postgresql etcd pgbouncer haproxy knot bird redis-server; do
+    for try in postgresql etcd pgbouncer haproxy nginx knot bird redis-server; do
         if [ "${known#* $try }" = "$known" ] && command -v systemctl >/dev/null; then
             systemctl disable --quiet "$try.service" 2>/dev/null || true
         fi
@@ -65,6 +65,7 @@ missing_servers() {
     command -v pgbackrest >/dev/null || echo pgbackrest
     command -v openssl >/dev/null || echo openssl
     command -v haproxy >/dev/null || echo haproxy
+    command -v nginx >/dev/null || echo nginx
     command -v knotd >/dev/null || echo knot
     command -v pebble >/dev/null || echo pebble
     missing_cache
@@ -82,6 +83,8 @@ missing_browser() { command -v chromium >/dev/null || echo chromium; }
 missing_curl() { command -v curl >/dev/null || echo curl; }
 
 missing_npm() { command -v npm >/dev/null || echo npm; }
+
+missing_uwsgi() { command -v uwsgi >/dev/null || printf '%s\n' uwsgi-core uwsgi-plugin-python3; }
 
 missing_wrk() { command -v wrk >/dev/null || echo wrk; }
 

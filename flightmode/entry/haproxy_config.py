@@ -21,6 +21,13 @@ from functools import lru_cache
 from ipaddress import ip_network
 from typing import Final
 
+from flightmode.entry.haproxy_nginx import (
+    RETURN_HEADER,
+    render_nginx_routes,
+    render_nginx_sections,
+    render_staging_routes,
+)
+from flightmode.entry.haproxy_quoting import quote_socket, quoted
 from flightmode.entry.haproxy_staging import (
     STAGING_BACKEND,
     STAGING_HERE,
@@ -46,6 +53,10 @@ _LEAST_BUFFER_BYTES: Final = 32768
 _HEADER_BYTES: Final = 4096
 _CHECK_HEADER: Final = "X-Forwarded-Check"
 """Marks another entry's health check.  It is one of the headers that clients can't send."""
+_UNANSWERED_HEADER: Final = "X-Flightmode-Unanswered"
+"""Tells an entry's 502 from one that the application has sent."""
+_APP_502: Final = 592
+"""Stands for the application's own 502 inside an entry, so that it is not repeated."""
 _FORWARDED: Final = (
     "^((x-(original-)?)?forwarded(-.*)?|x-(real|cluster-client)-ip|(x-)?client-ip|x-(url-)?scheme"
     "|front-end-https|proxy)$"
@@ -95,13 +106,6 @@ def weights(settings: EntrySettings, wishes: Wishes) -> dict[str, int]:
     return {server: int(machine not in drained) for server, machine in machines.items()}
 
 
-def quoted(text: str) -> str:
-    """Return text as one word of the configuration, in which no character is special."""
-    if re.search(r"[\x00-\x1f\x7f]", text):
-        raise HaproxyRefuses(f"{text!r} has a control character")
-    return "'" + text.replace("'", "'\\''") + "'"
-
-
 def _word(text: str) -> str:
     """Return a name or an address.  HAProxy expands `$` in addresses, even within quotes."""
     if not re.fullmatch(r"[A-Za-z0-9_.:-]+", text):
@@ -118,7 +122,7 @@ def _file(plan: Plan, name: str) -> str:
 
 
 def _router(settings: EntrySettings) -> str:
-    return quoted(f"unix@{settings.run_dir}/{ROUTER_SOCKET}")
+    return quote_socket(settings, ROUTER_SOCKET)
 
 
 def _binds(plan: Plan, port: int, options: str = "") -> str:
@@ -144,6 +148,7 @@ def _sections(plan: Plan, switches: Wishes) -> str:
             _apps(plan, switches),
             _peers(plan),
             _render_staging(plan),
+            render_nginx_sections(settings, APPS, "local", STAGING_HERE),
         )
     )
 
@@ -188,7 +193,7 @@ defaults
     retries 0
     http-error status 503 {page} hdr Retry-After {site.retry_after_s}
     # The request may have run, so these two don't invite the client to repeat it.
-    http-error status 502 {page}
+    http-error status 502 {page} hdr {_UNANSWERED_HEADER} 1
     http-error status 504 {page}
 """
 
@@ -284,7 +289,12 @@ def _headers(plan: Plan) -> str:
 def _to_router(plan: Plan, switches: Wishes) -> str:
     settings = plan.setup.settings
     route = f"""timeout server {round(settings.site.timeout_s * 1000) + 15000}ms
-    retries 2
+    # This is the only place that repeats a request which an application may have seen.
+    retries 1
+    retry-on conn-failure 502
+    http-request disable-l7-retry unless {{ method GET HEAD OPTIONS }}
+    http-response set-status 502 if {{ status {_APP_502} }}
+    http-after-response del-header {_UNANSWERED_HEADER}
     # Only a stopping HAProxy has no router.  Close without an answer, so that the client
     # sends the request to another entry.
     errorfile 503 /dev/null
@@ -305,6 +315,11 @@ backend switches
 
 frontend router
     bind {_router(settings)} mode 600
+    # Static files come from the machine whose application would get the request.
+    acl own_up srv_is_up({server_of(settings.machine)})
+    acl own_up srv_is_up({LOCAL})
+    acl own_drained srv_uweight({server_of(settings.machine)}) eq 0
+    {render_nginx_routes(settings, " own_up !own_drained")}
     default_backend {APPS}
 """
 
@@ -353,8 +368,9 @@ def _apps(plan: Plan, switches: Wishes) -> str:
     balance roundrobin
     retries 3
     option redispatch 1
-    retry-on conn-failure empty-response
-    http-request disable-l7-retry unless {{ method GET HEAD OPTIONS }}
+    retry-on conn-failure
+    acl unanswered res.hdr({_UNANSWERED_HEADER}) -m found
+    http-response set-status {_APP_502} if {{ status 502 }} !unanswered
     # With tcp-ut, this ends the connections to a machine that has lost its power.
     option srvtcpka
     srvtcpka-idle 4s
@@ -383,7 +399,8 @@ def _render_staging(plan: Plan) -> str:
             address = _address(each.host, settings.site.peer_port)
             peer = f"{address} init-addr libc,none {_render_tls_to(plan, each.name)}"
         local = "" if peer else _address(settings.app_host, staging.port)
-    return render_staging_backends(staging, local, peer, _CHECK_HEADER)
+    to_nginx = render_staging_routes(settings, STAGING_HERE)
+    return render_staging_backends(staging, local, peer, _CHECK_HEADER, to_nginx)
 
 
 def _peers(plan: Plan) -> str:
@@ -410,12 +427,16 @@ frontend peers
 if listed check !staging {{ srv_is_up({LOCAL}) }}
     http-request return status 503 if check !staging
     http-request deny deny_status 403 unless listed
+    # What comes back from nginx must not go to another entry again.
+    http-request set-header {RETURN_HEADER} local unless staging
     use_backend {STAGING_HERE} if staging
+    {render_nginx_routes(settings)}
     default_backend local
 
 # This check is patient.  During a failover all workers may wait for the database, and
 # customers should wait with them.
 backend local
+    http-request del-header {RETURN_HEADER}
     timeout check {round(site.timeout_s * 1000)}ms
     {_check(settings, _RUNS)}
     server app {app} {_CHECKED} inter 5s pool-max-conn 0

@@ -36,14 +36,17 @@ def render_staging_acl(staging: StagingSite | None) -> str:
 
 
 def render_staging_backends(
-    staging: StagingSite | None, local: str, peer: str, check_header: str
+    staging: StagingSite | None, local: str, peer: str, check_header: str, to_nginx: str
 ) -> str:
     """Render the site's backends.  `local` is its address if it runs here, or else `peer` is set.
 
     An application may need the header `Authorization` for its own tokens.  So a browser that has
     sent the password gets a cookie, which opens the site too.
     """
-    inner = f"server app {local} pool-max-conn 0" if local else "# It does not run here."
+    inner = f"""{to_nginx}
+    http-response del-header {_ANSWERED}
+    server app {local} pool-max-conn 0"""
+    inner = inner if local else "# It does not run here."
     errors = f"""http-error {_DOWN}
     http-error status 502 {_FAILED}
     http-error status 504 {_FAILED}"""

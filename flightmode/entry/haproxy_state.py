@@ -13,12 +13,15 @@ from flightmode.entry.haproxy_config import (
     server_of,
     weights,
 )
+from flightmode.entry.haproxy_nginx import BODIES
 from flightmode.model.entry import AppState, Wishes
 from flightmode.model.entry_settings import EntrySettings
 from flightmode.model.haproxy import Row, Worker, Workers
 from flightmode.model.totals import Totals
 
 WINDOW_S: Final = 60.0
+SPARE_BYTES: Final = 10**9
+"""What uploads leave free, because PostgreSQL may use the same disk."""
 _UNCHECKED: Final = "INI"
 _EVIDENCE: Final = {
     _UNCHECKED: "it is not checked yet",
@@ -54,6 +57,15 @@ def commands(settings: EntrySettings, wishes: Wishes, worker: Worker) -> list[st
         return found
     switch = f"set server {MAINTENANCE_SWITCH} state {'ready' if is_on else 'maint'}"
     return [switch, *found] if is_on else [*found, switch]
+
+
+def choose_upload_stops(workers: Workers, free_bytes: int) -> dict[int, str]:
+    """Return a command for each worker whose uploads would fill the disk, by pid."""
+    return {
+        each.pid: f"shutdown sessions server {BODIES}/nginx"
+        for each in (workers.current, *workers.old)
+        if free_bytes < SPARE_BYTES and each.rows.get(BODIES, Row()).under_way
+    }
 
 
 def under_way(workers: Workers, *names: str) -> int:

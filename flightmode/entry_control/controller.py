@@ -3,6 +3,7 @@
 import asyncio
 import math
 import secrets
+import shutil
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -131,6 +132,7 @@ class Controller:
         try:
             if wishes is not None:
                 workers = await self._switch(workers, wishes)
+            await self._spare_disk(workers)
             is_stored = plan is not None and self._state.holds(plan)
             if plan is not None and is_stored and stamp_of(plan) not in workers.current.rows:
                 # The old worker takes its counters with it.
@@ -157,6 +159,13 @@ class Controller:
             await self._master.tell(workers.current.pid, command)
             _log.info("told HAProxy", command=command)
         return await self._master.workers() if commands else workers
+
+    async def _spare_disk(self, workers: Workers) -> None:
+        """End the uploads that nginx collects on the disk, before they fill it."""
+        free_bytes = shutil.disk_usage(self._settings.state_dir).free
+        for pid, command in haproxy_state.choose_upload_stops(workers, free_bytes).items():
+            await self._master.tell(pid, command)
+            _log.warning("ended uploads, because the disk is nearly full", free_bytes=free_bytes)
 
     async def _reload(self, plan: Plan) -> None:
         stamp, failed_s, why = self._failed_reload

@@ -98,6 +98,8 @@ class Site:
     floating: Floating | None = None
     publish_s: int = 0
     """How long the provider's name servers may lag behind its API."""
+    static: tuple[str, ...] = ()
+    """The URL prefixes of [app.static]."""
     has_health_page: bool = True
     """False: `health_path` is an ordinary page, which fails while the database is away."""
     staging_domain: str = ""

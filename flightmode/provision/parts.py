@@ -13,6 +13,7 @@ from flightmode.provision.desired import Bundle, Role, Wanted, without_parts
 from flightmode.provision.fault_units import with_faults
 from flightmode.provision.job_units import with_jobs
 from flightmode.provision.named_files_plan import with_named_files
+from flightmode.provision.nginx_part import with_nginx
 from flightmode.provision.proxy_socket_dir import with_socket_dir
 from flightmode.provision.staging_site_part import with_staging_site
 
@@ -28,6 +29,7 @@ def with_extensions(config: Config, host: Wanted, _bundle: Bundle) -> Wanted:
 
 PARTS: Final[tuple[Part, ...]] = (
     with_extensions,
+    with_nginx,
     with_app,
     with_socket_dir,
     with_jobs,

@@ -18,6 +18,7 @@ from flightmode.provision import (
     job_units,
     memory,
     nat,
+    nginx_part,
     staging_site_plan,
 )
 from flightmode.provision.adopt_cutover import changing_over, guarding
@@ -162,6 +163,8 @@ def _masks(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
     if wanted.has_entry and "haproxy" not in facts.packages and not facts.entry.debian_unit:
         # Only if we bring the package.  An HAProxy that is there already is the user's.
         missing.append(DEBIAN_HAPROXY)
+    if wanted.has_entry and nginx_part.PACKAGE not in facts.packages:
+        missing.append(nginx_part.DEBIAN_NGINX)
     missing += cache_plan.masks(config, wanted, facts)
     missing += staging_site_plan.list_masks(config, wanted, facts)
     steps = []

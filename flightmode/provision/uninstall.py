@@ -8,10 +8,10 @@ nobody would expire it any more.
 from shlex import quote
 
 from flightmode.machine.updates import STALE
-from flightmode.model import app, cache, entry_settings
+from flightmode.model import app, cache, entry_settings, nginx
 from flightmode.model.fault import ENTRY_RUNNER, NODE_RUNNER
 from flightmode.model.staging import STAGING_USER
-from flightmode.provision import entry_units, fault_units, host_firewall, job_units, nat
+from flightmode.provision import entry_units, fault_units, host_firewall, job_units, nat, nginx_part
 from flightmode.provision.adopt_cutover import OF_OLD
 from flightmode.provision.app_commands import STOP_ALL
 from flightmode.provision.app_units import SLICE
@@ -51,6 +51,7 @@ floating=$(sed -n 's/.*ip address replace \\(.*\\) dev lo$/\\1/p' "$unit" 2>/dev
 ! nft list table {entry_units.TABLE} >/dev/null 2>&1 || nft delete table {entry_units.TABLE}
 {host_firewall.removal_command(host_firewall.OF_ENTRY)}
 rm -rf {entry_units.RULES} {entry_units.STATE_DIR} {entry_units.RUN_DIR}
+rm -rf {nginx_part.CONFIG} {nginx.BODIES_DIR}
 ! getent passwd {entry_settings.USER} >/dev/null || userdel {entry_settings.USER}
 """
 
@@ -111,7 +112,7 @@ def entry_removal(wanted: Wanted) -> Plan:
 
     HAProxy finishes the requests under way.  The package stays installed.
     """
-    units = (f"{ENTRY_RUNNER}.socket", entry_units.CONTROLLER, entry_units.HAPROXY)
+    units = (f"{ENTRY_RUNNER}.socket", entry_units.CONTROLLER, entry_units.HAPROXY, nginx.UNIT)
     of_a_node = () if wanted.has_proxy else (PROXY_SOCKET, PROXY)
     files = " ".join(f"{UNITS}/{name}" for name in (*units, *of_a_node))
     # The directory goes last: it tells a repeated run that something is left.

@@ -1,6 +1,7 @@
 """Applications, nodes and customers around real entries."""
 
 import asyncio
+import hashlib
 import json
 import ssl
 import time
@@ -61,7 +62,8 @@ class App:
             return web.Response(status=200 if self.is_healthy else 500)
         is_first = (request.method, request.path) not in self.seen[-3:]
         self.seen.append((request.method, request.path))
-        await request.read()
+        # Like a WSGI application, it reads only as much as Content-Length says.
+        body = await request.content.read() if request.content_length else b""
         if request.path == "/socket":
             socket = web.WebSocketResponse()
             await socket.prepare(request)
@@ -70,11 +72,13 @@ class App:
             return socket
         if request.path == "/wait":
             await self.release.wait()
-        if request.path.startswith("/crash") and is_first and request.transport:
+        dies = request.path.endswith("/fatal") or (request.path.startswith("/crash") and is_first)
+        if dies and request.transport:
             request.transport.close()
         headers = [(name.lower(), value) for name, value in request.headers.items()]
-        status = 500 if request.path == "/error" else 200
-        return web.json_response({"app": self._entry.name, "headers": headers}, status=status)
+        status = {"/error": 500, "/gateway": 502}.get(request.path, 200)
+        said = {"app": self._entry.name, "headers": headers, "path": request.raw_path}
+        return web.json_response(said | {"body": hashlib.sha256(body).hexdigest()}, status=status)
 
 
 class Node:

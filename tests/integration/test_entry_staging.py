@@ -11,6 +11,7 @@ from aiohttp import web
 
 from chaos.entries import DOMAIN
 from flightmode.model.entry import Drain, Maintenance, Wishes
+from flightmode.model.nginx import SERVED, STATIC
 from flightmode.model.staging_site import StagingSite, build_authorization, digest_password
 from tests.integration.entry_bed import Answer, Bed, bed_of
 
@@ -83,14 +84,33 @@ async def check_open(bed: Bed, machine: str) -> None:
     assert (later.app, dict(later.sent)["authorization"]) == ("staging", "Bearer mine")
 
 
+async def check_files_and_bodies(bed: Bed, machine: str) -> None:
+    assert (await ask_staging(bed, machine, "/static/app.css", **LOGIN)).body == b"staging"
+    assert (await bed.ask(machine, "/static/app.css")).body == b"app"
+    missed = await ask_staging(bed, machine, "/static/other.css", **LOGIN)
+    options = {"headers": {"Host": NAME, **LOGIN}, "data": b"order", "chunked": True}
+    posted = await bed.ask(machine, "/", "POST", **options)  # type: ignore[arg-type]
+    assert (missed.app, posted.app) == ("staging", "staging")
+    assert dict(posted.sent)["content-length"] == "5"
+    assert "x-forwarded-return" not in dict(missed.sent)
+    assert "X-Flightmode-Staging" not in missed.headers
+
+
 async def test_only_the_password_opens_the_site_and_production_never_answers(
     tmp_path: Path,
 ) -> None:
-    async with bed_of(tmp_path, 2, domains=(DOMAIN, NAME)) as bed:
+    async with bed_of(tmp_path, 2, domains=(DOMAIN, NAME), static=("/static/",)) as bed:
+        for entry in bed.entries:
+            for root in (entry.app_root, entry.staging_root):
+                (root / STATIC / SERVED / "static").mkdir(parents=True)
+                (root / STATIC / SERVED / "static/app.css").write_text(root.name)
+            await asyncio.to_thread(entry.start_nginx)
         async with run_site(bed):
             await ship_site(bed, "web1")
             assert (await ask_staging(bed, "web1", **LOGIN)).status == 503, "web2 knows no site"
             await ship_site(bed, "web2")
+            for machine in MACHINES:
+                await check_files_and_bodies(bed, machine)
             for machine in MACHINES:
                 await check_closed(bed, machine)
                 await check_open(bed, machine)
@@ -104,4 +124,4 @@ async def test_only_the_password_opens_the_site_and_production_never_answers(
             assert (down.status, b"deploy --staging" in down.body) == (503, True)
             assert bed.apps[machine].seen == [("GET", "/shop")]
             report = await bed.controllers[machine].step()
-            assert (report.requests <= 1, report.failed) == (True, 0), "only /shop counts"
+            assert (report.requests <= 2, report.failed) == (True, 0), "only production counts"

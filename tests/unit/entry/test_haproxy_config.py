@@ -36,9 +36,11 @@ def test_the_own_application_comes_first_and_then_the_next_machines() -> None:
 
 
 def test_a_request_is_repeated_only_if_it_is_safe_or_was_never_sent() -> None:
-    assert lines_of(plan_of(), "retry-on") == ["retry-on conn-failure empty-response"]
+    *to_router, to_apps = lines_of(plan_of(), "retry-on")
+    assert ({*to_router}, to_apps) == ({"retry-on conn-failure 502"}, "retry-on conn-failure")
+    assert "retries 3" in lines_of(plan_of(), "retries")
     assert lines_of(plan_of(), "option redispatch") == ["option redispatch 1"]
-    (guard,) = lines_of(plan_of(), "http-request disable-l7-retry")
+    (guard,) = {*lines_of(plan_of(), "http-request disable-l7-retry")}
     assert guard.endswith("unless { method GET HEAD OPTIONS }")
 
 

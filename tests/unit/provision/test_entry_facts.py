@@ -73,8 +73,13 @@ def test_the_controller_is_told_its_machine_the_site_and_every_node() -> None:
 def test_debian_s_haproxy_is_masked_only_if_the_user_has_none(
     entry: EntryFacts, packages: tuple[str, ...], masks: bool
 ) -> None:
-    titles = planned("web", replace(BARE, entry=entry, packages=frozenset(packages))).titles
-    assert (titles[0] == "mask haproxy.service") is masks
+    facts = replace(BARE, entry=entry, packages=frozenset((*packages, "nginx")))
+    assert (planned("web", facts).titles[0] == "mask haproxy.service") is masks
+
+
+def test_debian_s_nginx_is_masked_before_it_can_take_port_80() -> None:
+    titles = planned("web", replace(BARE, packages=frozenset(["haproxy"]))).titles
+    assert (titles[0], "nginx" in titles[1].split()) == ("mask nginx.service", True)
 
 
 @pytest.mark.parametrize(
@@ -99,7 +104,8 @@ def test_nothing_but_a_start_ever_touches_haproxy() -> None:
     titles = planned("web", running("web", held=held), "newer").titles
     assert f"write {UNITS}/{HAPROXY}" in titles
     restarts = [each for each in titles if each.startswith("restart")]
-    assert restarts == ["restart flightmode-fault-entry.socket", f"restart {CONTROLLER}"]
+    others = ("flightmode-nginx.service", "flightmode-fault-entry.socket", CONTROLLER)
+    assert restarts == [f"restart {each}" for each in others]
 
 
 def test_a_new_release_replaces_the_controller_and_a_node_s_proxy_last() -> None:

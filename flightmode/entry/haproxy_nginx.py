@@ -1,0 +1,77 @@
+"""Renders the parts of HAProxy's configuration that lead to nginx, and back.
+
+A request for a static file, and a body of unknown length, go to nginx just before the application.
+What nginx does not answer comes back at the frontend `from-nginx`, and goes on as it would have.
+"""
+
+from typing import Final
+
+from flightmode.entry.haproxy_quoting import quote_socket, quoted
+from flightmode.model.entry_settings import EntrySettings
+from flightmode.model.nginx import BODIES_SOCKET, FILES_SOCKET, RETURN_SOCKET, STAGING_FILES_SOCKET
+
+BODIES: Final = "bodies"
+"""The backend of requests whose body nginx collects.  Its server is `nginx`."""
+RETURN_HEADER: Final = "X-Forwarded-Return"
+"""Names the backend of a request that comes back from nginx.  Clients can't send it."""
+_IS_FILE: Final = "METH_GET static !health !upgrade"
+
+
+def render_nginx_routes(settings: EntrySettings, files_condition: str = "") -> str:
+    """Render a frontend's rules."""
+    return f"""{_render_acls(settings)}
+    use_backend files if {_IS_FILE}{files_condition}
+    use_backend {BODIES} if chunked"""
+
+
+def render_staging_routes(settings: EntrySettings, backend: str) -> str:
+    """Render the same rules inside a backend of the staging site.  Requests return to `backend`."""
+    return f"""{_render_acls(settings)}
+    acl returned fe_name from-nginx
+    acl sized req.hdr(content-length) -m found
+    http-request set-var(txn.via) str(bodies) if !sized !returned {{ req.body_len gt 0 }}
+    http-request set-var(txn.via) str(bodies) if chunked !returned
+    http-request set-var(txn.via) str(files) if {_IS_FILE} !returned
+    http-request set-header {RETURN_HEADER} {backend} if {{ var(txn.via) -m found }}
+    use-server files if {{ var(txn.via) -m str files }}
+    use-server bodies if {{ var(txn.via) -m str bodies }}
+    server files {quote_socket(settings, STAGING_FILES_SOCKET)} weight 0 pool-max-conn 0
+    server bodies {quote_socket(settings, BODIES_SOCKET)} weight 0 pool-max-conn 0"""
+
+
+def _render_acls(settings: EntrySettings) -> str:
+    """A request of HTTP/2 without a length is chunked after its first hop over HTTP/1.1."""
+    prefixes = [f"acl static path_beg -- {quoted(each)}" for each in settings.site.static]
+    return "\n    ".join(
+        (
+            *(prefixes or ["acl static always_false"]),
+            f"acl health pathq -m str -- {quoted(settings.site.health_path)}",
+            "acl upgrade req.hdr(upgrade) -m found",
+            "acl chunked req.hdr(transfer-encoding) -m found",
+        )
+    )
+
+
+def render_nginx_sections(settings: EntrySettings, default: str, *others: str) -> str:
+    """Render nginx's backends, and the frontend that leads on to one of these backends."""
+    patience = f"""timeout server {round(settings.site.timeout_s * 1000) + 12000}ms
+    # Each try waits a second, so a request outlasts a restart of nginx.
+    retries 12"""
+    returns = "\n    ".join(
+        f"use_backend {each} if {{ var(txn.return) -m str {each} }}" for each in others
+    )
+    return f"""backend files
+    {patience}
+    server nginx {quote_socket(settings, FILES_SOCKET)} pool-max-conn 0
+
+backend {BODIES}
+    {patience}
+    server nginx {quote_socket(settings, BODIES_SOCKET)} pool-max-conn 0
+
+frontend from-nginx
+    bind {quote_socket(settings, RETURN_SOCKET)} mode 600
+    http-request set-var(txn.return) req.hdr({RETURN_HEADER})
+    http-request del-header {RETURN_HEADER}
+    {returns}
+    default_backend {default}
+"""

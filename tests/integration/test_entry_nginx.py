@@ -1,0 +1,119 @@
+"""Static files, bodies of unknown length and repeats, with real HAProxy and nginx."""
+
+import asyncio
+import hashlib
+import json
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from pathlib import Path
+
+import aiohttp
+import pytest
+from yarl import URL
+
+from chaos.entries import DOMAIN
+from flightmode.entry import haproxy_state
+from flightmode.model.entry import Drain, Wishes
+from flightmode.model.nginx import SERVED, STATIC
+from tests.integration.entry_bed import Bed, bed_of
+from tests.wait import until
+
+HASHED = "/static/app.0123456789ab.css"
+BODY = bytes(range(256)) * 4000
+
+
+async def split_body() -> AsyncIterator[bytes]:
+    yield BODY[:10]
+    yield BODY[10:]
+
+
+def take_requests(bed: Bed) -> list[tuple[str, str]]:
+    seen = [(name, method) for name, app in bed.apps.items() for method, _ in app.seen]
+    for app in bed.apps.values():
+        app.seen.clear()
+    return seen
+
+
+async def check_files(bed: Bed, machine: str) -> None:
+    answer = await bed.ask("web1", "/static/a.mjs")
+    assert (answer.body.decode(), answer.headers["Cache-Control"]) == (machine, "no-cache")
+    assert answer.headers["Content-Type"] == "text/javascript; charset=utf-8"
+    again = await bed.ask(
+        "web1", "/static/a.mjs", headers={"If-None-Match": answer.headers["ETag"]}
+    )
+    assert again.status == 304
+    part = await bed.ask("web1", HASHED, headers={"Range": "bytes=1-2"})
+    assert (part.status, part.body) == (206, b"eb")
+    assert "immutable" in part.headers["Cache-Control"]
+    assert take_requests(bed) == []
+
+    usual = await bed.ask("web1", "/other")
+    assert usual.app == machine
+    for path in ("/static/", "/static/no//such%2Ffile?a=%20"):
+        url = URL(bed.url("web1", path), encoded=True)
+        async with bed.session.get(url, ssl=False, headers={"Host": DOMAIN}) as reply:
+            said = await reply.json()
+        assert (said["app"], said["path"]) == (machine, path)
+        assert sorted(map(tuple, said["headers"])) == usual.sent
+    # A file must not answer a health check in the application's place.
+    assert (await bed.ask("web1", "/static/health")).body == b""
+    assert (await bed.ask("web1", "/static/a.mjs", "POST")).app == machine
+    take_requests(bed)
+
+
+async def check_bodies(bed: Bed, machine: str) -> None:
+    for method in ("POST", "PUT"):
+        answer = await bed.ask("web1", "/upload", method, data=split_body())
+        assert json.loads(answer.body)["body"] == hashlib.sha256(BODY).hexdigest()
+        assert ("x-forwarded-for", "127.0.0.1") in answer.sent
+    assert take_requests(bed) == [(machine, "POST"), (machine, "PUT")]
+
+
+async def check_repeats(bed: Bed, machine: str) -> None:
+    for path in ("/fatal", "/static/fatal"):
+        answer = await bed.ask("web1", path)
+        assert (answer.status, take_requests(bed)) == (502, [(machine, "GET")] * 2)
+        assert not [name for name in answer.headers if "flightmode" in name.lower()]
+    answer = await bed.ask("web1", "/fatal", "POST", data=split_body())
+    assert (answer.status, take_requests(bed)) == (502, [(machine, "POST")])
+    answer = await bed.ask("web1", "/gateway")
+    assert (answer.status, take_requests(bed)) == (502, [(machine, "GET")])
+
+
+async def test_files_bodies_and_repeats_follow_the_chosen_application(tmp_path: Path) -> None:
+    async with bed_of(tmp_path, 2, static=("/static/",), health_path="/static/health") as bed:
+        for entry in bed.entries:
+            for url in (HASHED, "/static/a.mjs", "/static/health", "/other"):
+                path = entry.app_root / STATIC / SERVED / url.lstrip("/")
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_text(entry.name)
+            await asyncio.to_thread(entry.start_nginx)
+        await bed.until_up("web1", "web1", "web2")
+        # A request from another entry must stay on web2, wherever web2 sends its own customers.
+        await bed.order("web2", Wishes((Drain("web2", app_only=True),)))
+        for machine in ("web1", "web2"):
+            await check_files(bed, machine)
+            await check_bodies(bed, machine)
+            await check_repeats(bed, machine)
+            await bed.order("web1", Wishes((Drain("web1", app_only=True),)))
+
+
+async def test_uploads_end_before_they_fill_the_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def never_end() -> AsyncIterator[bytes]:
+        yield BODY
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(haproxy_state, "SPARE_BYTES", 1)
+    async with bed_of(tmp_path, 1) as bed:
+        await asyncio.to_thread(bed.entries["web1"].start_nginx)
+        upload = asyncio.create_task(bed.ask("web1", "/upload", "POST", data=never_end()))
+        step = bed.controllers["web1"].step
+        await until(step, "the upload is under way", holds=lambda each: each.under_way == 1)
+        assert (await step()).under_way == 1
+        monkeypatch.setattr(haproxy_state, "SPARE_BYTES", 2**62)
+        await until(step, "the upload has ended", holds=lambda each: each.under_way == 0)
+        with suppress(aiohttp.ClientError):
+            assert (await upload).status >= 500
+        assert bed.apps["web1"].seen == []
