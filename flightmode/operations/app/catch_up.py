@@ -6,6 +6,7 @@ from flightmode.config.app import app_machines
 from flightmode.operations.app.machines import Connect, Machines, by_ssh, reached
 from flightmode.operations.app.rollout import Rollout
 from flightmode.operations.app.rule import Given, Memory
+from flightmode.operations.app.static_files import StaticFiles
 from flightmode.operations.app.traffic import traffic_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
@@ -25,6 +26,9 @@ async def catch_up(
         await machines.look()
         machines.left_out = tuple(machines.missing)
         if not _behind(machines):
+            if await StaticFiles(machines).are_outdated():
+                async with machines.locked():
+                    await StaticFiles(machines).share(machines.record.good, is_new=False)
             return []
         async with machines.locked(), traffic_of(here, machines) as traffic:
             record, behind = machines.record, _behind(machines)

@@ -17,6 +17,7 @@ from flightmode.operations.app import rule, scripts
 from flightmode.operations.app.archive import list_paths, read_plan
 from flightmode.operations.app.machines import LONG_S, Machines, on_each, output_of
 from flightmode.operations.app.rule import Do, Failure, Given, Memory, Step
+from flightmode.operations.app.static_files import StaticFiles
 from flightmode.operations.app.traffic import Traffic
 from flightmode.operations.local.progress import Caution
 from flightmode.project import failures
@@ -42,8 +43,13 @@ class Rollout:
         """Raises BuildFailed, MigrationFailed or ReleaseUnhealthy after it has gone back."""
         machines = self.machines
         await machines.save(rule.begun(machines.record, release, is_rollback=is_rollback))
+        is_new, has_shared = self.archive is not None, False
         while True:
             step = rule.next_step(machines.record, machines.present, given, self.memory)
+            if step.do is not Do.BUILD and self.memory.failure is None and not has_shared:
+                problems = await StaticFiles(machines).share(release, is_new=is_new)
+                self.memory, has_shared = rule.after(self.memory, Step(Do.BUILD), problems), True
+                continue
             if step.do is Do.END:
                 break
             before = self.memory.failure

@@ -21,7 +21,7 @@ from flightmode.model.app import (
     WEB_UNIT,
     worker_unit,
 )
-from flightmode.operations.app import health_check, lock_scripts
+from flightmode.operations.app import health_check, lock_scripts, static_scripts
 from flightmode.operations.app.install_scripts import (
     SYSTEM_PYTHON,
     install_packages,
@@ -216,6 +216,7 @@ def switch(config: Config, release: str) -> str:
 ln -sfn {RELEASES}/{release} {CURRENT}.new
 mv -T {CURRENT}.new {CURRENT}
 sync {ROOT}
+{static_scripts.publish_current(ROOT)}
 since=$(date +%s)
 units=$({INSTALLED})
 systemctl reset-failed $units 2>/dev/null || :

@@ -99,7 +99,9 @@ def test_a_worker_that_the_toml_does_not_name_gets_the_release_too(tmp_path: Pat
     for each in units:
         (tmp_path / "units" / each).touch()
     machine.program("bin/systemctl", '#!/bin/sh\necho "$@"')
-    until_the_check = scripts.switch(parse(WITH_ENTRY, name="it"), "a").partition("/usr/bin/py")[0]
+    until_the_check = scripts.switch(parse(WITH_ENTRY, name="it"), "a").rpartition("\n/usr/bin/py")[
+        0
+    ]
     assert machine.sh(until_the_check).out.splitlines()[-1].split() == ["restart", *units]
 
 

@@ -1,0 +1,136 @@
+"""Tests which static files the machines serve, with the real program in a real shell."""
+
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import pytest
+
+from flightmode.config import parse
+from flightmode.errors import BuildFailed
+from flightmode.model.app import PROJECT_LINK, ROOT
+from flightmode.operations.app import lock_scripts
+from flightmode.operations.app.machines import Machines
+from flightmode.operations.app.rule import Machine, Record
+from flightmode.operations.app.static_catalog import (
+    CollectedFolders,
+    StaticInventory,
+    StaticRelease,
+    merge_catalogs,
+)
+from flightmode.operations.app.static_files import StaticFiles
+from flightmode.operations.app.static_scripts import publish_current
+from flightmode.operations.app.static_store import collect_release
+from flightmode.operations.local.progress import News
+from tests.unit.operations.app.scratch import Scratch
+from tests.unit.operations.app.two_machines import WITH_ENTRY, Site
+
+TOML = WITH_ENTRY + 'static."/s/" = "files"\n'
+
+
+def write_files(folder: Path, files: dict[str, str]) -> None:
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+
+
+@dataclass
+class StaticBed:
+    hosts: dict[str, Scratch]
+    news: list[News] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self.machines = Machines(parse(TOML, name="it"), self.hosts, self.news.append)
+        for name, host in self.hosts.items():
+            host.program("bin/sync", "#!/bin/sh\n")
+            assert host.sh(lock_scripts.take(self.machines._token, "jo")).status == 0
+            self.machines.seen[name] = Machine(name)
+
+    def build(self, name: str, release: str, files: dict[str, str]) -> None:
+        write_files(self.hosts[name].root / "releases" / release, files)
+        seen = self.machines.seen[name]
+        self.machines.seen[name] = replace(seen, built=seen.built | {release})
+
+    def switch(self, name: str, release: str) -> None:
+        link = f"ln -sfn releases/{release} {ROOT}/current"
+        assert self.hosts[name].sh(f"{link}\n{publish_current(ROOT)}").status == 0
+        self.machines.seen[name] = replace(self.machines.seen[name], current=release)
+
+    def read_served(self, name: str) -> dict[str, str]:
+        top = self.hosts[name].root / "static/served/s"
+        return {str(e.relative_to(top)): e.read_text() for e in top.rglob("*") if e.is_file()}
+
+
+async def test_all_machines_serve_all_releases_and_the_current_one_wins(tmp_path: Path) -> None:
+    bed = StaticBed({name: Scratch(tmp_path / name) for name in ("old", "new")})
+    static = StaticFiles(bed.machines)
+    bed.build("old", "a", {"files/a.css": "a", "files/same": "1", "files/x/y": "a"})
+    bed.switch("old", "a")
+    bed.machines.record = Record(history=("a",))
+    for name in bed.hosts:
+        bed.build(name, "b", {f"files/{name}.css": name, "files/same": "2", "files/x": "b"})
+    assert await static.are_outdated()
+    assert await static.share("b", is_new=True) == {}
+    assert not await static.are_outdated()
+    shared = {"a.css": "a", "old.css": "old", "new.css": "new"}
+    assert bed.read_served("old") == shared | {"same": "1", "x/y": "a"}
+    assert bed.read_served("new") == shared | {"same": "2", "x": "b"}
+
+    def read_times() -> set[float]:
+        return {(e.root / "static/served/s/same").stat().st_mtime for e in bed.hosts.values()}
+
+    assert len(read_times()) == 2
+    bed.switch("old", "b")
+    assert (bed.read_served("old"), len(read_times())) == (bed.read_served("new"), 1)
+
+
+async def test_a_missing_folder_fails_a_deploy_and_no_rollback(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def collect(_: StaticFiles, name: str, release: str) -> StaticInventory:
+        return StaticInventory(found={release: CollectedFolders({}, missing=("/s/",))})
+
+    async def distribute(*_: object) -> None:
+        site.events.append("share")
+
+    await site.deploy("b")
+    site.here = replace(site.here, config=parse(TOML, name="it"))
+    monkeypatch.setattr(StaticFiles, "_collect", collect)
+    monkeypatch.setattr(StaticFiles, "_distribute", distribute)
+    for _ in range(2):
+        with pytest.raises(BuildFailed, match='no folder "files" for /s/'):
+            await site.deploy("c")
+        assert ("migrate" in site.story, site.releases) == (False, ["b", "b"])
+    await site.deploys().rollback()
+    assert (site.events[0], site.releases) == ("share", ["a", "a"])
+    assert 'no folder "files"' in site.cautions
+
+
+def test_no_dot_file_and_nothing_outside_the_folder_is_collected(tmp_path: Path) -> None:
+    release, store = tmp_path / "release", tmp_path / "store"
+    (store / "objects").mkdir(parents=True)
+    files = ("settings.py", "files/css/a.css", "files/.env", "files/.git/config")
+    write_files(release / "backend", dict.fromkeys(files, "text"))
+    write_files(tmp_path, {"home/secret": "secret"})
+    (release / PROJECT_LINK).symlink_to("backend")
+    links = {"files/b.css": "css/a.css", "files/css/loop": "..", "files/broken": "nothing"}
+    leaks = {"files/code": "../settings.py", "files/env": ".env", "files/up": ".."}
+    for name, target in (links | leaks | {"away": "../../home", "all": "."}).items():
+        (release / "backend" / name).symlink_to(target)
+    folders = {"/s/": "files", "/away/": "away", "/all/": "all", "/no/": "settings.py"}
+    found = collect_release(store, release, PROJECT_LINK, folders)
+    assert sorted(found["files"]) == ["/s/b.css", "/s/css/a.css"]
+    assert found["outside"] == ["/s/code", "/s/env", "/s/up"]
+    assert found["missing"] == ["/all/", "/away/", "/no/"]
+
+
+def test_failed_deploys_never_push_out_the_previous_release() -> None:
+    stored = tuple(StaticRelease(name, "set", at, {}) for at, name in enumerate("abcdefgh"))
+    catalog = merge_catalogs([StaticInventory(stored)], "set", ["b", "c", "h"])
+    assert "".join(each.release for each in catalog) == "hcbgf"
+
+
+def test_files_of_an_earlier_setting_stay_only_where_the_new_folder_is_missing() -> None:
+    stored = tuple(StaticRelease(name, "old", 1, {"/s/old": "1"}) for name in "abc")
+    found = {"a": CollectedFolders({"/s/new": "2"}), "b": CollectedFolders({}, ("/s/",))}
+    catalog = merge_catalogs([StaticInventory(stored, found, frozenset("12"))], "new", ["a"])
+    assert [(e.release, *e.files) for e in catalog] == [("a", "/s/new"), ("b", "/s/old")]
