@@ -80,7 +80,7 @@ def walk_folder(top: Path, trail: tuple[Path, ...], url: str) -> Iterator[tuple[
 
 
 def add_objects(store: Path, sources: Iterable[IO[bytes]]) -> list[str]:
-    """Store each content, and return the digests.  An object has its name only once it is whole."""
+    """Store each content, and return the digests.  An object gets its name after it is synced."""
     digests = []
     with tempfile.TemporaryDirectory(dir=store, prefix="incoming.") as room:
         for source in sources:
