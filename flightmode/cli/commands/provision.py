@@ -13,7 +13,7 @@ from flightmode.cli.options import AsJson, BackupsOf, ConfigPath, DuringFlight
 from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out
 from flightmode.cli.times import moment_of
-from flightmode.errors import ProjectUnfit, RequestWrong, typed
+from flightmode.errors import AppSecretsWrong, FileUnsafe, ProjectUnfit, RequestWrong, typed
 from flightmode.model.plural import counted
 from flightmode.operations.app.project_check import check_app
 from flightmode.operations.backups.backup import check_configured
@@ -138,6 +138,8 @@ def _warn_about_project(here: ClusterDir, report: Report) -> None:
         warnings = check_app(here.config, here.path.absolute().parent)
     except ProjectUnfit as unfit:
         warnings = [f"`flightmode deploy` will fail with {unfit.code}: {unfit.message}"]
+    except (AppSecretsWrong, FileUnsafe):
+        return  # The plan of each machine that needs the secrets refuses them.
     for each in warnings:
         report(Caution(f"warning: {each}"))
 

@@ -10,6 +10,7 @@ from flightmode.project.describe.variables import Variable
 
 _OF_ANOTHER: Final = re.compile(r"TEST|DEV_|REPLICA|MYSQL|MARIA|MONGO|INFLUX|REDIS|SQLITE|LEGACY")
 _DATABASE: Final = r"(?:\w+_)?(?:DB|DATABASE|POSTGRES|POSTGRESQL|PG|SQL|RDS|SQLALCHEMY)_?"
+_MAIN: Final = re.compile(r"(DJANGO_|FLASK_|APP_|PROD_)?(DB|DATABASE|POSTGRES|PG|SQL|RDS)")
 _PARTS: Final = {
     "host": "HOST|HOSTNAME|SERVER",
     "port": "PORT",
@@ -25,7 +26,7 @@ _SITE_NAME: Final = rf"{_OWN}((SITE_|PRIMARY_)?DOMAIN(_NAME)?|PRIMARY_HOST)"
 
 def describe_database(variables: Sequence[Variable], scheme: str, found: Description) -> bool:
     """Point the variables at PostgreSQL.  Returns whether the project reads its address at all."""
-    ours = [each for each in variables if not _OF_ANOTHER.search(each.name)]
+    ours = _list_of_main_database(variables)
     url = "{database.url}" if scheme == "postgresql" else f"{scheme}://{{database.location}}"
     values = {each.name: url for each in ours if _is_database_url(each)}
     parts = {each.name: f"{{database.{part}}}" for each in ours if (part := _name_part(each))}
@@ -40,6 +41,23 @@ def describe_database(variables: Sequence[Variable], scheme: str, found: Descrip
     if "DATABASE_URL" not in {each.name for each in ours}:
         found.safeguards |= dict.fromkeys(values, "the application may use another database")
     return True
+
+
+def _list_of_main_database(variables: Sequence[Variable]) -> list[Variable]:
+    """Leave out a second database, such as ANALYTICS_DATABASE_URL beside DATABASE_URL."""
+
+    def is_main(each: Variable) -> bool:
+        return bool(_MAIN.match(each.name)) or each.keys[:2] == ("DATABASES", "default")
+
+    def is_second(each: Variable) -> bool:
+        is_alias = each.keys[:1] == ("DATABASES",) and each.keys[1:2] not in ((), ("default",))
+        return is_alias or "SQLALCHEMY_BINDS" in each.keys or bool(_OF_ANOTHER.search(each.name))
+
+    ours = [each for each in variables if not is_second(each)]
+    naming = [each for each in ours if _is_database_url(each) or _name_part(each)]
+    if any(map(is_main, naming)):
+        return [each for each in ours if is_main(each) or each not in naming]
+    return ours
 
 
 def _is_database_url(variable: Variable) -> bool:
@@ -99,7 +117,7 @@ def describe_redis(
     has_queue = bool(packages & _QUEUES)
     if not (has_queue or is_expected):
         return
-    values = {}
+    values = dict[str, str]()
     for each in variables:
         service = "queue" if has_queue and "CACHE" not in f"{each.name}{each.keys}" else "cache"
         if re.search(r"(BROKER(_URL)?|RESULT_BACKEND)$", each.name) and has_queue:
@@ -143,7 +161,7 @@ def describe_site(
             if is_local or not each.default:
                 found.environment[each.name] = origins[0]
         elif re.fullmatch(_SITE_NAME, each.name):
-            found.environment[each.name] = domains[0]
+            found.environment[each.name] = origins[0] if is_local else domains[0]
 
 
 def _join_list(variable: Variable, items: Sequence[str]) -> str:

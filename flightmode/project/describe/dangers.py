@@ -7,12 +7,14 @@ from collections.abc import Iterator, Sequence
 from flightmode.project.describe.description import Description
 from flightmode.project.describe.django import DjangoProject, uses_heroku_helper
 from flightmode.project.describe.modules import Module, list_texts, read_constant
+from flightmode.project.describe.production import AS_IN_DEVELOPMENT
+from flightmode.project.describe.variables import find_variables
 
 _READ_KEY = 'Write SECRET_KEY = os.environ["SECRET_KEY"], and add that to the secrets.'
 
 
 def find_django_dangers(
-    django: DjangoProject, domains: Sequence[str], *, reads_database: bool
+    django: DjangoProject, domains: Sequence[str], found: Description, *, reads_database: bool
 ) -> Iterator[str]:
     """Yield what is unsafe in the settings, each with its remedy."""
     if not django.settings:
@@ -20,6 +22,8 @@ def find_django_dangers(
         return
     if _list_literals(django, "DEBUG") == ["True"]:
         yield f"{_locate(django, 'DEBUG')} shows your secrets to visitors. Write DEBUG = False."
+    elif _is_debug_unclear(django) and AS_IN_DEVELOPMENT not in found.safeguards.values():
+        yield f"{_locate(django, 'DEBUG')} may be on. Set the variable that switches it off."
     if uses_heroku_helper(django):
         return
     if _list_literals(django, "SECRET_KEY"):
@@ -30,12 +34,24 @@ def find_django_dangers(
             'the cluster. Write DATABASES = {"default": dj_database_url.config()}.'
         )
     hosts = django.find_setting("ALLOWED_HOSTS")
-    is_extended = any(re.search(r"ALLOWED_HOSTS(\.| \+=)", e.text) for e in django.settings)
+    changes = r"(?m)ALLOWED_HOSTS(\.| \+=)|^ +ALLOWED_HOSTS ="
+    is_extended = any(re.search(changes, each.text) for each in django.settings)
     if hosts and domains and not is_extended and isinstance(hosts[1], ast.List | ast.Tuple):
         names = list_texts(hosts[1])
         is_fixed = len(names) == len(hosts[1].elts) and all(map(read_constant, hosts[1].elts))
         if is_fixed and not any(_allows_host(each, domains[0]) for each in names):
             yield f'{_locate(django, "ALLOWED_HOSTS")} refuses your site. Add "{domains[0]}".'
+
+
+def _is_debug_unclear(django: DjangoProject) -> bool:
+    """Whether DEBUG is neither plainly off, nor off unless a variable says otherwise."""
+    module, value = django.find_setting("DEBUG") or (None, None)
+    if module is None or value is None or _list_literals(django, "DEBUG"):
+        return False
+    if read_constant(value) == "True":
+        return not re.search(r"(?m)^DEBUG = False", module.text)
+    is_read = any(each.setting == "DEBUG" for each in find_variables(module))
+    return not is_read or bool(re.search(r"!=|\bnot\b|, True\)", ast.unparse(value)))
 
 
 def _allows_host(pattern: str, domain: str) -> bool:

@@ -22,6 +22,7 @@ SETTINGS_VARIABLE: Final = "DJANGO_SETTINGS_MODULE"
 _DEFAULT: Final = re.compile(rf"""{SETTINGS_VARIABLE}["']\]?\s*[,=]\s*["']([\w.]+)["']""")
 _CHOSEN: Final = re.compile(rf"(?:--settings[ =]|{SETTINGS_VARIABLE}=)([\w.]+)")
 _FOR_PRODUCTION: Final = ("production", "prod", "heroku", "live", "deploy")
+_OF_ANOTHER_STAGE: Final = re.compile(r"[/_](dev|development|staging)\.py$")
 _IN_A_BUCKET: Final = re.compile(
     r"""(STATICFILES_STORAGE|["']staticfiles["'])\W+(BACKEND\W+)?[\w.]*(storages\.|S3)"""
 )
@@ -66,6 +67,9 @@ def find_django(modules: dict[str, Module], command: str, chosen: str) -> Django
     named = _CHOSEN.search(command)
     name = chosen or (named[1] if named else _find_production(modules, default, root))
     settings = _follow_imports(modules, find_module(modules, name, root), root, set())
+    if any(name_module(e.path).endswith(_FOR_PRODUCTION) for e in settings[:-1]):
+        # A package's __init__.py may import either, by a variable.
+        settings = [each for each in settings if not _OF_ANOTHER_STAGE.search(each.path)]
     return DjangoProject(manage.path, name, default, tuple(settings))
 
 

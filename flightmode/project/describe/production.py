@@ -14,10 +14,14 @@ from flightmode.project.describe.modules import Module, name_module
 from flightmode.project.describe.variables import Variable
 from flightmode.project.files import Project
 
-_OPPOSITES: Final = {"True": "False", "true": "false", "TRUE": "FALSE", "1": "0", "on": "off"} | {
+AS_IN_DEVELOPMENT: Final = "the application runs as in development"
+_OPPOSITES: Final = {
+    "True": "False",
+    "true": "false",
+    "TRUE": "FALSE",
+    "1": "0",
+    "on": "off",
     "yes": "no",
-    "y": "n",
-    "t": "f",
 }
 _RANDOM: Final = re.compile(
     r"((DJANGO|FLASK|APP|JWT|SESSION|CSRF|WTF_CSRF|AUTH)_)?SECRET(_KEY)?|SECURITY_PASSWORD_SALT"
@@ -25,6 +29,7 @@ _RANDOM: Final = re.compile(
 )
 """Not every …_SECRET_KEY: that of a bucket or of a payment service is the user's to give."""
 _STAGE: Final = re.compile(r"(\w+_)?(ENV|ENVIRONMENT|MODE|STAGE|CONFIG|SETTINGS)(_NAME|_TYPE)?")
+_IN_PRODUCTION: Final = re.compile(r"(DJANGO_|FLASK_|APP_)?(IS_|IN_|ON_)?(PROD|PRODUCTION|HEROKU)")
 _DEVELOPMENT: Final = re.compile(r"dev|development|local|default|debug", re.IGNORECASE)
 _PLACEHOLDER: Final = re.compile(
     r"localhost|127\.0\.0\.1|example\.|change.?(this|me)|sqlite|^(dev|development|local)$",
@@ -46,7 +51,7 @@ def describe_switches(
                 found.safeguards[each.name] = "the application may use a value that is in git"
         elif (value := _choose_stage(each, modules)) is not None:
             found.environment[each.name] = value
-            found.safeguards[each.name] = "the application runs as in development"
+            found.safeguards[each.name] = AS_IN_DEVELOPMENT
 
 
 def _choose_stage(variable: Variable, modules: Sequence[Module]) -> str | None:
@@ -62,11 +67,24 @@ def _choose_stage(variable: Variable, modules: Sequence[Module]) -> str | None:
         return _OPPOSITES.get(default)
     if variable.setting == "DEBUG" and re.match(r"not |'\w+' not in ", variable.code):
         return "1"
-    if not _STAGE.fullmatch(name):
-        return None
-    if re.search(r"\.\w*(Dev|Local)\w*$", default) or (
-        not default and "from_object" in variable.code
-    ):
+    if _IN_PRODUCTION.fullmatch(name):
+        spelled = (each for each in variable.choices if each in _OPPOSITES)
+        return next(spelled, "1" if "int(" in variable.code else "True")
+    return _name_production(variable, modules) if _is_stage(variable, modules) else None
+
+
+def _is_stage(variable: Variable, modules: Sequence[Module]) -> bool:
+    """The mode of another service, such as PAYPAL_MODE, is the user's to choose."""
+    found = _STAGE.fullmatch(variable.name)
+    own = {"", "APP", "DJANGO", "FLASK", "FASTAPI", "PYTHON"}
+    own |= {each.path.partition("/")[0].upper() for each in modules}
+    return bool(found and ((found[1] or "_")[:-1] in own or variable.setting == "DEBUG"))
+
+
+def _name_production(variable: Variable, modules: Sequence[Module]) -> str | None:
+    default = variable.default or ""
+    takes_class = "from_object(os" in variable.code or variable.name == "APP_SETTINGS"
+    if re.search(r"\.\w*(Dev|Local)\w*$", default) or (takes_class and not default):
         return _find_production_class(modules)
     choices = (*variable.choices, default)
     if not any(_DEVELOPMENT.fullmatch(each) or each.startswith("prod") for each in choices):

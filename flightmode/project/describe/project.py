@@ -60,7 +60,9 @@ def describe_project(
     if django is None:
         found.dangers += dangers.find_other_dangers(settings, found, reads_database=reads_database)
     else:
-        found.dangers += dangers.find_django_dangers(django, domains, reads_database=reads_database)
+        found.dangers += dangers.find_django_dangers(
+            django, domains, found, reads_database=reads_database
+        )
     describe_packages(project, packages, found, uses_database=reads_database)
     describe_frontend(project, found)
     return found

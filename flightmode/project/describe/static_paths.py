@@ -36,6 +36,9 @@ def _evaluate(node: ast.AST, values: Mapping[str, str]) -> str:
             return posixpath.join(_evaluate(left, values), _evaluate(node.right, values))
         case ast.BinOp(left, ast.Add()):
             return _evaluate(left, values) + _evaluate(node.right, values)
+        case ast.BinOp(left, ast.Sub(), ast.Constant(int(up))) if up < 9:
+            # django-environ's Path(__file__) - 2
+            return posixpath.normpath(_evaluate(left, values) + "/.." * up)
         case ast.Attribute(inner, "parent"):
             return posixpath.dirname(_evaluate(inner, values))
         case ast.Subscript(ast.Attribute(inner, "parents"), ast.Constant(int(up))) if up < 9:
@@ -57,7 +60,7 @@ def _evaluate(node: ast.AST, values: Mapping[str, str]) -> str:
 def _evaluate_call(call: ast.Call, values: Mapping[str, str]) -> str:
     whole = spell_name(call.func)
     name = whole.rpartition(".")[2]
-    if "env" in whole or whole == "config":
+    if ("env" in whole and name != "Path") or whole == "config":
         defaults = [*call.args[1:], *(e.value for e in call.keywords if e.arg == "default")]
         return _evaluate(defaults[0], values)
     given = [_evaluate(each, values) for each in call.args]
@@ -65,6 +68,8 @@ def _evaluate_call(call: ast.Call, values: Mapping[str, str]) -> str:
         return posixpath.join(_evaluate(call.func.value, values), *given)
     if name in _UNCHANGED or whole.endswith("path.join") or whole == "join":
         return posixpath.normpath(posixpath.join(given[0], *given[1:]))
+    if whole in values:
+        return posixpath.join(values[whole], *given)
     if name == "dirname":
         return posixpath.dirname(given[0])
     raise LookupError

@@ -17,7 +17,7 @@ _STRICT_READER: Final = re.compile(r"(env|config|decouple\.config)(\.(?!get$)\w+
 """These raise if the variable is missing and has no default."""
 _READS_DATABASE_URL: Final = re.compile(r"dj_database_url\.config|env\.(db|db_url|dj_db_url)")
 _CONDITIONS: Final = (ast.If, ast.IfExp, ast.Try, ast.FunctionDef, ast.AsyncFunctionDef, ast.BoolOp)
-_OTHER_STAGE: Final = re.compile(r"(Test|Dev(elop|Config|Settings|$)|Local|Staging)")
+_OTHER_STAGE: Final = re.compile(r"(Test|Dev(?!ice)|Local|Staging)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,9 +141,7 @@ def _list_choices(module: Module, whole: list[ast.AST], keys: tuple[str, ...]) -
 def _read_fields(module: Module, kind: ast.ClassDef) -> Iterator[Variable]:
     """Yield the fields of a class of pydantic-settings."""
     bases = [spell_name(each) for each in kind.bases]
-    if "BaseSettings" not in module.text or _OTHER_STAGE.match(kind.name):
-        return
-    if not any(each.endswith("Settings") for each in bases):
+    if _OTHER_STAGE.match(kind.name) or not any(each.endswith("Settings") for each in bases):
         return
     prefix = re.search(r"env_prefix'?\s*[=:]\s*'(\w*)'", ast.unparse(kind))
     for each in kind.body:

@@ -36,6 +36,7 @@ def test_django_gets_postgresql_no_debugging_and_a_new_key() -> None:
         ('os.getenv("DEBUG", "true") != "false"', {"DEBUG": "false"}),
         ('env.bool("DJANGO_DEBUG", default=True)', {"DJANGO_DEBUG": "False"}),
         ('config("DEBUG", cast=bool)', {"DEBUG": "False"}),
+        ('os.getenv("PRODUCTION") != "yes"', {"PRODUCTION": "yes"}),
         ('"LIVE" not in os.environ', {"LIVE": "1"}),
         ('os.getenv("APP_ENV", "dev") == "dev"', {"APP_ENV": "production"}),
     ],
@@ -45,6 +46,24 @@ def test_debugging_is_switched_off_as_the_code_spells_it(
 ) -> None:
     found = describe({**DJANGO, SETTINGS: f"DEBUG = {code}"})
     assert found.environment == {"DJANGO_SETTINGS_MODULE": "site_.settings", **environment}
+    assert found.dangers == []
+
+
+@pytest.mark.parametrize("code", ["not is_live()", "True\nif is_live():\n    DEBUG = False"])
+def test_debugging_that_may_be_on_is_named(code: str) -> None:
+    (danger,) = describe({**DJANGO, SETTINGS: f"DEBUG = {code}"}).dangers
+    assert "may be on" in danger
+
+
+def test_a_second_database_and_the_mode_of_another_service_are_left_to_the_user() -> None:
+    code = """
+DATABASES = {"default": env.db(), "old": {"HOST": env("DB_HOST")}}
+REPORTS = env("REPORTS_DATABASE_URL")
+PAYMENTS = env("PAY_ENV", default="development")
+"""
+    found = describe({**DJANGO, SETTINGS: code})
+    assert list(found.environment) == ["DJANGO_SETTINGS_MODULE"]
+    assert set(found.needed) == {"DB_HOST", "REPORTS_DATABASE_URL"}
 
 
 FIXED = """
