@@ -11,10 +11,12 @@ from flightmode.errors.notify import UpgradeGivenUp
 from flightmode.model.cluster import is_planned
 from flightmode.model.customers import Verdict
 from flightmode.model.status import Status, StatusFinding
+from flightmode.model.worker_lease import TAKE_OVER_S
 from flightmode.preflight import entry_shortfalls as entry_lacks
 from flightmode.preflight import shortfalls as lacks
 from flightmode.preflight.cache import CacheDown, CacheFull
 from flightmode.preflight.entry_facts import PLANNED_S
+from flightmode.preflight.workers import WORK_STOPS, FilesOnOneMachine, WorkerNowhere
 
 BLIND: Final = AgentsSilent.code
 """The code of the signal that no node answers."""
@@ -28,6 +30,7 @@ _EXPIRES: Final = "Your customers are served, but a certificate expires soon."
 _NOTHING: Final = "Your customers notice nothing."
 _NO_CACHE: Final = "Your application has no cache, so your customers may get errors."
 _CACHE_FULL: Final = "Your cache is about to refuse new tasks, so your customers may get errors."
+_NO_WORK: Final = "Your customers are served, but background work may have stopped."
 
 FAILOVER_S: Final = 8.0
 """A failover that keeps its promise is over by then: only what lasts longer is an alarm."""
@@ -61,6 +64,7 @@ _WANTED: Final = frozenset(
         entry_lacks.SingleEntry,
         entry_lacks.DnsUnmanaged,
         entry_lacks.SiteNotUp,
+        FilesOnOneMachine,
     )
 )
 """A person has chosen this, or has left it for later: they know it."""
@@ -166,6 +170,10 @@ def _signal(finding: StatusFinding) -> Signal:
         return Signal(code, subject, Level.ALARM, _NO_CACHE, cause, command, after_s=_HEALS_S)
     if code == CacheFull.code:
         return Signal(code, subject, Level.ALARM, _CACHE_FULL, cause, command, after_s=_BURST_S)
+    if code in WORK_STOPS:
+        # A worker that moves runs nowhere for a while.  A flight halves the delay.
+        after_s = 3 * TAKE_OVER_S if code == WorkerNowhere.code else 1.5 * _HEALS_S
+        return Signal(code, subject, Level.ALARM, _NO_WORK, cause, command, after_s=after_s)
     if code == entry_lacks.Drained.code:
         customers = _NEXT if finding.level == "alarm" else _NOTHING
         signal = Signal(code, subject, Level.WARNING, customers, cause, command, after_s=PLANNED_S)

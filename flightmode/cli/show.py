@@ -9,6 +9,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from flightmode.cli.app_report import render_app_lines
 from flightmode.cli.terminal import err, out
 from flightmode.errors import BackupsDamaged, PagesDamaged
 from flightmode.model.distance import NEAR_S, cost
@@ -51,8 +52,8 @@ def status_view(status: dict[str, Any]) -> RenderableType:
         text = f"backups: their state is unknown: {status['backups_unknown']}"
         backups.append(Text(text, style="yellow"))
     mute = map(_mute, status.get("mute", ()))
-    notes = (*_notes(status), *_distance(status), *_entries(status), *backups, *mute)
-    notes = (*notes, *_updates(status))
+    notes = (*_notes(status), *_distance(status), *_entries(status), *render_app_lines(status))
+    notes = (*notes, *backups, *mute, *_updates(status))
     return Group(_headline(status), *_findings(status), *_behind(status), _nodes(status), *notes)
 
 

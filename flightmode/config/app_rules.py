@@ -14,6 +14,7 @@ from flightmode.config.problem import Problem
 from flightmode.config.schema import Config
 from flightmode.config.staging_site_rules import find_staging_problems
 from flightmode.config.static_rules import check_static
+from flightmode.model.jobs import DATABASE
 
 _PACKAGE: Final = re.compile(r"[a-z0-9][a-z0-9+-]+(\.[a-z0-9][a-z0-9+-]*)*(?<!-)")
 """Debian Policy 5.6.1, without what apt reads as an option, a pattern, or an order to remove."""
@@ -27,6 +28,7 @@ def app_problems(config: Config) -> list[Problem]:
         return list(_without_command(app))
     return [
         *_workers(app),
+        *_check_run_once(config),
         *_packages(app),
         *_check_python_packages(app),
         *_check_frontend(app),
@@ -49,7 +51,6 @@ def _without_command(app: Application) -> Iterator[Problem]:
 
 
 def _workers(app: Application) -> Iterator[Problem]:
-    yield from _check_run_once(app)
     for name, command in app.workers.items():
         if not re.fullmatch(NAME, name):
             better = re.sub(r"[^a-z0-9]+", "-", name.lower())[:42].strip("-") or "mail"
@@ -59,7 +60,11 @@ def _workers(app: Application) -> Iterator[Problem]:
             yield Problem(f"app.workers.{name}", "is blank: write its command, or remove the line")
 
 
-def _check_run_once(app: Application) -> Iterator[Problem]:
+def _check_run_once(config: Config) -> Iterator[Problem]:
+    app, served = config.app, config.proxy.databases
+    if app.run_once and served and not {"*", DATABASE} & set(served):
+        text = f"the proxy serves only the listed databases: add [proxy.databases.{DATABASE}]"
+        yield Problem("app.run_once", text)
     for index, name in enumerate(app.run_once):
         if name in app.run_once[:index]:
             yield Problem(f"app.run_once.{index}", f'"{name}" is listed twice: remove one')

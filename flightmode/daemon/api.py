@@ -34,6 +34,7 @@ from flightmode.api.state.record_news import Changes
 from flightmode.api.state.snapshot import Mirror, frame, next_frame
 from flightmode.api.state.steward_files import Beside
 from flightmode.config import Config, locations_of
+from flightmode.config.app import app_machines
 from flightmode.config.derive import Locations, api_url
 from flightmode.config.replay import uses_origins
 from flightmode.config.site import domain_of, entry_machines, site_of
@@ -189,6 +190,8 @@ def expected_of(config: Config, provisioned_s: float | None = None) -> Expected:
         ),
         has_cache=config.cache.memory_mb is not None,
         uses_origins=uses_origins(config),
+        app_machines=() if provisioned_s is None else app_machines(config),
+        workers=tuple(config.app.workers),
     )
 
 

@@ -28,7 +28,9 @@ from flightmode.daemon.proxy_takeover import (
     start_heir,
     way_to_store,
 )
+from flightmode.daemon.proxy_workers import LocalWorkers
 from flightmode.errors import FlightmodeError, PortTaken, ProxySettingsWrong
+from flightmode.machine.application import AppWatcher
 from flightmode.model.planned_stop import Confirmation
 from flightmode.pki import client_context, ends_wall_s, read_secret
 from flightmode.pki.files import check_private, make_directory, write_private
@@ -205,8 +207,10 @@ class Running:
         self._nodes = Nodes(self._urls, self.places.tls_dir, self.places.tls_stem)
         self._any_node = AnyNode(self._urls, self.places.tls_dir, self.places.tls_stem)
         shards = self.config.proxy.shards
+        self._workers = LocalWorkers(lambda: self.config, self.places, AppWatcher())
+        get_app, probed = self._workers.get_report, self._prober.observe
         self._reporter = Reporter(
-            self.data_path.stats, shards, self._nodes, self._prober.observe, _boottime_s
+            self.data_path.stats, shards, self._nodes, probed, _boottime_s, get_app
         )
         process = self._reporter.process
         self._confirmer = Confirmer(self.data_path.stats, shards, process, self._confirm)
@@ -238,10 +242,12 @@ class Running:
                 tasks.create_task(self._heed(watcher))
                 tasks.create_task(self._place.offer())
                 tasks.create_task(self._inherit())
-                tasks.create_task(self._reporter.run())
                 tasks.create_task(self._confirmer.run())
                 tasks.create_task(self._prober.run())
                 tasks.create_task(self._drills.run())
+                await self._workers.look_at_app()
+                tasks.create_task(self._workers.run())
+                tasks.create_task(self._reporter.run())
         except asyncio.CancelledError:
             self._was_told_to_stop = True
             raise

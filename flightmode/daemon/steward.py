@@ -156,7 +156,8 @@ def _of_entry(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
 
 
 def _of_jobs(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
-    if not config.jobs or config.nodes[node].kind is not NodeKind.DATABASE:
+    # The duty also creates the table of the workers' leases.
+    if not (config.jobs or config.app.run_once) or config.nodes[node].kind is not NodeKind.DATABASE:
         return ()
     # Imported here, because a cluster without jobs does not need these modules.
     from flightmode.daemon.job_duty import job_duty

@@ -12,6 +12,7 @@ from flightmode.model.drill import WITH_FAULT, Drills, Kind, Reason
 from flightmode.model.duration import duration
 from flightmode.model.major_upgrade import ENDED
 from flightmode.preflight import entry_shortfalls, shortfalls
+from flightmode.preflight.workers import FilesOnOneMachine
 
 NEW_LEADER: Final = frozenset((Kind.PRIMARY, Kind.HOST, Kind.LINK))
 """The drills that end with a failover."""
@@ -20,7 +21,7 @@ ENTRY_FLAPS_S: Final = 3600.0
 """Each removal of an address within this time doubles its wait before it returns to DNS."""
 
 _NO_SPARE_ENTRY: Final = (entry_shortfalls.SingleEntry.code, entry_shortfalls.DnsUnmanaged.code)
-_LASTING: Final = (shortfalls.CertificateEnds.code, *_NO_SPARE_ENTRY)
+_LASTING: Final = (shortfalls.CertificateEnds.code, FilesOnOneMachine.code, *_NO_SPARE_ENTRY)
 """Findings that last for weeks, and make no failover of the database worse."""
 
 

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from flightmode.model.totals import Totals
+from flightmode.model.workers import AppReport
 
 PATH: Final = "/traffic"
 EVERY_S: Final = 5.0
@@ -138,3 +139,5 @@ class Traffic:
     """Whether this proxy confirms a planned stop of the primary, so the leader waits for it."""
     totals: Totals | None = None
     """For the nodes' records.  None: an older release."""
+    app: AppReport | None = None
+    """None: an older release, or a machine without the application."""

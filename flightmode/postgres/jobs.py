@@ -51,12 +51,18 @@ CREATE TABLE IF NOT EXISTS flightmode.runs (
     PRIMARY KEY (job, due, attempt)
 );
 CREATE UNIQUE INDEX IF NOT EXISTS no_overlap ON flightmode.runs (job) WHERE state = 'running';
+CREATE TABLE IF NOT EXISTS flightmode.leases (
+    worker text PRIMARY KEY,
+    token text NOT NULL CHECK (length(token) BETWEEN 1 AND 64),
+    machine text NOT NULL CHECK (length(machine) <= 64),
+    renewals bigint NOT NULL
+);
 REVOKE ALL ON DATABASE {database} FROM PUBLIC;
 REVOKE ALL ON SCHEMA public FROM PUBLIC;
 GRANT CONNECT ON DATABASE {database} TO {role};
 GRANT USAGE ON SCHEMA flightmode TO {role};
 GRANT SELECT ON flightmode.jobs TO {role};
-GRANT SELECT, INSERT, UPDATE ON flightmode.runs TO {role};
+GRANT SELECT, INSERT, UPDATE ON flightmode.runs, flightmode.leases TO {role};
 ALTER ROLE {role} IN DATABASE {database} SET synchronous_commit = on;
 ALTER ROLE {role} IN DATABASE {database} SET default_transaction_isolation = 'read committed'
 """
@@ -105,11 +111,13 @@ SELECT {_RUN}, output FROM flightmode.runs WHERE job = %s ORDER BY due DESC, att
 """
 
 
-class _Tables:
+class Tables:
     """A connection that is opened again after each failure."""
 
-    def __init__(self, connect: Callable[[], Awaitable[Connection]]) -> None:
-        self._connect = connect
+    def __init__(
+        self, connect: Callable[[], Awaitable[Connection]], answer_s: float = _ANSWER_S
+    ) -> None:
+        self._connect, self._answer_s = connect, answer_s
         self._link: Connection | None = None
         self._warning = ""
 
@@ -139,7 +147,7 @@ class _Tables:
             self._link.add_notice_handler(self._note)
         self._warning = ""
         try:
-            rows = await fetch(self._link, query, values, within_s=_ANSWER_S)
+            rows = await fetch(self._link, query, values, within_s=self._answer_s)
         except BaseException:
             await self.close()
             raise
@@ -153,11 +161,11 @@ class _Tables:
             self._warning = notice.message_primary or "a warning"
 
 
-class Claims(_Tables):
+class Claims(Tables):
     """What a runner does, through the proxy and as the application's role."""
 
     def __init__(self, database_url: str) -> None:
-        super().__init__(partial(_through_proxy, database_url))
+        super().__init__(partial(connect_through_proxy, database_url))
 
     async def claim(self, start: Start, token: str, machine: str) -> None:
         """Claim a run, unless it is too late, or has a claim, or another run is going on."""
@@ -177,7 +185,7 @@ class Claims(_Tables):
         await self._ask(_FINISH, state.value, status, output, token)
 
 
-class JobsDatabase(_Tables):
+class JobsDatabase(Tables):
     """What the leader's steward does, as the superuser."""
 
     def __init__(self, config: PostgresConfig, role: str) -> None:
@@ -228,7 +236,8 @@ def _run(row: Sequence[Any]) -> Run:
     return Run(due_s, attempt, State(state), *rest)
 
 
-async def _through_proxy(database_url: str) -> Connection:
+async def connect_through_proxy(database_url: str) -> Connection:
+    """Connect to this database with the login of the application."""
     words = {"dbname": DATABASE, "application_name": "flightmode-jobs", "prepare_threshold": None}
     try:
         async with asyncio.timeout(_ANSWER_S):

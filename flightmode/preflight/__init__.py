@@ -21,6 +21,7 @@ from flightmode.preflight import (
     origins,
     record,
     standby,
+    workers,
 )
 from flightmode.preflight.customers import verdict
 from flightmode.preflight.entry_bypass import as_customers_feel
@@ -46,6 +47,7 @@ NEEDS: Final[tuple[Need, ...]] = (
     entries.orders_are_followed,
     entries.requests_succeed,
     customers.every_site_answers,
+    workers.check_workers,
     cluster.etcd_has_votes_to_spare,
     cluster.a_standby_holds_every_commit,
     cluster.failover_is_allowed,
@@ -73,6 +75,7 @@ NEEDS: Final[tuple[Need, ...]] = (
     entry_certificates.peer_certificates_last,
     cache.the_cache_can_fail_over,
     record.every_node_records,
+    workers.check_local_files,
 )
 
 
@@ -112,6 +115,8 @@ def headline(facts: Facts, findings: tuple[Finding, ...]) -> str:
     if not findings:
         return f"{serves}, and the next single failure costs nothing"
     alarms = {each.code for each in findings if each.level is Level.ALARM}
+    if alarms & workers.WORK_STOPS and alarms <= workers.WORK_STOPS | EXPIRIES:
+        return f"{serves} and your customers are served, but a worker does not do its work"
     if alarms and alarms <= EXPIRIES:
         return f"{serves} and your customers are served, but a certificate expires soon"
     if alarms:

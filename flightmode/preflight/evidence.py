@@ -29,6 +29,9 @@ class Expected:
     has_cache: bool = False
     uses_origins: bool = False
     """Whether `proxy.replay` is on for any client."""
+    app_machines: tuple[str, ...] = ()
+    """The machines on which Flightmode runs the application."""
+    workers: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,9 @@ from typing import Final
 from flightmode.config import Config, locations_of
 from flightmode.model import app
 from flightmode.model.member import NodeKind
+from flightmode.model.workers import SCRIPT as WORKER_SCRIPT
 from flightmode.provision.units import literal, quoted
+from flightmode.provision.worker_script import render_lease_lines
 
 SLICE: Final = "system-flightmode_app.slice"
 """Holds all of the user's code.  Its name puts it beside our services, so weights compare."""
@@ -32,6 +34,7 @@ exec /bin/bash --norc -c -- "$2"
 # A server stops its own children in order, so it gets SIGTERM alone.  Then systemd sends SIGTERM to
 # what is left, such as the programs of a pipeline.
 _STOP: Final = 'kill "$MAINPID" && while kill -0 "$MAINPID"; do sleep 0.05; done'
+STOP_LINE: Final = f"ExecStop=-/bin/sh -c {quoted(f'exec 2>/dev/null; {_STOP}')}"
 
 _NEEDED: Final = (app.RELEASES, app.HOME, app.RUN, "/tmp", "/var/tmp", "/run/systemd", "/var/run")
 """A directory that holds one of these is never hidden."""
@@ -99,18 +102,20 @@ Description=Flightmode: your application
 
 def app_units(config: Config) -> dict[str, str]:
     """Render the units of the web server and of each worker, by name."""
-    commands = {app.WEB_UNIT: ("web server", config.app.command)}
+    commands = {app.WEB_UNIT: ("web server", config.app.command, "")}
     for name, command in config.app.workers.items():
-        commands[app.worker_unit(name)] = (f"worker {name}", command)
+        lease = name if name in config.app.run_once else ""
+        commands[app.worker_unit(name)] = (f"worker {name}", command, lease)
     return {unit: _service(config, unit, *each) for unit, each in commands.items()}
 
 
-def _service(config: Config, unit: str, what: str, command: str) -> str:
-    """Render one unit.
+def _service(config: Config, unit: str, what: str, command: str, lease: str) -> str:
+    """Render one unit.  `lease` is the name of a worker that runs once, or empty.
 
     It waits only for the proxy's port.  On a node, the proxy itself waits for etcd's quorum, and
     the application must start without a database too.
     """
+    start = f"{WORKER_SCRIPT} once {lease}" if lease else f"{app.RUN} {app.CURRENT}"
     return f"""[Unit]
 Description=Flightmode: your application's {literal(what)}
 After=network.target network-online.target flightmode-proxy.socket
@@ -120,14 +125,14 @@ StartLimitIntervalSec=0
 
 [Service]
 Type=simple
-ExecStart={app.RUN} {app.CURRENT} {quoted(command)}
-ExecStop=-/bin/sh -c {quoted(f"exec 2>/dev/null; {_STOP}")}
+ExecStart={start} {quoted(command)}
+{STOP_LINE}
 TimeoutStopSec={ceil(config.app.stop_s)}
 TimeoutStopFailureMode=kill
 Restart=always
 RestartSec=1
 SyslogIdentifier={unit.removesuffix(".service")}
-{sandbox(config)}
+{sandbox(config)}{render_lease_lines(ceil(config.app.stop_s)) if lease else ""}
 [Install]
 WantedBy=multi-user.target
 """

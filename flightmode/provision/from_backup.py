@@ -51,9 +51,9 @@ def leaves_traffic_alone(config: Config) -> None:
 
 def runs_no_jobs(config: Config) -> None:
     """Raise RequestWrong if the new cluster would run jobs, perhaps beside production."""
-    if config.jobs:
+    if names := (*config.jobs, *config.app.run_once):
         raise RequestWrong(
-            f"the new cluster would run your jobs ({', '.join(config.jobs)}), also if production "
+            f"the new cluster would run your jobs ({', '.join(names)}), also if production "
             "still runs them. Nothing was changed.\n"
             "If production is gone, type the command again with --run-jobs.\n"
             "For an exercise, remove the [jobs] tables from its flightmode.toml.",

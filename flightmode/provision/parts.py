@@ -16,6 +16,7 @@ from flightmode.provision.named_files_plan import with_named_files
 from flightmode.provision.nginx_part import with_nginx
 from flightmode.provision.proxy_socket_dir import with_socket_dir
 from flightmode.provision.staging_site_part import with_staging_site
+from flightmode.provision.worker_part import add_worker_watch
 
 Part = Callable[[Config, Wanted, Bundle], Wanted]
 """Adds a part's packages, files and units.  It returns a host without that part unchanged."""
@@ -31,6 +32,7 @@ PARTS: Final[tuple[Part, ...]] = (
     with_extensions,
     with_nginx,
     with_app,
+    add_worker_watch,
     with_socket_dir,
     with_jobs,
     with_cache,

@@ -11,7 +11,15 @@ from flightmode.machine.updates import STALE
 from flightmode.model import app, cache, entry_settings, nginx
 from flightmode.model.fault import ENTRY_RUNNER, NODE_RUNNER
 from flightmode.model.staging import STAGING_USER
-from flightmode.provision import entry_units, fault_units, host_firewall, job_units, nat, nginx_part
+from flightmode.provision import (
+    entry_units,
+    fault_units,
+    host_firewall,
+    job_units,
+    nat,
+    nginx_part,
+    worker_part,
+)
 from flightmode.provision.adopt_cutover import OF_OLD
 from flightmode.provision.app_commands import STOP_ALL
 from flightmode.provision.app_units import SLICE
@@ -57,7 +65,7 @@ rm -rf {nginx_part.CONFIG} {nginx.BODIES_DIR}
 
 
 _CACHE_KEPT = f"[ ! -d {cache.STATE_DIR} ] || echo {cache.STATE_DIR}\n"
-_STOP_APP = Step("stop the application", STOP_ALL, lasts=True)
+_STOP_APP = Step("stop the application", STOP_ALL + worker_part.REMOVAL, lasts=True)
 _APP_KEPT = f"[ ! -d {app.HOME} ] || rmdir {app.HOME} 2>/dev/null || echo {app.HOME}\n"
 """What the application wrote may be data.  Its user stays too, because it owns these files."""
 

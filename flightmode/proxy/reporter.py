@@ -20,6 +20,7 @@ from flightmode.errors import FlightmodeError
 from flightmode.model import planned_stop
 from flightmode.model.totals import Totals
 from flightmode.model.traffic import EVERY_S, PATH, Probed, Queue, Sample, Traffic
+from flightmode.model.workers import AppReport
 from flightmode.pki.tls_contexts import ClientFiles
 from flightmode.preflight.traffic_window import Window, advanced, traffic_of
 from flightmode.proxy.totals import Tally
@@ -98,7 +99,8 @@ class Reporter:
     """Samples the data path, and reports.
 
     `stats` returns the data path's statistics, which must cover `shards` threads.  `probed` gets
-    each sample, and returns the result of the proxy's own probes.
+    each sample, and returns the result of the proxy's own probes.  `get_app` returns the state of
+    the machine's application.
     """
 
     def __init__(
@@ -108,9 +110,10 @@ class Reporter:
         nodes: Nodes,
         probed: Callable[[Sample], Probed],
         now_s: Callable[[], float],
+        get_app: Callable[[], AppReport | None] = lambda: None,
     ) -> None:
         self._stats, self._shards, self._nodes = stats, shards, nodes
-        self._probed, self._now_s = probed, now_s
+        self._probed, self._now_s, self._get_app = probed, now_s, get_app
         self.process = f"{os.getpid()}-{secrets.token_hex(3)}"
         """The name of this process in its reports."""
         self._window, self._tally = Window(), Tally(self.process)
@@ -147,5 +150,5 @@ class Reporter:
         await self._nodes.post(body_of(last), _LAST_WITHIN_S)
 
     def _traffic(self) -> Traffic:
-        traffic = traffic_of(self._window)
+        traffic = replace(traffic_of(self._window), app=self._get_app())
         return replace(traffic, process=self.process, confirms_stops=True, totals=self._totals)

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from flightmode.model import drill_rows
+from flightmode.model import drill_rows, jobs
 from flightmode.model.totals import ProxyPause, Totals
 
 _MOST_ERRORS: Final = 40
@@ -64,10 +64,11 @@ class Tally:
 def _counters(stats: Mapping[str, Any]) -> Iterator[tuple[tuple[object, ...], int]]:
     """Yield each counter.  The first two parts of its key name the sum that it belongs to.
 
-    A drill's writer is no customer.
+    Drills, jobs' claims and leases are no customers.
     """
     errors: list[tuple[object, Any]] = [((), each) for each in stats["logins"]["failed"]]
-    for pool in (each for each in stats["pools"] if each["database"] != drill_rows.DATABASE):
+    ours = (drill_rows.DATABASE, jobs.DATABASE)
+    for pool in (each for each in stats["pools"] if each["database"] not in ours):
         name = pool["database"], pool["user"]
         yield ("succeeded", "", name), pool["succeeded"]
         for at, count in enumerate(pool["lasted"]["counts"]):

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Any, Final
 
-from flightmode.model import drill_rows
+from flightmode.model import drill_rows, jobs
 from flightmode.model.traffic import (
     SLOW_S,
     SLOW_WAIT_S,
@@ -57,8 +57,9 @@ def masked(sqlstate: str, message: str) -> str:
 
 
 def sample_of(stats: Mapping[str, Any], now_s: float) -> Sample:
-    """Read `Stats` of rust/proxy/src/stats.rs.  A drill's writer is no customer."""
-    of_customers = (each for each in stats["pools"] if each["database"] != drill_rows.DATABASE)
+    """Read `Stats` of rust/proxy/src/stats.rs.  Drills and leases are no customers."""
+    ours = (drill_rows.DATABASE, jobs.DATABASE)
+    of_customers = (each for each in stats["pools"] if each["database"] not in ours)
     pools = tuple(_pool(each, stats["bounds_s"]) for each in of_customers)
     return Sample(now_s, pools, _errors(stats["logins"]["failed"]))
 

@@ -12,6 +12,7 @@ import pytest
 from flightmode.errors import ServerUnwilling
 from flightmode.model.jobs import DATABASE, KEPT_RUNS, Job, RunnerSettings, Start, State
 from flightmode.postgres.jobs import Claims, JobsDatabase
+from flightmode.postgres.worker_leases import WorkerLeases
 from flightmode.provision.app_units import RUN_SCRIPT
 from flightmode.steward.jobs import upkeep
 from flightmode.store import codec
@@ -43,6 +44,7 @@ async def test_a_claim_is_exclusive_and_counts_only_once_the_standby_has_it(
     try:
         await _exclusive(claims)
         await _upkeep(database)
+        await _check_leases(WorkerLeases(node.client))
         async with await psycopg.AsyncConnection.connect(
             node.client(), dbname=DATABASE, autocommit=True
         ) as link:
@@ -69,6 +71,24 @@ async def _exclusive(claims: Claims) -> None:
     await claims.cut_off("mail", read)
     assert [await gets(token, START) for token in "ab"] == [False, False]
     await claims.finish("a", State.FAILED, 3, b"\0\xff")
+
+
+async def _check_leases(leases: WorkerLeases) -> None:
+    try:
+        missing = await leases.read_row("beat")
+        await leases.claim_row("beat", replace(missing, server="another"), "a", "web")
+        assert await leases.read_row("beat") == missing
+        for token in "ab":
+            await leases.claim_row("beat", missing, token, "web")
+        before = await leases.read_row("beat")
+        assert [await leases.renew_row("beat", token) for token in "ab"] == [True, False]
+        await leases.claim_row("beat", before, "b", "web")
+        renewed = await leases.read_row("beat")
+        assert renewed == replace(missing, token="a", machine="web", renewals=1)
+        await leases.claim_row("beat", renewed, "b", "web")
+        assert [await leases.renew_row("beat", token) for token in "ab"] == [False, True]
+    finally:
+        await leases.close()
 
 
 async def _upkeep(database: JobsDatabase) -> None:

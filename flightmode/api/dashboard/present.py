@@ -29,7 +29,7 @@ from flightmode.store import codec
 from flightmode.store.drill_records import DrillRecords
 
 _PARTS: Final = ("headline", "alerts", "ready", "restore", "machines", "findings", "deeds")
-_MORE_PARTS: Final = ("periods", "checks", "drills", "source")
+_MORE_PARTS: Final = ("application", "periods", "checks", "drills", "source")
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from typing import Any
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from flightmode.api.routes.app_status import AppMachineStatus, build_app_status
 from flightmode.api.routes.entry_status import EntryStatus, entry_status
 from flightmode.api.state.findings import at, facts_of
 from flightmode.decide.route import route
@@ -181,6 +182,11 @@ class ClusterStatus(Answer):
         default=None,
         description="The web entries; null without `[entry]`, or for a caller without credentials.",
     )
+    app: tuple[AppMachineStatus, ...] | None = Field(
+        default=None,
+        description="The release and the workers of each machine; null without `[app]`, or for a "
+        "caller without credentials.",
+    )
     major_upgrade: MajorStatus | None = Field(
         default=None,
         description="As `GET /major-upgrade`; null for a caller without credentials.",
@@ -236,12 +242,13 @@ def status_of(
             for each in findings
         ),
         entry=None if evidence.entry is None else entry_status(evidence.entry),
+        app=build_app_status(evidence) or None,
         major_upgrade=major_status(view, current.wall_s),
     )
 
 
 def without_names(status: ClusterStatus) -> ClusterStatus:
-    """Hide warnings, findings and the web entries from a client without credentials.
+    """Hide warnings, findings, entries and workers from a client without credentials.
 
     They may name roles, databases and domains.
     """
@@ -249,8 +256,8 @@ def without_names(status: ClusterStatus) -> ClusterStatus:
         each.model_copy(update={"warnings": _counted(each.warnings)}) for each in status.nodes
     )
     findings = tuple(each.model_copy(update={"what": _CLOSED}) for each in status.findings)
-    hidden = {"nodes": nodes, "findings": findings, "entry": None, "major_upgrade": None}
-    return status.model_copy(update=hidden)
+    hidden = dict.fromkeys(("entry", "app", "major_upgrade"))
+    return status.model_copy(update={"nodes": nodes, "findings": findings, **hidden})
 
 
 _CLOSED = "visible only with a cluster certificate or the token"

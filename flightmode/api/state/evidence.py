@@ -128,7 +128,7 @@ class Inbox:
         """Whether a proxy's report is late here, so that another node may know more."""
         evidence = self.evidence()
         reports = [each for each in evidence.proxies if each.traffic is not None]
-        wanted = {name for name, _ in self._expected.apps}
+        wanted = {name for name, _ in self._expected.apps} | {*self._expected.app_machines}
         wanted |= {each.proxy for each in reports if each.traffic and not each.traffic.leaving}
         return bool(wanted - {each.proxy for each in reports if each.ago_s < SILENT_S / 2})
 

@@ -23,6 +23,10 @@ _LOG_LINES = 40
 _REDIRECTS = 8
 _CRASHES = 2
 """After this many, waiting is useless.  A single one may come from a failover."""
+_LEASE_WITHIN_S = 130.0
+"""A worker that runs once gets a free lease by then (`model/worker_lease.py`)."""
+_IS_SETTLED = ("lease: here", "lease: elsewhere", "lease: unknown")
+"""What such a worker tells systemd.  Without the database it can't run, whatever its release."""
 _LISTENS = "0A"
 _REACHED = ("00000000", "0100007F", "0" * 32, "0000000000000000FFFF00000100007F")
 """The addresses in /proc/net/tcp and tcp6 that get a connection to 127.0.0.1."""
@@ -51,7 +55,11 @@ def wait(check: Check) -> tuple[str, str]:
     while True:
         now = {unit: _state_of(unit) for unit in check.units}
         problem, unit = _problem(check, now)
-        if any(now[each]["MainPID"] != last[each]["MainPID"] for each in now):
+        within_s = check.within_s
+        if not problem:
+            problem, unit = _find_unsettled_lease(check, now)
+            within_s += _LEASE_WITHIN_S
+        if any(_identify_run(now[each]) != _identify_run(last[each]) for each in now):
             since_s = time.monotonic()
         for each, state in now.items():
             crashes = int(state["NRestarts"]) - int(first[each]["NRestarts"])
@@ -62,9 +70,23 @@ def wait(check: Check) -> tuple[str, str]:
         now_s, last = time.monotonic(), now
         if not problem and now_s - since_s >= check.steady_s:
             return "", ""
-        if problem and now_s - began_s >= check.within_s:
-            return f"after {check.within_s:g} s, {problem}", unit
+        if problem and now_s - began_s >= within_s:
+            return f"after {within_s:g} s, {problem}", unit
         time.sleep(_POLL_S)
+
+
+def _identify_run(state: dict[str, str]) -> tuple[str, bool]:
+    """A worker that runs once keeps its pid when it gets the lease."""
+    return state["MainPID"], state.get("StatusText") == "lease: here"
+
+
+def _find_unsettled_lease(check: Check, states: dict[str, dict[str, str]]) -> tuple[str, str]:
+    """A worker that nobody runs may start here soon, and then crash."""
+    for unit in check.units[1:]:
+        state = states[unit]
+        if state.get("NotifyAccess") == "all" and state["StatusText"] not in _IS_SETTLED:
+            return f"no machine has the lease of {unit}: see `flightmode explain FM848`", unit
+    return "", ""
 
 
 def _problem(check: Check, states: dict[str, dict[str, str]]) -> tuple[str, str]:
@@ -122,7 +144,8 @@ def _get_page(check: Check, path: str, cookies: dict[str, str]) -> tuple[int, st
 
 
 def _state_of(unit: str) -> dict[str, str]:
-    shown = _said("systemctl", "show", "--property=ActiveState,SubState,MainPID,NRestarts", unit)
+    wanted = "ActiveState,SubState,MainPID,NRestarts,NotifyAccess,StatusText"
+    shown = _said("systemctl", "show", f"--property={wanted}", unit)
     return dict(line.split("=", 1) for line in shown.splitlines())
 
 

@@ -12,8 +12,10 @@ from itertools import count
 import pytest
 
 from flightmode.config import parse
+from flightmode.model.worker_lease import ROUND_S, TAKE_OVER_S
 from flightmode.operations.app import health_check, scripts
 from flightmode.operations.app.health_check import Check, wait
+from flightmode.workers.lease import Holder
 from tests.unit.operations.app.two_machines import WITH_ENTRY
 from tests.wait import NEVER_S
 
@@ -55,6 +57,21 @@ def test_a_worker_that_keeps_exiting_fails_it(
     monkeypatch.setattr(health_check, "_state_of", state_of)
     monkeypatch.setattr(health_check, "_POLL_S", 0)
     assert wait(replace(check, steady_s=NEVER_S)) == ("mail keeps exiting", "mail")
+
+
+def test_a_worker_may_wait_only_for_a_lease_that_another_machine_has(
+    check: Check, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def judge(status: str) -> str:
+        state = RUNS | {"MainPID": str(os.getpid()), "NotifyAccess": "all", "StatusText": status}
+        monkeypatch.setattr(health_check, "_state_of", lambda _: state)
+        return wait(check)[1]
+
+    assert health_check._LEASE_WITHIN_S > TAKE_OVER_S + 3 * ROUND_S
+    monkeypatch.setattr(health_check, "_LEASE_WITHIN_S", 0)
+    holders = ("here", Holder.ELSEWHERE, Holder.UNKNOWN, Holder.NOBODY)
+    assert [judge(f"lease: {each}") for each in holders] == ["", "", "", "mail"]
+    assert judge("") == "mail"
 
 
 def test_a_switch_watches_the_workers_for_a_while_and_waits_for_the_start() -> None:

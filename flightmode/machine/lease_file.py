@@ -1,0 +1,57 @@
+"""The file in which the proxy tells a worker's unit until when it may run.
+
+Its first line is for the shell: the deadline in whole seconds of /proc/uptime, and who else has the
+lease.  The second line is the proxy's own memory.  It must be in /run, so that a boot removes it.
+"""
+
+import asyncio
+import fcntl
+import json
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import asdict
+from pathlib import Path
+
+from flightmode.model.worker_lease import LeaseMemory, LeaseRow
+
+
+class LeaseFile:
+    """One worker's file.  All methods raise OSError."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    @contextmanager
+    def try_lock(self) -> Iterator[bool]:
+        """Yield whether this process has the file.  Two proxies run during a takeover."""
+        lock = os.open(f"{self._path}.lock", os.O_WRONLY | os.O_CREAT, 0o600)
+        try:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                is_ours = True
+            except BlockingIOError:
+                is_ours = False
+            yield is_ours
+        finally:
+            os.close(lock)
+
+    async def load_memory(self) -> LeaseMemory | None:
+        """Return what was saved since the machine's boot.  It is always safe to forget it."""
+        try:
+            _, second = (await asyncio.to_thread(self._path.read_text)).splitlines()
+            fields = json.loads(second)
+            return LeaseMemory(**fields | {"row": fields["row"] and LeaseRow(**fields["row"])})
+        except (FileNotFoundError, ValueError, TypeError, KeyError):
+            return None
+
+    async def save_memory(self, memory: LeaseMemory, holder: str) -> None:
+        """Replace the file."""
+        first = f"{int(memory.permission_ends_s)} {holder}"
+        await asyncio.to_thread(self._replace_text, f"{first}\n{json.dumps(asdict(memory))}\n")
+
+    def _replace_text(self, text: str) -> None:
+        draft = Path(f"{self._path}.draft")
+        draft.write_text(text)
+        draft.chmod(0o644)
+        draft.replace(self._path)

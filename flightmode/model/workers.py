@@ -1,0 +1,69 @@
+"""What a machine reports about its release, its workers, and the files that only it has."""
+
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from flightmode.model import app
+
+SCRIPT: Final = f"{app.DIRECTORY}/worker"
+"""Records each exit of a worker, and holds back a worker that runs once."""
+RUNTIME: Final = "flightmode-workers"
+"""Below /run.  It has a directory for each worker's unit, with these two files."""
+EXITS: Final = "exits"
+RUNNING: Final = "running"
+"""Exists while a worker that runs once does run here."""
+LEASES: Final = "/run/flightmode-leases"
+"""The proxy writes a file here for each worker that runs once.  The application only reads it."""
+SCAN_RUNTIME: Final = "flightmode-app-files"
+"""Below /run.  It holds the result of the last scan of the application's home."""
+SCAN: Final = "scan.json"
+
+
+class WorkerState(StrEnum):
+    """What a worker does on one machine."""
+
+    RUNNING = "running"
+    STARTING = "starting"
+    WAITING = "waiting"
+    """It runs once, and this machine does not have its lease."""
+    CRASHING = "crashing"
+    STOPPED = "stopped"
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerReport:
+    """One worker on one machine."""
+
+    name: str
+    state: str
+    """A `WorkerState`.  It is text, so that a node can read the report of a newer release."""
+    runs_once: bool = False
+    why: str = ""
+    """How it has crashed, or that it was killed a moment ago."""
+
+
+@dataclass(frozen=True, slots=True)
+class LocalFiles:
+    """The files in the application's home that look like data."""
+
+    count: int = 0
+    size_bytes: int = 0
+    example: str = ""
+    """An SQLite file, or else the directory with the most files."""
+    has_sqlite: bool = False
+    is_partial: bool = False
+    """Whether the scan has left something out."""
+
+
+@dataclass(frozen=True, slots=True)
+class AppReport:
+    """The application on one machine."""
+
+    release: str = ""
+    """Empty before the first deploy."""
+    workers: tuple[WorkerReport, ...] = ()
+    files: LocalFiles | None = None
+    """None: there is no recent scan."""
+    problem: str = ""
+    """Why the machine can't see its application.  Then the other fields mean nothing."""

@@ -1,0 +1,158 @@
+"""The findings about the application's workers and files, FM846 to FM851."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from flightmode.model import app
+from flightmode.model.plural import counted
+from flightmode.model.printable import printable
+from flightmode.model.workers import AppReport, LocalFiles, WorkerReport, WorkerState
+from flightmode.preflight.customers import is_rolling_out
+from flightmode.preflight.evidence import SILENT_S, Evidence
+from flightmode.preflight.facts import Facts
+from flightmode.preflight.finding import Finding, Level
+from flightmode.preflight.shortfalls import Shortfall
+
+
+class WorkerCrashes(Shortfall):
+    """A worker of the application keeps crashing."""
+
+    code = "FM846"
+    hint = "flightmode explain FM846"
+    level = Level.ALARM
+
+
+class WorkerStopped(Shortfall):
+    """A worker of the application is stopped on a machine."""
+
+    code = "FM847"
+    hint = "flightmode explain FM847"
+    level = Level.ALARM
+
+
+class WorkerNowhere(Shortfall):
+    """A worker that must run once runs on no machine."""
+
+    code = "FM848"
+    hint = "flightmode explain FM848"
+    level = Level.ALARM
+
+
+class WorkersUnseen(Shortfall):
+    """A machine does not report a worker, so its state is unknown."""
+
+    code = "FM849"
+    hint = "flightmode explain FM849"
+
+
+class WorkerKilled(Shortfall):
+    """A worker was killed a moment ago, usually because memory ran out.  It runs again."""
+
+    code = "FM850"
+    hint = "flightmode explain FM850"
+
+
+class FilesOnOneMachine(Shortfall):
+    """The application keeps files that only one machine has."""
+
+    code = "FM851"
+    hint = "flightmode explain FM851"
+
+
+WORK_STOPS: Final = frozenset(each.code for each in (WorkerCrashes, WorkerStopped, WorkerNowhere))
+"""The alarms about background work.  They say nothing about the next failover."""
+
+
+@dataclass(frozen=True, slots=True)
+class AppMachine:
+    """What a node knows of the application on one machine."""
+
+    name: str
+    report: AppReport | None
+    why_unknown: str = ""
+    is_older: bool = False
+    """Whether its proxy is alive, and too old to report the application."""
+
+
+def list_app_machines(evidence: Evidence) -> list[AppMachine]:
+    """Return each machine that flightmode.toml gives the application, with its fresh report."""
+    return [_find_report(evidence, name) for name in evidence.expected.app_machines]
+
+
+def _find_report(evidence: Evidence, name: str) -> AppMachine:
+    fresh = [each for each in evidence.proxies if each.proxy == name and each.ago_s < SILENT_S]
+    for heard in sorted(fresh, key=lambda each: each.ago_s):
+        if heard.traffic is not None and (report := heard.traffic.app) is not None:
+            if report.problem:
+                return AppMachine(name, None, f"it can't see them: {printable(report.problem)}")
+            return AppMachine(name, report)
+    if fresh:
+        why = "it has an older Flightmode, or `provision` has not reached it"
+        return AppMachine(name, None, why, is_older=True)
+    return AppMachine(name, None, "its proxy does not report")
+
+
+def check_workers(facts: Facts) -> Iterator[Finding]:
+    """Check that each worker runs where it should.  Nothing should before the first deploy."""
+    machines, expected = list_app_machines(facts.evidence), facts.evidence.expected.workers
+    released = {e.name: e.report for e in machines if e.report is not None and e.report.release}
+    is_changing = is_rolling_out(facts)
+    for machine in machines:
+        name, report = machine.name, machine.report
+        if report is None:
+            if expected and not (machine.is_older and is_changing):
+                text = f"the state of the workers on {name} is unknown: {machine.why_unknown}"
+                yield WorkersUnseen.found(text, name)
+            continue
+        has = report.workers if report.release else ()
+        for worker in has:
+            yield from _judge_worker(name, worker)
+        lacking = [each for each in expected if each not in {worker.name for worker in has}]
+        if lacking and released:
+            what = f"the worker {', '.join(lacking)}" if report.release else "a release"
+            text = f"{name} lacks {what}, so it does not do all background work"
+            yield WorkersUnseen.found(text, name, "flightmode provision")
+    # A machine that has not been heard yet may be the one that runs it.
+    if facts.evidence.listened_s >= SILENT_S or all(each.report for each in machines):
+        yield from _check_run_once([one for each in released.values() for one in each.workers])
+
+
+def _judge_worker(machine: str, worker: WorkerReport) -> Iterator[Finding]:
+    name, why = printable(worker.name), printable(worker.why)
+    subject = f"the worker {name} on {machine}"
+    if worker.state == WorkerState.CRASHING:
+        yield WorkerCrashes.found(f"{subject} keeps crashing: {why}", machine)
+    elif worker.state == WorkerState.STOPPED:
+        # The name comes from the machine, and a person may paste this command.
+        is_plain = name.isascii() and name.replace("-", "").isalnum()
+        remedy = f"systemctl restart {app.worker_unit(name)}" if is_plain else None
+        yield WorkerStopped.found(f"{subject} is stopped", machine, remedy)
+    elif worker.state not in tuple(WorkerState):
+        yield WorkersUnseen.found(f"{subject} is {printable(worker.state)}", machine)
+    elif why:
+        yield WorkerKilled.found(f"{subject} {why}", machine)
+
+
+def _check_run_once(workers: list[WorkerReport]) -> Iterator[Finding]:
+    idle = (WorkerState.WAITING, WorkerState.STOPPED)
+    for name in sorted({each.name for each in workers if each.runs_once}):
+        if all(each.state in idle for each in workers if each.name == name):
+            text = f"the worker {printable(name)} must run once, but no machine is seen to run it"
+            yield WorkerNowhere.found(text)
+
+
+def check_local_files(facts: Facts) -> Iterator[Finding]:
+    """Check that the application keeps no data in its home."""
+    for machine in list_app_machines(facts.evidence):
+        files = machine.report and machine.report.files
+        if files and files.count:
+            text = f"only {machine.name} has {describe_files(files)}: a lost machine loses them"
+            yield FilesOnOneMachine.found(text, machine.name)
+
+
+def describe_files(files: LocalFiles) -> str:
+    """Say how many files there are, and where."""
+    count = ("at least " if files.is_partial else "") + counted(files.count, "file")
+    where = "such as the SQLite database" if files.has_sqlite else "mostly in"
+    return f"{count} of your application, {where} {printable(files.example)}"

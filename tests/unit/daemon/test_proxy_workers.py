@@ -1,0 +1,47 @@
+"""Tests how the workers' parts are put together: in the proxy, the steward and the units."""
+
+import json
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+from flightmode.config import parse
+from flightmode.daemon.proxy_workers import LocalWorkers
+from flightmode.model import app
+from flightmode.model.worker_lease import STOP_S, WATCHDOG_S
+from flightmode.provision.app_units import app_units
+from flightmode.proxy.reporter import Reporter
+from tests.unit.daemon.test_duty_wiring import duties
+from tests.unit.machine.test_application import APP, FakeRoot
+from tests.unit.provision.test_plan import TEXT
+
+
+async def test_only_a_started_unit_with_a_release_competes_for_its_lease(tmp_path: Path) -> None:
+    machine = FakeRoot(tmp_path)
+    workers = LocalWorkers(Mock(), Mock(), machine.watcher)
+    await workers.look_at_app()
+    assert [workers.can_run(name) for name in ("beat", "mail", "other")] == [True, False, False]
+    (tmp_path / "proc/10/cgroup").unlink()
+    machine.write("/proc/uptime", f"{machine.watcher.read_uptime_s() + 9} 0")
+    await workers.look_at_app()
+    assert not workers.can_run("beat")
+    (tmp_path / app.CURRENT[1:]).unlink()
+    await workers.look_at_app()
+    assert not workers.can_run("beat")
+
+
+async def test_the_proxy_s_report_has_the_workers(tmp_path: Path) -> None:
+    workers, nodes = LocalWorkers(Mock(), Mock(), FakeRoot(tmp_path).watcher), AsyncMock()
+    await workers.look_at_app()
+    await Reporter(Mock(), 1, nodes, Mock(), Mock(), workers.get_report).leave()
+    assert json.loads(nodes.post.call_args.args[0])["traffic"]["app"]["release"] == "abc-1234"
+
+
+def test_the_steward_creates_the_table_of_leases_without_any_job(tmp_path: Path) -> None:
+    assert "jobs" in duties("ams", tmp_path, more=APP)
+
+
+def test_systemd_enforces_the_times_that_the_lease_counts_on() -> None:
+    unit = app_units(parse(f"{TEXT}{APP}stop_s = 600"))[app.worker_unit("beat")]
+    last = dict(line.split("=", 1) for line in unit.splitlines() if "=" in line)
+    assert (last["TimeoutStopSec"], last["WatchdogSec"]) == (str(STOP_S), str(WATCHDOG_S))
+    assert (last["WatchdogSignal"], last["NotifyAccess"]) == ("SIGKILL", "all")

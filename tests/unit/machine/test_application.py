@@ -1,0 +1,124 @@
+"""Tests the look at a machine's workers, with the real script and a tree that stands for `/`."""
+
+import os
+import signal
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+from flightmode.config import parse
+from flightmode.machine import home_scan
+from flightmode.machine.application import AppWatcher
+from flightmode.machine.lease_file import LeaseFile
+from flightmode.model import app, workers
+from flightmode.model.worker_lease import LeaseMemory, LeaseRow
+from flightmode.provision.app_units import app_units
+from flightmode.provision.worker_script import WORKER_SCRIPT
+from tests.unit.provision.test_plan import TEXT
+from tests.wait import until
+
+APP = '\n[app]\ncommand = "web"\nrun_once = ["beat"]\nworkers = { mail = "m", beat = "b" }\n'
+
+
+class FakeRoot:
+    """A machine with the workers `beat` and `mail`.  Only its processes are made up."""
+
+    def __init__(self, root: Path) -> None:
+        self.root, self.watcher = root, AppWatcher(root)
+        for unit, text in app_units(parse(TEXT + APP)).items():
+            self.write(f"/etc/systemd/system/{unit}", text)
+        for pid, name in ((1, "init"), (10, "worker-beat"), (11, "worker-mail")):
+            self.write(f"/proc/{pid}/cgroup", f"0::/system.slice/flightmode-{name}.service\n")
+            self.write(f"/proc/{pid}/stat", f"{pid} (a b) S" + " 0" * 30)
+            self.write(f"/run/{workers.RUNTIME}/flightmode-{name}/other", "")
+        self.write("/proc/uptime", Path("/proc/uptime").read_text())
+        self.write(app.RUN, '#!/bin/sh\nexec sh -c "$2"').chmod(0o755)
+        self.write("/notify", f'#!/bin/sh\necho "$2" >> {root}/told').chmod(0o755)
+        self.write(app.RECORD, "").with_name("current").symlink_to(f"{app.RELEASES}/abc-1234")
+        script = WORKER_SCRIPT.replace("/usr/bin/systemd-notify", f"{root}/notify")
+        script = script.replace(workers.LEASES, str(root)).replace(app.RUN, f"{root}{app.RUN}")
+        self.write("/worker", script.replace("sleep 2", "sleep 0.02"))
+
+    def write(self, path: str, text: str) -> Path:
+        target = self.root / path.lstrip("/")
+        target.parent.mkdir(parents=True, exist_ok=True)
+        target.write_text(text)
+        return target
+
+    def start(self, name: str, *words: str, **variables: str) -> subprocess.Popen[bytes]:
+        room = f"{self.root}/run/{workers.RUNTIME}/flightmode-worker-{name}"
+        argv, given = ["/bin/sh", f"{self.root}/worker", *words], {"RUNTIME_DIRECTORY": room}
+        return subprocess.Popen(argv, env=given | variables, start_new_session=True)
+
+    def read_states(self) -> list[str]:
+        report = self.watcher.read_report()
+        assert report is not None
+        assert (report.release, report.problem) == ("abc-1234", "")
+        return [each.state for each in report.workers]
+
+
+def test_crashes_count_until_a_restart_that_was_asked_for(tmp_path: Path) -> None:
+    machine = FakeRoot(tmp_path)
+    assert machine.read_states() == ["waiting", "running"]
+    for main_pid, state in (("", "running"), ("", "running"), ("", "crashing"), ("11", "running")):
+        machine.start("mail", "stopping", MAINPID=main_pid).wait()
+        machine.start("mail", "ended", SERVICE_RESULT="exit-code", EXIT_STATUS="1").wait()
+        assert machine.read_states() == ["waiting", state]
+
+
+def test_a_worker_that_is_gone_or_suspended_is_stopped(tmp_path: Path) -> None:
+    machine = FakeRoot(tmp_path)
+    machine.write("/proc/10/stat", "10 (a) T" + " 0" * 30)
+    (tmp_path / "proc/11/cgroup").unlink()
+    assert machine.read_states() == ["starting", "starting"]
+    machine.write("/proc/uptime", f"{machine.watcher.read_uptime_s() + 9} 0")
+    assert machine.read_states() == ["stopped", "stopped"]
+
+
+def test_a_look_that_fails_is_a_problem_and_follows_no_link(tmp_path: Path) -> None:
+    assert AppWatcher(tmp_path).read_report() is None
+    machine = FakeRoot(tmp_path)
+    exits = tmp_path / f"run/{workers.RUNTIME}/flightmode-worker-mail/{workers.EXITS}"
+    for make in (os.mkfifo, lambda path: path.symlink_to(tmp_path / "worker")):
+        make(exits)
+        assert getattr(machine.watcher.read_report(), "problem", "")
+        exits.unlink()
+
+
+def test_the_scan_s_result_reaches_the_report_while_it_is_recent(tmp_path: Path) -> None:
+    machine = FakeRoot(tmp_path)
+    home = machine.write("/home/a.jpg", "12345").parent
+    result = machine.write(f"/run/{workers.SCAN_RUNTIME}/{workers.SCAN}", "[")
+    assert getattr(machine.watcher.read_report(), "files", 0) is None
+    subprocess.run([sys.executable, "-I", "-S", home_scan.__file__, home, result], check=True)
+    assert getattr(machine.watcher.read_report(), "files", 0) == workers.LocalFiles(1, 5, str(home))
+    machine.write("/proc/uptime", f"{machine.watcher.read_uptime_s() + 4000} 0")
+    assert getattr(machine.watcher.read_report(), "files", 0) is None
+
+
+async def test_a_worker_runs_only_while_its_lease_lasts(tmp_path: Path) -> None:
+    machine, file, told = FakeRoot(tmp_path), LeaseFile(tmp_path / "beat"), tmp_path / "told"
+    now_s = machine.watcher.read_uptime_s()
+    memory = LeaseMemory(now_s, "token", now_s + 999, now_s + 999, LeaseRow("server"))
+    worker = machine.start("beat", "once", "beat", f": > {tmp_path}/began; exec /bin/sleep 999")
+    try:
+        await until(lambda: told.exists() and "lease: nobody" in told.read_text())
+        await file.save_memory(replace(memory, permission_ends_s=now_s - 1), "elsewhere")
+        await until(lambda: "lease: elsewhere" in told.read_text())
+        assert (machine.read_states()[0], (tmp_path / "began").exists()) == ("waiting", False)
+        await file.save_memory(memory, "nobody")
+        await until((tmp_path / "began").exists)
+        assert (machine.read_states()[0], await file.load_memory()) == ("running", memory)
+        await file.save_memory(replace(memory, permission_ends_s=now_s - 1), "nobody")
+        await until(worker.poll, equals=-signal.SIGTERM)
+    finally:
+        if worker.poll() is None:
+            os.killpg(worker.pid, signal.SIGKILL)
+        worker.wait()
+
+
+def test_only_one_process_keeps_a_lease(tmp_path: Path) -> None:
+    file = LeaseFile(tmp_path / "beat")
+    with file.try_lock() as one, file.try_lock() as other:
+        assert (one, other) == (True, False)
