@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator
 from difflib import get_close_matches
+from ipaddress import ip_address
 from typing import Final
 
 from packaging.requirements import InvalidRequirement, Requirement
@@ -31,6 +32,7 @@ def app_problems(config: Config) -> list[Problem]:
         *_check_run_once(config),
         *_packages(app),
         *_check_python_packages(app),
+        *_check_python_mirror(app),
         *_check_frontend(app),
         *check_static(config),
         *_database(config),
@@ -92,6 +94,18 @@ def _check_python_packages(app: Application) -> Iterator[Problem]:
         except InvalidRequirement:
             text = f'found "{text}", must be one Python package, like "gunicorn" or "gunicorn>=23"'
             yield Problem(f"app.python_packages.{index}", text)
+
+
+def _check_python_mirror(app: Application) -> Iterator[Problem]:
+    """A list of downloads brings the checksums, so nobody on the way may be able to change it."""
+    found = re.fullmatch(r"http://(\[.*?\]|[^:/]*).*\.json", app.python_mirror or "")
+    try:
+        is_safe = found is None or ip_address(found[1].strip("[]")).is_private
+    except ValueError:
+        is_safe = False
+    if not is_safe:
+        text = "a list of downloads needs https://, unless its host is a private IP address"
+        yield Problem("app.python_mirror", text)
 
 
 def _check_frontend(app: Application) -> Iterator[Problem]:

@@ -45,6 +45,7 @@ _MISSING: Final = (
 )
 _NEEDS_PYTHON: Final = (
     r"does not satisfy Python ?>=? ?3\.(\d+)",
+    r"\S requires Python ?>=? ?3\.(\d+)",
     r"only found wheels for \S+ .{0,40}with the following Python \w+ tags?: `cp3(\d+)",
 )
 _NO_PACKAGE: Final = (

@@ -29,8 +29,22 @@ def list_installed(project: Project, lock: str) -> set[str]:
     """Return the names of the locked packages that production gets."""
     if lock == "uv.lock":
         return _walk_uv_lock(project)
-    entries = _read_entries(project.root, lock)
+    entries = list(_read_entries(project.root, lock))
+    if lock == "poetry.lock" and not any("groups" in each for each in entries):
+        return _walk_poetry_lock(project, entries)
     return {canonicalize_name(each["name"]) for each in entries if _is_for_production(each)}
+
+
+def _walk_poetry_lock(project: Project, entries: list[dict[str, Any]]) -> set[str]:
+    """Follow the dependencies from the project, because Poetry 1 records no groups."""
+    wanted = find_table(project.read_toml("pyproject.toml"), "tool", "poetry", "dependencies")
+    waiting = {canonicalize_name(each["name"]): each for each in entries}
+    names, found = list(wanted), set[str]()
+    for name in map(canonicalize_name, names):
+        if (entry := waiting.pop(name, None)) and _is_for_production(entry):
+            found.add(name)
+            names += entry.get("dependencies", ())
+    return found
 
 
 def _is_for_production(entry: dict[str, Any]) -> bool:

@@ -95,8 +95,10 @@ def _find_staleness(
         changed = stale_uv_lock.find_changes(root, python.list_minors())
         return f"they differ in {', '.join(changed)}" if changed else ""
     if lock == "Pipfile.lock":
-        written = find_table(root.read_json(lock), "_meta", "hash").get("sha256")
-        hashes = _hash_pipfile(root.read_toml("Pipfile"))
+        meta = find_table(root.read_json(lock), "_meta")
+        written = find_table(meta, "hash").get("sha256")
+        # Pipenv adds its default source to a Pipfile that names none.
+        hashes = _hash_pipfile({"source": meta.get("sources")} | root.read_toml("Pipfile"))
     elif lock == "poetry.lock":
         written = find_table(root.read_toml(lock), "metadata").get("content-hash")
         hashes = _hash_for_poetry(root.read_toml("pyproject.toml"))
@@ -142,7 +144,7 @@ def _hash_pipfile(document: Mapping[str, Any]) -> Iterator[str]:
         groups.pop("dev-packages", {}),
     )
     normal = {key: {canonicalize_name(n): v for n, v in g.items()} for key, g in groups.items()}
-    meta = {"sources": document.get("source", {}), "requires": document.get("requires", {})}
+    meta = {"sources": document["source"], "requires": document.get("requires", {})}
     for each in (groups, normal):
         yield _hash({"_meta": meta, **each}, is_compact=True)
 

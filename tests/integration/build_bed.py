@@ -20,8 +20,10 @@ from flightmode.config import parse
 from flightmode.errors import BuildFailed
 from flightmode.operations.app import rule
 from flightmode.operations.app.commit import pack
+from flightmode.operations.app.install_scripts import TOOLS
 from flightmode.operations.app.machines import Machines
 from flightmode.operations.app.rollout import Rollout
+from flightmode.project.build_plan import Installer
 from flightmode.provision.app_units import RUN_SCRIPT
 from hosts.commands import run
 from hosts.image import CACHE, made_once
@@ -35,7 +37,6 @@ SYSTEMD_RUN = f"""#!/bin/sh
 while [ "${{1#--}}" != "$1" ]; do shift; done
 exec {AS_USER} "$@" >> $MACHINE/app/output.log 2>&1 9>&-
 """
-_TOOLS = ("poetry", "pipenv", "pdm")
 _PACKAGES = {
     ("hats", "1.0"): 'Provides-Extra: box\nRequires-Dist: boxes; extra == "box"\n',
     ("hats", "2.0"): 'Provides-Extra: box\nRequires-Dist: boxes; extra == "box"\n',
@@ -93,9 +94,9 @@ class BuildBed:
 
     def run_tool(self, command: str) -> int:
         """Run a package tool as the founder, commit what it has written, and return its status."""
-        words = (
-            command.split()[1:] if command.startswith("uv ") else ["tool", "run", *command.split()]
-        )
+        tool, *words = command.split()
+        if tool != "uv":
+            words = ["tool", "run", "--from", TOOLS[Installer(tool)], tool, *words]
         mine = {"HOME": f"{self.base}/founder", "UV_PYTHON": "/usr/bin/python3"}
         status = subprocess.run(
             [find_uv_bin(), *words], cwd=self.shop, env=self.machine.environment | mine, check=False
@@ -145,7 +146,8 @@ def open_bed() -> Iterator[BuildBed]:
 
 def _set_up(bed: BuildBed) -> None:
     base, machine = bed.base, bed.machine
-    tools = made_once(CACHE, "wheels-of-package-tools", _download_tools)
+    digest = hashlib.sha256(str(TOOLS).encode()).hexdigest()
+    tools = made_once(CACHE, f"tool-wheels-{digest[:8]}", _download_tools)
     (base / "uv").mkdir()
     (base / "uv/uv.toml").write_text(f'index-url = "{bed.index}"\nfind-links = ["{tools}"]\n')
     (base / "pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {tools}\n")
@@ -160,6 +162,6 @@ def _set_up(bed: BuildBed) -> None:
 
 
 def _download_tools(draft: Path) -> None:
-    for each in (*_TOOLS, "uv"):
+    for each in (*TOOLS.values(), "uv"):
         options = ("-q", "--only-binary=:all:", f"--dest={draft}")
         run(sys.executable, "-m", "pip", "download", *options, each)

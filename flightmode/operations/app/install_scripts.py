@@ -13,9 +13,10 @@ from flightmode.project.python_version import PythonRange
 from flightmode.provision.apt_install import install_command
 
 SYSTEM_PYTHON: Final = "/usr/bin/python3"
-_TOOLS: Final = {
+TOOLS: Final = {
     Installer.POETRY: "poetry>=2,<3",
-    Installer.PDM: "pdm>=2.20,<3",
+    # With the newest of its own dependencies, PDM can fail at its start.
+    Installer.PDM: "pdm[locked]>=2.26,<3",
     Installer.PIPENV: "pipenv>=2024",
 }
 
@@ -155,7 +156,7 @@ fi""")
 def _run_owner(uv: str, plan: BuildPlan) -> str:
     """Let Poetry, PDM or Pipenv fill the active environment.  The tool stays outside of it."""
     tool = f"{uv} tool run --quiet --isolated --python {SYSTEM_PYTHON}"
-    tool += f" --from {quote(_TOOLS[plan.installer])} {plan.installer}"
+    tool += f" --from {quote(TOOLS[plan.installer])} {plan.installer}"
     lines = [
         'export NETRC="${NETRC:-$HOME/.netrc}" HOME="$scratch" XDG_CACHE_HOME="$cache/tools"',
         'export XDG_CONFIG_HOME="$scratch" NO_COLOR=1',

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from flightmode.project.files import Project
 
 RECORDED = Path(__file__).parent / "recorded"
-INDEX = "http://127.0.0.1:1"
+INDEX = "http://127.0.0.1:45457"
 """Stands for `INDEX` in the recorded files."""
 
 STANDARD = """[project]

@@ -1,6 +1,8 @@
 """Tests what is packed of a project, with real git."""
 
+import hashlib
 import io
+import subprocess
 import tarfile
 from pathlib import Path
 
@@ -8,7 +10,9 @@ import pytest
 
 from flightmode.config.app import Application
 from flightmode.errors import ProjectUnfit
-from flightmode.operations.app.commit import pack
+from flightmode.operations.app.archive import read_plan
+from flightmode.operations.app.commit import pack, read_project
+from flightmode.provision.app_units import RUN_SCRIPT
 from tests.unit.operations.app.projects import commit, git
 
 APP = Application()
@@ -82,3 +86,28 @@ def test_another_database_makes_another_release_so_that_it_is_migrated(tmp_path:
     commit(tmp_path, {"pyproject.toml": ""})
     one, other = (pack(tmp_path, "HEAD", Application(database=name)) for name in "ab")
     assert one.release != other.release
+
+
+def test_only_new_settings_change_the_name_of_a_release(tmp_path: Path) -> None:
+    commit(tmp_path, {"pyproject.toml": "", ".python-version": "3.14"})
+    older = hashlib.sha256(b"\0\0\0app").hexdigest()[:4]
+    packed = pack(tmp_path, "HEAD", APP)
+    assert packed.release == f"{packed.commit[:12]}-{older}"
+    assert pack(tmp_path, "HEAD", Application(python_packages=("a",))).release != packed.release
+
+
+def test_a_member_of_a_workspace_brings_the_root_and_runs_in_its_directory(tmp_path: Path) -> None:
+    workspace = '[tool.uv.workspace]\nmembers = ["apps/*"]\nexclude = ["apps/other"]'
+    members = {f"shop/apps/{name}/pyproject.toml": "" for name in ("api", "other")}
+    root = {"shop/pyproject.toml": workspace, "shop/.python-version": "3.14", "outside": ""}
+    commit(tmp_path, root | members)
+    assert read_project(tmp_path / "shop/apps/other").list_paths() == ["pyproject.toml"]
+    assert read_project(tmp_path / "shop/apps/other").directory == "."
+    archive = pack(tmp_path / "shop/apps/api", "HEAD", APP).archive
+    assert (plan := read_plan(archive))
+    assert plan.python.list_minors() == [14]
+    (release := tmp_path / "release").mkdir()
+    subprocess.run(["tar", "-xz"], input=archive, cwd=release, check=True)
+    assert not (release / "outside").exists()
+    run = ["sh", "-c", RUN_SCRIPT, "run", str(release), "echo $PWD $VIRTUAL_ENV"]
+    assert subprocess.check_output(run, text=True) == f"{release}/apps/api {release}/.venv\n"
