@@ -225,6 +225,7 @@ from flightmode.errors.run_and_logs import (
     LogsIncomplete,
     NoMachineToRunOn,
 )
+from flightmode.errors.staging_site import StagingCopyUnusable, StagingSiteUnreachable
 from flightmode.errors.store import (
     RecordUnreadable,
     StoreError,
@@ -403,6 +404,8 @@ __all__ = [
     "SourceNotCleaned",
     "SourceNotReady",
     "SourceUnreachable",
+    "StagingCopyUnusable",
+    "StagingSiteUnreachable",
     "StandbyDiffers",
     "StatusPageNotPushed",
     "StepFailed",

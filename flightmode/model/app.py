@@ -82,8 +82,12 @@ class Instance:
     def web_unit(self) -> str:
         return self.name_unit("app")
 
+    def name_worker(self, name: str) -> str:
+        """Return the unit of one of `app.workers`."""
+        return self.name_unit(f"worker-{name}")
+
     def name_unit(self, part: str) -> str:
-        """Return the service of a part, like `build` or `worker-mail`."""
+        """Return the service of a part, like `build`."""
         return f"{self.prefix}-{part}.service"
 
 

@@ -8,15 +8,19 @@ from flightmode.config import Config, locations_of
 from flightmode.model import app
 from flightmode.model.member import NodeKind
 from flightmode.model.workers import SCRIPT as WORKER_SCRIPT
+from flightmode.provision.staging_site_units import render_isolation
 from flightmode.provision.units import literal, quoted
 from flightmode.provision.worker_script import render_lease_lines
 
-SLICE: Final = "system-flightmode_app.slice"
+SLICE: Final = app.PRODUCTION.slice
 """Holds all of the user's code.  Its name puts it beside our services, so weights compare."""
 MEMORY_PERCENT: Final = 40
 """The share of a database node's memory that all of the user's code may use."""
 
-RUN_SCRIPT: Final = f"""#!/bin/sh
+
+def render_run_script(memory_percent: int) -> str:
+    """Render the script that runs a command in a release."""
+    return f"""#!/bin/sh
 # Made by `flightmode provision`.  Usage: run RELEASE_DIRECTORY COMMAND
 set -e
 # Behind the link, a running process never imports the modules of a later release.
@@ -25,11 +29,14 @@ export VIRTUAL_ENV="$PWD/.venv" PATH="$PWD/.venv/bin:$PATH"
 [ ! -L {app.PROJECT_LINK} ] || cd -P ./{app.PROJECT_LINK}
 # In this mode, memory that is reserved and never used is lost to PostgreSQL too.
 if grep -qsx 2 /proc/sys/vm/overcommit_memory; then
-    ulimit -d "$(awk '/^MemTotal:/ {{ print int($2 * {MEMORY_PERCENT} / 100) }}' /proc/meminfo)"
+    ulimit -d "$(awk '/^MemTotal:/ {{ print int($2 * {memory_percent} / 100) }}' /proc/meminfo)"
 fi
 # Unlike Debian's sh, bash replaces itself with the last command, which then gets the signals.
 exec /bin/bash --norc -c -- "$2"
 """
+
+
+RUN_SCRIPT: Final = render_run_script(MEMORY_PERCENT)
 
 # A server stops its own children in order, so it gets SIGTERM alone.  Then systemd sends SIGTERM to
 # what is left, such as the programs of a pipeline.
@@ -47,18 +54,19 @@ def sandbox(config: Config) -> str:
     Source: systemd.exec(5).
     """
     hidden = "".join(f"InaccessiblePaths={_path(f'-{path}')}\n" for path in _hidden(config))
-    return f"""User={app.USER}
-Group={app.USER}
-Slice={SLICE}
-Environment=HOME={app.HOME} LANG=C.UTF-8 PYTHONUNBUFFERED=1
-EnvironmentFile={app.ENVIRONMENT}
+    at = config.app.instance
+    return f"""User={at.user}
+Group={at.user}
+Slice={at.slice}
+Environment=HOME={at.home} LANG=C.UTF-8 PYTHONUNBUFFERED=1
+EnvironmentFile={at.environment}
 OOMScoreAdjust=600
 OOMPolicy=continue
 LimitNOFILE=65536
 NoNewPrivileges=yes
 CapabilityBoundingSet=
 ProtectSystem=strict
-ReadWritePaths={app.HOME}
+ReadWritePaths={at.home}
 ProtectHome=yes
 PrivateTmp=yes
 PrivateDevices=yes
@@ -71,7 +79,7 @@ RestrictNamespaces=yes
 RestrictRealtime=yes
 RestrictSUIDSGID=yes
 LockPersonality=yes
-{hidden}"""
+{hidden}{render_isolation(config) if at == app.STAGING else ""}"""
 
 
 def _hidden(config: Config) -> list[Path]:
@@ -102,10 +110,11 @@ Description=Flightmode: your application
 
 def app_units(config: Config) -> dict[str, str]:
     """Render the units of the web server and of each worker, by name."""
-    commands = {app.WEB_UNIT: ("web server", config.app.command, "")}
+    at = config.app.instance
+    commands = {at.web_unit: ("web server", config.app.command, "")}
     for name, command in config.app.workers.items():
         lease = name if name in config.app.run_once else ""
-        commands[app.worker_unit(name)] = (f"worker {name}", command, lease)
+        commands[at.name_worker(name)] = (f"worker {name}", command, lease)
     return {unit: _service(config, unit, *each) for unit, each in commands.items()}
 
 
@@ -115,12 +124,13 @@ def _service(config: Config, unit: str, what: str, command: str, lease: str) -> 
     It waits only for the proxy's port.  On a node, the proxy itself waits for etcd's quorum, and
     the application must start without a database too.
     """
-    start = f"{WORKER_SCRIPT} once {lease}" if lease else f"{app.RUN} {app.CURRENT}"
+    at = config.app.instance
+    start = f"{WORKER_SCRIPT} once {lease}" if lease else f"{at.run} {at.current}"
     return f"""[Unit]
 Description=Flightmode: your application's {literal(what)}
 After=network.target network-online.target flightmode-proxy.socket
 Wants=network-online.target
-ConditionPathExists={app.CURRENT}
+ConditionPathExists={at.current}
 StartLimitIntervalSec=0
 
 [Service]

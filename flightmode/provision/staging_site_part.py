@@ -14,17 +14,19 @@ from flightmode.provision.desired import PUBLIC, UNITS, Bundle, File, Owned, Wan
 
 _OF_ROOT: Final = Owned(0o755, "root:root")
 
-LIST_UNITS: Final = f"(cd {UNITS} && ls -d {STAGING.prefix}-* 2>/dev/null || true)"
+LIST_UNITS: Final = f"ls {UNITS} | sed -n '/^{STAGING.prefix}-.*[.]service$/p'"
 """Prints the site's units.  Those of the staging copy have no dash after the prefix."""
+
+REMOVE_UNITS: Final = f"""systemctl stop {STAGING.slice}
+[ -z "$units" ] || systemctl disable --quiet --now $units
+systemctl reset-failed '{STAGING.prefix}-*' 2>/dev/null || true
+(cd {UNITS} && rm -f $units)"""
+"""Ends all of the site's processes, and removes the units in `$units`."""
 
 REMOVAL: Final = f"""set -e
 units=$({LIST_UNITS})
-for unit in $units; do
-    case $unit in *@*) ;; *) systemctl disable --quiet --now "$unit" ;; esac
-done
-systemctl stop {STAGING.slice}
-systemctl reset-failed '{STAGING.prefix}-*' 2>/dev/null || true
-(cd {UNITS} && rm -f $units {STAGING.slice})
+{REMOVE_UNITS}
+rm -f {UNITS}/{STAGING.slice}
 systemctl daemon-reload
 rm -rf --one-file-system {STAGING.root} {STAGING.home} {STAGING.deploy_dir}
 ! getent passwd {STAGING.user} >/dev/null || userdel {STAGING.user}

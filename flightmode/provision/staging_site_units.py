@@ -43,7 +43,8 @@ def render_firewall_unit() -> str:
     """Render the unit whose process owns the rules.
 
     The kernel lets no other process change an owned table.  So `nft flush ruleset`, which Debian's
-    nftables.service runs, leaves it alone.  Source: nft(8), "Table flags".
+    nftables.service runs, leaves it alone.  The rules end with the process, so if it
+    dies, the site is killed at once.  Source: nft(8), "Table flags".
     """
     hold = f"exec /usr/sbin/nft -i < <(echo 'include \"{RULES}\"'; exec sleep infinity)"
     wait = f"until /usr/sbin/nft list table {_TABLE} >/dev/null 2>&1; do sleep 0.1; done"
@@ -55,6 +56,7 @@ Wants=network-online.target
 [Service]
 ExecStart=/bin/bash -c {quoted(hold)}
 ExecStartPost=/bin/sh -c {quoted(wait)}
+ExecStopPost=-+/bin/systemctl kill --signal=KILL {STAGING.slice}
 TimeoutStartSec=20
 OOMScoreAdjust=-1000
 CapabilityBoundingSet=CAP_NET_ADMIN

@@ -41,7 +41,7 @@ _SETTINGS = {
 @contextmanager
 def bare_hosts() -> Iterator[Shop]:
     """Boot the hosts, and give the founder a checkout.  The domain has no record yet."""
-    with lab(PAGE, (*NODES, *WEBS), _wheels(), (), _DAY_S) as site:
+    with lab(PAGE, (*NODES, *WEBS), make_wheels_layer(), (), _DAY_S) as site:
         for part in ("examples", "client"):
             shutil.copytree(CHECKOUT / part, site.me.home.parent / "flightmode" / part)
         yield site
@@ -67,7 +67,7 @@ def killed(site: Shop, line: str) -> Iterator[subprocess.Popen[str]]:
 pip() {{ {shlex.join((sys.executable, "-m", "pip"))} "$@"; }}
 {site.of_the_page(_EXPORT, {})}
 {site.of_the_page(line, examples)}"""
-    wheels = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(_wheels() / _WHEELS)}
+    wheels = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(make_wheels_layer() / _WHEELS)}
     print(f"$ {line}")
     with subprocess.Popen(
         ["sh", "-ec", script],
@@ -93,7 +93,7 @@ def running(site: Shop) -> list[str]:
     return [(root / CURRENT.lstrip("/")).readlink().name for root in roots]
 
 
-def _wheels() -> Path:
+def make_wheels_layer() -> Path:
     """Return a layer with uv and the shop's requirements, where pip and uv find them."""
     lines = (EXAMPLE / "requirements.txt").read_text().splitlines()
     # redis-py needs async-timeout on Debian 12's Python, and pip judges that by its own Python.

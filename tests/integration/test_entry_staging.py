@@ -13,6 +13,7 @@ from chaos.entries import DOMAIN
 from flightmode.model.entry import Drain, Maintenance, Wishes
 from flightmode.model.nginx import SERVED, STATIC
 from flightmode.model.staging_site import StagingSite, build_authorization, digest_password
+from flightmode.operations.app.staging_visit import Visit, find_problem
 from tests.integration.entry_bed import Answer, Bed, bed_of
 
 pytestmark = pytest.mark.integration
@@ -57,6 +58,13 @@ async def ask_raw(bed: Bed, machine: str, request: str) -> int:
         return int((await reader.readline()).split()[1])
     finally:
         writer.transport.abort()
+
+
+async def visit(bed: Bed, machine: str, password: str = "sesame") -> str:
+    """Look at the site as `deploy --staging` does."""
+    where = bed.entries[machine].address, bed.entries.site.https_port
+    asked = Visit(*where, NAME, "/health", build_authorization(password), 0)
+    return await asyncio.to_thread(find_problem, asked)
 
 
 async def check_closed(bed: Bed, machine: str) -> None:
@@ -106,12 +114,15 @@ async def test_only_the_password_opens_the_site_and_production_never_answers(
                 (root / STATIC / SERVED / "static/app.css").write_text(root.name)
             await asyncio.to_thread(entry.start_nginx)
         async with run_site(bed):
+            assert "does not know the site" in await visit(bed, "web1")
             await ship_site(bed, "web1")
-            assert (await ask_staging(bed, "web1", **LOGIN)).status == 503, "web2 knows no site"
+            assert await visit(bed, "web1") == "GET /health answers 503"
             await ship_site(bed, "web2")
+            assert "another password" in await visit(bed, "web1", "sesam")
             for machine in MACHINES:
                 await check_files_and_bodies(bed, machine)
             for machine in MACHINES:
+                assert await visit(bed, machine) == ""
                 await check_closed(bed, machine)
                 await check_open(bed, machine)
                 marked = {**LOGIN, "X-Forwarded-Check": "staging"}

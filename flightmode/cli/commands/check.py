@@ -43,6 +43,7 @@ def check(
     findings += amounts(here)
     if not file_only:
         findings += _of_the_entry(here) + _of_the_app(here) + _check_project(here)
+        findings += _check_staging_secrets(here)
     if name is not None and not file_only:
         findings += look_around(here, name)
     if json:
@@ -67,6 +68,20 @@ def _of_the_entry(here: ClusterDir) -> list[Finding]:
         return found
     warnings = (Finding("warning", *each) for each in list_warnings(here.config, home))
     return [Finding("ok", "the files of the web entry can be used"), *warnings]
+
+
+def _check_staging_secrets(here: ClusterDir) -> list[Finding]:
+    home, path = here.path.absolute().parent, here.config.app.staging.secrets_file
+    if path is None or not (home / "nodes").is_dir():
+        return []
+    # Imported here, because a cluster without a staging site needs none of this.
+    from flightmode.provision.staging_environment import read_staging_secrets
+
+    try:
+        found = read_staging_secrets(here.config, home)
+    except FlightmodeError as wrong:
+        return [Finding("error", wrong.message, wrong.hint_text)]
+    return [Finding("ok", f"{path} has {counted(len(found), 'variable')} for the staging site")]
 
 
 def _of_the_app(here: ClusterDir) -> list[Finding]:

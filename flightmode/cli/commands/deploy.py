@@ -13,8 +13,10 @@ from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out
 from flightmode.cli.signals import run_cancellable
 from flightmode.errors import RequestWrong
+from flightmode.model.staging_site import LOGIN
 from flightmode.operations.app.commit import pack
 from flightmode.operations.app.deploy import Deployed, Deploys
+from flightmode.operations.app.staging_deploy import StagingDeploy
 from flightmode.operations.checks.flight_guard import nobody_flies, nobody_is_known_to_fly
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 from flightmode.operations.local.progress import Caution
@@ -41,6 +43,12 @@ def deploy(
     commit: Annotated[
         str | None, typer.Option("--commit", metavar="REV", help="The commit. Default: HEAD.")
     ] = None,
+    staging: Annotated[
+        bool,
+        typer.Option(
+            "--staging", help="Deploy to the site of [app.staging], against the staging copy."
+        ),
+    ] = False,
     without: Without = None,
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,
@@ -61,6 +69,9 @@ def deploy(
     if is_command and commit is not None:
         text = "--commit does not apply to a command of your own"
         raise RequestWrong(text, hint="flightmode deploy --help")
+    if staging and (is_command or named):
+        text = "--staging deploys a commit to one machine: leave out --without and your own command"
+        raise RequestWrong(text, hint="flightmode deploy --help")
     if is_command:
         _run(deploys, partial(deploys.command, words), json=json, during_flight=during_flight)
         return
@@ -68,6 +79,9 @@ def deploy(
         text = "name one project, or a command that contains {host}: -- ./release.sh {host}"
         raise RequestWrong(text, hint="flightmode deploy --help")
     deploys.refuse_without_app()
+    site = StagingDeploy(deploys.here, deploys.report)
+    if staging:
+        site.refuse_without_site()
     project = Path(*words) if words else deploys.here.config.app.project or Path()
     if frontend := deploys.here.config.app.frontend:
         deploys.report(f"building the front end: {frontend.command}")
@@ -75,7 +89,8 @@ def deploy(
     deploys.report(f"release {packed.release}: {packed.subject}")
     if packed.caution:
         deploys.report(Caution(packed.caution))
-    _run(deploys, partial(deploys.commit, packed), json=json, during_flight=during_flight)
+    work = partial(site.deploy_commit if staging else deploys.commit, packed)
+    _run(deploys, work, json=json, during_flight=during_flight, site=site if staging else None)
 
 
 def rollback(
@@ -102,6 +117,7 @@ def _run(
     json: bool,
     during_flight: bool,
     is_urgent: bool = False,
+    site: StagingDeploy | None = None,
 ) -> None:
     async def guarded() -> Deployed:
         guard = (
@@ -122,8 +138,13 @@ def _run(
                 "restarted": list(done.restarted),
                 "migrated": done.has_migrated,
                 "took_s": round(took_s, 1),
+                **({} if site is None else {"url": site.url}),
             }
         )
+        return
+    if site is not None:
+        out.print(f"{done.release} answers at {site.url}; this took {took_s:.0f} s")
+        out.print(f"log in as {LOGIN}, with the password in {site.password_file}")
         return
     runs = f"{done.release or 'the application'} runs on {' and '.join(done.machines)}"
     out.print(f"{runs}; this took {took_s:.0f} s" if done.restarted else f"{runs} already")

@@ -1,0 +1,57 @@
+"""What the staging site's environment has, and what it never has."""
+
+from pathlib import Path
+
+import pytest
+
+from flightmode.config import parse
+from flightmode.errors import AppSecretsWrong
+from flightmode.pki.files import write_private
+from flightmode.provision.staging_environment import build_staging_environment
+from tests.unit.config.test_staging_site_rules import STAGED
+
+URL = "postgresql://app:copy@10.0.0.2:6433/app"
+OWN = f'{STAGED}secrets_file = "staging.env"\n'
+
+
+def test_every_address_leads_to_the_copy_or_the_site_s_own_cache(tmp_path: Path) -> None:
+    (tmp_path / "secrets").mkdir()
+    write_private(tmp_path / "secrets" / "app.env", "PAYMENTS=live\n")
+    write_private(tmp_path / "staging.env", "BUCKET=trials\n")
+    more = """[cache]\nmemory_mb = 64\n[app.environment]\nBUCKET = "uploads"
+DB = "{database.host} {database.port} {database.password}"\nBROKER = "{cache.url}"\n"""
+    assert build_staging_environment(parse(OWN + more), tmp_path, URL) == {
+        "PORT": "8001",
+        "DATABASE_URL": URL,
+        "PGSSLMODE": "require",
+        "PGCHANNELBINDING": "require",
+        "CACHE_URL": "redis://127.0.0.1:6389/0",
+        "QUEUE_URL": "redis://127.0.0.1:6389/15",
+        "BROKER": "redis://127.0.0.1:6389/0",
+        "DB": "10.0.0.2 6433 copy",
+        "BUCKET": "trials",
+    }
+
+
+@pytest.mark.parametrize(
+    ("written", "expected"),
+    [
+        ("https://SHOP.example.org/x", "https://staging.example.org/x"),
+        ("localhost,.shop.example.org", "localhost,.staging.example.org"),
+        ("jo@shop.example.org cdn.shop.example.org shop.example.org.uk", None),
+    ],
+)
+def test_the_site_s_name_replaces_production_s(written: str, expected: str | None) -> None:
+    config = parse(f'{STAGED}[app.environment]\nSITE = "{written}"')
+    assert build_staging_environment(config, Path(), URL)["SITE"] == (expected or written)
+
+
+def test_the_secrets_can_t_be_production_s_file_or_name_another_database(tmp_path: Path) -> None:
+    (tmp_path / "secrets").mkdir()
+    write_private(tmp_path / "secrets" / "app.env", "PAYMENTS=live\n")
+    (tmp_path / "staging.env").hardlink_to(tmp_path / "secrets" / "app.env")
+    with pytest.raises(AppSecretsWrong, match="is production's file"):
+        build_staging_environment(parse(OWN), tmp_path, URL)
+    write_private(tmp_path / "staging.env", "DATABASE_URL=postgresql://elsewhere\n")
+    with pytest.raises(AppSecretsWrong, match=r"app\.staging\.secrets_file: .* sets DATABASE_URL"):
+        build_staging_environment(parse(OWN), tmp_path, URL)
