@@ -1,9 +1,11 @@
 """Derives the settings with which the code of a deploy works on the staging site."""
 
+import re
 from typing import ClassVar
 
 from flightmode.config.app import Application
 from flightmode.config.schema import Config
+from flightmode.config.site import domain_of
 from flightmode.config.staging_site import StagingTable, find_staging_machine
 from flightmode.model.app import STAGING, Instance
 
@@ -20,12 +22,18 @@ def derive_staging_config(config: Config) -> Config:
         "machines": (find_staging_machine(config),),
         "port": table.port,
     }
-    app = {
+    app: dict[str, object] = {
         "secrets_file": table.secrets_file,
         "workers": {name: config.app.workers[name] for name in table.workers},
+        "build": _rename_site(config, config.app.build),
         "run_once": (),
         "staging": StagingTable(),
     }
+    app["environment"] = {n: _rename_site(config, t) for n, t in config.app.environment.items()}
+    if frontend := config.app.frontend:
+        # A front end with production's address would send the tester's clicks there.
+        command = _rename_site(config, frontend.command)
+        app["frontend"] = frontend.model_copy(update={"command": command})
     return config.model_copy(
         update={
             "entry": config.entry.model_copy(update=entry),
@@ -33,3 +41,10 @@ def derive_staging_config(config: Config) -> Config:
             "jobs": {name: config.jobs[name] for name in table.jobs},
         }
     )
+
+
+def _rename_site(config: Config, text: str) -> str:
+    """Put the site's domain in place of production's.  A mail address or a longer name stays."""
+    names = "|".join(re.escape(each.removeprefix("*.")) for each in config.entry.domains)
+    whole = rf"(?i)(?<![\w.@-])(\*?\.)?({names})(?![\w-]|\.\w)"
+    return re.sub(whole, rf"\g<1>{domain_of(config.app.staging.domain)}", text)

@@ -66,6 +66,41 @@ class Instance:
         return f"{self.root}/deploys.json"
 
     @property
+    def archives(self) -> str:
+        """The source of each release, for a machine that is added later."""
+        return f"{self.root}/archives"
+
+    @property
+    def built(self) -> str:
+        """Has a file for each complete release, which names its Python.  Only root writes here."""
+        return f"{self.root}/built"
+
+    @property
+    def last_python(self) -> str:
+        """Names the Python of the last build, so that one that fails need not download it again."""
+        return f"{self.built}/.python"
+
+    @property
+    def cache(self) -> str:
+        return f"{self.root}/cache"
+
+    @property
+    def log(self) -> str:
+        return f"{self.root}/output.log"
+
+    @property
+    def previous(self) -> str:
+        return f"{self.root}/previous"
+
+    @property
+    def passed(self) -> str:
+        return f"{self.root}/passed"
+
+    @property
+    def migrated(self) -> str:
+        return f"{self.root}/migrated"
+
+    @property
     def environment(self) -> str:
         return f"{self.directory}/environment"
 
@@ -77,6 +112,18 @@ class Instance:
     def deploy_dir(self) -> str:
         """Holds the lock of its deploys, and the script of a step."""
         return f"/run/{self.prefix}-deploy"
+
+    @property
+    def lock_owner(self) -> str:
+        return f"{self.deploy_dir}/owner"
+
+    @property
+    def build_unit(self) -> str:
+        return self.name_unit("build")
+
+    @property
+    def migrate_unit(self) -> str:
+        return self.name_unit("migrate")
 
     @property
     def web_unit(self) -> str:

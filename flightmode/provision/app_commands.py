@@ -10,10 +10,14 @@ from flightmode.provision.desired import UNITS
 
 NEXT: Final = f"{app.DIRECTORY}/next"
 BEFORE: Final = f"{app.DIRECTORY}/before"
-WORKERS: Final = app.worker_unit("*")
 
-INSTALLED: Final = f"cd {UNITS} && ls -d {app.WEB_UNIT} {WORKERS} 2>/dev/null || true"
-"""Prints the names of the application's units."""
+
+def list_installed(at: app.Instance) -> str:
+    """Return a command that prints the units of the web server and the workers."""
+    return f"cd {UNITS} && ls -d {at.web_unit} {at.name_worker('*')} 2>/dev/null || true"
+
+
+INSTALLED: Final = list_installed(app.PRODUCTION)
 
 BEGIN: Final = f"""set -e
 rm -rf {NEXT} {BEFORE}.draft

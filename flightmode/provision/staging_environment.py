@@ -1,12 +1,10 @@
 """Builds the staging site's environment.  No value in it comes from production's secrets."""
 
-import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.config.site import domain_of
 from flightmode.config.staging_config import derive_staging_config
 from flightmode.errors import AppSecretsWrong, typed
 from flightmode.model.cache import QUEUE_DATABASE
@@ -27,15 +25,8 @@ def build_staging_environment(config: Config, home: Path, database_url: str) -> 
     if config.cache.memory_mb is not None:
         cache = f"redis://127.0.0.1:{table.cache_port}"
         ours |= {"CACHE_URL": f"{cache}/0", "QUEUE_URL": f"{cache}/{QUEUE_DATABASE}"}
-    templates = {name: _rename_site(config, text) for name, text in config.app.environment.items()}
+    templates = derive_staging_config(config).app.environment
     return _TLS | ours | fill_placeholders(templates, ours) | read_staging_secrets(config, home)
-
-
-def _rename_site(config: Config, text: str) -> str:
-    """Put the site's domain in place of production's.  A mail address or a longer name stays."""
-    names = "|".join(re.escape(each.removeprefix("*.")) for each in config.entry.domains)
-    whole = rf"(?i)(?<![\w.@-])(\*?\.)?({names})(?![\w-]|\.\w)"
-    return re.sub(whole, rf"\g<1>{domain_of(config.app.staging.domain)}", text)
 
 
 def read_staging_secrets(config: Config, home: Path) -> dict[str, str]:

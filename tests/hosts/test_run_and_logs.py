@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.model import app
+from flightmode.model.app import PRODUCTION
 from flightmode.model.processes import CURRENT, RELEASES
 from flightmode.operations.app import scripts
 from flightmode.operations.app.one_off_scripts import LEASE_S
@@ -270,7 +271,7 @@ def test_a_long_command_keeps_its_lease_and_its_release(laptop: Laptop) -> None:
         assert long.stdout.readline() == b"up\n"
         hosts.ssh("fra", f"ln -sfn {app.RELEASES}/aa {app.CURRENT}; systemctl stop {UNITS}")
         try:
-            hosts.ssh("fra", scripts.prune(["aa"]))
+            hosts.ssh("fra", scripts.prune(PRODUCTION, ["aa"]))
             assert (long.stdout.read(), long.wait(WAIT_S)) == (b"aa\nbb\n", 0)
         finally:
             hosts.ssh("fra", f"ln -sfn {app.RELEASES}/bb {app.CURRENT}; systemctl start {UNITS}")

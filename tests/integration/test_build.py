@@ -8,6 +8,7 @@ import pytest
 
 from flightmode.config.app import Application
 from flightmode.errors import BuildFailed, LockStale
+from flightmode.model.app import PRODUCTION
 from flightmode.operations.app import scripts
 from flightmode.operations.app.commit import check_project
 from hosts.python_mirror import serve_pythons
@@ -159,10 +160,10 @@ async def test_a_python_is_fetched_when_needed_and_kept_while_it_is_used(bed: Bu
     bed.commit({".python-version": ">=3.9", "requirements.txt": "hats"})
     debian = await bed.build()
     assert bed.run_in(debian, "realpath .venv/bin/python").startswith("/usr/bin/")
-    assert bed.machine.sh(scripts.prune([debian])).status == 0
+    assert bed.machine.sh(scripts.prune(PRODUCTION, [debian])).status == 0
     assert bed.run_in(needed, VERSION) == "3.12"
     (bed.machine.root / "current").unlink()
-    assert bed.machine.sh(scripts.prune([debian])).status == 0
+    assert bed.machine.sh(scripts.prune(PRODUCTION, [debian])).status == 0
     assert not home.exists()
 
 

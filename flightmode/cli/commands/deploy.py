@@ -12,6 +12,7 @@ from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
 from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out
 from flightmode.cli.signals import run_cancellable
+from flightmode.config.staging_config import derive_staging_config
 from flightmode.errors import RequestWrong
 from flightmode.model.staging_site import LOGIN
 from flightmode.operations.app.commit import pack
@@ -79,13 +80,14 @@ def deploy(
         text = "name one project, or a command that contains {host}: -- ./release.sh {host}"
         raise RequestWrong(text, hint="flightmode deploy --help")
     deploys.refuse_without_app()
-    site = StagingDeploy(deploys.here, deploys.report)
+    site, app = StagingDeploy(deploys.here, deploys.report), deploys.here.config.app
     if staging:
         site.refuse_without_site()
-    project = Path(*words) if words else deploys.here.config.app.project or Path()
-    if frontend := deploys.here.config.app.frontend:
+        app = derive_staging_config(deploys.here.config).app
+    project = Path(*words) if words else app.project or Path()
+    if frontend := app.frontend:
         deploys.report(f"building the front end: {frontend.command}")
-    packed = pack(project, "HEAD" if commit is None else commit, deploys.here.config.app)
+    packed = pack(project, "HEAD" if commit is None else commit, app)
     deploys.report(f"release {packed.release}: {packed.subject}")
     if packed.caution:
         deploys.report(Caution(packed.caution))

@@ -19,7 +19,6 @@ from flightmode.errors import (
     HostUnreachable,
     MachineLeftOut,
 )
-from flightmode.model.app import RECORD
 from flightmode.operations.app import lock_scripts, scripts
 from flightmode.operations.app.health_check import UNHEALTHY
 from flightmode.operations.app.rule import Machine, Record
@@ -49,7 +48,7 @@ class Machines:
 
     def __init__(self, config: Config, remotes: Mapping[str, Remote], report: Report) -> None:
         self.config, self.remotes, self.report = config, remotes, report
-        self.record = Record()
+        self.instance, self.record = config.app.instance, Record()
         self.seen: dict[str, Machine] = {}
         self.missing: dict[str, str] = {}
         """For each machine that has one, a file that `provision` has not installed yet."""
@@ -87,11 +86,11 @@ class Machines:
         was deployed last counts.
         """
         self.record = replace(record, serial=max(self.record.serial + 1, self._now_s * 1000))
-        script = scripts.save(codec.dump(self.record).decode())
+        script = scripts.save(self.instance, codec.dump(self.record).decode())
         names = [each.name for each in self.present]
         for name, problem in (await on_each(names, lambda n: self.attempt(n, script))).items():
             if problem:
-                raise DeployUnfinished(f"{name} can't write {RECORD}:\n{problem}")
+                raise DeployUnfinished(f"{name} can't write {self.instance.record}:\n{problem}")
 
     async def attempt(self, name: str, script: str) -> str:
         """Run a step, and return its output if it fails.  Raises DeployBusy, HostUnreachable."""
@@ -106,7 +105,7 @@ class Machines:
         return "" if ran.status == 0 else output_of(ran)
 
     async def _step(self, name: str, script: str) -> Ran:
-        step = lock_scripts.as_step(self._token, script)
+        step = lock_scripts.as_step(self.instance, self._token, script)
         ran = await self.remotes[name].run(step, within_s=LONG_S)
         if ran.status == lock_scripts.BUSY:
             raise DeployBusy(f"another deploy has taken over on {name}, while this one was silent")
@@ -115,7 +114,9 @@ class Machines:
     @asynccontextmanager
     async def locked(self) -> AsyncIterator[None]:
         """Lock the machines, wait for steps of a killed deploy, and look.  Raises DeployBusy."""
-        take = lock_scripts.take(self._token, f"{getpass.getuser()}@{socket.gethostname()}")
+        take = lock_scripts.take(
+            self.instance, self._token, f"{getpass.getuser()}@{socket.gethostname()}"
+        )
         async with AsyncExitStack() as stack:
             # In one order, so that of two deploys one gets all machines.
             for name in sorted(self.remotes):
@@ -145,18 +146,22 @@ class Machines:
         with suppress(HostUnreachable):
             while True:
                 await asyncio.sleep(_RENEW_S)
-                await self.remotes[name].run(lock_scripts.renew(self._token))
+                await self.remotes[name].run(lock_scripts.renew(self.instance, self._token))
 
     async def _release(self, name: str, renewal: asyncio.Task[None]) -> None:
         renewal.cancel()
         await asyncio.wait([renewal])
         # The lock ends with the connection in any case.
         with suppress(HostUnreachable):
-            await self.remotes[name].run(lock_scripts.release(self._token), within_s=_RENEW_S)
+            await self.remotes[name].run(
+                lock_scripts.release(self.instance, self._token), within_s=_RENEW_S
+            )
 
     async def _wait_for_leftover(self, name: str) -> None:
         told = ""
-        while what := (await self.remotes[name].run(lock_scripts.leftover())).out.strip():
+        while what := (
+            await self.remotes[name].run(lock_scripts.leftover(self.instance))
+        ).out.strip():
             if what != told:
                 end = "" if what == "step" else f" To end it there: `systemctl stop {what}`"
                 self.report(Caution(f"{name}: waiting for a step of an interrupted deploy.{end}"))

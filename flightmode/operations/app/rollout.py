@@ -101,10 +101,12 @@ class Rollout:
         assert archive is not None
         machines.report(f"{name}: building {release}")
         keep = (*machines.record.history, release)
-        if problem := await machines.attempt(name, scripts.make_room(keep, len(archive))):
+        if problem := await machines.attempt(
+            name, scripts.make_room(machines.instance, keep, len(archive))
+        ):
             return problem
         # This is no step: an upload that hangs must not hold up the next deploy.
-        receive = scripts.receive(release, hashlib.sha256(archive).hexdigest())
+        receive = scripts.receive(machines.instance, release, hashlib.sha256(archive).hexdigest())
         sent = await machines.remotes[name].run(receive, stdin=archive, within_s=_UPLOAD_S)
         if sent.status != 0:
             return output_of(sent)
@@ -122,7 +124,9 @@ class Rollout:
     async def _fetch(self, release: str) -> bytes:
         for name, remote in self.machines.remotes.items():
             if release in self.machines.seen[name].built:
-                ran = await remote.run(f"base64 {scripts.ARCHIVES}/{release}", within_s=LONG_S)
+                ran = await remote.run(
+                    f"base64 {self.machines.instance.archives}/{release}", within_s=LONG_S
+                )
                 if ran.status == 0:
                     return base64.b64decode(ran.out)
         raise DeployUnfinished(
@@ -152,7 +156,9 @@ class Rollout:
         return problem
 
     async def _prune(self, name: str, last: rule.Record) -> None:
-        if problem := await self.machines.attempt(name, scripts.prune(last.history)):
+        if problem := await self.machines.attempt(
+            name, scripts.prune(self.machines.instance, last.history)
+        ):
             self.machines.report(Caution(f"{name}: old releases could not be deleted: {problem}"))
 
     def _error(self, failure: Failure, release: str) -> FlightmodeError:
@@ -184,7 +190,9 @@ class Rollout:
         host, login = (config.nodes.get(name) or config.provision.apps[name]).host, config.provision
         port = ["-p", str(login.ssh_port)] if login.ssh_port != 22 else []
         sudo = [] if login.ssh_user == "root" else ["sudo"]
-        return join(["ssh", *port, f"{login.ssh_user}@{host}", *sudo, "cat", scripts.LOG])
+        return join(
+            ["ssh", *port, f"{login.ssh_user}@{host}", *sudo, "cat", self.machines.instance.log]
+        )
 
     def _explain(self, failure: Failure) -> failures.Explanation | None:
         if failure.do is Do.MIGRATE:

@@ -39,7 +39,7 @@ LIST_OWN_UNITS: Final = f"{LIST_UNITS} | sed /^{FIREWALL_UNIT}/d"
 RESET: Final = f"""rm -f {STAGING.environment}
 units=$({LIST_OWN_UNITS})
 {REMOVE_UNITS}
-rm -f {STAGING.current} {STAGING.record} {STAGING.root}/passed {STAGING.root}/migrated"""
+rm -f {STAGING.current} {STAGING.record} {STAGING.passed} {STAGING.migrated}"""
 """Stops the site and forgets its deploys, so that the next one migrates.  The builds stay."""
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from flightmode.errors import DeployUnfinished
 from flightmode.model import entry_settings
-from flightmode.model.app import PROJECT_LINK, ROOT
+from flightmode.model.app import PROJECT_LINK
 from flightmode.operations.app.machines import LONG_S, Machines, on_each, output_of
 from flightmode.operations.app.static_catalog import StaticInventory, merge_catalogs
 from flightmode.operations.app.static_scripts import call_store, find_setting
@@ -21,7 +21,10 @@ class StaticFiles:
     """The static files on the application's machines."""
 
     machines: Machines
-    root: str = ROOT
+
+    @property
+    def root(self) -> str:
+        return self.machines.instance.root
 
     @property
     def _folders(self) -> Mapping[str, str]:

@@ -71,6 +71,15 @@ def test_the_site_gets_no_worker_job_or_secret_unless_asked() -> None:
     assert (asked.app.workers, list(asked.jobs)) == ({"mail": "send"}, ["bills"])
 
 
+def test_the_site_s_front_end_is_built_for_the_site_s_name() -> None:
+    table = (
+        '[app.frontend]\ncommand = "API=https://shop.example.org npm run build"\noutput = "dist"'
+    )
+    frontend = derive_staging_config(parse(STAGED + table)).app.frontend
+    assert frontend is not None
+    assert frontend.command == "API=https://staging.example.org npm run build"
+
+
 def test_the_file_stays_valid_when_the_site_s_machine_is_replaced() -> None:
     text = f'{STAGED}machine = "ams"\n'
     exchange = Exchange("ams", "par", NodeSettings(host="10.0.0.4", kind=NodeKind.DATABASE))

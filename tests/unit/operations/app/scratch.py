@@ -5,8 +5,7 @@ import os
 import subprocess
 from pathlib import Path
 
-from flightmode.model.app import DIRECTORY, ROOT, USER
-from flightmode.operations.app.lock_scripts import RUN
+from flightmode.model.app import DIRECTORY, PRODUCTION, ROOT, USER
 from flightmode.provision.desired import UNITS
 from flightmode.remote.port import Ran
 
@@ -30,7 +29,7 @@ class Scratch:
     def moved(self, command: str) -> str:
         for old, new in (
             (ROOT, self.root),
-            (RUN, self.home / "run"),
+            (PRODUCTION.deploy_dir, self.home / "run"),
             (DIRECTORY, self.home / "etc"),
             (UNITS, self.home / "units"),
             (f"-o {USER} -g {USER}", f"-o {UID} -g {GID}"),

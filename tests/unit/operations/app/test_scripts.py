@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import parse
+from flightmode.model.app import PRODUCTION
 from flightmode.operations.app import lock_scripts as lock
 from flightmode.operations.app import scripts
 from tests.unit.operations.app.scratch import Scratch
@@ -27,22 +28,22 @@ def test_the_lock_ends_with_its_connection_or_its_lease(tmp_path: Path) -> None:
         "-c",
         'sh -c "$0"; echo; read -r _',
     ]
-    session.append(machine.moved(lock.take("first", "jo's\nlaptop")))
+    session.append(machine.moved(lock.take(PRODUCTION, "first", "jo's\nlaptop")))
     with subprocess.Popen(session, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as sshd:
         assert sshd.stdout is not None
         assert sshd.stdout.readline() == b"\n"
-        refused = machine.sh(lock.take("second", "anna"))
+        refused = machine.sh(lock.take(PRODUCTION, "second", "anna"))
         assert (refused.status, refused.out) == (lock.BUSY, "jo's laptop\n")
-    assert machine.sh(lock.take("second", "anna")).status == 0
-    machine.sh(lock.release("first"))
-    assert machine.sh(lock.as_step("first", "echo done")).status == lock.BUSY
-    assert machine.sh(lock.as_step("second", lock.leftover())).out == "step\n"
+    assert machine.sh(lock.take(PRODUCTION, "second", "anna")).status == 0
+    machine.sh(lock.release(PRODUCTION, "first"))
+    assert machine.sh(lock.as_step(PRODUCTION, "first", "echo done")).status == lock.BUSY
+    assert machine.sh(lock.as_step(PRODUCTION, "second", lock.leftover(PRODUCTION))).out == "step\n"
     long_ago = (time.time() - lock.LEASE_S - 1,) * 2
     os.utime(tmp_path / "run/owner", long_ago)
-    machine.sh(lock.renew("second"))
-    assert machine.sh(lock.take("third", "jo")).status == lock.BUSY
+    machine.sh(lock.renew(PRODUCTION, "second"))
+    assert machine.sh(lock.take(PRODUCTION, "third", "jo")).status == lock.BUSY
     os.utime(tmp_path / "run/owner", long_ago)
-    assert machine.sh(lock.take("third", "jo")).status == 0
+    assert machine.sh(lock.take(PRODUCTION, "third", "jo")).status == 0
 
 
 def test_old_releases_go_unless_a_job_uses_them(tmp_path: Path) -> None:
@@ -53,11 +54,11 @@ def test_old_releases_go_unless_a_job_uses_them(tmp_path: Path) -> None:
     (machine.root / "current").symlink_to(releases / "a")
     (machine.root / "previous").symlink_to(releases / "b")
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=releases / "c"):
-        full = machine.sh("set -e\n" + scripts.make_room(["d"], 2**60))
+        full = machine.sh("set -e\n" + scripts.make_room(PRODUCTION, ["d"], 2**60))
     assert sorted(each.name for each in releases.iterdir()) == [*"abcd"]
     assert full.status == 1
     assert "MB free, and a new release needs" in full.out
-    receive = scripts.receive("f", hashlib.sha256(b"whole").hexdigest())
+    receive = scripts.receive(PRODUCTION, "f", hashlib.sha256(b"whole").hexdigest())
     assert machine.sh(receive, b"who").status != 0
     assert not [*(machine.root / "archives").iterdir()]
 

@@ -53,6 +53,10 @@ class StagingHost(Host):
             return Ran(0, " ".join(self.units), "")
         if command.endswith(staging_install.RESET):
             self.files, self.current, self.passed, self.migrated, self.record = {}, "", "", "", ""
+        if "collect_releases" in command and "systemctl" not in command:
+            return Ran(0, "{}", "")
+        if command.startswith("cat "):
+            return Ran(1, "", "No such file or directory")
         parts = {"login": "psycopg", "provision": staging_install.IS_PROVISIONED}
         parts |= {f"entry {json.loads(given)['host']}": ""} if "class Visit" in command else {}
         if broken := [key for key in self.site.broken & parts.keys() if parts[key] in command]:
@@ -99,7 +103,7 @@ class Bed:
 
 @pytest.fixture
 def bed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Bed:
-    return Bed(monkeypatch, tmp_path)
+    return Bed(monkeypatch, tmp_path, '[app.static]\n"/static/" = "assets"')
 
 
 async def test_a_deploy_names_no_place_of_production_and_drains_nothing(bed: Bed) -> None:

@@ -42,7 +42,12 @@ class StaticBed:
         self.machines = Machines(parse(TOML, name="it"), self.hosts, self.news.append)
         for name, host in self.hosts.items():
             host.program("bin/sync", "#!/bin/sh\n")
-            assert host.sh(lock_scripts.take(self.machines._token, "jo")).status == 0
+            assert (
+                host.sh(
+                    lock_scripts.take(self.machines.instance, self.machines._token, "jo")
+                ).status
+                == 0
+            )
             self.machines.seen[name] = Machine(name)
 
     def build(self, name: str, release: str, files: dict[str, str]) -> None:
