@@ -239,7 +239,7 @@ need_image() {
 # ------------------------------------------------------------------ the longer tiers
 
 need_extended() {
-    need servers peers browser curl router wrk npm
+    need servers peers browser curl router wrk uwsgi npm
     need_node_driver
     need_promtool
     step "unpack Debian 13's pgBackRest" "can apt-get reach a mirror?" \
