@@ -22,8 +22,10 @@ from ipaddress import ip_network
 from typing import Final
 
 from flightmode.entry.haproxy_nginx import (
+    BODIES,
     RETURN_HEADER,
-    render_nginx_routes,
+    UNSIZED_ACLS,
+    render_files_route,
     render_nginx_sections,
     render_staging_routes,
 )
@@ -57,6 +59,8 @@ _UNANSWERED_HEADER: Final = "X-Flightmode-Unanswered"
 """Tells an entry's 502 from one that the application has sent."""
 _APP_502: Final = 592
 """Stands for the application's own 502 inside an entry, so that it is not repeated."""
+_TO_CUSTOMER: Final = f"""http-response set-status 502 if {{ status {_APP_502} }}
+    http-after-response del-header {_UNANSWERED_HEADER}"""
 _FORWARDED: Final = (
     "^((x-(original-)?)?forwarded(-.*)?|x-(real|cluster-client)-ip|(x-)?client-ip|x-(url-)?scheme"
     "|front-end-https|proxy)$"
@@ -148,7 +152,7 @@ def _sections(plan: Plan, switches: Wishes) -> str:
             _apps(plan, switches),
             _peers(plan),
             _render_staging(plan),
-            render_nginx_sections(settings, APPS, "local", STAGING_HERE),
+            render_nginx_sections(settings, _TO_CUSTOMER, APPS, "local", STAGING_HERE),
         )
     )
 
@@ -244,6 +248,8 @@ def _https(plan: Plan) -> str:
     acl probe req.fhdr(user-agent) -m beg Flightmode-probe
     acl health pathq -m str -- {quoted(site.probe_path)}{answers_probes}
     use_backend {STAGING_BACKEND} if staging
+    {UNSIZED_ACLS}
+    use_backend {BODIES} if has_body !sized !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
     use_backend probes if METH_GET health{only_probes}
     use_backend probes if probe !{{ srv_is_up({MAINTENANCE_SWITCH}) }}
     use_backend {MAINTENANCE} if {{ srv_is_up({MAINTENANCE_SWITCH}) }}
@@ -293,8 +299,7 @@ def _to_router(plan: Plan, switches: Wishes) -> str:
     retries 1
     retry-on conn-failure 502
     http-request disable-l7-retry unless {{ method GET HEAD OPTIONS }}
-    http-response set-status 502 if {{ status {_APP_502} }}
-    http-after-response del-header {_UNANSWERED_HEADER}
+    {_TO_CUSTOMER}
     # Only a stopping HAProxy has no router.  Close without an answer, so that the client
     # sends the request to another entry.
     errorfile 503 /dev/null
@@ -319,7 +324,7 @@ frontend router
     acl own_up srv_is_up({server_of(settings.machine)})
     acl own_up srv_is_up({LOCAL})
     acl own_drained srv_uweight({server_of(settings.machine)}) eq 0
-    {render_nginx_routes(settings, " own_up !own_drained")}
+    {render_files_route(settings, " own_up !own_drained")}
     default_backend {APPS}
 """
 
@@ -430,7 +435,7 @@ if listed check !staging {{ srv_is_up({LOCAL}) }}
     # What comes back from nginx must not go to another entry again.
     http-request set-header {RETURN_HEADER} local unless staging
     use_backend {STAGING_HERE} if staging
-    {render_nginx_routes(settings)}
+    {render_files_route(settings)}
     default_backend local
 
 # This check is patient.  During a failover all workers may wait for the database, and

@@ -1,7 +1,10 @@
 """Renders the parts of HAProxy's configuration that lead to nginx, and back.
 
-A request for a static file, and a body of unknown length, go to nginx just before the application.
-What nginx does not answer comes back at the frontend `from-nginx`, and goes on as it would have.
+A request for a static file goes to nginx just before the application.  A body of unknown length
+goes there at once, without the router: HAProxy 2.6.12 can hang on the chunks of another HAProxy,
+because they fill its buffer exactly (github.com/haproxy/haproxy/issues/2262).
+
+What nginx does not answer comes back at the frontend `from-nginx`, and goes on to an application.
 """
 
 from typing import Final
@@ -11,26 +14,28 @@ from flightmode.model.entry_settings import EntrySettings
 from flightmode.model.nginx import BODIES_SOCKET, FILES_SOCKET, RETURN_SOCKET, STAGING_FILES_SOCKET
 
 BODIES: Final = "bodies"
-"""The backend of requests whose body nginx collects.  Its server is `nginx`."""
+"""The backend of the customers whose body nginx collects.  Its server is `nginx`."""
 RETURN_HEADER: Final = "X-Forwarded-Return"
 """Names the backend of a request that comes back from nginx.  Clients can't send it."""
 _IS_FILE: Final = "METH_GET static !health !upgrade"
+UNSIZED_ACLS: Final = """acl sized req.hdr(content-length) -m found
+    acl has_body req.hdr(transfer-encoding) -m found
+    acl has_body req.body_len gt 0"""
+"""HTTP/2 has no header for such a body.  The frontend `https` has waited for its first bytes."""
 
 
-def render_nginx_routes(settings: EntrySettings, files_condition: str = "") -> str:
-    """Render a frontend's rules."""
+def render_files_route(settings: EntrySettings, files_condition: str = "") -> str:
+    """Render a frontend's rule for static files."""
     return f"""{_render_acls(settings)}
-    use_backend files if {_IS_FILE}{files_condition}
-    use_backend {BODIES} if chunked"""
+    use_backend files if {_IS_FILE}{files_condition}"""
 
 
 def render_staging_routes(settings: EntrySettings, backend: str) -> str:
-    """Render the same rules inside a backend of the staging site.  Requests return to `backend`."""
+    """Render both rules inside a backend of the staging site.  Requests return to `backend`."""
     return f"""{_render_acls(settings)}
     acl returned fe_name from-nginx
-    acl sized req.hdr(content-length) -m found
-    http-request set-var(txn.via) str(bodies) if !sized !returned {{ req.body_len gt 0 }}
-    http-request set-var(txn.via) str(bodies) if chunked !returned
+    {UNSIZED_ACLS}
+    http-request set-var(txn.via) str(bodies) if has_body !sized !returned
     http-request set-var(txn.via) str(files) if {_IS_FILE} !returned
     http-request set-header {RETURN_HEADER} {backend} if {{ var(txn.via) -m found }}
     use-server files if {{ var(txn.via) -m str files }}
@@ -40,20 +45,23 @@ def render_staging_routes(settings: EntrySettings, backend: str) -> str:
 
 
 def _render_acls(settings: EntrySettings) -> str:
-    """A request of HTTP/2 without a length is chunked after its first hop over HTTP/1.1."""
     prefixes = [f"acl static path_beg -- {quoted(each)}" for each in settings.site.static]
     return "\n    ".join(
         (
             *(prefixes or ["acl static always_false"]),
             f"acl health pathq -m str -- {quoted(settings.site.health_path)}",
             "acl upgrade req.hdr(upgrade) -m found",
-            "acl chunked req.hdr(transfer-encoding) -m found",
         )
     )
 
 
-def render_nginx_sections(settings: EntrySettings, default: str, *others: str) -> str:
-    """Render nginx's backends, and the frontend that leads on to one of these backends."""
+def render_nginx_sections(
+    settings: EntrySettings, to_customer: str, default: str, *others: str
+) -> str:
+    """Render nginx's backends, and the frontend that leads on to one of these backends.
+
+    `to_customer` are the rules for a response that leaves the entry.
+    """
     patience = f"""timeout server {round(settings.site.timeout_s * 1000) + 12000}ms
     # Each try waits a second, so a request outlasts a restart of nginx.
     retries 12"""
@@ -66,6 +74,7 @@ def render_nginx_sections(settings: EntrySettings, default: str, *others: str) -
 
 backend {BODIES}
     {patience}
+    {to_customer}
     server nginx {quote_socket(settings, BODIES_SOCKET)} pool-max-conn 0
 
 frontend from-nginx

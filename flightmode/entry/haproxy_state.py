@@ -178,5 +178,6 @@ def counted(before: Counts, workers: Workers, now_s: float) -> Counts:
 
 
 def _totals(worker: Worker) -> tuple[int, int]:
-    customers = worker.rows.get(CUSTOMERS, Row())
-    return customers.answered + worker.rows.get(MAINTENANCE, Row()).answered, customers.failed
+    rows = [worker.rows.get(name, Row()) for name in (CUSTOMERS, BODIES)]
+    answered = sum(each.answered for each in (*rows, worker.rows.get(MAINTENANCE, Row())))
+    return answered, sum(each.failed for each in rows)

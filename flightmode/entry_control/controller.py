@@ -16,6 +16,7 @@ import structlog
 from flightmode import __version__
 from flightmode.entry import haproxy_state
 from flightmode.entry.haproxy_config import CUSTOMERS, stamp_of
+from flightmode.entry.haproxy_nginx import BODIES
 from flightmode.entry.haproxy_orders import Heard, is_news, pause_s
 from flightmode.entry_control.nodes import Nodes
 from flightmode.entry_control.planner import SITE, Planner
@@ -185,7 +186,7 @@ class Controller:
             is_running=True,
             in_maintenance=haproxy_state.in_maintenance(workers.current),
             apps=haproxy_state.apps_of(self._settings, workers, self._last.apps),
-            under_way=haproxy_state.under_way(workers, CUSTOMERS),
+            under_way=haproxy_state.under_way(workers, CUSTOMERS, BODIES),
             window_s=counts.window_s,
             requests=sum(each.requests for each in counts.intervals),
             failed=sum(each.failed for each in counts.intervals),

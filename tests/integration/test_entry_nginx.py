@@ -76,6 +76,8 @@ async def check_repeats(bed: Bed, machine: str) -> None:
         assert not [name for name in answer.headers if "flightmode" in name.lower()]
     answer = await bed.ask("web1", "/fatal", "POST", data=split_body())
     assert (answer.status, take_requests(bed)) == (502, [(machine, "POST")])
+    assert (await bed.ask("web1", "/gateway", "POST", data=split_body())).status == 502
+    take_requests(bed)
     answer = await bed.ask("web1", "/gateway")
     assert (answer.status, take_requests(bed)) == (502, [(machine, "GET")])
 
@@ -96,6 +98,8 @@ async def test_files_bodies_and_repeats_follow_the_chosen_application(tmp_path: 
             await check_bodies(bed, machine)
             await check_repeats(bed, machine)
             await bed.order("web1", Wishes((Drain("web1", app_only=True),)))
+        step = bed.controllers["web1"].step
+        await until(step, "each 502 is counted once", holds=lambda report: report.failed == 10)
 
 
 async def test_uploads_end_before_they_fill_the_disk(

@@ -127,6 +127,15 @@ async def test_a_body_without_a_length_arrives_as_behind_nginx(tmp_path: Path, s
                         assert await upload(bed.url("web1", "/a"), method, body, version) == judged
 
 
+async def test_no_large_upload_hangs(tmp_path: Path) -> None:
+    """Between two frontends of HAProxy 2.6.12, about one in forty did."""
+    async with start_site(tmp_path, "uwsgi") as bed:
+        (tmp_path / "body").write_bytes(content := os.urandom(2**22))
+        for _ in range(150):
+            answer = await upload(bed.url("web1", "/a"), "PUT", tmp_path / "body", "--http1.1")
+            assert answer == f"PUT {hashlib.sha256(content).hexdigest()}"
+
+
 async def test_a_cut_body_reaches_no_application_and_a_response_streams(tmp_path: Path) -> None:
     async with start_site(tmp_path, "gunicorn") as bed:
         url, step = bed.url("web1", "/cut"), bed.controllers["web1"].step
