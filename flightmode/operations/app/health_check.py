@@ -40,7 +40,7 @@ class Check:
     host: str
     path: str
     status: int | None
-    """None: the path is an ordinary page, and any answer but 400 and 5xx will do."""
+    """The expected status.  It is None for an ordinary page, which fails on 400 and 5xx."""
     units: list[str]
     """The web server's unit, and then the workers'.  Empty if they are not Flightmode's."""
     within_s: float

@@ -28,8 +28,10 @@ def choose_default_config() -> Path:
     """Return this machine's own file, or else the only one nearby.  Raises ConfigMissing."""
     found = list_nearby_configs()
     if found[1:]:
-        text = f"there are several clusters here: {', '.join(map(str, found))}. Name one"
-        raise ConfigMissing(text, hint=f"export FLIGHTMODE_CONFIG={typed(found[0].absolute())}")
+        text = (
+            f"there are several clusters here: {', '.join(map(str, found))}. Name one with --config"
+        )
+        raise ConfigMissing(text, hint=f"flightmode status --config {typed(found[0])}")
     return found[0] if found else DEFAULT_CONFIG
 
 
