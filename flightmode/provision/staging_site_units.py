@@ -1,7 +1,7 @@
 """Renders what keeps the staging site apart from production: firewall, slice and sandbox.  Pure.
 
 All of its code runs in one slice, which is bound to the firewall's unit.  So no process of it
-starts before the rules are loaded, whoever starts it.
+starts before the rules are loaded.
 """
 
 from pathlib import Path

@@ -30,6 +30,12 @@ Without = Annotated[
         help="Leave out a machine that is down. It stays drained until it has the release.",
     ),
 ]
+ToStaging = Annotated[
+    bool,
+    typer.Option(
+        "--staging", help="Deploy to the site of [app.staging], against the staging copy."
+    ),
+]
 
 
 def deploy(
@@ -44,12 +50,7 @@ def deploy(
     commit: Annotated[
         str | None, typer.Option("--commit", metavar="REV", help="The commit. Default: HEAD.")
     ] = None,
-    staging: Annotated[
-        bool,
-        typer.Option(
-            "--staging", help="Deploy to the site of [app.staging], against the staging copy."
-        ),
-    ] = False,
+    staging: ToStaging = False,
     without: Without = None,
     config: ConfigPath = DEFAULT_CONFIG,
     json: AsJson = False,

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.model.app import PRODUCTION
 from flightmode.operations.app import scripts
 from flightmode.operations.app.install_scripts import install_packages
 from flightmode.operations.app.user_shell import wrap_command
@@ -35,7 +36,7 @@ def test_a_python_stays_while_a_kept_release_names_it(tmp_path: Path) -> None:
         (machine.root / "releases" / release).mkdir(parents=True)
         (machine.root / "pythons" / python).mkdir(parents=True)
         (machine.root / "built" / release).write_text(f"{machine.root}/pythons/{python}/bin/python")
-    assert machine.sh("set -e\n" + scripts.prune(["b"])).status == 0
+    assert machine.sh("set -e\n" + scripts.prune(PRODUCTION, ["b"])).status == 0
     assert [each.name for each in (machine.root / "pythons").iterdir()] == ["3.12.10"]
 
 

@@ -4,11 +4,14 @@ import json
 import re
 import time
 from dataclasses import dataclass, field, replace
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
 import pytest
 
+from flightmode.cli.commands import deploy
+from flightmode.config import parse
 from flightmode.errors import (
     MigrationFailed,
     RequestWrong,
@@ -19,12 +22,13 @@ from flightmode.model.app import PRODUCTION, STAGING
 from flightmode.model.staging import STAGING_USER, Staged
 from flightmode.operations.app import staging_install
 from flightmode.operations.app.commit import Packed
-from flightmode.operations.app.deploy import Deployed
+from flightmode.operations.app.deploy import Deployed, Deploys
 from flightmode.operations.app.staging_deploy import StagingDeploy
 from flightmode.pki.files import write_private
 from flightmode.remote.port import Ran
 from flightmode.store import codec
-from tests.unit.config.test_staging_site_rules import STAGED
+from tests.unit.commands import flightmode
+from tests.unit.config.test_staging_site_rules import STAGED, TABLE
 from tests.unit.operations.app.two_machines import OK, Host, Site
 
 COPY = Staged(time.time() + 86400, 1.0, 5433, open=True, proxy_port=6433, user=STAGING_USER)
@@ -185,3 +189,20 @@ async def test_workers_jobs_and_a_shared_secret_come_only_when_asked(
     await bed.deploy()
     assert bed.fra.units == [STAGING.web_unit, *map(STAGING.name_worker, ("job.bills", "mail"))]
     assert "production's value in KEY" in bed.site.cautions
+
+
+def test_the_option_never_leads_to_production(
+    bed: Bed, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site, words = bed.site, ("deploy", "--staging", "--during-flight")
+    monkeypatch.setattr(deploy, "Deploys", partial(Deploys, connect=site.connect))
+    monkeypatch.setattr(deploy, "StagingDeploy", partial(StagingDeploy, connect=site.connect))
+    monkeypatch.setattr(deploy, "pack", lambda *_: Packed("a1", "a1", "", b""))
+    monkeypatch.setattr(deploy, "place", lambda _: site.here)
+    ran = flightmode(capsys, *words)
+    assert "a1 answers at https://staging.example.org/" in ran.out
+    assert "sesame" not in ran.out + ran.err
+    assert "leave out" in flightmode(capsys, *words, "--", "true", "{host}").err
+    site.here = replace(site.here, config=parse(STAGED.replace(TABLE, "")))
+    assert "has no staging site" in flightmode(capsys, *words).err
+    assert site.story == "build fra, migrate, a1 fra"
