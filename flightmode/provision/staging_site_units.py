@@ -123,7 +123,8 @@ def _match_address(address: str) -> str:
 def _list_addresses(config: Config) -> list[str]:
     """Return the cluster's addresses, and the link-local ones, where a provider keeps secrets."""
     site = site_of(config)
-    hosts = [each.host for each in (*config.nodes.values(), *config.provision.apps.values())]
+    hosts = [each.host for each in config.nodes.values()]
+    hosts += [each.host for each in config.provision.apps.values()]
     public = site.probed if site else ()
     return list(dict.fromkeys((*hosts, *public, "169.254.0.0/16", "fe80::/10")))
 
