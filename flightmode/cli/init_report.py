@@ -50,6 +50,8 @@ def _list_app_steps(made: Made, found: Description) -> Iterator[str]:
     home, site = made.path.parent, site_of(made.config)
     is_found = [each.resolve() for each in list_nearby_configs()] == [made.path.resolve()]
     option = "" if is_found else f" --config {quote(str(made.path))}"
+    if found.lacks_frontend:
+        yield found.lacks_frontend
     if found.needed:
         yield f"Set {', '.join(found.needed)} in {home / SECRETS_FILE}. Only you know these."
     elif found.optional:

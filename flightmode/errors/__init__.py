@@ -23,6 +23,7 @@ from flightmode.errors.app import (
     AppChangeFailed,
     AppProgramMissing,
     AppSecretsWrong,
+    DjangoSettingsMissing,
     ProjectUnclear,
 )
 from flightmode.errors.backup import (
@@ -279,6 +280,7 @@ __all__ = [
     "DisasterDrillFailed",
     "DiskFillsSoon",
     "DiskSilent",
+    "DjangoSettingsMissing",
     "DnsChanged",
     "DnsError",
     "DnsRefused",

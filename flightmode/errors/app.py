@@ -30,6 +30,13 @@ class ProjectUnclear(ProjectUnfit):
     hint = "flightmode init --help"
 
 
+class DjangoSettingsMissing(ProjectUnfit):
+    """Nothing names the settings module of a Django project. Nothing was changed."""
+
+    code = "FM838"
+    hint = "flightmode check"
+
+
 class AppProgramMissing(ProjectUnfit):
     """A command of `[app]` runs a program that the project's packages lack. Nothing was changed."""
 

@@ -116,7 +116,7 @@ def _check_project(here: ClusterDir) -> list[Finding]:
             Finding("warning", "the project's variables are checked once the secrets are right")
         ]
     fine = "the project's Python, its packages and its server program fit"
-    return [Finding("ok", fine), *warnings]
+    return warnings or [Finding("ok", fine)]
 
 
 def _show(findings: list[Finding]) -> None:

@@ -1,11 +1,12 @@
 """Finds what would stop a deploy of `app.project`, or make it unsafe, without any server."""
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
 from flightmode.config import Config
 from flightmode.config.site import domain_of
-from flightmode.errors import AppProgramMissing
+from flightmode.errors import AppProgramMissing, DjangoSettingsMissing
 from flightmode.operations.app.commit import check_project, read_project
 from flightmode.project.describe.django import SETTINGS_VARIABLE
 from flightmode.project.describe.programs import find_missing_programs
@@ -50,11 +51,26 @@ def refuse_missing_programs(config: Config, project: Project) -> None:
 
 
 def _find_warnings(config: Config, project: Project, home: Path) -> Iterator[str]:
-    """Only a run of the code could prove these, so none of them stops a command."""
+    """Only a run of the code could prove the warnings.  Raises DjangoSettingsMissing."""
     given = {**config.app.environment, **secrets_of(config, home)}
     domains = list(map(domain_of, config.entry.domains))
     found = describe_project(project, domains, given.get(SETTINGS_VARIABLE, ""))
+    is_named = re.search(rf"--settings|{SETTINGS_VARIABLE}=", config.app.command)
+    if given.get(SETTINGS_VARIABLE) == "" or (
+        found.lacks_settings and SETTINGS_VARIABLE not in given and not is_named
+    ):
+        guess = describe_project(project).environment.get(SETTINGS_VARIABLE, "PACKAGE.MODULE")
+        raise DjangoSettingsMissing(
+            f"{SETTINGS_VARIABLE} is empty or not set, so Django can't start.\n"
+            f'Write {SETTINGS_VARIABLE} = "{guess}" into [app.environment].'
+        )
     yield from found.dangers
+    is_built = config.app.frontend or re.search(r"\b(p?npm|npx|yarn|bun)\b", config.app.build)
+    if found.lacks_frontend and not is_built:
+        yield found.lacks_frontend
+    for prefix, folder in found.static.items():
+        if found.lacks_settings and not config.app.static:
+            yield f'[app.static] is empty. Write "{prefix}" = "{folder}" there.'
     where = config.app.secrets_file or "app.secrets_file"
     for name, path in found.needed.items():
         if name not in given:

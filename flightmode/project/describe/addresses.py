@@ -155,13 +155,27 @@ def describe_site(
         is_local = re.match(r"https?://(localhost|127\.0\.0\.1)", each.default or "")
         if re.search(r"(ALLOWED|TRUSTED)_HOSTS?\b", names) and "HEROKU" not in each.name:
             found.environment[each.name] = _join_list(each, [e.lstrip("*") for e in domains])
+            if each.default != "*":
+                found.safeguards[each.name] = "the application may refuse your site's name"
         elif re.search(r"CSRF_TRUSTED_ORIGINS\b", names):
             found.environment[each.name] = _join_list(each, origins)
         elif re.fullmatch(_SITE_URL, each.name) or (each.name == "FRONTEND_HOST" and is_local):
             if is_local or not each.default:
                 found.environment[each.name] = origins[0]
+        elif _is_local_server_name(each):
+            found.environment[each.name] = domains[0].removeprefix("*.")
+            found.safeguards[each.name] = "Flask takes localhost as the site's name"
+        elif re.fullmatch(r"(SESSION|CSRF)_COOKIE_SECURE", each.setting):
+            if secure := {"False": "True", "false": "true", "0": "1"}.get(each.default or ""):
+                found.environment[each.name] = secure
         elif re.fullmatch(_SITE_NAME, each.name):
             found.environment[each.name] = origins[0] if is_local else domains[0]
+
+
+def _is_local_server_name(variable: Variable) -> bool:
+    """The setting's default may read other variables, such as PORT."""
+    is_name = variable.setting == "SERVER_NAME" and re.search("NAME|HOST|DOMAIN", variable.name)
+    return bool(is_name and re.search(r"localhost|127\.0\.0\.1", variable.code))
 
 
 def _join_list(variable: Variable, items: Sequence[str]) -> str:

@@ -17,6 +17,13 @@ def find_django_dangers(
     django: DjangoProject, domains: Sequence[str], found: Description, *, reads_database: bool
 ) -> Iterator[str]:
     """Yield what is unsafe in the settings, each with its remedy."""
+    if not django.name:
+        yield (
+            "The project does not say which Django settings are for production. Write "
+            'DJANGO_SETTINGS_MODULE = "PACKAGE.MODULE" into [app.environment]. '
+            "Then `flightmode check` names what else you must set."
+        )
+        return
     if not django.settings:
         yield f"The settings {django.name!r} were not found. Check DEBUG, SECRET_KEY and DATABASES."
         return

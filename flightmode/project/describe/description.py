@@ -29,6 +29,10 @@ class Description:
     """The other variables that the project reads."""
     safeguards: dict[str, str] = field(default_factory=dict)
     """The variables without which the application runs unsafely, each with what happens then."""
+    lacks_settings: bool = False
+    """Whether Django starts only if a variable or an option names its settings."""
+    lacks_frontend: str = ""
+    """What the user must write into [app.frontend], if the site needs a build that is unclear."""
     guesses: list[str] = field(default_factory=list)
     dangers: list[str] = field(default_factory=list)
     """What no setting can repair, each with its remedy."""

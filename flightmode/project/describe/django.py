@@ -7,7 +7,9 @@ from dataclasses import dataclass
 from shlex import quote
 from typing import Final
 
+from flightmode.project.describe import declared
 from flightmode.project.describe.description import Description
+from flightmode.project.describe.frontend import has_files
 from flightmode.project.describe.modules import (
     Module,
     find_module,
@@ -17,12 +19,16 @@ from flightmode.project.describe.modules import (
     spell_name,
 )
 from flightmode.project.describe.static_paths import ROOT, evaluate_paths
+from flightmode.project.files import Project
 
 SETTINGS_VARIABLE: Final = "DJANGO_SETTINGS_MODULE"
 _DEFAULT: Final = re.compile(rf"""{SETTINGS_VARIABLE}["']\]?\s*[,=]\s*["']([\w.]+)["']""")
 _CHOSEN: Final = re.compile(rf"(?:--settings[ =]|{SETTINGS_VARIABLE}=)([\w.]+)")
 _FOR_PRODUCTION: Final = ("production", "prod", "heroku", "live", "deploy")
 _OF_ANOTHER_STAGE: Final = re.compile(r"[/_](dev|development|staging)\.py$")
+_NOT_FOR_PRODUCTION: Final = re.compile(
+    r"(^|[._])(dev|development|local|ci|test\w*|staging)([._]|$)"
+)
 _IN_A_BUCKET: Final = re.compile(
     r"""(STATICFILES_STORAGE|["']staticfiles["'])\W+(BACKEND\W+)?[\w.]*(storages\.|S3)"""
 )
@@ -34,7 +40,7 @@ class DjangoProject:
 
     manage: str
     name: str
-    """The dotted name of the settings module."""
+    """The dotted name of the settings module.  It is empty if only the user knows it."""
     default: str
     """The module that manage.py names."""
     settings: tuple[Module, ...]
@@ -55,8 +61,10 @@ class DjangoProject:
         return any(re.fullmatch(pattern, each) for each in texts)
 
 
-def find_django(modules: dict[str, Module], command: str, chosen: str) -> DjangoProject | None:
-    """Find the settings: those `chosen`, or named in the web command, or made for production."""
+def find_django(
+    project: Project, modules: dict[str, Module], command: str, chosen: str
+) -> DjangoProject | None:
+    """Find the settings: those `chosen`, in the web command, declared, or for production."""
     managers = (each for each in modules.values() if posixpath.basename(each.path) == "manage.py")
     manage = next((each for each in managers if "django" in each.text.lower()), None)
     if manage is None:
@@ -65,12 +73,28 @@ def find_django(modules: dict[str, Module], command: str, chosen: str) -> Django
     entries = [manage, *(e for e in modules.values() if e.path.endswith(("wsgi.py", "asgi.py")))]
     default = next((found[1] for each in entries if (found := _DEFAULT.search(each.text))), "")
     named = _CHOSEN.search(command)
-    name = chosen or (named[1] if named else _find_production(modules, default, root))
-    settings = _follow_imports(modules, find_module(modules, name, root), root, set())
+    name = chosen or (named[1] if named else _guess_settings(project, modules, default, root))
+    module = find_module(modules, name, root) if name else None
+    settings = _follow_imports(modules, module, root, set())
     if any(name_module(e.path).endswith(_FOR_PRODUCTION) for e in settings[:-1]):
         # A package's __init__.py may import either, by a variable.
         settings = [each for each in settings if not _OF_ANOTHER_STAGE.search(each.path)]
     return DjangoProject(manage.path, name, default, tuple(settings))
+
+
+def _guess_settings(project: Project, modules: dict[str, Module], default: str, root: str) -> str:
+    name = declared.find_value(project, SETTINGS_VARIABLE)
+    is_fit = name not in ("", default) and not _NOT_FOR_PRODUCTION.search(name)
+    if is_fit and find_module(modules, name, root):
+        return name
+    if default:
+        return _find_production(modules, default, root)
+    paths = (
+        e.path for e in modules.values() if re.search(r"(?m)^INSTALLED_APPS\b[^+\n]*=", e.text)
+    )
+    names = [name_module(each, root) for each in paths]
+    names = [each for each in names if not _NOT_FOR_PRODUCTION.search(each)]
+    return _find_production(modules, names[0], root) if len(names) == 1 else ""
 
 
 def _find_production(modules: dict[str, Module], default: str, root: str) -> str:
@@ -103,12 +127,17 @@ def _follow_imports(
     return [*before, module, *after]
 
 
-def describe_django(django: DjangoProject, modules: dict[str, Module], found: Description) -> None:
+def describe_django(
+    project: Project, django: DjangoProject, modules: dict[str, Module], found: Description
+) -> None:
     """Add the settings module, the server, the migration and the static files."""
     manage = f"python {quote(django.manage)}"
-    found.guesses.append(f"This is a Django project, with the settings {django.name}.")
-    found.environment[SETTINGS_VARIABLE] = django.name
-    if django.name != django.default:
+    if django.name:
+        found.guesses.append(f"This is a Django project, with the settings {django.name}.")
+        found.environment[SETTINGS_VARIABLE] = django.name
+    if not django.default:
+        found.lacks_settings = True
+    elif django.name != django.default:
         found.safeguards[SETTINGS_VARIABLE] = f"manage.py uses the settings {django.default}"
     if django.root:
         found.environment["PYTHONPATH"] = django.root
@@ -118,7 +147,7 @@ def describe_django(django: DjangoProject, modules: dict[str, Module], found: De
         if django.mentions(r"django\.core\.cache\.backends\.db\..*"):
             found.migrate.append(f"{manage} createcachetable")
     if django.mentions(r"django\.contrib\.staticfiles.*"):
-        _describe_static(django, manage, found)
+        _describe_static(project, django, manage, found)
 
 
 def _choose_server(django: DjangoProject, modules: dict[str, Module]) -> str:
@@ -144,7 +173,9 @@ def build_asgi_command(target: str) -> str:
     return f"uvicorn {quote(target)} --host 127.0.0.1 --port $PORT --workers 2"
 
 
-def _describe_static(django: DjangoProject, manage: str, found: Description) -> None:
+def _describe_static(
+    project: Project, django: DjangoProject, manage: str, found: Description
+) -> None:
     values = evaluate_paths(django.settings)
     if uses_heroku_helper(django):
         values |= {"STATIC_ROOT": posixpath.join(ROOT, django.root, "staticfiles")}
@@ -154,12 +185,15 @@ def _describe_static(django: DjangoProject, manage: str, found: Description) -> 
             'Add STATIC_ROOT = BASE_DIR / "staticfiles", and name it in [app.static].'
         )
         return
-    if not any("collectstatic" in each for each in found.build):
+    folder = posixpath.normpath(posixpath.join(ROOT, values.get("STATIC_ROOT") or "/"))
+    is_disabled = declared.find_value(project, "DISABLE_COLLECTSTATIC") not in ("", "0")
+    if is_disabled and has_files(project, folder.removeprefix(f"{ROOT}/")):
+        found.guesses.append("The collected static files are in git, so no build collects them.")
+    elif not any("collectstatic" in each for each in found.build):
         found.build.append(f"{manage} collectstatic --noinput")
     offline = django.find_setting("COMPRESS_OFFLINE")
     if offline and read_constant(offline[1]) != "False":
         found.build.append(f"{manage} compress --force")
-    folder = posixpath.normpath(posixpath.join(ROOT, values.get("STATIC_ROOT") or "/"))
     url = values.get("STATIC_URL", "").strip("/")
     if any(_IN_A_BUCKET.search(each.text) for each in django.settings):
         return

@@ -9,7 +9,14 @@ from typing import Final
 
 from flightmode.project.describe.description import Description
 from flightmode.project.describe.django import build_asgi_command, build_wsgi_command
-from flightmode.project.describe.modules import Module, name_module, spell_name
+from flightmode.project.describe.frontend import note_empty_folder
+from flightmode.project.describe.modules import (
+    Module,
+    is_tool,
+    name_module,
+    read_constant,
+    spell_name,
+)
 from flightmode.project.files import Project, find_table
 
 _CLASSES: Final = {"Flask": "Flask", "APIFlask": "Flask", "FastAPI": "FastAPI"}
@@ -18,18 +25,21 @@ _START_SCRIPTS: Final = ("scripts/prestart.sh", "prestart.sh")
 
 
 def describe_flask_or_fastapi(
-    project: Project, modules: dict[str, Module], found: Description
+    project: Project, modules: dict[str, Module], packages: frozenset[str], found: Description
 ) -> None:
     """Add the server and the migration, if the project has such an application."""
-    factories = dict(_find_factories(modules))
+    served = {path: each for path, each in modules.items() if not is_tool(each)}
+    factories = dict(_find_factories(served))
     candidates = [
-        *sorted(_find_objects(modules, factories), key=lambda each: _rank_file(each[0])),
+        *sorted(_find_objects(served, factories), key=lambda each: _rank_file(each[0])),
         *(
             (path, f"{name}()", kind)
             for name, (path, kind, is_bare) in factories.items()
             if is_bare
         ),
     ]
+    # The application that the project's own command names comes first.
+    candidates.sort(key=lambda each: f"{name_module(each[0])}:{each[1]}" not in found.command)
     if candidates:
         path, name, kind = candidates[0]
         root = find_import_root(modules, path)
@@ -41,8 +51,39 @@ def describe_flask_or_fastapi(
         found.environment |= {"PYTHONPATH": root} if root else {}
         found.environment |= {"FLASK_APP": target} if kind == "Flask" else {}
         found.command = found.command or _build_command(kind, target)
+        if kind == "Flask":
+            _describe_static(project, served, packages, found)
     if not found.migrate:
-        _describe_migration(project, modules, found)
+        _describe_migration(project, modules, packages, found)
+
+
+def _describe_static(
+    project: Project, modules: dict[str, Module], packages: frozenset[str], found: Description
+) -> None:
+    """Flask serves its own files.  Only names with a digest change from release to release."""
+    makers = (each for each in modules.values() if "Flask(" in each.text)
+    calls = ((m, e) for m in makers for e in ast.walk(m.tree) if _name_framework(e) == "Flask")
+    module, call = next(calls, (None, None))
+    if module is None or not isinstance(call, ast.Call):
+        return
+    given = {each.arg: read_constant(each.value) for each in call.keywords}
+    has_digest = "flask-static-digest" in packages
+    if has_digest and not any("digest" in each for each in found.build):
+        found.build.append("flask digest compile")
+    named = given.get("static_folder", "static") or "/"
+    folder = posixpath.normpath(posixpath.join(posixpath.dirname(module.path), named))
+    if folder.startswith(("/", ".")):
+        return
+    if "static_folder" in given:
+        note_empty_folder(project, folder, found)
+    url = (given.get("static_url_path", posixpath.basename(folder)) or "").strip("/")
+    if has_digest and url:
+        found.static[f"/{url}/"] = folder
+    elif has_digest:
+        found.guesses.append(
+            f"The files of {folder} have no URL prefix. So that none is missing during a deploy, "
+            f'name each of its folders in [app.static], like "/css/" = "{folder}/css".'
+        )
 
 
 def _build_command(kind: str, target: str) -> str:
@@ -101,14 +142,16 @@ def _is_for_main(module: Module, node: ast.AST) -> bool:
     return any("__name__ ==" in ast.unparse(each) for each in tests)
 
 
-def _describe_migration(project: Project, modules: dict[str, Module], found: Description) -> None:
+def _describe_migration(
+    project: Project, modules: dict[str, Module], packages: frozenset[str], found: Description
+) -> None:
     configs = [each for each in project.list_paths() if posixpath.basename(each) == "alembic.ini"]
     scripts = [each for each in modules.values() if each.path.endswith("/env.py")]
     scripts = [each for each in scripts if "alembic" in each.text]
     if script := next(filter(project.has, _START_SCRIPTS), ""):
         found.migrate.append(f"bash {script}")
         found.environment.setdefault("PYTHONPATH", ".")
-    elif scripts and "current_app" in scripts[0].text:
+    elif scripts and "flask-migrate" in packages and "current_app" in scripts[0].text:
         folder = posixpath.dirname(scripts[0].path)
         option = "" if folder == "migrations" else f" --directory {quote(folder)}"
         found.migrate.append(f"flask db upgrade{option}")

@@ -5,6 +5,7 @@ import re
 from shlex import quote
 from typing import Final
 
+from flightmode.project.describe import declared
 from flightmode.project.describe.description import Description
 from flightmode.project.files import Project, find_table
 
@@ -23,6 +24,33 @@ _LOCAL_URL: Final = re.compile(
 
 def describe_frontend(project: Project, found: Description) -> None:
     """Add [app.frontend], or say that the user must."""
+    _describe_build_script(project, found)
+    if found.frontend:
+        found.lacks_frontend = ""
+    elif not found.lacks_frontend and declared.has_node_stage(project):
+        found.lacks_frontend = _ask_for_build("The Dockerfile builds a front end", "FOLDER")
+
+
+def note_empty_folder(project: Project, folder: str, found: Description) -> None:
+    """Ask for [app.frontend] if the folder of the static files is for a front end's output."""
+    has_node = any(posixpath.basename(each) == "package.json" for each in project.list_paths())
+    if has_node and not has_files(project, folder):
+        found.lacks_frontend = _ask_for_build(f"The static folder {folder} is empty in git", folder)
+
+
+def has_files(project: Project, folder: str) -> bool:
+    """Whether git has more in the folder than a file like .keep."""
+    return any(re.match(rf"{re.escape(folder)}/[^.]", each) for each in project.list_paths())
+
+
+def _ask_for_build(why: str, output: str) -> str:
+    return (
+        f"{why}, so the site will lack its CSS and JavaScript. Write [app.frontend] with "
+        f'output = "{output}", and with the command that installs and builds it on this computer.'
+    )
+
+
+def _describe_build_script(project: Project, found: Description) -> None:
     for folder in _FOLDERS:
         script = find_table(project.read_json(f"{folder}/package.json"), "scripts").get("build")
         if not script:
@@ -33,16 +61,34 @@ def describe_frontend(project: Project, found: Description) -> None:
                 f"{folder}/package.json has a build whose place in the project is unclear. "
                 "If the site needs it, fill in [app.frontend]."
             )
-        elif not any(re.match(rf"{re.escape(output)}/[^.]", e) for e in project.list_paths()):
+        elif not has_files(project, output):
             found.frontend = {"command": _build_command(project, folder), "output": output}
             found.guesses.append(f"`deploy` builds the front end on this computer, into {output}.")
+            if "vite" in str(script):
+                _describe_assets(_read_vite_config(project, folder), output, found)
         return
+
+
+def _read_vite_config(project: Project, folder: str) -> str:
+    return "".join(
+        project.read_text(f"{folder}/vite.config.{e}") for e in ("ts", "js", "mts", "mjs")
+    )
+
+
+def _describe_assets(config: str, output: str, found: Description) -> None:
+    """Vite's files have new names in each release, so the entry must keep the old ones."""
+    base = re.search(r"""\bbase:\s*["'](/(?:[\w-]+/)*)["']""", config)
+    if re.search(r"assetsDir|FileNames|\blib:", config) or (
+        re.search(r"\bbase\b", config) and not base
+    ):
+        found.guesses.append(f"Name the folder of the assets of {output} in [app.static].")
+    elif not (prefix := f"{base[1] if base else '/'}assets/").startswith(tuple(found.static)):
+        found.static[prefix] = f"{output}/assets"
 
 
 def _find_output(project: Project, folder: str, script: str) -> str:
     """Return the output's folder, from the project's directory."""
-    configs = (f"{folder}/vite.config.{end}" for end in ("ts", "js", "mts", "mjs"))
-    text = "".join(map(project.read_text, configs))
+    text = _read_vite_config(project, folder)
     named = re.search(r"""outDir:[^"'\n]*["']([^"']+)["']""", text)
     output = named[1] if named else "dist" if "vite" in script and "outDir" not in text else ""
     output = output or ("build" if "react-scripts" in script else "")

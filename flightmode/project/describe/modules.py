@@ -16,6 +16,9 @@ _NOT_THE_APPLICATION: Final = re.compile(
     r"(^|/)(tests?|testing|docs?|examples?|versions|node_modules|site-packages|\.[^/]*)/"
     r"|(^|/)(tests?|conftest|setup|noxfile|test_[^/]*|[^/]*_tests?)\.py$|(^|/)\d[^/]*$"
 )
+_TOOLS: Final = re.compile(
+    r"(^|/)(migrations?|alembic|scripts?|bin|tools|seeds?|fixtures|benchmarks?)/|(^|/)seeds?\.py$"
+)
 _MOST_REPAIRS: Final = 30
 
 
@@ -94,6 +97,12 @@ def _read_source(project: Project, path: str) -> str:
     except ProjectUnfit:
         # A Python file may declare an older encoding.  The names that matter here are ASCII.
         return project.files[project.locate(path)].decode("latin-1").replace("\0", "")
+
+
+def is_tool(module: Module) -> bool:
+    """Whether this is a migration or a script.  It never serves the application."""
+    is_alembic = re.search(r"(?m)^(from alembic import .*context|import alembic)", module.text)
+    return bool(_TOOLS.search(module.path) or (is_alembic and module.path.endswith("env.py")))
 
 
 def find_module(modules: dict[str, Module], name: str, root: str = "") -> Module | None:

@@ -4,6 +4,7 @@ import re
 from typing import Final
 
 from flightmode.errors import ProjectUnfit
+from flightmode.project.describe import declared
 from flightmode.project.describe.description import Description
 from flightmode.project.files import Project
 
@@ -16,6 +17,7 @@ _RUNNER: Final = re.compile(r"(?<![\w/-])(?:poetry|pipenv|pdm|uv) run (?:--(?:fr
 _BUILDPACK: Final = re.compile(r"(?:\./)?(bin/start-[\w-]+) ")
 _SCHEDULER_NAME: Final = re.compile(r"clock|beat|schedul|cron")
 _SCHEDULER: Final = re.compile(r"\bcelery\b.* (beat|-B|--beat)\b|rqscheduler|runapscheduler")
+_SCRIPT: Final = re.compile(r"(?:(?:/usr)?(?:/bin/)?(?:ba)?sh +)?([\w.][\w./-]*)")
 _BINDS: Final = {
     "gunicorn": ("-b|--bind", "--bind 127.0.0.1:$PORT"),
     "hypercorn": ("-b|--bind", "--bind 127.0.0.1:$PORT"),
@@ -64,13 +66,43 @@ def describe_procfile(project: Project, found: Description) -> None:
         # Migrations run with pipefail, and `yes` always ends with a broken pipe.
         release = re.sub(r"\b(yes\b[^|;&]*?)\s*\|(?!\|)", r"{ \1 || true; } |", release)
         found.migrate.append(release)
-    web = _move_steps(processes.pop("web", ""), found)
+    web = _move_steps(_open_script(project, processes.pop("web", ""), found), found)
     if _FOR_DEVELOPMENT.search(web):
         found.guesses.append("Its web command starts a server for development, so it is not used.")
     elif web:
         found.command = _bind_locally(web)
     for name, command in processes.items():
         add_worker(found, name, command)
+
+
+def describe_declared_server(project: Project, found: Description) -> None:
+    """Take the web server from a Dockerfile or a file of its kind, if the Procfile has none."""
+    if not found.command and (server := declared.find_server(project)):
+        found.command = _bind_locally(server[1])
+        found.guesses.append(f"The web command comes from {server[0]}.")
+
+
+def _open_script(project: Project, web: str, found: Description) -> str:
+    """Return the commands of a start script that only migrates, builds, and starts the server."""
+    script = _SCRIPT.fullmatch(web)
+    if script is None or not project.has(script[1]):
+        return web
+    text = re.sub(r"\\\n\s*", "", project.read_text(script[1]))
+    lines = [_remove_wrappers(project, _remove_comment(e.strip())) for e in text.split("\n")]
+    lines = [each for each in lines if each and not re.match(r"#|set -|echo [^>|;&]*$", each)]
+    is_plain = not re.search(
+        r"(?m)\$[\d@*(]|`|&$|^(if|for|while|until|case|cd|export) |^\w+=", "\n".join(lines)
+    )
+    if lines and is_plain and all(_MIGRATES.search(e) or _BUILDS.search(e) for e in lines[:-1]):
+        found.guesses.append(f"The commands of {script[1]} are used in place of that script.")
+        return " && ".join(each.removeprefix("exec ") for each in lines)
+    if any(_MIGRATES.search(each) or "collectstatic" in each for each in lines):
+        found.guesses.append(
+            f"{script[1]} migrates or builds at each start, on every machine, and the release is "
+            "read-only. Write only its server into app.command, and the rest into app.migrate "
+            "and app.build."
+        )
+    return web
 
 
 def add_worker(found: Description, name: str, command: str) -> None:

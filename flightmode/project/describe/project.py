@@ -10,7 +10,11 @@ from flightmode.project.describe.django import describe_django, find_django, use
 from flightmode.project.describe.flask_fastapi import describe_flask_or_fastapi
 from flightmode.project.describe.frontend import describe_frontend
 from flightmode.project.describe.modules import read_modules
-from flightmode.project.describe.procfile import describe_procfile, read_procfile
+from flightmode.project.describe.procfile import (
+    describe_declared_server,
+    describe_procfile,
+    read_procfile,
+)
 from flightmode.project.describe.programs import describe_packages
 from flightmode.project.describe.variables import Variable, find_variables
 from flightmode.project.describe.workers import describe_workers
@@ -31,11 +35,12 @@ def describe_project(
     """
     found, packages, modules = Description(), list_packages(project), read_modules(project)
     describe_procfile(project, found)
-    django = find_django(modules, found.command, django_settings)
+    describe_declared_server(project, found)
+    django = find_django(project, modules, found.command, django_settings)
     if django is None:
-        describe_flask_or_fastapi(project, modules, found)
+        describe_flask_or_fastapi(project, modules, packages, found)
     else:
-        describe_django(django, modules, found)
+        describe_django(project, django, modules, found)
     if not read_procfile(project):
         describe_workers(project, modules, packages, found)
 

@@ -5,9 +5,10 @@ import re
 from collections.abc import Iterator
 from shlex import quote
 
+from flightmode.project.describe import declared
 from flightmode.project.describe.description import Description
 from flightmode.project.describe.flask_fastapi import find_import_root
-from flightmode.project.describe.modules import Module, name_module
+from flightmode.project.describe.modules import Module, is_tool, name_module
 from flightmode.project.describe.procfile import add_worker
 from flightmode.project.files import Project
 
@@ -15,9 +16,12 @@ from flightmode.project.files import Project
 def describe_workers(
     project: Project, modules: dict[str, Module], packages: frozenset[str], found: Description
 ) -> None:
-    """Add Celery's worker and beat, RQ's worker, and the daemons of a uWSGI file."""
+    """Add the declared workers, or else Celery's, and the daemons of a uWSGI file."""
     applications = sorted(_find_celery(modules)) if "celery" in packages else []
-    if applications:
+    if services := declared.find_workers(project):
+        for name, command in services.items():
+            add_worker(found, name, command)
+    elif applications:
         *_, path, name = applications[0]
         target = f"{name_module(path, find_import_root(modules, path))}:{name}"
         celery = f"celery --app {quote(target)}"
@@ -40,6 +44,8 @@ def describe_workers(
 def _find_celery(modules: dict[str, Module]) -> Iterator[tuple[bool, int, str, str]]:
     """Yield each Celery application.  One in a module that also makes Flask's sorts first."""
     for module in (each for each in modules.values() if "celery" in each.text.lower()):
+        if is_tool(module):
+            continue
         values = {name: ast.unparse(value) for name, value in module.list_assignments()}
         made = r"[\w.]*(Celery|celery\w*)\(|.*\['celery'\]$|\w+\.celery$"
         names = [name for name, code in values.items() if re.match(made, code)]

@@ -92,3 +92,14 @@ def test_private_addresses_leave_an_edit_to_make(capsys: pytest.CaptureFixture[s
     ran = flightmode(capsys, "init", "cluster", "--domain=a.test", "--json")
     assert "10.0.0.1 is private" in ran.json["next"][0]
     assert 'domains = ["a.test"]' in TOML.read_text()
+
+
+def test_check_refuses_django_without_settings(capsys: pytest.CaptureFixture[str]) -> None:
+    commit(Path("hats"), {**DJANGO, "manage.py": "import django"})
+    assert flightmode(capsys, "init", "cluster", "--app=hats").status == 0
+    written, line = TOML.read_text(), 'DJANGO_SETTINGS_MODULE = "site_.settings"'
+    for wrong in ("", 'DJANGO_SETTINGS_MODULE = ""'):
+        TOML.write_text(written.replace(line, wrong))
+        ran = flightmode(capsys, "check", "--json")
+        assert ran.status != 0
+        assert any(line in each["what"] for each in ran.json["findings"])
