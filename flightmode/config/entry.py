@@ -14,8 +14,9 @@ class Dns(Section):
     provider: str = Field(
         default="",
         pattern=LINE,
-        description="`rfc2136`, `cloudflare`, `linode`, or a provider of dns-lexicon, like "
-        "`route53`, `hetzner` or `digitalocean`. Default: Flightmode changes no DNS records.",
+        description="`rfc2136`, `cloudflare`, `linode`, `hetzner`, `digitalocean`, `route53`, "
+        "`vultr` or `scaleway`. Other names of dns-lexicon are accepted, but not tested. "
+        "Default: Flightmode changes no DNS records.",
     )
     zones: tuple[Line, ...] = Field(
         default=(),

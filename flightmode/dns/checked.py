@@ -55,6 +55,16 @@ class Checked:
             if value in _compared(before, record_set(place, found), {*before.values} - {value}):
                 doomed = [each for each in found if each.kind == place.kind and each.value == value]
                 await _take(self.api.remove(place, found, doomed))
+                await self._check_removal(place, value)
+
+    async def _check_removal(self, place: Place, value: str) -> None:
+        """Many providers answer "done" to a delete that has matched nothing."""
+        try:
+            left = record_set(place, await self._find(place)).values
+        except DnsRefused as refusal:
+            raise DnsError(f"the removal was sent, but {refusal.message}") from None
+        if value in left:
+            raise DnsError(f"the provider accepts the removal of {value}, but still lists it")
 
     async def _find(self, place: Place) -> Sequence[Record]:
         found = await self.api.find(place)

@@ -13,6 +13,8 @@ from flightmode.errors import DnsSettingsInvalid
 TOKEN: Final = "auth_token"
 OWN: Final = ("rfc2136", "cloudflare", "linode")
 """The providers that don't use dns-lexicon."""
+TESTED: Final = (*OWN, "hetzner", "digitalocean", "route53", "vultr", "scaleway")
+"""The providers that the contract suite holds.  The library's others get a warning."""
 _UNFIT: Final = ("auto", "localzone", "ddns", "duckdns")
 """They guess the provider, edit a local file, are `rfc2136`, or hold one address."""
 _SWEEPING: Final = (
@@ -133,6 +135,8 @@ def _check_needs(provider: str, options: Mapping[str, str]) -> None:
         raise _wrong("needs two lines for route53: auth_access_key=... and auth_access_secret=...")
     if provider in _BEARERS and TOKEN not in options:
         raise _wrong(f"must hold the API token for {provider}, alone or as {TOKEN}=...")
+    if provider == "scaleway" and "auth_secret_key" not in options:
+        raise _wrong("needs this line for scaleway: auth_secret_key=...")
     if provider == "hetzner" and len(options[TOKEN]) == 32:
         raise _wrong("holds a token of Hetzner's old DNS API: create one in the Hetzner Console")
 
@@ -158,7 +162,7 @@ def _lexicon_options(provider: str) -> Collection[str]:
     known = [each.name for each in iter_modules(providers.__path__) if each.name not in _UNFIT]
     if provider not in known:
         close = get_close_matches(provider.lower(), [*OWN, *known], n=1, cutoff=0.8)
-        advice = f'write "{close[0]}"' if close else f"use {', '.join(OWN)} or one of dns-lexicon"
+        advice = f'write "{close[0]}"' if close else f"use one of {', '.join(TESTED)}"
         raise DnsSettingsInvalid(f'entry.dns.provider: "{provider}" is not supported: {advice}')
     # `find_providers` would read the library's metadata again for each of its 90 providers.
     if not discovery._resolve_requirements(provider, distribution("dns-lexicon")):

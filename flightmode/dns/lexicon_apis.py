@@ -54,30 +54,53 @@ class LexiconApi:
         if value is not None:
             self._settings["ttl"] = ttl_s
             wanted = {*record_set(place, found).values, value}
-            yield self._change(self._provider.create_record, place, [value], wanted)
+            yield self._change(self._create, place, [value], wanted)
 
     def remove(self, place: Place, found: Sequence[Record], doomed: Sequence[Record]) -> Steps:
-        def delete(kind: str, name: str, content: str) -> None:
-            hit = self._provider.list_records(kind, name, content)
-            own = [e for e in hit if _is_at(place, e["name"]) and e["content"] == content]
-            # Some providers give all values of a name one ID, so it deletes by content if it can.
-            # But the filters of others also match longer names, or any name for the apex.
-            for id in [None] if own == hit else [each["id"] for each in own if each["id"]]:
-                self._provider.delete_record(id, kind, name, content)
-
         wanted = set(record_set(place, found).values) - {doomed[0].value}
-        yield self._change(delete, place, sorted({each.content for each in doomed}), wanted)
+        yield self._change(self._delete, place, sorted({each.content for each in doomed}), wanted)
+
+    def _create(self, place: Place, content: str) -> None:
+        # For the apex, the library sends an empty label.  A provider that lists "@" wants that.
+        listed = () if place.label else (e["name"] for e in self._provider.list_records())
+        wants_at = any(each.startswith("@") and _is_at(place, each) for each in listed)
+        name = f"@.{place.name}" if wants_at else place.name
+        self._provider.create_record(place.kind, name, content)
+
+    def _delete(self, place: Place, content: str) -> None:
+        """Delete by a filter that matches nothing else, or by an ID that nothing else has."""
+
+        def is_doomed(each: Mapping[str, Any]) -> bool:
+            is_same = (each["type"], each["content"]) == (place.kind, content)
+            return is_same and _is_at(place, each["name"])
+
+        # A filter may find the apex only in the library's own spelling.  It may also match longer
+        # names, or any name for the apex.
+        for prefix in ("",) if place.label else ("", ".", "@."):
+            hit = self._provider.list_records(place.kind, prefix + place.name, content)
+            if hit and all(map(is_doomed, hit)):
+                self._provider.delete_record(None, place.kind, prefix + place.name, content)
+                return
+        # Some providers give one ID to all values of a name, or even to all its types.
+        listed = self._provider.list_records()
+        others = {each.get("id") for each in listed if not is_doomed(each)}
+        for id in {each.get("id") for each in listed if is_doomed(each)} - others - {None, ""}:
+            self._provider.delete_record(id, place.kind, place.name, content)
 
     async def _change(
-        self, call: Callable[..., object], place: Place, contents: list[str], wanted: set[str]
+        self,
+        call: Callable[[Place, str], None],
+        place: Place,
+        contents: list[str],
+        wanted: set[str],
     ) -> None:
         """Make a change, and check it.  Restore other values if the provider has dropped them."""
         try:
             for content in contents:
-                await self._do(call, place.kind, place.name, content)
+                await self._do(call, place, content)
             now = set(record_set(place, await self.find(place)).values)
             for value in sorted(wanted - now - set(contents)):
-                await self._do(self._provider.create_record, place.kind, place.name, value)
+                await self._do(self._create, place, value)
         except DnsRefused as refusal:
             # One call of the library may make several requests, so the outcome is unknown.
             raise DnsError(refusal.message) from None
@@ -90,9 +113,10 @@ class LexiconApi:
     def _open(self, url: str | None) -> Any:
         provider = self._build(load_provider_module(self._name).Provider)
         if url is not None:
-            if not hasattr(provider, "api_endpoint"):
+            key = next((e for e in ("api_endpoint", "endpoint") if hasattr(provider, e)), None)
+            if key is None:
                 raise DnsSettingsInvalid(f"entry.dns.api_url can't be set for {self._name}")
-            provider.api_endpoint = f"{url}/" if provider.api_endpoint.endswith("/") else url
+            setattr(provider, key, f"{url}/" if getattr(provider, key).endswith("/") else url)
         return provider
 
     def _build(self, kind: Callable[[ConfigResolver], Any]) -> Any:

@@ -16,14 +16,16 @@ from flightmode.dns.credentials import check_credentials, options_of
 from flightmode.dns.lexicon_apis import DigitalOcean, Hetzner, LexiconApi
 from flightmode.dns.records import place_of
 from flightmode.dns.route53 import Route53
+from flightmode.dns.scaleway import Scaleway
 from flightmode.errors import DnsError
 from flightmode.model.entry import RecordSet
 from flightmode.signals import reset_signals
 
-_APIS: Mapping[str, type[LexiconApi]] = {
+APIS: Mapping[str, type[LexiconApi]] = {
     "digitalocean": DigitalOcean,
     "hetzner": Hetzner,
     "route53": Route53,
+    "scaleway": Scaleway,
 }
 
 
@@ -49,7 +51,7 @@ async def _answer(call: Mapping[str, Any]) -> dict[str, Any]:
     zone = place_of(zones, before.name, before.kind).zone
     check_credentials(name, call["secret"])
     options = options_of(name, call["secret"])
-    api = _APIS.get(name, LexiconApi)(name, options, zone, call["url"], call["ttl_s"])
+    api = APIS.get(name, LexiconApi)(name, options, zone, call["url"], call["ttl_s"])
     provider = Checked(api, zones, call["deadline_s"])
     if call["verb"] == "read":
         return asdict(await provider.read(before.name, before.kind))

@@ -31,7 +31,7 @@ class Provider(Protocol):
         """
 
     async def remove(self, before: RecordSet, value: str) -> None:
-        """Remove a value.  It may be repeated."""
+        """Remove a value, and check that it is gone.  It may be repeated."""
 
 
 @dataclass(frozen=True, slots=True)

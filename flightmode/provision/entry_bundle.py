@@ -13,7 +13,7 @@ from flightmode.config.site import (
     entry_machines,
     site_of,
 )
-from flightmode.dns.credentials import check_credentials, check_provider
+from flightmode.dns.credentials import TESTED, check_credentials, check_provider
 from flightmode.errors import (
     BundleMissing,
     DnsSettingsInvalid,
@@ -118,6 +118,9 @@ def problems_of_files(config: Config, home: Path) -> Iterator[FlightmodeError]:
 
 def list_warnings(config: Config, home: Path) -> Iterator[tuple[str, str]]:
     """Yield each warning and its hint, for files without problems."""
+    if (provider := config.entry.dns.provider) and provider not in TESTED:
+        text = f'entry.dns.provider: "{provider}" is not tested, and may keep a dead address in DNS'
+        yield text, "flightmode preflight"
     if _pin_certificate(config, home):
         text = "no public authority has signed your own certificate: browsers refuse it"
         yield f"{text}, unless a CDN is in front", "flightmode explain FM729"

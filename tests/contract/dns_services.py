@@ -1,6 +1,7 @@
-"""Local DNS providers with one zone: real Knot, moto, and imitations of four HTTP APIs.
+"""Local DNS providers with one zone: real Knot, moto, and imitations of six HTTP APIs.
 
-The imitations follow the providers' API descriptions.  None was compared with the real service.
+The imitations follow the providers' API descriptions, and the shapes of the answers that the tests
+of dns-lexicon have recorded.  None was compared with the real service.
 """
 
 import json
@@ -103,6 +104,7 @@ class HttpService:
         """What it answers to everything."""
         self.changes_left: int | None = None
         """After these, it refuses changes."""
+        self.ignores_removals = False
 
     @property
     def settings(self) -> dict[str, Any]:
@@ -116,11 +118,17 @@ class HttpService:
 
     def answer(self, request: Request) -> Answer:
         self.requests.append(request)
-        given = request.headers.get("authorization", "")
+        given = request.headers.get("authorization") or request.headers.get("x-auth-token", "")
         if self.status is not None:
             return self.failure(self.status, "a fault")
         if TOKEN not in given:
             return self.failure(403, f"no such token: {given}")
+        if self.ignores_removals and (
+            request.method == "DELETE" or b"delete" in request.raw or "remove" in request.path
+        ):
+            rows = list(self.rows)
+            answer, self.rows = self.route(request), rows
+            return answer or self.failure(404, "not found")
         if request.method != "GET" and self.changes_left is not None:
             if not self.changes_left:
                 return self.failure(403, "read only")
@@ -294,6 +302,57 @@ class Hetzner(HttpService):
             elif action == "remove_records" and each.in_zone_file in values:
                 self.rows.remove(each)
         return 201, {"action": {"id": 1, "status": self.action}}
+
+
+class Vultr(HttpService):
+    """The name of the apex is empty, and pages have cursors."""
+
+    name = "vultr"
+
+    def route(self, request: Request) -> Answer | None:
+        match request.method, request.path.replace(ZONE, "ZONE").split("/")[1:]:
+            case "GET", ["domains"]:
+                return 200, {"domains": [{"domain": ZONE}], "meta": {"links": {"next": ""}}}
+            case "GET", ["domains", "ZONE", "records"]:
+                start = int(request.query.get("cursor", 0))
+                found = map(_spell_row, self.rows[start : start + 500])
+                next = str(start + 500) if start + 500 < len(self.rows) else ""
+                return 200, {"records": list(found), "meta": {"links": {"next": next}}}
+            case "POST", ["domains", "ZONE", "records"]:
+                new = request.body
+                self.rows.append(Row(new["name"], new["type"], new["data"].strip('"'), new["ttl"]))
+                return 201, {"record": _spell_row(self.rows[-1])}
+            case "DELETE", ["domains", "ZONE", "records", id]:
+                self.rows.remove(self.row(id))
+                return 204, b""
+        return None
+
+
+def _spell_row(row: Row) -> dict[str, Any]:
+    """Return a record as Vultr and Scaleway list it."""
+    named = {"id": str(row.id), "name": row.label, "type": row.kind}
+    return named | {"data": row.in_zone_file, "ttl": row.ttl_s}
+
+
+class Scaleway(HttpService):
+    """A name without a final dot is a label, even if it ends with the zone."""
+
+    name = "scaleway"
+    secret, wrong_secret = f"auth_secret_key={TOKEN}", f"auth_secret_key={WRONG}"
+
+    def route(self, request: Request) -> Answer | None:
+        if request.path != f"/dns-zones/{ZONE}/records":
+            return None
+        if request.method == "GET":
+            found, _, _ = request.page(self.rows, int(request.query.get("page_size", 20)))
+            return 200, {"total_count": len(self.rows), "records": list(map(_spell_row, found))}
+        for change in request.body["changes"]:
+            if "delete" in change:
+                self.rows.remove(self.row(change["delete"]["id"]))
+            for new in change.get("add", {}).get("records", ()):
+                label = label_of(new["name"]) if new["name"].endswith(".") else new["name"]
+                self.rows.append(Row(label, new["type"], new["data"], new["ttl"]))
+        return 200, {"records": []}
 
 
 class Route53(HttpService):

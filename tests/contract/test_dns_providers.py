@@ -14,8 +14,10 @@ import pytest
 from chaos.knot import ZONE
 from flightmode.config.entry import Dns
 from flightmode.daemon.dns_provider import Configured
-from flightmode.dns import lexicon_apis
 from flightmode.dns.checked import Checked
+from flightmode.dns.credentials import TESTED, options_of
+from flightmode.dns.lexicon_apis import LexiconApi
+from flightmode.dns.lexicon_child import APIS
 from flightmode.dns.port import Provider
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
 from flightmode.model.entry import RecordSet
@@ -30,6 +32,11 @@ HTTP = ["cloudflare", "linode", *SLOW]
 ALL = ["rfc2136", *HTTP]
 QUICK = ["hetzner, in this process", "digitalocean, in this process"]
 """Without the child process, so that the core tier has them too."""
+FIXED_TTL = [
+    *(pytest.param(each, marks=pytest.mark.slow) for each in ("vultr", "scaleway")),
+    *("vultr, in this process", "scaleway, in this process"),
+]
+"""Flightmode sets the TTL only on their new records."""
 
 
 def on(*names: Any) -> pytest.MarkDecorator:
@@ -44,9 +51,9 @@ def service(kind: str, tmp_path: Path) -> Iterator[Any]:
 
 @pytest.fixture
 def provider(kind: str, service: Any, tmp_path: Path) -> Provider:
-    if kind in QUICK:
-        api = lexicon_apis.Hetzner if service.name == "hetzner" else lexicon_apis.DigitalOcean
-        return Checked(api(service.name, {"auth_token": TOKEN}, ZONE, service.url, 60), (ZONE,))
+    if "in this process" in kind:
+        api, options = APIS.get(service.name, LexiconApi), options_of(service.name, service.secret)
+        return Checked(api(service.name, options, ZONE, service.url, 60), (ZONE,))
     return configured(tmp_path, service.secret, service.settings)
 
 
@@ -107,7 +114,47 @@ async def test_the_apex_a_text_and_any_spelling_of_ipv6_work(
     }
 
 
-@on(*ALL, *QUICK)
+def test_this_suite_holds_exactly_the_providers_that_are_listed_as_tested() -> None:
+    held = {each if isinstance(each, str) else each.values[0] for each in (*ALL, *FIXED_TTL)}
+    assert {str(each).partition(",")[0] for each in held} == {*TESTED}
+
+
+@on(*FIXED_TTL)
+@pytest.mark.parametrize("label", ["", pytest.param("shop", marks=pytest.mark.slow)])
+async def test_a_failover_touches_one_address_although_other_names_have_it_too(
+    label: str, service: Any, provider: Provider
+) -> None:
+    service.rows += [Row("", "A", "192.0.2.1"), Row("*", "A", "192.0.2.1")]
+    before, name = zone_of(service), f"{label}.{ZONE}".lstrip(".")
+    await provider.add(await provider.read(name, "A"), "192.0.2.3", 120)
+    await provider.remove(await provider.read(name, "A"), "192.0.2.1")
+    await provider.add(await provider.read(name, "TXT"), "a text", 120)
+    await provider.remove(await provider.read(name, "TXT"), "a text")
+    assert zone_of(service) ^ before == {
+        (label, "A", "192.0.2.1", 3600),
+        (label, "A", "192.0.2.3", 120),
+    }
+
+
+@on(FIXED_TTL[-1])
+async def test_scaleway_s_record_with_the_zone_twice_is_not_the_domain_s(
+    service: Any, provider: Provider
+) -> None:
+    service.rows.append(Row(SHOP, "A", "192.0.2.9"))
+    assert (await provider.read(SHOP, "A")).values == BOTH.values
+
+
+@on("cloudflare", "linode", *QUICK, *FIXED_TTL[2:])
+async def test_a_removal_that_the_provider_ignores_is_no_success(
+    service: Any, provider: Provider
+) -> None:
+    service.ignores_removals = True
+    with pytest.raises(DnsError, match=r"still lists it|has not changed") as failure:
+        await provider.remove(BOTH, "192.0.2.1")
+    assert type(failure.value) is DnsError
+
+
+@on(*ALL, *QUICK, *FIXED_TTL)
 async def test_a_wildcard_has_records_of_its_own_and_lends_them_to_no_name(
     service: Any, provider: Provider
 ) -> None:
@@ -120,7 +167,7 @@ async def test_a_wildcard_has_records_of_its_own_and_lends_them_to_no_name(
     assert zone_of(service) ^ before == {("*", "A", "192.0.2.2", 120)}
 
 
-@on(*ALL)
+@on(*ALL, *FIXED_TTL[:2])
 async def test_a_stale_look_a_cname_a_wrong_zone_and_a_wrong_token_change_nothing(
     service: Any, provider: Provider, tmp_path: Path
 ) -> None:

@@ -26,7 +26,9 @@ class Careless:
         if self.failure is not None:
             raise self.failure
 
-    def list_records(self, kind: str, name: str | None, content: str = "") -> list[dict[str, Any]]:
+    def list_records(
+        self, kind: str = "", name: str | None = None, content: str = ""
+    ) -> list[dict[str, Any]]:
         rows = [(f"www.{ZONE}", "192.0.2.9"), *((self.apex, each) for each in self.values)]
         rows = [each for each in rows if content in ("", each[1])]
         return [{"type": "A", "name": at, "content": value, "ttl": 600} for at, value in rows]
@@ -81,6 +83,34 @@ async def test_a_removal_spares_other_names_that_have_the_same_address(name: str
     provider = Checked(Api("hover", {"auth_totp_secret": "A" * 32}, ZONE, None, 60), (ZONE,))
     await provider.remove(RecordSet(name, "A", APEX.values), "192.0.2.1")
     assert {*range(1, 7)} - rows.keys() == {1 if name == ZONE else 3}
+
+
+async def test_the_apex_is_changed_in_the_spelling_of_the_list_and_keeps_its_mail() -> None:
+    """The library's own code for Gandi, which wants "@", and has one ID for a whole name."""
+    sets = {("@", "A"): [*APEX.values], ("@", "MX"): ["10 mail"], ("www", "A"): [*APEX.values]}
+
+    def request(method: str, path: str, data: Any = None, query_params: Any = None) -> Any:
+        at = tuple(path.split("/")[4:])
+        if method != "GET":
+            assert (method, at) == ("PUT", ("@", "A"))
+            sets["@", "A"] = data["rrset_values"]
+        listed = {
+            key: {"rrset_name": key[0], "rrset_type": key[1], "rrset_ttl": 300, "rrset_values": e}
+            for key, e in sets.items()
+        }
+        none = {"rrset_values": []}
+        return listed.get((at[0], at[1]), none) if at else list(listed.values())
+
+    class Api(LexiconApi):
+        def _open(self, url: str | None) -> Any:
+            library = super()._open(url)
+            library._request = request
+            return library
+
+    provider = Checked(Api("gandi", {"api_protocol": "rest"}, ZONE, None, 60), (ZONE,))
+    await provider.remove(APEX, "192.0.2.1")
+    await provider.add(await provider.read(ZONE, "A"), "192.0.2.3", 60)
+    assert sets["@", "A"] == ["192.0.2.2", "192.0.2.3"]
 
 
 async def test_a_value_is_added_once() -> None:
