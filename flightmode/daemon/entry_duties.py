@@ -50,7 +50,9 @@ def entry_duties(config: "Config", site: Site, node: str, store: Store) -> tuple
         provider, servers = provider_of(config, secrets_dir), partial(name_servers_of, config)
         duties.append(DnsWriter(node, site, provider, shared, clocks).duty(prober.is_urgent))
         zones = {each: zone_of(config, each) or each for each in site.domains}
-        duties.append(DnsTrial(node, zones, site.ttl_s, provider, servers, shared, clocks).duty())
+        trial = DnsTrial(node, zones, site.ttl_s, provider, servers, shared, clocks)
+        trial.tries_addresses = node == min(config.nodes)
+        duties.append(trial.duty())
     if site.floating is not None and not site.floating.is_anycast:
         hook = Program(site.floating, secrets_dir.parent / OWN_HOOK, secrets_dir / SECRET)
         duties.append(Mover(node, site, hook, shared, clocks).duty(prober.is_urgent))

@@ -4,9 +4,19 @@ from collections.abc import Container, Mapping
 from dataclasses import replace
 from typing import Final
 
+from flightmode.entry.failover_trial import note_records, note_trial
 from flightmode.entry.health import Health
 from flightmode.entry.records import Step
-from flightmode.model.entry import DnsChange, DnsLedger, Ejection, RecordSet, Removal, Site, kind_of
+from flightmode.model.entry import (
+    DnsChange,
+    DnsLedger,
+    Ejection,
+    FailoverTrial,
+    RecordSet,
+    Removal,
+    Site,
+    kind_of,
+)
 
 CALM_S: Final = 60.0
 MOST_CALM_S: Final = 960.0
@@ -34,6 +44,8 @@ def announced(ledger: DnsLedger, name: str, step: Step, id: str, wall_s: float) 
     """Record a step before it is sent, so that the next writer knows of it."""
     if step.adds:
         return replace(ledger, owned=tuple(sorted({*ledger.owned, step.address})))
+    if step.trial:
+        ledger = note_trial(ledger, FailoverTrial(step.trial, name, step.address))
     removals = (*ledger.removals, Removal(id, name, step.address, step.why))
     others = tuple(each for each in ledger.ejections if each.address != step.address)
     own = next(iter(set(ledger.ejections) - set(others)), Ejection(step.address, is_out=False))
@@ -81,6 +93,7 @@ def with_records(
         owned=tuple(sorted(ours & {value for each in records for value in each.values})),
         removals=tuple(each for each in ledger.removals if each.name in site.domains),
         changes=(*ledger.changes, *changes)[-_MOST_CHANGES:],
+        trials=tuple(note_records(each, found) for each in ledger.trials),
         cached_until_wall_s=max(ledger.cached_until_wall_s, cached_until_wall_s),
     )
 

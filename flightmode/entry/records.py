@@ -26,6 +26,8 @@ class Step:
     why: str
     ejects: bool = False
     """Whether it removes the address for a failure, so that its return must wait."""
+    trial: str = ""
+    """The request of `preflight` for which it removes a healthy address."""
 
 
 @dataclass(frozen=True, slots=True)

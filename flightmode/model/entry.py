@@ -240,6 +240,23 @@ class DnsChange:
 
 
 @dataclass(frozen=True, slots=True)
+class FailoverTrial:
+    """The removal and the return of an entry's address, which `preflight` has asked for."""
+
+    id: str
+    name: str
+    address: str = ""
+    """Empty if it could not begin."""
+    was_removed: bool = False
+    has_passed: bool = False
+    problem: str = ""
+
+    @property
+    def has_ended(self) -> bool:
+        return self.has_passed or bool(self.problem)
+
+
+@dataclass(frozen=True, slots=True)
 class DnsLedger:
     """What the duty `dns` knows and has done."""
 
@@ -261,6 +278,8 @@ class DnsLedger:
     """The latest ones, oldest first."""
     cached_until_wall_s: float = 0.0
     """Until then, clients may have an entry's address with a TTL that has since been shortened."""
+    trials: tuple[FailoverTrial, ...] = ()
+    """Those of the latest request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -355,6 +374,10 @@ class Trial:
     """Each authoritative server, and the seconds until it had the record; None: it never had."""
     ttl_s: int | None = None
     """The longest TTL with which they serve the test record or the site's addresses."""
+    has_tried_addresses: bool = False
+    """Whether it has also added and removed test addresses.  One node does."""
+    names: tuple[str, ...] = ()
+    """The domains that get a `FailoverTrial` next."""
 
 
 # ------------------------------------------------------------------------- entries and nodes

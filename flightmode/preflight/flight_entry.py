@@ -6,10 +6,11 @@ from math import ceil
 from typing import Final
 
 from flightmode.entry.drain import until_ready
+from flightmode.entry.failover_trial import list_results
 from flightmode.entry.overview import entries_of, knows_records, longest_ttl_s, old_ttl_left_s
 from flightmode.errors import typed
 from flightmode.model.duration import duration
-from flightmode.model.entry import Trial
+from flightmode.model.entry import FailoverTrial, Trial
 from flightmode.model.entry_overview import EntryOverview
 from flightmode.preflight.entry_dns import LONGEST_TTL_S
 from flightmode.preflight.flight import Check
@@ -88,6 +89,18 @@ def _dns(facts: EntryFacts, seen: EntryOverview, nodes: Sequence[str]) -> Iterat
         yield Check("dns", False, f"no test record was written: {facts.problem}", facts.remedy)
         return
     yield from (_trial(node, trials.get(node)) for node in nodes)
+    yield from map(_judge_failover, list_results(seen.dns, trials.values()))
+
+
+def _judge_failover(trial: FailoverTrial) -> Check:
+    if trial.has_passed:
+        return Check("dns", True, f"{trial.address} was removed from {trial.name}, and added again")
+    if not trial.address:
+        why = trial.problem or "no steward has begun it"
+        return Check("dns", False, f"a failover at {trial.name} was not tried: {why}", _LOOK)
+    what = "added again to" if trial.was_removed else "removed from"
+    why = trial.problem or "the steward has not finished in time"
+    return Check("dns", False, f"{trial.address} was not {what} {trial.name}: {why}", _PAGE)
 
 
 def _trial(node: str, trial: Trial | None) -> Check:
@@ -104,6 +117,8 @@ def _trial(node: str, trial: Trial | None) -> Check:
         return Check("dns", False, f"{text} ({times})" if times else text, _PAGE)
     has_arrived = bool(times) and all(took_s is not None for _, took_s in trial.servers)
     text = f"the test record of {node} reached {times or 'no name server'}"
+    if has_arrived and trial.has_tried_addresses:
+        text += ". A test address was added and removed too"
     return Check("dns", has_arrived, text, "" if has_arrived else _PAGE)
 
 

@@ -53,7 +53,7 @@ def no_false_removal(world: World) -> Iterator[str]:
             world.site.addresses[each.address],
             _moments(each.sent_s - 60, each.sent_s),
         )
-        if each.adds or _was_drained(world, machine, each):
+        if each.adds or _was_drained(world, machine, each) or _was_tried(world, each):
             continue
         results = {n: [world.result(n, machine, s) for s in recent] for n in NODES}
         blamed = [
@@ -68,6 +68,30 @@ def no_false_removal(world: World) -> Iterator[str]:
         # Probes are 3 s apart, and a lost one ends 3 s later.
         if (len(blamed) < 2 and not is_mixed) or failed_s < _AFTER_S - 4:
             yield f"E3: the healthy {machine} was removed from {each.name} at {each.at_s:.1f} s"
+
+
+def _was_tried(world: World, write: Write) -> bool:
+    """Whether it is the one removal at its name that the latest `preflight` may make."""
+    asked_s = max((s for s in world.plan.preflights_s if s <= write.sent_s), default=None)
+    return (
+        asked_s is not None
+        and write.is_trial
+        and not any(
+            each.is_trial and each.name == write.name and asked_s + 6 < each.sent_s < write.sent_s
+            for each in world.writes
+        )
+    )
+
+
+def a_trial_leaves_a_working_address(world: World) -> Iterator[str]:
+    """Probes are 40 s fresh at worst, so a later death can't be known."""
+    for each in (one for one in world.writes if one.is_trial):
+        machines, recent = (
+            [world.site.addresses[e] for e in each.left],
+            _moments(each.sent_s - 45, each.sent_s),
+        )
+        if not any(not world.is_dead(machine, s) for machine in machines for s in recent):
+            yield f"E7: a trial left only dead addresses in {each.name} at {each.at_s:.1f} s"
 
 
 def _was_drained(world: World, machine: str, write: Write) -> bool:
@@ -115,6 +139,7 @@ CHECKERS: Final = (
     never_no_address,
     no_dead_address,
     no_false_removal,
+    a_trial_leaves_a_working_address,
     a_return_waits,
     all_return,
     no_change_without_etcd,

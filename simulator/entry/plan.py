@@ -1,7 +1,7 @@
 """The faults of one run, chosen by a seed."""
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
@@ -65,6 +65,8 @@ class Plan:
     """How far the witness' wall clock is ahead."""
     floats: bool = False
     """Whether the site has a floating address in place of a DNS provider."""
+    preflights_s: tuple[float, ...] = ()
+    """When `preflight` asks for a trial of a failover at all domains."""
 
 
 def single_fault(seed: int) -> Plan:
@@ -92,4 +94,7 @@ def many_faults(seed: int) -> Plan:
         for _ in range(chance.randint(2, 10))
     )
     skew_s = chance.choice((0.0, 0.0, -300.0, 300.0))
-    return Plan(seed, faults, machines, chance.random() < 0.3, chance.choice((1, 1, 2)), skew_s)
+    plan = Plan(seed, faults, machines, chance.random() < 0.3, chance.choice((1, 1, 2)), skew_s)
+    # Just before a fault, so that it can hit the trial.
+    moments_s = (each.from_s - chance.uniform(0, 6) for each in faults if chance.random() < 0.3)
+    return replace(plan, preflights_s=tuple(sorted(moments_s)))

@@ -4,7 +4,7 @@ import asyncio
 from typing import Final
 
 from flightmode.model.cluster import ClusterState, Mode
-from flightmode.model.entry import Drain, Wishes
+from flightmode.model.entry import Drain, Trial, Wishes
 from flightmode.steward.entry.floating import Mover
 from flightmode.steward.entry.probes import Prober
 from flightmode.steward.entry.records import DnsWriter
@@ -16,6 +16,7 @@ from flightmode.store.port import Put
 from simulator.entry.plan import NODES, Kind, Plan
 from simulator.entry.world import CLUSTER, Provider, Reach, World
 from simulator.loop import VirtualLoop
+from simulator.memory.store import MemoryStore
 
 _EPOCH_S: Final = 1_800_000_000.0
 
@@ -35,13 +36,17 @@ async def _live(world: World, until_s: float) -> None:
     state = ClusterState("1", 1, "ams", Mode.SYNC, ("fra",), 0, "created", 0.0)
     world.etcd.commit((), (Put(keys.state(CLUSTER), codec.dump(state)),))
     stewards: dict[str, asyncio.Task[None]] = {}
+    trial = Trial("ams", "")
     moments = {s for each in world.plan.faults for s in (each.from_s, each.until_s)}
     async with asyncio.TaskGroup() as group:
-        for at_s in sorted({0.0, *moments, until_s}):
+        for at_s in sorted({0.0, *moments, *world.plan.preflights_s, until_s}):
             await asyncio.sleep(at_s - world.loop.now_s + 1e-6)
             drains = tuple(Drain(each.machine) for each in world.faults(Kind.DRAIN))
-            wishes = Put(keys.entry_record(CLUSTER, "wishes"), codec.dump(Wishes(drains)))
-            world.etcd.commit((), (wishes,))
+            if at_s in world.plan.preflights_s:
+                trial = Trial("ams", str(at_s), _EPOCH_S + at_s, names=world.site.domains)
+                await EntryRecords(MemoryStore(world.etcd), CLUSTER).publish(trial)
+            wishes = codec.dump(Wishes(drains, trial=trial.id))
+            world.etcd.commit((), (Put(keys.entry_record(CLUSTER, "wishes"), wishes),))
             for node in NODES:
                 is_off = world.is_off(node) or at_s == until_s
                 if is_off and node in stewards:

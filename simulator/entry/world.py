@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from flightmode.dns.port import DEADLINE_S
 from flightmode.entry.streaks import EVERY_S, Result
 from flightmode.errors import DnsChanged, DnsError, HookFailed, StoreUnknown
-from flightmode.model.entry import EntryMachine, RecordSet, Site
+from flightmode.model.entry import DnsLedger, EntryMachine, RecordSet, Site
 from flightmode.model.floating import Floating, FloatingRecord
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Op, Snapshot, Txn
@@ -33,6 +33,7 @@ class Write:
     sent_s: float
     at_s: float
     left: frozenset[str]
+    is_trial: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +78,15 @@ class World:
         return (
             codec.load_at(FloatingRecord, self.etcd.snapshot(key), key) or FloatingRecord()
         ).holder
+
+    def ledger(self) -> DnsLedger:
+        key = keys.entry_record(CLUSTER, "dns")
+        return codec.load_at(DnsLedger, self.etcd.snapshot(key), key) or DnsLedger()
+
+    def is_tried(self, name: str, address: str) -> bool:
+        """Whether the latest removal of this address that was announced is a trial's."""
+        own = [e for e in self.ledger().removals if (e.name, e.address) == (name, address)]
+        return bool(own) and own[-1].why.startswith("preflight")
 
     def faults(self, *kinds: Kind, at_s: float | None = None) -> list[Fault]:
         """Return the faults of these kinds that last now, or at that time."""
@@ -200,6 +210,7 @@ class Provider:
     async def _change(self, before: RecordSet, value: str, *, adds: bool) -> None:
         world, zone, refused = self.world, self.world.zone[before.name], list[DnsChanged]()
         sent_s = world.loop.now_s
+        is_trial = not adds and world.is_tried(before.name, value)
 
         def effect() -> None:
             if world.plan.compares and not adds and zone != set(before.values):
@@ -207,7 +218,8 @@ class Provider:
             elif (value in zone) != adds:
                 zone.symmetric_difference_update({value})
                 at_s, left = world.loop.now_s, frozenset(zone)
-                world.writes.append(Write(self.node, before.name, value, adds, sent_s, at_s, left))
+                write = Write(self.node, before.name, value, adds, sent_s, at_s, left, is_trial)
+                world.writes.append(write)
 
         await self.reach.to_provider(effect, changes=True)
         if refused:

@@ -72,6 +72,46 @@ def test_a_drained_address_leaves_and_returns_at_once() -> None:
     ]
 
 
+LATER = Fault(Kind.ROUTE, 45, 1, node="wit", machine="ams")
+"""A fault that only makes the run last."""
+
+
+def test_a_preflight_removes_and_adds_one_address_at_one_name_after_another() -> None:
+    world = run(Plan(1, (LATER,), domains=2, preflights_s=(25.0,)), 0.0)
+    assert violations(world) == []
+    writer = next(
+        a for a, machine in world.site.addresses.items() if machine == world.ledger().node
+    )
+    assert [(each.name, each.address, each.adds) for each in world.writes[4:]] == [
+        (name, writer, adds) for name in world.zone for adds in (False, True)
+    ]
+    assert [each.has_passed for each in world.ledger().trials] == [True, True]
+
+
+@pytest.mark.parametrize("kind", [Kind.ENTRY, Kind.DRAIN])
+def test_a_preflight_takes_no_address_from_a_site_in_trouble_nor_afterwards(kind: Kind) -> None:
+    world = run(Plan(1, (Fault(kind, 18, 14, machine="fra"), LATER), preflights_s=(25.0,)), 0.0)
+    assert not any(each.is_trial for each in world.writes)
+    assert "two healthy entries" in world.ledger().trials[0].problem
+
+
+def test_an_address_returns_although_the_provider_fails_in_the_middle_of_a_trial() -> None:
+    removed_s = run(Plan(1, (LATER,), preflights_s=(25.0,)), 0.0).writes[2].at_s
+    world = run(Plan(1, (Fault(Kind.PROVIDER, removed_s, 5), LATER), preflights_s=(25.0,)), 30.0)
+    assert [each.adds for each in world.writes[2:]] == [False, True]
+    (trial,) = world.ledger().trials
+    assert (trial.has_passed, trial.problem) == (False, "shop.example: the provider is down")
+
+
+@pytest.mark.slow
+def test_a_trial_that_leaves_only_a_dead_address_is_found() -> None:
+    world = run(Plan(1, (LATER,), preflights_s=(25.0,)), 0.0)
+    world.plan = replace(
+        world.plan, faults=tuple(Fault(Kind.ENTRY, -60, 99, machine=e) for e in ("ams", "fra"))
+    )
+    assert "E7" in {text[:2] for text in violations(world)}
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 31))
 def test_seeds(seed: int) -> None:

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from flightmode.entry.drain import Wait, has_arrived
+from flightmode.entry.failover_trial import list_results
 from flightmode.errors import FlightmodeError
 from flightmode.model.entry_overview import TRIAL_PATH, EntryOverview
 from flightmode.operations.clients.api import Cluster
@@ -12,8 +13,8 @@ from flightmode.operations.entry.nodes import overview, wait_for, wish_for
 from flightmode.operations.local.progress import Report
 from flightmode.preflight.flight_entry import EntryFacts
 
-WITHIN_S: Final = 240.0
-"""Providers may take two minutes to publish a record."""
+WITHIN_S: Final = 300.0
+"""Providers may take two minutes to publish a record, and ten seconds for a change."""
 SILENT_S: Final = 15.0
 """The time for a node whose steward shows no sign of life."""
 
@@ -37,7 +38,10 @@ async def entry_facts(cluster: Cluster, report: Report) -> EntryFacts:
         is_early = time.monotonic() - began_s < SILENT_S
         due = set(cluster.nodes if is_early else (each.node for each in now.probes))
         left = sorted(due - {each.node for each in now.trials if each.id in ids})
-        return [Wait("trial", "", f"the DNS test record of {', '.join(left)}")] if left else []
+        if left:
+            return [Wait("trial", "", f"the DNS test record of {', '.join(left)}")]
+        results = list_results(now.dns, (each for each in now.trials if each.id in ids))
+        return [Wait("trial", "", f"a failover at {e.name}") for e in results if not e.has_ended]
 
     waited = await wait_for(cluster, seen, rule, WITHIN_S, report)
     return EntryFacts(waited.seen, trial_ids=ids)

@@ -66,7 +66,7 @@ class DnsChallenge:
         await self.sleep(max(added_s + self.site.publish_s - self.clocks.now_s(), 0.0))
 
     async def remove(self, records: Sequence[ChallengeRecord]) -> None:
-        """Remove the records, and check that they are gone.  Raises DnsError."""
+        """Remove the records.  Raises DnsError."""
         for each in records:
             # Nothing can be done in a zone that flightmode.toml no longer lists.
             if zone_in(self.zones, each.name) is None:
@@ -74,8 +74,6 @@ class DnsChallenge:
             before = await self.provider.read(each.name, "TXT")
             if each.value in before.values:
                 await self.provider.remove(before, each.value)
-                if each.value in (await self.provider.read(each.name, "TXT")).values:
-                    raise DnsError(f"the provider still lists the TXT record of {each.name}")
 
     async def _await_record(
         self, asked: NameServers, server: NameServer, record: ChallengeRecord, until_s: float

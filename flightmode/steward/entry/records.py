@@ -5,19 +5,20 @@ and a new holder knows which of its predecessor's calls may still arrive.
 """
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 import structlog
 
 from flightmode.dns.port import DEADLINE_S, Provider
+from flightmode.entry import failover_trial
 from flightmode.entry import ledger as book
 from flightmode.entry.health import health_of
 from flightmode.entry.overview import IDLE_READ_S
 from flightmode.entry.records import Situation, Step, is_taken, next_step, ttl_step
 from flightmode.errors import DnsChanged, DnsError, DutyLost
-from flightmode.model.entry import DnsLedger, RecordSet, Site
+from flightmode.model.entry import DnsLedger, RecordSet, Site, kind_of
 from flightmode.steward.duty import Duty, DutyContext, Where
 from flightmode.steward.entry.shared_state import SharedState
 from flightmode.steward.loop import Clocks
@@ -81,7 +82,9 @@ class DnsWriter:
             self._notice(stored)
             ledger = book.calmed(stored.value, health, self._clocks.wall_s())
             now = Situation(self._site, health, ledger, seen.state.wishes.value)
-            if not await self._call(now, stored, seen.asked_s):
+            due = failover_trial.find_due(now, seen.state.trials, self._clocks.wall_s())
+            ledger = failover_trial.note_obstacle(now, due)
+            if not await self._call(replace(now, ledger=ledger), stored, seen.asked_s, due):
                 is_due = self._clocks.now_s() - self._saved_s >= _SIGN_OF_LIFE_S
                 if is_due or self._signed(ledger, stored.value.wall_s) != stored.value:
                     await self._save(stored, ledger)
@@ -96,15 +99,16 @@ class DnsWriter:
             for each in self._names:
                 each.read_s, each.doubted_until_s = -math.inf, now_s + DOUBT_S
 
-    async def _call(self, now: Situation, stored: Stored[DnsLedger], asked_s: float) -> bool:
-        """Make the most urgent call to the provider.  Returns whether there was one."""
+    async def _call(
+        self, now: Situation, stored: Stored[DnsLedger], asked_s: float, tried: str
+    ) -> bool:
+        """Make the most urgent call to the provider.  Returns whether there was one.
+
+        `tried` is the name whose failover `preflight` wants tried, or "".
+        """
         now_s = self._clocks.now_s()
         ready = [each for each in self._names if now_s >= each.paused_until_s]
-        for each in ready:
-            records = book.records_of(now.ledger, each.name, each.kind)
-            step = None if records is None else self._step(now, each, records)
-            if records is None or step is None:
-                continue
+        for each, records, step in self._list_steps(now, ready, tried):
             if now_s - each.read_s > _CURRENT_S:
                 await self._read(each, stored, now.ledger)
             else:
@@ -116,6 +120,19 @@ class DnsWriter:
                     each.problem, each.failures = "", 0
                 return True
         return False
+
+    def _list_steps(
+        self, now: Situation, ready: list[_Name], tried: str
+    ) -> Iterator[tuple[_Name, RecordSet, Step]]:
+        """Yield the changes that are due.  That of a trial comes last."""
+        found = ((each, book.records_of(now.ledger, each.name, each.kind)) for each in ready)
+        known = [(each, records) for each, records in found if records is not None]
+        for each, records in known:
+            if step := self._step(now, each, records):
+                yield each, records, step
+        if step := failover_trial.plan_removal(now, tried):
+            place = (tried, kind_of(step.address))
+            yield from ((e, records, step) for e, records in known if (e.name, e.kind) == place)
 
     def _step(self, now: Situation, each: _Name, records: RecordSet) -> Step | None:
         is_new_ttl = records.ttl_s != each.shortened
@@ -212,8 +229,10 @@ class DnsWriter:
         if not problem and not oldest_wall_s:
             # A new holder has not yet seen that its predecessor's problem is gone.
             problem = ledger.problem
+        problems = {(each.name, each.kind): each.problem for each in self._names}
         return replace(
             ledger,
+            trials=tuple(failover_trial.note_problem(each, problems) for each in ledger.trials),
             node=self._me,
             wall_s=wall_s,
             read_wall_s=max(oldest_wall_s, ledger.read_wall_s),

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from flightmode.model.entry import Certificate, Drain, Maintenance, Trial, Wishes
+from flightmode.model.entry import Certificate, Drain, FailoverTrial, Maintenance, Trial, Wishes
 from flightmode.model.floating import Floating, FloatingRecord
 from flightmode.preflight.flight import DAY_S, Check
 from flightmode.preflight.flight_entry import EntryFacts, entry_checks
@@ -24,6 +24,17 @@ def lines(**change: Any) -> list[Check]:
 
 def on_wit(**change: Any) -> dict[str, Any]:
     return {"trials": (*TRIALS[:2], replace(TRIALS[2], **change))}
+
+
+def tried(id: str = "new", **result: Any) -> dict[str, Any]:
+    ledger = replace(WELL.dns, trials=(FailoverTrial(id, "a.org", **result),))
+    return {**on_wit(has_tried_addresses=True, names=("a.org",)), "dns": ledger}
+
+
+def test_a_failover_that_has_worked_gets_a_line() -> None:
+    found = lines(**tried(address=ONE, was_removed=True, has_passed=True))
+    assert all(each.go for each in found)
+    assert found[-2].evidence == f"{ONE} was removed from a.org, and added again"
 
 
 def on_web2(**change: Any) -> dict[str, Any]:
@@ -46,6 +57,10 @@ def test_a_healthy_site_is_go_and_shows_the_time_of_each_server() -> None:
         (on_wit(problem="HTTP 403"), "of wit failed: HTTP 403"),
         (on_wit(servers=(("ns1", 0.0), ("ns2", None))), "ns2 never"),
         (on_wit(servers=()), "no name server"),
+        (tried("old", address=ONE, has_passed=True), "at a.org was not tried"),
+        (tried(problem="it needs two"), "not tried: it needs two"),
+        (tried(address=ONE, problem="ignored"), f"{ONE} was not removed from a.org: ignored"),
+        (tried(address=ONE, was_removed=True), "not added again to a.org"),
         (on_wit(id="old"), "wit has not answered"),
         ({"dns": replace(WELL.dns, problem="HTTP 401")}, "provider fails: HTTP 401"),
         ({"site": replace(SITE, ttl_s=None)}, "does not manage your DNS"),

@@ -105,6 +105,38 @@ async def test_a_trial_on_real_knot_reports_the_ttl_and_leaves_nothing(
         assert knot.lookup(NAME, "TXT") == ((), None)
 
 
+@pytest.mark.parametrize(
+    "fault", ["", "keeps both", pytest.param("drops both", marks=pytest.mark.slow)]
+)
+async def test_one_node_adds_two_addresses_and_removes_one_although_a_wildcard_answers(
+    fault: str, world: World, tmp_path: Path
+) -> None:
+    class Faulty(Configured):
+        async def remove(self, before: RecordSet, value: str) -> None:
+            doomed = {"keeps both": (), "drops both": before.values}.get(fault, (value,))
+            for each in (value,) if world.now_s else doomed:
+                await super().remove(await self.read(before.name, before.kind), each)
+
+    async def sleep(_: float) -> None:
+        world.now_s += 60
+
+    star = f"*.{ZONE}"
+    with real_knot(tmp_path, free_port(), records=("* 60 A 198.51.100.1",)) as knot:
+        write_private(tmp_path / "dns", knot.secret)
+        duty = world.duty(dict.fromkeys((star, SHOP, ZONE), ZONE))
+        duty.provider = Faulty(Dns(**knot.settings), tmp_path / "dns", WAIT_S)
+        duty.name_servers = lambda: Authoritative((knot.address,), knot.port, answers_s=WAIT_S)
+        duty.tries_addresses, duty.sleep = True, sleep
+        trial = await world.run(duty)
+        said = {"": "", "keeps both": "still has the removed", "drops both": "lacks the test"}
+        assert (said[fault] in trial.problem, bool(trial.problem)) == (True, bool(fault))
+        assert trial.names == (ZONE, star)
+        assert knot.lookup(f"flightmode-test-address.{ZONE}")[0] == ("198.51.100.1",)
+
+        duty.zones, world.now_s = {SHOP: ZONE}, world.now_s + 5
+        assert "a wildcard answers for it" in (await world.run(duty, "2")).problem
+
+
 async def test_each_request_runs_once_also_after_a_restart(world: World) -> None:
     duty = world.duty()
     await duty.work(cast(Any, None))
