@@ -63,29 +63,36 @@ class LexiconApi:
     def _create(self, place: Place, content: str) -> None:
         # For the apex, the library sends an empty label.  A provider that lists "@" wants that.
         listed = () if place.label else (e["name"] for e in self._provider.list_records())
-        wants_at = any(each.startswith("@") and _is_at(place, each) for each in listed)
+        wants_at = any(each.startswith("@.") and _is_at(place, each) for each in listed)
         name = f"@.{place.name}" if wants_at else place.name
         self._provider.create_record(place.kind, name, content)
 
     def _delete(self, place: Place, content: str) -> None:
-        """Delete by a filter that matches nothing else, or by an ID that nothing else has."""
+        """Delete by an exact filter, else by an ID that nothing else has.  Never at another name."""
+
+        def is_own(each: Mapping[str, Any]) -> bool:
+            return each["type"] == place.kind and _is_at(place, each["name"])
 
         def is_doomed(each: Mapping[str, Any]) -> bool:
-            is_same = (each["type"], each["content"]) == (place.kind, content)
-            return is_same and _is_at(place, each["name"])
+            return is_own(each) and each["content"] == content
 
         # A filter may find the apex only in the library's own spelling.  It may also match longer
         # names, or any name for the apex.
-        for prefix in ("",) if place.label else ("", ".", "@."):
-            hit = self._provider.list_records(place.kind, prefix + place.name, content)
+        fitting = None
+        for name in (
+            (place.name,) if place.label else (place.name, f".{place.name}", f"@.{place.name}")
+        ):
+            hit = self._provider.list_records(place.kind, name, content)
             if hit and all(map(is_doomed, hit)):
-                self._provider.delete_record(None, place.kind, prefix + place.name, content)
+                self._provider.delete_record(None, place.kind, name, content)
                 return
+            fitting = name if hit and all(map(is_own, hit)) else fitting
         # Some providers give one ID to all values of a name, or even to all its types.
         listed = self._provider.list_records()
         others = {each.get("id") for each in listed if not is_doomed(each)}
-        for id in {each.get("id") for each in listed if is_doomed(each)} - others - {None, ""}:
-            self._provider.delete_record(id, place.kind, place.name, content)
+        ids = {each.get("id") for each in listed if is_doomed(each)} - others - {None, ""}
+        for id in ids or ([None] if fitting else []):
+            self._provider.delete_record(id, place.kind, fitting or place.name, content)
 
     async def _change(
         self,

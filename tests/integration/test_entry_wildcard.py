@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, cast
 
@@ -14,6 +15,8 @@ from flightmode.api.state.entries import Entries
 from flightmode.config import parse
 from flightmode.config.site import CA_SECRET, DNS_SECRET
 from flightmode.daemon import entry_duties as wiring
+from flightmode.errors import DutyLost
+from flightmode.model.entry import Wishes
 from flightmode.pki import write_private
 from flightmode.store.entry_records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -58,7 +61,9 @@ async def test_a_customer_s_subdomain_gets_addresses_a_certificate_and_a_failove
             async def work() -> tuple[str, ...]:
                 """Run one round of everything, and return the addresses that a customer gets."""
                 for name in ("dns", "certificate"):
-                    await nodes[0][name].work(cast(Any, None))
+                    # These rounds may follow so fast that they share a look at etcd.
+                    with suppress(DutyLost):
+                        await nodes[0][name].work(cast(Any, None))
                 await api.refresh()
                 for controller in bed.controllers.values():
                     if orders := api.orders_for(await controller.step()):
@@ -80,6 +85,24 @@ async def test_a_customer_s_subdomain_gets_addresses_a_certificate_and_a_failove
                 url, host = f"http://{both[0]}:{site.http_port}/a", {"Host": CUSTOMER}
                 async with bed.session.get(url, headers=host, allow_redirects=False) as reply:
                     assert reply.headers["Location"] == f"https://{CUSTOMER}:{site.https_port}/a"
+
+                async def count_healthy() -> int:
+                    await work()
+                    probes = (await records.read()).probes
+                    return sum(look.is_healthy for each in probes for look in each.looks)
+
+                await until(count_healthy, equals=4)
+                stored = (await records.read()).wishes
+                assert await records.replace(stored, Wishes(trial="1"))
+
+                async def try_dns() -> list[str]:
+                    await nodes[0]["dns-trial"].work(cast(Any, None))
+                    await work()
+                    ledger = (await records.read()).dns.value
+                    return [each.problem or each.name for each in ledger.trials if each.has_ended]
+
+                await until(try_dns, equals=[each for each in (ZONE, STAR) if each in domains])
+                assert {knot.lookup(each)[0] for each in domains} == {both}
 
                 # The probes verify the certificate by now, and only then is web2 a spare.
                 bed.entries["web1"].stop()

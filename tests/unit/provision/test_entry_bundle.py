@@ -148,6 +148,18 @@ def test_logs_says_where_an_entry_s_log_is(site: Path, capsys: pytest.CaptureFix
     assert "choose from: ams, fra" in ran.error["message"]
 
 
+def test_check_warns_of_a_private_authority_and_accepts_an_untested_provider(
+    site: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    site.write_text(
+        site.read_text().replace('"rfc2136"', '"namecom"').replace('server = "127.0.0.1"', "")
+    )
+    write_private(site.parent / "secrets/dns", "token")
+    ran = flightmode(capsys, "check", "--config", site)
+    assert (ran.status, '"namecom" is not tested' in ran.out) == (0, True)
+    assert "no public authority has signed" in ran.out
+
+
 def test_nodes_trust_the_old_and_the_new_private_certificate_and_get_no_key(site: Path) -> None:
     path = site.parent / "secrets/entry-certificate"
     (site.parent / "secrets/entry-ca").unlink()
