@@ -6,6 +6,7 @@ such a name, and the library then lists that record as if it were the right one.
 
 from collections.abc import Sequence
 from itertools import count
+from typing import Any
 
 from flightmode.dns.checked import Steps
 from flightmode.dns.lexicon_apis import LexiconApi
@@ -17,7 +18,7 @@ class Scaleway(LexiconApi):
     """The `Api` of Scaleway.  It names a record by its label, which is empty at the apex."""
 
     async def find(self, place: Place) -> Sequence[Record]:
-        listed = {}
+        listed: dict[str, Any] = {}
         for page in count(1):
             query = {"page": page, "page_size": 100}
             answer = await self._do(self._provider._get, self._provider._records_url(), query)

@@ -14,6 +14,7 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import ExtensionOID
 
 from flightmode.errors import SiteCertificateInvalid
 
@@ -33,9 +34,7 @@ def find_pin(pem: bytes, host: str, roots: str) -> bytes:
         return b""
     leaf = x509.load_pem_x509_certificate(pem)
     # Only public authorities enter their certificates into the logs of Certificate Transparency.
-    if any(
-        e.oid == x509.ExtensionOID.PRECERT_SIGNED_CERTIFICATE_TIMESTAMPS for e in leaf.extensions
-    ):
+    if any(e.oid == ExtensionOID.PRECERT_SIGNED_CERTIFICATE_TIMESTAMPS for e in leaf.extensions):
         raise SiteCertificateInvalid(
             f"browsers would refuse this certificate of a public authority ({why}). Add its chain "
             "to the file, as in fullchain.pem. If it is a test authority, put its root into the "

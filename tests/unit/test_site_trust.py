@@ -86,12 +86,15 @@ def test_only_the_latest_pins_are_kept() -> None:
 
 
 def test_a_public_certificate_without_its_chain_is_refused() -> None:
-    oid, empty_list = x509.ExtensionOID.PRECERT_SIGNED_CERTIFICATE_TIMESTAMPS, b"\x04\x02\x00\x00"
+    oid, empty_list = (
+        x509.oid.ExtensionOID.PRECERT_SIGNED_CERTIFICATE_TIMESTAMPS,
+        b"\x04\x02\x00\x00",
+    )
     with pytest.raises(SiteCertificateInvalid, match="Add its chain"):
         find_pin(sign_itself(x509.UnrecognizedExtension(oid, empty_list)), HOST, "")
 
 
 def test_a_certificate_that_is_only_for_clients_is_refused() -> None:
-    usage = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.CLIENT_AUTH])
+    usage = x509.ExtendedKeyUsage([x509.oid.ExtendedKeyUsageOID.CLIENT_AUTH])
     with pytest.raises(SiteCertificateInvalid, match="Get one for a web server"):
         find_pin(sign_itself(usage), HOST, "")
