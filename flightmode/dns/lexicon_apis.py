@@ -68,7 +68,7 @@ class LexiconApi:
         self._provider.create_record(place.kind, name, content)
 
     def _delete(self, place: Place, content: str) -> None:
-        """Delete by an exact filter, else by an ID that nothing else has.  Never at another name."""
+        """Delete by an exact filter, or by an ID that nothing else has.  Never at another name."""
 
         def is_own(each: Mapping[str, Any]) -> bool:
             return each["type"] == place.kind and _is_at(place, each["name"])

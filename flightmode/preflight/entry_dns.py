@@ -107,8 +107,12 @@ def _of_records(entry: SiteFacts, records: RecordSet) -> Iterator[Finding]:
         )
         yield lacks.RecordsWrong.found(text)
     waiting = {each.address for each in seen.dns.ejections if each.is_out}
+    # `preflight` must not fail by its own trial, which a node may still see under way.
+    tried = {e.address for e in seen.dns.trials if e.name == name and not e.has_ended} - waiting
     for each in entry.health.values():
         is_wanted = each.works and each.machine not in seen.wishes.withdrawn
+        if records.values and each.address in tried:
+            continue
         if (
             is_wanted
             and kind_of(each.address) == records.kind

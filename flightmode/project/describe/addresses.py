@@ -5,6 +5,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from flightmode.model.entry import is_wildcard
 from flightmode.project.describe.description import Description
 from flightmode.project.describe.variables import Variable
 
@@ -150,6 +151,7 @@ def describe_site(
 ) -> None:
     """Tell the application its own names."""
     origins = [f"https://{each}" for each in domains]
+    host = min(domains, key=is_wildcard, default="").removeprefix("*.")
     for each in variables if domains else ():
         names = f"{each.name} {each.setting}"
         is_local = re.match(r"https?://(localhost|127\.0\.0\.1)", each.default or "")
@@ -161,15 +163,15 @@ def describe_site(
             found.environment[each.name] = _join_list(each, origins)
         elif re.fullmatch(_SITE_URL, each.name) or (each.name == "FRONTEND_HOST" and is_local):
             if is_local or not each.default:
-                found.environment[each.name] = origins[0]
+                found.environment[each.name] = f"https://{host}"
         elif _is_local_server_name(each):
-            found.environment[each.name] = domains[0].removeprefix("*.")
+            found.environment[each.name] = host
             found.safeguards[each.name] = "Flask takes localhost as the site's name"
         elif re.fullmatch(r"(SESSION|CSRF)_COOKIE_SECURE", each.setting):
             if secure := {"False": "True", "false": "true", "0": "1"}.get(each.default or ""):
                 found.environment[each.name] = secure
         elif re.fullmatch(_SITE_NAME, each.name):
-            found.environment[each.name] = origins[0] if is_local else domains[0]
+            found.environment[each.name] = f"https://{host}" if is_local else host
 
 
 def _is_local_server_name(variable: Variable) -> bool:

@@ -47,7 +47,8 @@ def find_django_dangers(
         names = list_texts(hosts[1])
         is_fixed = len(names) == len(hosts[1].elts) and all(map(read_constant, hosts[1].elts))
         if is_fixed and not any(_allows_host(each, domains[0]) for each in names):
-            yield f'{_locate(django, "ALLOWED_HOSTS")} refuses your site. Add "{domains[0]}".'
+            pattern = domains[0].lstrip("*")
+            yield f'{_locate(django, "ALLOWED_HOSTS")} refuses your site. Add "{pattern}".'
 
 
 def _is_debug_unclear(django: DjangoProject) -> bool:

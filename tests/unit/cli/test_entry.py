@@ -15,7 +15,7 @@ from flightmode.api.state.evidence import Inbox
 from flightmode.cli.entry_report import entry_view
 from flightmode.cli.show import out
 from flightmode.errors import NodeUnreachable
-from flightmode.model.entry import AppState, DnsLedger, Drain, Trial, Wishes
+from flightmode.model.entry import AppState, DnsLedger, Drain, FailoverTrial, Trial, Wishes
 from flightmode.model.entry_overview import EntryOverview
 from flightmode.operations.clients.api import Answer, Cluster
 from flightmode.operations.entry import nodes
@@ -50,6 +50,8 @@ class World:
     """What web1 handles at each look after a drain.  The last number stays."""
     meddle: Callable[[Wishes], Wishes] = lambda wishes: wishes
     dns: DnsLedger = field(default_factory=lambda: ledger(ONE, TWO))
+    failover: list[FailoverTrial] = field(default_factory=list)
+    """Its state at each look after the test records.  The last one stays."""
     dies_at_post: str = ""
     dead: set[str] = field(default_factory=set)
     lacks: str = ""
@@ -96,12 +98,17 @@ class World:
             told = report(name, app, obeys=stored.revision, in_maintenance=on)
             self.entries.hear(*heard(told, ago_s=0))
         dns = ledger(TWO, removed_ago_s=60) if wishes.withdrawn else self.dns
+        if self.failover and len(state.trials) == len(NODES):
+            trial = self.failover.pop(0) if self.failover[1:] else self.failover[0]
+            dns = replace(dns, trials=(replace(trial, id=wishes.trial),))
         await self.records.replace(state.dns, dns)
         for each in () if state.probes else probes():
             await self.records.publish(each)
         tried = {each.node for each in state.trials if each.id == wishes.trial}
         for node in sorted({*NODES} - tried)[:1] if wishes.trial else ():
-            await self.records.publish(Trial(node, wishes.trial, servers=(("ns1", 1.5),)))
+            names = tuple(each.name for each in self.failover[:1] if node == "ams")
+            servers = (("ns1", 1.5),)
+            await self.records.publish(Trial(node, wishes.trial, servers=servers, names=names))
         await self.entries.refresh()
 
 
@@ -215,6 +222,12 @@ def test_preflight_waits_for_each_node_s_test_record(world: World) -> None:
     checks: list[Any] = world.types("preflight", "--json").json["checks"]
     (line,) = (each for each in checks if each["name"] == "entry")
     assert (line["go"], line["remedy"]) == (False, "flightmode upgrade")
+
+
+def test_preflight_waits_until_the_address_is_back_at_the_bare_domain(world: World) -> None:
+    removed = FailoverTrial("", "example.org", ONE, was_removed=True)
+    world.failover = [*[removed] * 12, replace(removed, has_passed=True)]
+    assert f"{ONE} was removed from example.org, and added again" in world.types("preflight").out
 
 
 def test_a_flight_guards_the_changes_and_its_report_has_those_of_dns(world: World) -> None:

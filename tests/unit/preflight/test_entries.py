@@ -5,7 +5,15 @@ from dataclasses import replace
 import pytest
 
 from flightmode.api.routes.status import without_names
-from flightmode.model.entry import Certificate, DnsChange, DnsLedger, Look, RecordSet, Wishes
+from flightmode.model.entry import (
+    Certificate,
+    DnsChange,
+    DnsLedger,
+    FailoverTrial,
+    Look,
+    RecordSet,
+    Wishes,
+)
 from flightmode.model.server import Run
 from tests.house.typable import is_a_command
 from tests.unit.preflight.sites import A1, A2, DAY_S, DOMAIN, SHOP, Shop
@@ -259,3 +267,11 @@ def test_a_machine_that_has_missed_a_deploy_is_not_to_be_undrained() -> None:
     (found,) = (each for each in shop.status().findings if each.code == "FM755")
     assert "has missed a deploy" in found.what
     assert found.remedy == "flightmode provision"
+
+
+def test_an_address_is_not_missed_while_preflight_has_it_out() -> None:
+    def is_missed(trial: FailoverTrial) -> bool:
+        return not SHOP.publishes(A2).dns(trials=(trial,)).status().green
+
+    out = FailoverTrial("1", DOMAIN, A1, was_removed=True)
+    assert (is_missed(out), is_missed(replace(out, problem="HTTP 500"))) == (False, True)

@@ -2,6 +2,8 @@
 
 import pytest
 
+from flightmode.project.describe.project import describe_project
+from flightmode.project.files import Project
 from tests.unit.project.describe.shapes import DJANGO, FASTAPI, FLASK, describe
 
 SETTINGS = "site_/settings.py"
@@ -132,3 +134,9 @@ def test_fastapi_in_a_workspace_with_a_front_end_and_a_committed_env_file() -> N
         "command": "cd ../frontend && bun install --frozen-lockfile && VITE_API=/v1 bun run build",
         "output": "app/web",
     }
+
+
+def test_a_wildcard_is_an_allowed_host_but_not_the_site_s_address() -> None:
+    project = Project({path: text.encode() for path, text in DJANGO.items()}, ".")
+    found = describe_project(project, ("*.a.test", "a.test")).environment
+    assert (found["HOSTS"], found["SITE_ROOT"]) == (".a.test a.test", "https://a.test")
