@@ -2,7 +2,7 @@
 
 Providers spell these two names in their own ways, so no test record can stand in for them.  A
 made-up address would mislead customers there.  So the trial removes one entry's address while
-another entry serves.  The ordinary rule then adds it again, whoever holds the duty by then.
+another entry serves.  The ordinary rule then adds it again, on any node that holds the duty.
 """
 
 from collections.abc import Iterable, Mapping

@@ -9,10 +9,10 @@ from typing import Any, cast
 import pytest
 
 from bench.ports import free_port
-from chaos.knot import ZONE, real_knot
-from chaos.pebble import real_pebble
+from chaos.knot import ZONE, Knot, real_knot
+from chaos.pebble import Pebble, real_pebble
 from flightmode.api.state.entries import Entries
-from flightmode.config import parse
+from flightmode.config import Config, parse
 from flightmode.config.site import CA_SECRET, DNS_SECRET
 from flightmode.daemon import entry_duties as wiring
 from flightmode.errors import DutyLost
@@ -20,7 +20,7 @@ from flightmode.model.entry import Wishes
 from flightmode.pki import write_private
 from flightmode.store.entry_records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
-from tests.integration.entry_bed import bed_of
+from tests.integration.entry_bed import Bed, bed_of
 from tests.unit.config.test_entry_rules import with_entry
 from tests.wait import until
 
@@ -28,6 +28,54 @@ pytestmark = pytest.mark.slow
 
 STAR, CUSTOMER, CHALLENGE = f"*.{ZONE}", f"alice.{ZONE}", f"_acme-challenge.{ZONE}"
 FOREIGN = '"of another program"'
+
+
+class Cluster:
+    """The duties of two stewards, and an API that hands their records to the entries."""
+
+    def __init__(self, config: Config, bed: Bed, knot: Knot, pebble: Pebble) -> None:
+        self._bed, self._knot, self._pebble = bed, knot, pebble
+        site, store = bed.entries.site, MemoryStore(MemoryCluster())
+        self._records = EntryRecords(store, config.cluster.name)
+        self._api = Entries(site, self._records, time.monotonic, time.time)
+        self._nodes = [
+            {each.name: each for each in wiring.entry_duties(config, site, node, store)}
+            for node in ("ams", "fra")
+        ]
+
+    async def probe(self) -> None:
+        await asyncio.gather(*(each["entry-probes"].work(cast(Any, None)) for each in self._nodes))
+
+    async def work(self) -> tuple[str, ...]:
+        """Run one round of everything, and return the addresses that a customer gets."""
+        for name in ("dns-trial", "dns", "certificate"):
+            # These rounds may follow so fast that they share a look at etcd.
+            with suppress(DutyLost):
+                await self._nodes[0][name].work(cast(Any, None))
+        await self._api.refresh()
+        for controller in self._bed.controllers.values():
+            if orders := self._api.orders_for(await controller.step()):
+                controller.take(orders)
+        return self._knot.lookup(CUSTOMER)[0]
+
+    async def visit(self, machine: str) -> int:
+        await self.work()
+        more: Any = {"ssl": self._pebble.trust(), "server_hostname": CUSTOMER}
+        url, host = self._bed.url(machine, "/"), {"Host": CUSTOMER}
+        async with self._bed.session.get(url, headers=host, **more) as reply:
+            return reply.status
+
+    async def count_healthy(self) -> int:
+        await self.work()
+        probes = (await self._records.read()).probes
+        return sum(look.is_healthy for each in probes for look in each.looks)
+
+    async def try_dns(self) -> list[str]:
+        """Ask for the trial of `preflight`.  Return the names that have passed, or the problems."""
+        await self._records.replace((await self._records.read()).wishes, Wishes(trial="1"))
+        await self.work()
+        ledger = (await self._records.read()).dns.value
+        return [each.problem or each.name for each in ledger.trials if each.has_ended]
 
 
 @pytest.mark.parametrize("domains", [(STAR, ZONE, f"www.{ZONE}"), (STAR,)], ids=["three", "alone"])
@@ -45,72 +93,29 @@ async def test_a_customer_s_subdomain_gets_addresses_a_certificate_and_a_failove
         places = type("Places", (), {"secrets_dir": tmp_path})
         monkeypatch.setattr(wiring, "locations_of", lambda *_: places)
         toml = with_entry(domains=domains, acme_directory=pebble.directory, dns=knot.settings)
-        config, store = parse(toml), MemoryStore(MemoryCluster())
-        records = EntryRecords(store, config.cluster.name)
-        async with bed_of(tmp_path, 2, **options) as bed:
+        async with bed_of(tmp_path, 2, None, **options) as bed:
             site, both = bed.entries.site, tuple(each.address for each in bed.entries)
-            api = Entries(site, records, time.monotonic, time.time)
-            nodes = [
-                {each.name: each for each in wiring.entry_duties(config, site, node, store)}
-                for node in ("ams", "fra")
-            ]
-            probing = [
-                asyncio.ensure_future(e["entry-probes"].work(cast(Any, None))) for e in nodes
-            ]
-
-            async def work() -> tuple[str, ...]:
-                """Run one round of everything, and return the addresses that a customer gets."""
-                for name in ("dns", "certificate"):
-                    # These rounds may follow so fast that they share a look at etcd.
-                    with suppress(DutyLost):
-                        await nodes[0][name].work(cast(Any, None))
-                await api.refresh()
-                for controller in bed.controllers.values():
-                    if orders := api.orders_for(await controller.step()):
-                        controller.take(orders)
-                return knot.lookup(CUSTOMER)[0]
-
-            async def visit(machine: str) -> int:
-                await work()
-                more: Any = {"ssl": pebble.trust(), "server_hostname": CUSTOMER}
-                url, host = bed.url(machine, "/"), {"Host": CUSTOMER}
-                async with bed.session.get(url, headers=host, **more) as reply:
-                    return reply.status
-
+            cluster = Cluster(parse(toml), bed, knot, pebble)
+            probing = asyncio.ensure_future(cluster.probe())
             try:
-                await until(work, equals=both)
-                await until(lambda: visit("web1"), equals=200, not_yet=OSError)
-                await until(lambda: visit("web2"), equals=200, not_yet=OSError)
+                await until(cluster.work, equals=both)
+                await until(lambda: cluster.visit("web1"), equals=200, not_yet=OSError)
+                await until(lambda: cluster.visit("web2"), equals=200, not_yet=OSError)
                 assert (pebble.orders(), knot.lookup(CHALLENGE, "TXT")[0]) == (1, (FOREIGN,))
                 url, host = f"http://{both[0]}:{site.http_port}/a", {"Host": CUSTOMER}
                 async with bed.session.get(url, headers=host, allow_redirects=False) as reply:
                     assert reply.headers["Location"] == f"https://{CUSTOMER}:{site.https_port}/a"
 
-                async def count_healthy() -> int:
-                    await work()
-                    probes = (await records.read()).probes
-                    return sum(look.is_healthy for each in probes for look in each.looks)
-
-                await until(count_healthy, equals=4)
-                stored = (await records.read()).wishes
-                assert await records.replace(stored, Wishes(trial="1"))
-
-                async def try_dns() -> list[str]:
-                    await nodes[0]["dns-trial"].work(cast(Any, None))
-                    await work()
-                    ledger = (await records.read()).dns.value
-                    return [each.problem or each.name for each in ledger.trials if each.has_ended]
-
-                await until(try_dns, equals=[each for each in (ZONE, STAR) if each in domains])
+                await until(cluster.count_healthy, equals=4)
+                await until(cluster.try_dns, equals=[e for e in (ZONE, STAR) if e in domains])
                 assert {knot.lookup(each)[0] for each in domains} == {both}
 
                 # The probes verify the certificate by now, and only then is web2 a spare.
                 bed.entries["web1"].stop()
                 del bed.controllers["web1"]
-                await until(work, equals=both[1:])
-                await work()
+                await until(cluster.work, equals=both[1:])
+                await cluster.work()
                 assert {knot.lookup(each)[0] for each in domains} == {both[1:]}
             finally:
-                for each in probing:
-                    each.cancel()
-                await asyncio.wait(probing)
+                probing.cancel()
+                await asyncio.wait([probing])
