@@ -68,10 +68,11 @@ class Bed:
     base: Path
     machines: dict[str, Scratch]
     news: list[News]
+    toml: str = TOML
 
     @property
     def deploys(self) -> Deploys:
-        here = ClusterDir(parse(TOML, name="it"), self.base / "flightmode.toml")
+        here = ClusterDir(parse(self.toml, name="it"), self.base / "flightmode.toml")
         return Deploys(here, self.news.append, connect=self.connect)
 
     async def connect(self, _: ClusterDir, name: str) -> Remote:
@@ -163,6 +164,39 @@ async def test_a_project_is_built_migrated_taken_back_and_rolled_back(bed: Bed) 
     assert (await bed.deploys.rollback()).release == first.release
     assert bed.pages == {f"one {UID}"}
     assert (bed.base / "shared/migrations").read_text() == "\n" * 3
+
+
+async def test_static_files_outlast_deploys_a_new_machine_and_a_rollback(bed: Bed) -> None:
+    def read_served() -> list[dict[str, str]]:
+        folders = (each.root / "static/served/s" for each in bed.machines.values())
+        return [{path.name: path.read_text() for path in each.iterdir()} for each in folders]
+
+    def describe(name: str) -> dict[str, str]:
+        return {"text": name, "web.py": WEB, f"files/{name}": "", "files/same": name}
+
+    async def provision() -> list[str]:
+        return await catch_up(bed.deploys.here, report=bed.news.append, connect=bed.connect)
+
+    await bed.deploy(describe("a") | {"requirements.txt": "hats", "migrate.sh": ""})
+    bed.toml += 'static."/s/" = "files"\n'
+    assert (await provision(), read_served()) == ([], [{"a": "", "same": "a"}] * 2)
+    (bed.base / "shop/files/a").unlink()
+    await bed.deploy(describe("b"))
+    (bed.base / "shop/files/b").unlink()
+    with pytest.raises(ReleaseUnhealthy):
+        await bed.deploy(describe("c") | {"web.py": "import caps"})
+    of_all = dict.fromkeys("abc", "")
+    assert read_served() == [of_all | {"same": "b"}] * 2
+
+    new = bed.machines["fra"]
+    new.sh(f"systemctl stop; cd {new.root}; rm -r archives built current *.json releases static")
+    assert (await provision(), read_served()) == (["fra"], [of_all | {"same": "b"}] * 2)
+    await bed.deploys.rollback()
+    assert read_served() == [of_all | {"same": "a"}] * 2
+    bed.toml = bed.toml.replace('"files"', '"other"')
+    with pytest.raises(BuildFailed, match=r'(?s)no folder "other".*No machine was switched') as e:
+        await bed.deploy(describe("d"))
+    print("RES", e.value, e.value.hint_text, bed.news)
 
 
 async def test_a_migration_runs_on_alone_and_once_when_its_deploy_is_gone(bed: Bed) -> None:
