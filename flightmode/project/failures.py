@@ -12,6 +12,7 @@ from flightmode.project.stale_locks import RENEW
 NO_PYTHON: Final = "no Python could be installed for"
 CHANGES_LOCK: Final = "app.python_packages would change the installed version of"
 LACKS_EXTRA: Final = "pylock.toml lacks something that pyproject.toml asks for"
+NO_STATIC_FOLDER: Final = "the project has no static folder"
 OLD_RUN_SCRIPT: Final = "this machine was set up by a Flightmode that knows no uv workspaces"
 """The build's own script prints these four."""
 
@@ -85,6 +86,10 @@ def explain_build(output: str, package_list: str) -> Explanation:
     edit = RENEW.get(package_list, edit)
     if OLD_RUN_SCRIPT in output:
         return Explanation(OLD_RUN_SCRIPT, "Bring it up to date.", "flightmode provision")
+    if output.startswith(NO_STATIC_FOLDER):
+        remedy = "Commit it, let `app.build` make it, or correct [app.static]."
+        remedy += " A link out of the project does not count."
+        return Explanation(output, remedy, "sensible-editor flightmode.toml")
     if re.search(r"the disk of \S+ (is full|has \d+ MB free)", text):
         return Explanation(output.splitlines()[-1], "Free some space there.", "flightmode status")
     if wanted := _search((rf"^{NO_PYTHON} (.+)",), output):

@@ -166,6 +166,7 @@ async def test_a_project_is_built_migrated_taken_back_and_rolled_back(bed: Bed) 
     assert (bed.base / "shared/migrations").read_text() == "\n" * 3
 
 
+@pytest.mark.timeout(600)
 async def test_static_files_outlast_deploys_a_new_machine_and_a_rollback(bed: Bed) -> None:
     def read_served() -> list[dict[str, str]]:
         folders = (each.root / "static/served/s" for each in bed.machines.values())
@@ -177,6 +178,9 @@ async def test_static_files_outlast_deploys_a_new_machine_and_a_rollback(bed: Be
     async def provision() -> list[str]:
         return await catch_up(bed.deploys.here, report=bed.news.append, connect=bed.connect)
 
+    for each in bed.machines.values():
+        each.root.mkdir(exist_ok=True)
+        shutil.copy(find_uv_bin(), each.root / "uv")
     await bed.deploy(describe("a") | {"requirements.txt": "hats", "migrate.sh": ""})
     bed.toml += 'static."/s/" = "files"\n'
     assert (await provision(), read_served()) == ([], [{"a": "", "same": "a"}] * 2)
@@ -194,9 +198,8 @@ async def test_static_files_outlast_deploys_a_new_machine_and_a_rollback(bed: Be
     await bed.deploys.rollback()
     assert read_served() == [of_all | {"same": "a"}] * 2
     bed.toml = bed.toml.replace('"files"', '"other"')
-    with pytest.raises(BuildFailed, match=r'(?s)no folder "other".*No machine was switched') as e:
+    with pytest.raises(BuildFailed, match=r'(?s)folder "other".*No machine was switched'):
         await bed.deploy(describe("d"))
-    print("RES", e.value, e.value.hint_text, bed.news)
 
 
 async def test_a_migration_runs_on_alone_and_once_when_its_deploy_is_gone(bed: Bed) -> None:

@@ -13,6 +13,7 @@ from flightmode.operations.app.machines import LONG_S, Machines, on_each, output
 from flightmode.operations.app.static_catalog import StaticInventory, merge_catalogs
 from flightmode.operations.app.static_scripts import call_store, find_setting
 from flightmode.operations.local.progress import Caution
+from flightmode.project.failures import NO_STATIC_FOLDER
 from flightmode.store import codec
 
 
@@ -93,9 +94,7 @@ class StaticFiles:
             text = f"Not served: {outside[0]!r}{more}. A link must stay inside its static folder"
             self.machines.report(Caution(f"{text}, so let the build copy these files."))
         return {
-            name: f'app.static: the project has no folder "{self._folders[prefix]}" for {prefix} '
-            "after the build. A link out of the project does not count.\n"
-            "Commit the folder, let `app.build` make it, or correct [app.static]."
+            name: f'{NO_STATIC_FOLDER} "{self._folders[prefix]}" for {prefix} after the build'
             for name, each in found.items()
             for prefix in each.missing[:1]
         }
@@ -129,8 +128,8 @@ class StaticFiles:
             f"cat {entry_settings.DIRECTORY}/{entry_settings.SETTINGS}"
         )
         # Without the file, the machine has no entry.
-        known = json.loads(ran.out)["site"].get("static", ()) if ran.status == 0 else self._folders
-        if unknown := [each for each in self._folders if each not in known]:
+        unknown = [each for each in self._folders if json.dumps(each) not in ran.out]
+        if unknown and ran.status == 0:
             text = f"The entry of {name} does not serve {unknown[0]} yet."
             self.machines.report(Caution(f"{text} Run `flightmode provision`."))
 

@@ -12,7 +12,7 @@ from flightmode.config.app import app_machines
 from flightmode.config.cache import cache_clients
 from flightmode.config.site import entry_machines
 from flightmode.errors import NoEntry, RequestWrong
-from flightmode.model import cache
+from flightmode.model import cache, nginx
 from flightmode.model.member import NodeKind
 from flightmode.operations.logs import postgres_file
 from flightmode.provision.desired import AGENT, ETCD, FENCE, PROXY, STEWARD
@@ -62,7 +62,7 @@ def find_source(config: Config, name: str, worker: str | None = None) -> LogSour
         "fence": (databases, (FENCE,)),
         "postgres": (databases, ()),
         "proxy": (proxies or databases, (PROXY,)),
-        "entry": (entry_machines(config), (HAPROXY, CONTROLLER)),
+        "entry": (entry_machines(config), (nginx.UNIT, HAPROXY, CONTROLLER)),
         "cache": (caches, (cache.SERVER, cache.SENTINEL, cache.PROXY)),
         "jobs": (apps if config.jobs else (), ()),
     }[name]

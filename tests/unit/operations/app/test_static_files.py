@@ -102,12 +102,12 @@ async def test_a_missing_folder_fails_a_deploy_and_no_rollback(
     monkeypatch.setattr(StaticFiles, "_collect", collect)
     monkeypatch.setattr(StaticFiles, "_distribute", distribute)
     for _ in range(2):
-        with pytest.raises(BuildFailed, match='no folder "files" for /s/'):
+        with pytest.raises(BuildFailed, match=r'(?s)no static folder "files" for /s/.*Commit it'):
             await site.deploy("c")
         assert ("migrate" in site.story, site.releases) == (False, ["b", "b"])
     await site.deploys().rollback()
     assert (site.events[0], site.releases) == ("share", ["a", "a"])
-    assert 'no folder "files"' in site.cautions
+    assert 'no static folder "files"' in site.cautions
 
 
 def test_no_dot_file_and_nothing_outside_the_folder_is_collected(tmp_path: Path) -> None:
