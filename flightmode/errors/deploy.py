@@ -33,7 +33,7 @@ class MigrationFailed(ProvisionError):
 
     code = "FM823"
     exit_status = 65
-    hint = "git diff --stat HEAD~"
+    hint = "git show --stat"
 
 
 class ReleaseUnhealthy(ProvisionError):

@@ -25,7 +25,7 @@ RENEW: Final = {
     "Pipfile.lock": "pipenv lock",
     "pylock.toml": "uv pip compile pyproject.toml -o pylock.toml",
 }
-"""The command that writes each lock anew."""
+"""The command that renews each lock."""
 _LINUX: Final = {"sys_platform": "linux", "platform_system": "Linux", "os_name": "posix"}
 
 
@@ -109,7 +109,7 @@ def _find_staleness(
             return "; ".join(find_unmet(wanted, versions, python)[:3])
         written = metadata["content_hash"].removeprefix("sha256:")
         hashes = _hash_for_pdm(root.read_toml("pyproject.toml"))
-    return "" if written in hashes else "its packages have changed since"
+    return "" if written in set(hashes) else "its packages have changed since"
 
 
 def _hash(value: object, *, is_compact: bool = False) -> str:

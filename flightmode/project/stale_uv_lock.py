@@ -53,7 +53,8 @@ def find_changes(root: Project, minors: Iterable[int]) -> list[str]:
             changed.add(name)
             continue
         tables = (top, find_table(document, "tool", "uv"))
-        sources = {canonicalize_name(n): s for t in tables for n, s in t.get("sources", {}).items()}
+        named = (each for table in tables for each in table.get("sources", {}).items())
+        sources: Table = {canonicalize_name(package): source for package, source in named}
         pairs = list(_pair_lists(document, find_table(own.get(name, {}), "metadata"), lock))
         if directory == "." and not root.has("uv.toml"):
             for kind in ("override", "constraint"):

@@ -1,17 +1,26 @@
 """Tests the shell around a build.  tests/integration/test_build.py has the real installers."""
 
+import io
 import subprocess
+import tarfile
 from pathlib import Path
 
 import pytest
 
+from flightmode.errors import BuildFailed
 from flightmode.model.app import PRODUCTION
 from flightmode.operations.app import scripts
+from flightmode.operations.app.archive import read_plan
+from flightmode.operations.app.commit import pack
 from flightmode.operations.app.install_scripts import install_packages
+from flightmode.operations.app.machines import Machines
 from flightmode.operations.app.user_shell import wrap_command
 from flightmode.project.build_plan import plan_build
+from tests.unit.operations.app.projects import commit
 from tests.unit.operations.app.scratch import Scratch
+from tests.unit.operations.app.two_machines import Site
 from tests.unit.project.samples import make_project, read_sample
+from tests.unit.project.test_failures import TOO_OLD
 
 
 @pytest.mark.parametrize("signals", ["", "trap '' PIPE;"], ids=["default", "as under systemd"])
@@ -50,5 +59,30 @@ def test_a_python_stays_while_a_kept_release_names_it(tmp_path: Path) -> None:
         ("pylock", "-r pylock.toml"),
     ],
 )
-def test_no_installer_may_write_the_lock_anew(tool: str, words: str) -> None:
+def test_no_installer_may_renew_the_lock(tool: str, words: str) -> None:
     assert f"{words}\n" in install_packages("/app", plan_build(make_project(read_sample(tool))))
+
+
+def test_an_archive_of_an_older_flightmode_is_built_as_it_was() -> None:
+    written = io.BytesIO()
+    with tarfile.open(fileobj=written, mode="w:gz") as archive:
+        archive.addfile(tarfile.TarInfo("poetry.lock"))
+    assert read_plan(written.getvalue()) is None
+    assert "-r requirements.txt" in install_packages(PRODUCTION, None)
+
+
+async def test_a_build_takes_the_python_that_its_packages_need_and_names_a_failure(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    attempt = Machines.attempt
+
+    async def fail_build(machines: Machines, name: str, script: str) -> str:
+        if "--unit=flightmode-build" not in script:
+            return await attempt(machines, name, script)
+        return "you need a C compiler" + "\nmore" * 50 if "==3.12.*" in script else TOO_OLD
+
+    monkeypatch.setattr(Machines, "attempt", fail_build)
+    commit(tmp_path, {"requirements.txt": "django==6.1"})
+    with pytest.raises(BuildFailed, match=r"^FM822.*lacks the compiler") as failed:
+        await site.deploys().commit(pack(tmp_path, "HEAD", site.here.config.app))
+    assert failed.value.hint_text == "flightmode provision"
