@@ -38,7 +38,8 @@ def install_tools(root: str, plan: BuildPlan | None, mirror: str | None) -> str:
 python={SYSTEM_PYTHON}"""
     ]
     if plan and plan.needs_git:
-        lines.append(f"command -v git >/dev/null || {install_command(['git'])} >/dev/null")
+        quietly = f'said=$({install_command(["git"])} 2>&1) || {{ echo "$said"; exit 1; }}'
+        lines.append(f"command -v git >/dev/null || {quietly}")
     if plan and plan.python.specifier:
         lines.append(_install_python(root, plan.python, mirror))
     return "\n".join(lines)

@@ -189,10 +189,10 @@ class Rollout:
         config = self.machines.config
         host, login = (config.nodes.get(name) or config.provision.apps[name]).host, config.provision
         port = ["-p", str(login.ssh_port)] if login.ssh_port != 22 else []
+        key = ["-i", str(login.ssh_key)] if login.ssh_key else []
         sudo = [] if login.ssh_user == "root" else ["sudo"]
-        return join(
-            ["ssh", *port, f"{login.ssh_user}@{host}", *sudo, "cat", self.machines.instance.log]
-        )
+        log = self.machines.instance.log
+        return join(["ssh", *port, *key, f"{login.ssh_user}@{host}", *sudo, "cat", log])
 
     def _explain(self, failure: Failure) -> failures.Explanation | None:
         if failure.do is Do.MIGRATE:

@@ -68,7 +68,7 @@ def test_an_archive_of_an_older_flightmode_is_built_as_it_was() -> None:
     with tarfile.open(fileobj=written, mode="w:gz") as archive:
         archive.addfile(tarfile.TarInfo("poetry.lock"))
     assert read_plan(written.getvalue()) is None
-    assert "-r requirements.txt" in install_packages(PRODUCTION, None)
+    assert "-r requirements.txt" in install_packages("/app", None)
 
 
 async def test_a_build_takes_the_python_that_its_packages_need_and_names_a_failure(
