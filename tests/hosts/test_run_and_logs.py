@@ -33,6 +33,7 @@ from hosts.lab import Hosts
 from hosts.machine import Disk
 from hosts.release_layer import release_layer
 from tests.hosts.machines import FLIGHTMODE, booted, missing
+from tests.unit.operations.app.test_one_off import STAGING_TABLES
 from tests.wait import WAIT_S, until_blocking
 
 pytestmark = [
@@ -286,6 +287,26 @@ def test_a_sandbox_that_can_t_start_is_our_failure(laptop: Laptop) -> None:
     assert (ran.returncode, b"FM842" in ran.stderr) == (125, True), ran.stderr
 
 
+def test_a_staging_command_has_nothing_of_production(laptop: Laptop) -> None:
+    site = app.STAGING
+    laptop.hosts.ssh(
+        "fra",
+        f"""set -e
+        useradd --system --home-dir {site.home} --create-home {site.user}
+        mkdir -p {site.directory} {site.releases}/cc
+        ln -s {site.releases}/cc {site.current}
+        cp {app.RUN} {site.run}
+        echo SECRET=other > {site.environment}
+        echo {shlex.quote(codec.dump(Record(1, ("cc",))).decode())} > {site.record}""",
+    )
+    assert laptop.toml is not None
+    laptop.toml.write_text(laptop.toml.read_text() + STAGING_TABLES)
+    script = f'echo "$(id -un) $PWD $SECRET"; ls {app.RELEASES} 2>/dev/null || exit 3'
+    ran = laptop.type("run", "--staging", "--", "sh", "-c", script)
+    said = f"{site.user} {site.releases}/cc other\n"
+    assert (ran.returncode, ran.stdout.decode()) == (3, said), ran.stderr
+
+
 def test_on_a_machine_only_root_runs_and_logs_stay_local(hosts: Hosts) -> None:
     said = hosts.ssh("fra", "runuser -u founder -- flightmode run -- true 2>&1; echo $?")
     assert "hint: sudo flightmode run -- true\n125" in said
@@ -320,7 +341,7 @@ def test_postgres_log_is_read_in_each_machine_s_zone(laptop: Laptop) -> None:
 @pytest.mark.parametrize("name", ["fra", "ams"])
 def test_following_loses_and_repeats_nothing_across_boots(laptop: Laptop, name: str) -> None:
     hosts, unit, shown = laptop.hosts, app.worker_unit("count"), list[str]()
-    with laptop.start("logs", "--worker", "count", "--follow", "--since", "2s", "--json") as logs:
+    with laptop.start("logs", "--worker", "count", "--follow", "--since", "1h", "--json") as logs:
 
         def read_until(text: str) -> None:
             assert logs.stdout is not None

@@ -15,6 +15,7 @@ from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json
 from flightmode.errors import MomentUnclear, RequestWrong
 from flightmode.model.printable import printable
+from flightmode.operations.app.staging_deploy import select_staging_site
 from flightmode.operations.backups.parse_time import my_zone
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
 from flightmode.operations.logs import local
@@ -58,6 +59,7 @@ def logs(
     worker: Annotated[
         str | None, typer.Option(metavar="NAME", help="Show the log of one worker.")
     ] = None,
+    staging: Annotated[bool, _make_flag("staging", "the staging site, or of its --worker")] = False,
     jobs: Annotated[bool, _make_flag("jobs", "the runner of your jobs")] = False,
     postgres: Annotated[bool, _make_flag("postgres", "PostgreSQL")] = False,
     fence: Annotated[bool, _make_flag("fence", "the fence")] = False,
@@ -79,14 +81,15 @@ def logs(
     object for each line. On one of the machines, it shows that machine's log.
     Exit status: 69 the lines of a machine are missing.
     """
-    flags = {"app": app or worker is not None, "jobs": jobs, "postgres": postgres, "fence": fence}
-    flags |= {"steward": steward, "entry": entry, "proxy": proxy, "cache": cache, "etcd": etcd}
+    flags = {"app": app or staging or worker is not None, "jobs": jobs, "postgres": postgres}
+    flags |= {"fence": fence, "steward": steward, "entry": entry, "proxy": proxy}
+    flags |= {"cache": cache, "etcd": etcd}
     chosen = [name for name, is_set in flags.items() if is_set] or ["agent"]
     if chosen[1:]:
-        text = f"choose only one of {' and '.join(f'--{each}' for each in chosen)}"
+        text = f"choose only one of these logs: {', '.join(chosen)}"
         raise RequestWrong(text, hint=_HELP)
     period, here = _parse_period(since, lines), place(config)
-    source = find_source(here.config, chosen[0], worker)
+    source = find_source((select_staging_site(here) if staging else here).config, chosen[0], worker)
     if not local.is_operator_machine(here, source, node):
         _show_local(here, source, node, period, follow=follow, json=json)
         return

@@ -13,6 +13,7 @@ from flightmode.cli.show import err
 from flightmode.cli.signals import run_cancellable
 from flightmode.errors import RequestWrong
 from flightmode.operations.app.one_off import run_command
+from flightmode.operations.app.staging_deploy import select_staging_site
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, is_installed, place
 
 
@@ -24,6 +25,9 @@ def run(
         str | None,
         typer.Option(metavar="NAME", help="Default: one that works, and has the current release."),
     ] = None,
+    staging: Annotated[
+        bool, typer.Option("--staging", help="Run it in the staging site, against the copy.")
+    ] = False,
     config: ConfigPath = DEFAULT_CONFIG,
 ) -> None:
     """Run a command in your application's release, with its user, environment and sandbox.
@@ -34,7 +38,9 @@ def run(
     """
     if is_installed(config) and os.geteuid() != 0:
         named = [] if machine is None else ["--machine", machine]
+        named += ["--staging"] if staging else []
         again = shlex.join(["sudo", "flightmode", "run", *named, "--", *words])
         raise RequestWrong("only root can start a command as the application", hint=again)
+    here = select_staging_site(place(config)) if staging else place(config)
     report = reporter(json=False, words=err)
-    raise CommandExit(run_cancellable(run_command(place(config), words, machine, report)))
+    raise CommandExit(run_cancellable(run_command(here, words, machine, report)))

@@ -16,6 +16,7 @@ from flightmode.errors import (
     NoMachineToRunOn,
     RequestWrong,
 )
+from flightmode.model.app import STAGING
 from flightmode.operations.app import one_off_scripts, scripts
 from flightmode.operations.app.machines import Machines, on_each
 from flightmode.operations.app.one_off_rule import Candidate, choose_machine, find_newest_record
@@ -73,7 +74,8 @@ async def run_command(
         found = [each for each in (await on_each(names, inspect)).values() if each is not None]
         if not found and len(names) == 1:
             raise failures[names[0]]
-        machine = _choose(found, failures, report, is_named=named is not None)
+        deploy = f"flightmode deploy{' --staging' if here.config.app.instance == STAGING else ''}"
+        machine = _choose(found, failures, report, deploy, is_named=named is not None)
         if has_terminal():
             report(f"running on {machine.name}, in release {machine.current}")
         run = OneOff(here.config.app.instance, machine.current, secrets.token_hex(6))
@@ -91,7 +93,11 @@ def _list_machines(here: ClusterDir, named: str | None) -> Sequence[str]:
     if not here.is_installed:
         return names if named is None else [named]
     mine = here.find_own_machine()
-    if named not in (None, mine) or not os.path.exists(here.config.app.instance.run):
+    if (
+        named not in (None, mine)
+        or mine not in (None, *names)
+        or not os.path.exists(here.config.app.instance.run)
+    ):
         there = named or " or ".join(names)
         text = f"this machine can't run it: type the command on your own computer, or on {there}"
         raise RequestWrong(text, hint="flightmode run --help")
@@ -116,6 +122,7 @@ def _choose(
     found: Sequence[Candidate],
     failures: Mapping[str, FlightmodeError],
     report: Report,
+    deploy: str,
     *,
     is_named: bool,
 ) -> Machine:
@@ -128,7 +135,7 @@ def _choose(
         has = (f"{each.machine.name} has {each.machine.current or 'no release'}" for each in found)
         wanted = f"the release {good}" if good else "a deployed release"
         text = "\n".join((f"no machine that answers has {wanted}:", *has, *problems))
-        raise NoMachineToRunOn(text, hint=next((e.hint_text for e in failures.values()), None))
+        raise NoMachineToRunOn(text, hint=next((e.hint_text for e in failures.values()), deploy))
     for problem in problems:
         report(Caution(f"{problem}. The command runs on {chosen.name}."))
     if chosen.current != good:

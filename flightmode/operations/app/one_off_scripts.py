@@ -111,7 +111,9 @@ def start_command(config: Config, run: OneOff, *, has_terminal: bool) -> str:
     lines = [each.strip() for each in sandbox(config).splitlines()]
     lines = [each for each in lines if each and not each.startswith("#")]
     lines += [f"BindsTo={run.lease}.service", f"After={run.lease}.service", "IgnoreSIGPIPE=no"]
-    lines += [f"ReadWritePaths={run.directory}/status", f"TimeoutStopSec={ceil(config.app.stop_s)}"]
+    # The staging site's sandbox has an empty /run.
+    lines += [f"BindReadOnlyPaths={run.directory}/command", f"BindPaths={run.directory}/status"]
+    lines += [f"TimeoutStopSec={ceil(config.app.stop_s)}"]
     words = _start_unit(run.unit, "the command of", "--pty" if has_terminal else "--pipe")
     words += [f"--property={each}" for each in lines]
     words += [run.instance.run, run.release_dir, f". {run.directory}/command"]

@@ -37,7 +37,7 @@ from flightmode.operations.app.rule import Given, Record
 from flightmode.operations.app.staging_copy import FoundCopy, find_copy
 from flightmode.operations.app.traffic import Traffic
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.operations.local.progress import Caution, Report, ignore
 from flightmode.pki import read_secret
 from flightmode.provision.app_environment import secrets_of
 from flightmode.provision.desired import UNITS, File
@@ -108,7 +108,7 @@ class StagingDeploy:
         self.report(f"using the staging copy on {copy.node}")
         variables = build_staging_environment(config, self._home, copy.url)
         at = config.nodes[copy.node].host, copy.staged.proxy_port
-        site = ClusterDir(staging_install.derive_site(config), self.here.path)
+        site = select_staging_site(self.here)
         async with reached(site, self.connect, self.report) as machines:
             ((name, remote),) = machines.remotes.items()
             is_ready = (await remote.run(staging_install.IS_PROVISIONED)).status == 0
@@ -159,6 +159,12 @@ class StagingDeploy:
                 raise StagingSiteUnreachable(text)
             if problem:
                 self.report(Caution(f"The site works, but {text}"))
+
+
+def select_staging_site(here: ClusterDir) -> ClusterDir:
+    """Return the settings in which the staging site is the application.  Raises RequestWrong."""
+    StagingDeploy(here, ignore).refuse_without_site()
+    return ClusterDir(staging_install.derive_site(here.config), here.path)
 
 
 async def _install(machines: Machines, name: str, files: Sequence[File]) -> None:

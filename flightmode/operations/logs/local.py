@@ -58,7 +58,7 @@ def refuse_absent(here: ClusterDir, source: LogSource, asked: str | None) -> Non
     could_be = [mine] if mine is not None else list(here.config.provision.apps)
     directory = _DIRECTORIES.get(source.name)
     has_it = os.path.exists(directory) if directory else {*could_be} & {*source.machines}
-    if not has_it or asked not in (None, *could_be):
+    if not has_it or mine not in (None, *source.machines) or asked not in (None, *could_be):
         what = "application" if source.name == "app" else source.name
         text = f"the logs of the {what} on {name} are on its own machine, not on this one"
         login = here.login(here.host_of(name))

@@ -211,6 +211,8 @@ async def _follow_all(logs: Sequence[MachineLog], since_s: float, show: Show) ->
             for task in ended:
                 task.result()
     finally:
-        for task in running:
-            task.cancel()
-        await asyncio.gather(*running, return_exceptions=True)
+        # Python 3.11's `wait_for` swallows a cancellation that comes together with its result.
+        while running:
+            for task in running:
+                task.cancel()
+            _, running = await asyncio.wait(running, timeout=_GATHER_S)

@@ -13,6 +13,7 @@ from flightmode.config.cache import cache_clients
 from flightmode.config.site import entry_machines
 from flightmode.errors import NoEntry, RequestWrong
 from flightmode.model import cache, nginx
+from flightmode.model.app import STAGING
 from flightmode.model.member import NodeKind
 from flightmode.operations.logs import postgres_file
 from flightmode.provision.desired import AGENT, ETCD, FENCE, PROXY, STEWARD
@@ -83,17 +84,16 @@ def _find_app_source(config: Config, worker: str | None) -> LogSource:
     machines, workers = app_machines(config), config.app.workers
     if not machines:
         raise RequestWrong("flightmode.toml has no [app]", hint="flightmode deploy --help")
+    at = config.app.instance
+    site = " --staging" if at == STAGING else ""
     if worker is None:
-        units = (
-            config.app.instance.web_unit,
-            *(config.app.instance.name_unit(f"worker-{e}") for e in workers),
-        )
-        return LogSource("app", "--app", machines, _select_units(units))
+        units = (at.web_unit, *map(at.name_worker, workers))
+        return LogSource("app", f"--app{site}", machines, _select_units(units))
     if worker not in workers:
-        there = f"choose from: {', '.join(workers)}" if workers else "[app.workers] is empty"
+        there = f"choose from: {', '.join(workers)}" if workers else "there are none"
         raise RequestWrong(f"there is no worker {worker!r}; {there}", hint="flightmode logs --app")
-    unit = config.app.instance.name_unit(f"worker-{worker}")
-    return LogSource("app", f"--worker {worker}", machines, _select_units([unit]))
+    units = (at.name_worker(worker),)
+    return LogSource("app", f"--worker {worker}{site}", machines, _select_units(units))
 
 
 def choose_machines(source: LogSource, asked: str | None) -> Sequence[str]:
@@ -121,12 +121,13 @@ def list_past(config: Config, source: LogSource, machine: str, period: LogPeriod
 def follow_from(config: Config, source: LogSource, machine: str, cursor: str) -> str:
     """Return a command that prints each line after the cursor, and perhaps the cursor's own.
 
-    `--after-cursor` would skip another line if a power cut has taken the cursor's.
+    `--after-cursor` would skip another line if a power cut has taken the cursor's.  Without
+    `--merge`, `--follow` would leave out the last lines before a reboot.
     """
     if not source.filters:
         return _read_file(config, machine, cursor)
     start = [f"--cursor={cursor}"] if cursor else []
-    return f"exec {_read_journal(source, '--follow', '--no-tail', *start)}"
+    return f"exec {_read_journal(source, '--follow', '--no-tail', '--merge', *start)}"
 
 
 def _read_journal(source: LogSource, *options: str) -> str:

@@ -15,7 +15,7 @@ from flightmode.errors import (
     HostUnreachable,
     NoMachineToRunOn,
 )
-from flightmode.model.app import PRODUCTION
+from flightmode.model.app import PRODUCTION, STAGING
 from flightmode.operations.app import one_off_scripts
 from flightmode.operations.app.one_off import run_command
 from flightmode.operations.app.one_off_rule import Candidate, choose_machine
@@ -42,6 +42,13 @@ host = "127.0.0.3"
 kind = "witness"
 [app]
 command = "serve"
+"""
+STAGING_TABLES = """
+[entry]
+domains = ["example.org"]
+certificate = "own"
+[app.staging]
+domain = "staging.example.org"
 """
 SYSTEMD_RUN = r"""#!/bin/bash
 printf '%s\n' "$@" >> "$MACHINE/asked"
@@ -225,3 +232,23 @@ def test_the_command_s_status_2_is_no_usage_error(
 
     monkeypatch.setattr("flightmode.cli.commands.run.run_command", exit_with_2)
     assert flightmode(capsys, "run", "--config", two.here.path, "true").status == 2
+
+
+def test_staging_is_never_production(
+    two: TwoShells, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    started = list[str]()
+
+    async def note_start(here: ClusterDir, *_: object) -> int:
+        run = one_off_scripts.OneOff(here.config.app.instance, "a", "1")
+        started.append(one_off_scripts.start_command(here.config, run, has_terminal=False))
+        return 0
+
+    monkeypatch.setattr("flightmode.cli.commands.run.run_command", note_start)
+    words = ("run", "--config", two.here.path, "--staging", "true")
+    assert "has no staging site" in flightmode(capsys, *words).err
+    two.here.path.write_text(TOML + STAGING_TABLES)
+    assert flightmode(capsys, *words).status == 0
+    (command,) = started
+    assert f"EnvironmentFile={STAGING.environment} " in command
+    assert f"{STAGING.run} {STAGING.releases}/a " in command

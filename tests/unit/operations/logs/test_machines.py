@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 
+import psutil
 import pytest
 
 from flightmode.errors import LogsIncomplete
@@ -18,6 +19,7 @@ from flightmode.operations.logs.machines import LogLine, MachineLog, show_logs
 from flightmode.operations.logs.sources import LogPeriod, find_source
 from tests.integration.ssh_server import ssh_server
 from tests.unit.commands import Ran, flightmode
+from tests.unit.operations.app.test_one_off import STAGING_TABLES
 from tests.wait import until
 
 Capsys = pytest.CaptureFixture[str]
@@ -91,12 +93,13 @@ class Servers:
 async def servers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Servers]:
     monkeypatch.setattr(machines, "RETRY_S", 0.01)
     monkeypatch.setattr(machines, "_GATHER_S", 0.01)
-    made = Servers(tmp_path)
+    made, others = Servers(tmp_path), {*psutil.Process().children()}
     async with ssh_server(tmp_path / "key", made.rewrite, ("127.0.0.1", "127.0.0.2")) as port:
         made.toml.write_text(TOML.format(port=port))
         yield made
         if hasattr(made, "task"):
             await asyncio.wait([made.task])
+        await until(lambda: {*psutil.Process().children()} <= others, "the commands have ended")
 
 
 async def test_lines_are_merged_by_time_across_time_zones(servers: Servers, capsys: Capsys) -> None:
@@ -133,6 +136,10 @@ async def test_a_worker_is_chosen_by_its_unit(servers: Servers, capsys: Capsys) 
     asked = (servers.home / "asked").read_text()
     assert re.findall(r"--unit=(\S+)", asked) == ["flightmode-worker-mail.service"]
     assert "choose from: mail" in (await servers.type_logs(capsys, "--worker", "*")).err
+    servers.toml.write_text(servers.toml.read_text() + STAGING_TABLES)
+    assert (await servers.type_logs(capsys, "--staging")).status == 0
+    asked = (servers.home / "asked").read_text()
+    assert re.findall(r"--unit=(\S+)", asked)[1:] == ["flightmode-staging-app.service"]
 
 
 async def test_a_log_that_can_t_be_read_is_no_empty_log(servers: Servers, capsys: Capsys) -> None:
