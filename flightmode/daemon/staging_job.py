@@ -35,11 +35,11 @@ def run_when_due(job: Job) -> int:
 
 def main() -> None:
     """The argument is the `Job` as JSON."""
-    reset_signals()
     job = codec.load(Job, sys.argv[1])
     while True:
         print(f"the job {job.name} has ended with exit status {run_when_due(job)}", flush=True)
 
 
 if __name__ == "__main__":
+    reset_signals()
     main()
