@@ -167,7 +167,7 @@ def check_new_copy(site: Shop) -> None:
     me.does("staging", "down", "--on", "fra")
     assert read_report(site)["rows"] == []
     make_copy(site)
-    me.edits("[app.staging]\n", '[app.staging]\nworkers = ["mail"]\njobs = ["tick"]\n')
+    me.edits("\n[app.staging]\n", '\n[app.staging]\nworkers = ["mail"]\njobs = ["tick"]\n')
     me.does("deploy", "--staging")
     assert read_report(site)["rows"] == ["scrubbed", "two"]
     me.hosts.ssh("fra", f"systemctl is-active {STAGING.name_worker('mail')}")
@@ -176,7 +176,7 @@ def check_new_copy(site: Shop) -> None:
 
 def check_removal(site: Shop) -> None:
     me = site.me
-    me.toml.write_text(me.toml.read_text().partition("[app.staging]")[0])
+    me.toml.write_text(me.toml.read_text().partition("\n[app.staging]")[0])
     me.does("provision")
     places = (
         f"{STAGING.root} {STAGING.home} {STAGING.directory} /etc/systemd/system/{STAGING.slice}"
