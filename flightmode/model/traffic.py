@@ -140,4 +140,4 @@ class Traffic:
     totals: Totals | None = None
     """For the nodes' records.  None: an older release."""
     app: AppReport | None = None
-    """None: an older release, or a machine without the application."""
+    """The machine's release and workers.  None: an older Flightmode, or no application."""

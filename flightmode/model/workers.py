@@ -64,6 +64,6 @@ class AppReport:
     """Empty before the first deploy."""
     workers: tuple[WorkerReport, ...] = ()
     files: LocalFiles | None = None
-    """None: there is no recent scan."""
+    """The result of the last scan.  None: there is no recent one."""
     problem: str = ""
     """Why the machine can't see its application.  Then the other fields mean nothing."""

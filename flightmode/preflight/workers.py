@@ -154,5 +154,11 @@ def check_local_files(facts: Facts) -> Iterator[Finding]:
 def describe_files(files: LocalFiles) -> str:
     """Say how many files there are, and where."""
     count = ("at least " if files.is_partial else "") + counted(files.count, "file")
-    where = "such as the SQLite database" if files.has_sqlite else "mostly in"
+    where = (
+        "such as the SQLite database"
+        if files.has_sqlite
+        else "mostly in"
+        if files.count > 1
+        else "in"
+    )
     return f"{count} of your application, {where} {printable(files.example)}"

@@ -18,7 +18,7 @@ SERIES_S: Final = 60.0
 """Crashes with less time between them are one series."""
 WINDOW_S: Final = 3600.0
 ENOUGH: Final = 3
-"""So many crashes in a series that goes on, or so many series within `WINDOW_S`, are a trouble."""
+"""The number of crashes in a running series, or of series in `WINDOW_S`, that is a trouble."""
 KILLED_S: Final = 300.0
 """How long a single SIGKILL is reported.  It usually means that memory has run out."""
 ABSENT_S: Final = 8.0

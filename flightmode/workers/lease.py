@@ -17,7 +17,7 @@ _UNREACHABLE_S: Final = 30.0
 
 
 class Holder(StrEnum):
-    """Who has the lease, as a machine without it sees that.  A deploy's check reads these words."""
+    """The lease's holder, as a waiting machine sees it.  A deploy's check reads these words."""
 
     ELSEWHERE = "elsewhere"
     NOBODY = "nobody"

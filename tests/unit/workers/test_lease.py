@@ -1,4 +1,4 @@
-"""Tests what the simulation does not see: who a waiting machine believes to hold the lease."""
+"""Tests what the simulation does not see: what a waiting machine says about the holder."""
 
 from dataclasses import replace
 
