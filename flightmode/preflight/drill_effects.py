@@ -11,9 +11,10 @@ from typing import Final
 from flightmode.model.customers import Verdict
 from flightmode.model.drill import Drills, Kind, Window
 from flightmode.model.status import Status, StatusFinding
-from flightmode.preflight import cache, workers
+from flightmode.preflight import cache
 from flightmode.preflight import entry_shortfalls as entry_lacks
 from flightmode.preflight import shortfalls as lacks
+from flightmode.preflight.workers import WorkersUnseen
 
 SKEW_S: Final = 5.0
 """The tolerance for differences between the nodes' clocks."""
@@ -65,7 +66,7 @@ _OF_A_NODE: Final = _OF_AN_ENTRY | {
         entry_lacks.EntriesUnseen,
         cache.CacheAlone,
         cache.SentinelSilent,
-        workers.WorkersUnseen,
+        WorkersUnseen,
     )
 }
 """What the target shows while it is away, or on its way back."""
