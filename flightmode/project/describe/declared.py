@@ -74,7 +74,11 @@ def _spell_command(value: object) -> str:
 
 def find_value(project: Project, name: str) -> str:
     """Return a variable's value for production.  Compose files are mostly for development."""
-    lines = (text for word, text in _list_instructions(project)[-1] if word == "ENV")
+    stage = _list_instructions(project)[-1]
+    # Python's official image sets this variable itself.
+    images = (re.search(r"\bpython:(\d[\d.]*)", text) for word, text in stage if word == "FROM")
+    lines = [f"PYTHON_VERSION={each[1]}" for each in images if each]
+    lines += (text for word, text in stage if word == "ENV")
     pattern = rf"""(?<!\S){re.escape(name)}[= ]["']?([^\s"']*)"""
     values = [each for line in lines for each in re.findall(pattern, line)][-1:]
     for path in filter(_PLATFORMS.fullmatch, project.list_paths()):

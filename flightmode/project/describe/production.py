@@ -9,6 +9,7 @@ from typing import Final
 
 from dotenv import dotenv_values
 
+from flightmode.project.describe import declared
 from flightmode.project.describe.description import Description
 from flightmode.project.describe.modules import Module, name_module
 from flightmode.project.describe.variables import Variable
@@ -100,6 +101,22 @@ def _find_production_class(modules: Sequence[Module]) -> str | None:
             if isinstance(node, ast.ClassDef) and node.name.startswith("Prod"):
                 return f"{name_module(module.path)}.{node.name}"
     return None
+
+
+def describe_declared_values(
+    project: Project, variables: Sequence[Variable], found: Description
+) -> None:
+    """Set the variables that the code takes for granted, because its image or platform has them."""
+    for each in variables:
+        is_expected = each.is_required or f"environ['{each.name}']" in each.code
+        is_set = each.name in (*found.environment, *found.generated)
+        if not is_expected or is_set or re.search(f"{_SECRET.pattern}|HOST|DEBUG", each.name):
+            continue
+        value = declared.find_value(project, each.name)
+        if re.fullmatch(r"\w[\w.-]*", value) and not _PLACEHOLDER.search(value):
+            found.environment[each.name] = value
+            found.safeguards[each.name] = f"{each.path} may fail"
+            found.guesses.append(f"{each.path} needs {each.name}. The project declares {value}.")
 
 
 def describe_dotenv(

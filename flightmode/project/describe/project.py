@@ -60,6 +60,8 @@ def describe_project(
     addresses.describe_redis(variables, packages, source, found)
     addresses.describe_site(variables, domains, found)
     production.describe_switches(variables, settings, found)
+    unset = [each for each in variables if each.name not in _GIVEN]
+    production.describe_declared_values(project, unset, found)
     _list_other_variables(variables, production.describe_dotenv(project, variables, found), found)
 
     if django is None:

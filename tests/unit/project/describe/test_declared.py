@@ -95,3 +95,12 @@ def test_the_entry_serves_the_assets_of_vite(option: str, prefixes: list[str]) -
     path = "frontend/vite.config.ts"
     found = describe({**FASTAPI, path: f"{FASTAPI[path]} {option}"}, "api")
     assert found.static == dict.fromkeys(prefixes, "app/web/assets")
+
+
+def test_code_gets_the_plain_values_that_its_image_has() -> None:
+    names = ("PYTHON_VERSION", "SHOP", "PORT", "API_TOKEN", "DATA")
+    view = "def show():\n" + "".join(f'    print(os.environ["{each}"])\n' for each in names)
+    image = "FROM python:3.13.1-slim\nENV SHOP=hats PORT=80 API_TOKEN=x DATA=/data UNREAD=1"
+    found = describe({**FLASK, "hats/views.py": view, "Dockerfile": image})
+    added = found.environment.items() - describe(FLASK).environment.items()
+    assert added == {("PYTHON_VERSION", "3.13.1"), ("SHOP", "hats")}
