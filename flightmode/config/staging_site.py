@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 
 from pydantic import Field
 
-from flightmode.config.patterns import LINE, Line, Machine
+from flightmode.config.patterns import LINE, MACHINE, Line
 from flightmode.config.section import Location, Section
 from flightmode.config.site import possible_machines
 
@@ -26,8 +26,9 @@ class StagingTable(Section):
         description="The site's own secrets, in the form of `app.secrets_file`. Default: none. "
         "It never gets production's.",
     )
-    machine: Machine | None = Field(
+    machine: str | None = Field(
         default=None,
+        pattern=MACHINE,
         description="The one of `entry.machines` that runs it. Default: the second, or the only "
         "one.",
     )

@@ -30,6 +30,7 @@ PROGRAMS = [
     "runuser",
     "sensible-editor",
     "ss",
+    "journalctl",
     "ssh",
     "ssh-add",
     "ssh-copy-id",
