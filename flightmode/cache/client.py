@@ -68,7 +68,7 @@ class Client:
             await connection.call("AUTH", self.account, self.password)
             yield connection
         finally:
-            writer.close()
+            writer.transport.abort()
 
     async def look(self) -> CacheSeen:
         """Ask everybody at once."""

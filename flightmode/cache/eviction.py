@@ -10,7 +10,16 @@ from typing import Final
 from flightmode.cache.client import Connection
 from flightmode.model.cache import EVICTS_ABOVE, QUEUE_DATABASE
 
-QUEUE_PREFIXES: Final = ("rq:", "redbeat:", "arq:", "saq:", "dramatiq:", "huey.", "bull:")
+QUEUE_PREFIXES: Final = (
+    "rq:",
+    "redbeat:",
+    "arq:",
+    "saq:",
+    "dramatiq:",
+    "huey.",
+    "bull:",
+    "django_q:",
+)
 """The beginnings of the keys of RQ, of Celery's scheduler RedBeat, and of other task queues."""
 QUEUE_WORDS: Final = (
     "_kombu.",
@@ -30,10 +39,23 @@ def _list_in_lua(texts: tuple[str, ...]) -> str:
     return "{" + ", ".join(f"'{each}'" for each in texts) + "}"
 
 
-# ARGV: `allkeys` or `volatile`; the order.  Returns how many keys it dropped, or -1 for idle.
-_SCRIPT: Final = f"""
+IS_OF_QUEUE: Final = f"""
 local prefixes, words = {_list_in_lua(QUEUE_PREFIXES)}, {_list_in_lua(QUEUE_WORDS)}
 
+local function is_of_queue(key)
+    for _, prefix in ipairs(prefixes) do
+        if key:sub(1, #prefix) == prefix then return true end
+    end
+    for _, word in ipairs(words) do
+        if key:find(word, 1, true) then return true end
+    end
+    return false
+end
+"""
+"""Defines a Lua function that knows a queue's key by its name."""
+
+# ARGV: `allkeys` or `volatile`; the order.  Returns how many keys it dropped, or -1 for idle.
+_SCRIPT: Final = f"""{IS_OF_QUEUE}
 local function count_excess_bytes()
     local info = redis.call('INFO', 'memory')
     local function read(name) return tonumber(info:match('\\n' .. name .. ':(%d+)')) end
@@ -42,12 +64,7 @@ local function count_excess_bytes()
 end
 
 local function may_evict(key, ttl_ms)
-    for _, prefix in ipairs(prefixes) do
-        if key:sub(1, #prefix) == prefix then return false end
-    end
-    for _, word in ipairs(words) do
-        if key:find(word, 1, true) then return false end
-    end
+    if is_of_queue(key) then return false end
     local kind = redis.call('TYPE', key).ok
     if kind == 'list' or kind == 'stream' then return false end
     return ttl_ms >= 0 or (kind == 'string' and ARGV[1] == 'allkeys')

@@ -10,14 +10,15 @@ import ssl
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from flightmode.cache import rules
-from flightmode.cache.client import Client
+from flightmode.cache.client import Client, Connection
 from flightmode.cache.eviction import evict_keys
+from flightmode.cache.flush_guard import guard_queues
 from flightmode.model import cache as names
 from flightmode.model.cache import GROUP, NODE, STEERER, WATCHER, CacheSeen, CacheSettings
 from flightmode.pki.files import write_private
@@ -106,14 +107,28 @@ async def admit(local: Local) -> None:
 
 
 async def keep_room(local: Local) -> None:
-    """Evict cached values whenever this server is a primary that fills up.  Never returns."""
-    policy, told = (local.directory / names.EVICTION).read_text().strip(), ""
+    """Evict cached values whenever this server is a primary that fills up.  Never returns.
+
+    It also keeps `cache.clear()` from erasing a queue.
+    """
+    policy = (local.directory / names.EVICTION).read_text().strip()
+
+    async def evict(connection: Connection) -> None:
+        while True:
+            pause_s = await evict_keys(connection, policy)
+            await asyncio.sleep(pause_s)
+
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(_keep_connected(local, evict))
+        tasks.create_task(_keep_connected(local, guard_queues))
+
+
+async def _keep_connected(local: Local, work: Callable[[Connection], Awaitable[None]]) -> None:
+    told = ""
     while True:
         try:
             async with local.client(NODE).connect_to_server(local.me) as connection:
-                while True:
-                    pause_s = await evict_keys(connection, policy)
-                    await asyncio.sleep(pause_s)
+                await work(connection)
         except OSError as failure:
             if str(failure) != told:
                 print(f"eviction waits for the server: {failure}", file=sys.stderr)

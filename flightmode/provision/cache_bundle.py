@@ -13,6 +13,7 @@ from flightmode.model.cache import (
     APP,
     NODE,
     PEER_NAME,
+    QUEUE,
     QUEUE_DATABASE,
     SECRET,
     STEERER,
@@ -36,16 +37,16 @@ def password(home: Path, account: str) -> str:
 
 def cache_url(config: Config, home: Path) -> str:
     """Return `CACHE_URL`, which is the same on every application machine."""
-    return _build_url(config, home, 0)
+    return _build_url(config, home, "", 0)
 
 
 def queue_url(config: Config, home: Path) -> str:
     """Return `QUEUE_URL`: the cache's server, and a database that only queues use."""
-    return _build_url(config, home, QUEUE_DATABASE)
+    return _build_url(config, home, QUEUE, QUEUE_DATABASE)
 
 
-def _build_url(config: Config, home: Path, database: int) -> str:
-    return f"redis://:{password(home, APP)}@127.0.0.1:{config.cache.port}/{database}"
+def _build_url(config: Config, home: Path, account: str, database: int) -> str:
+    return f"redis://{account}:{password(home, APP)}@127.0.0.1:{config.cache.port}/{database}"
 
 
 def cache_machines(config: Config) -> tuple[str, ...]:

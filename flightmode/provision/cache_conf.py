@@ -11,6 +11,7 @@ from flightmode.model.cache import (
     GROUP,
     NODE,
     PEER_NAME,
+    QUEUE,
     RUN_DIR,
     STATE_DIR,
     STEERER,
@@ -66,11 +67,13 @@ def server_conf(table: CacheTable, host: str, passwords: Mapping[str, str]) -> s
     The server itself evicts nothing, because it would drop queues (`cache/eviction.py`).
     """
     users = "\n".join(_user(name, passwords[name], rights) for name, rights in _RIGHTS.items())
+    for_queues = _RIGHTS[APP].replace("-flushall", "-flushall -flushdb")
     return f"""{_listening(host, table.server_port)}
 replica-announce-ip {host}
 masteruser {NODE}
 masterauth {passwords[NODE]}
 {users}
+{_user(QUEUE, passwords[APP], for_queues)}
 maxmemory {table.memory_mb}mb
 maxmemory-policy noeviction
 maxmemory-clients {replica_buffer_mb(table.memory_mb or 0)}mb

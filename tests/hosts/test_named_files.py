@@ -37,7 +37,7 @@ for command in sys.argv[1:]:
 def ask_queue(me: Founder, *commands: str) -> list[str]:
     url = me.does("url", "--queue").out.strip()
     login = (
-        f"AUTH {url.partition('//:')[2].partition('@')[0]}",
+        f"AUTH {url.partition('//queue:')[2].partition('@')[0]}",
         f"SELECT {url.rpartition('/')[2]}",
     )
     return me.hosts.ssh(APP, shlex.join(["python3", "-c", ASK, *login, *commands])).split("\n")[

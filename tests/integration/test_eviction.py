@@ -7,8 +7,10 @@ import pytest
 import redis
 
 from flightmode.cache.eviction import evict_keys
+from flightmode.cache.flush_guard import guard_queues
 from flightmode.daemon.cache import keep_room
-from flightmode.model.cache import NODE, QUEUE_DATABASE
+from flightmode.model.cache import APP, NODE, QUEUE, QUEUE_DATABASE
+from flightmode.provision.cache_bundle import password
 from tests.integration.cache_server import CacheServer, run_cache_server
 from tests.integration.server_dirs import room
 from tests.wait import until
@@ -76,11 +78,41 @@ async def test_a_full_cache_drops_its_values_and_no_key_of_a_queue(server: Cache
         await evict_all_that_may_go(server, cache, spared)
         assert queue.keys() == [b"any key"]
 
-        cache.flushdb()
         for command in ("FLUSHALL", f"SWAPDB 0 {QUEUE_DATABASE}"):
             with pytest.raises(redis.exceptions.NoPermissionError):
                 cache.execute_command(*command.split())
         assert queue.keys() == [b"any key"]
+
+
+def may_clear(server: CacheServer) -> bool:
+    with server.connect(account=NODE) as admin:
+        return bool(admin.execute_command("ACL DRYRUN", APP, "FLUSHDB") in (b"OK", "OK", True))
+
+
+async def test_clearing_a_cache_never_erases_a_queue(server: CacheServer) -> None:
+    with server.connect() as cache, server.connect(QUEUE_DATABASE) as queue:
+        queue.auth(password(server.home, APP), QUEUE)
+        queue.lpush("celery", "task")
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            queue.flushdb()
+
+        cache.mset({f"page{number}": 1 for number in range(600)})
+        cache.sadd("shop_kombu.binding.mail", "x")
+        guarding = asyncio.create_task(keep_room(server.local))
+        await until(lambda: not may_clear(server), "FLUSHDB is refused")
+        guarding.cancel()
+        await asyncio.wait([guarding])
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            cache.flushdb()
+
+        cache.delete("shop_kombu.binding.mail")
+        async with server.local.client(NODE).connect_to_server("127.0.0.1") as connection:
+            guarding = asyncio.create_task(guard_queues(connection, hold_s=0))
+            await until(lambda: may_clear(server), "FLUSHDB is allowed again")
+            guarding.cancel()
+            await asyncio.wait([guarding])
+        cache.flushdb()
+        assert (cache.dbsize(), queue.llen("celery")) == (0, 1)
 
 
 @pytest.mark.parametrize("server", ['eviction = "volatile-ttl"'], indirect=True)

@@ -20,6 +20,9 @@ _PARTS: Final = {
     "name": "NAME|DB|DATABASE",
 }
 _QUEUES: Final = frozenset(("celery", "rq", "django-rq", "dramatiq", "huey", "arq", "django-q2"))
+_RESULTS_IN_REDIS: Final = re.compile(
+    r"""(?i:backend)["'\]]*\s*[=:]\s*["']redis://|(?i:result_backend)["'\]]*\s*[=:].*REDIS_UR"""
+)
 _OWN: Final = r"(DJANGO_|FLASK_|APP_)?"
 _SITE_URL: Final = rf"{_OWN}((SITE|BASE|PUBLIC|ROOT|APP|FRONTEND|SERVER)_URL|SITE_ROOT)"
 _SITE_NAME: Final = rf"{_OWN}((SITE_|PRIMARY_)?DOMAIN(_NAME)?|PRIMARY_HOST)"
@@ -118,9 +121,11 @@ def describe_redis(
     has_queue = bool(packages & _QUEUES)
     if not (has_queue or is_expected):
         return
+    # The cache's database spares a queue, but the queue's would never evict a cached value.
+    shared = "queue" if has_queue and not _shares_address(of_redis, source) else "cache"
     values = dict[str, str]()
     for each in variables:
-        service = "queue" if has_queue and "CACHE" not in f"{each.name}{each.keys}" else "cache"
+        service = "cache" if "CACHE" in each.name else shared
         if re.search(r"(BROKER(_URL)?|RESULT_BACKEND)$", each.name) and has_queue:
             is_redis = "BROKER" in each.name or "redis" in (each.default or "redis")
             values |= {each.name: "{queue.url}"} if is_redis else {}
@@ -129,15 +134,24 @@ def describe_redis(
     # Celery and RQ read these themselves.
     if "celery" in packages:
         values["CELERY_BROKER_URL"] = "{queue.url}"
-        if re.search(r"""(?i)backend["'\]]*\s*[=:]\s*["']redis://""", source):
+        if _RESULTS_IN_REDIS.search(source):
             values["CELERY_RESULT_BACKEND"] = "{queue.url}"
     if "rq" in packages:
-        values["RQ_REDIS_URL"] = "{queue.url}"
+        values["RQ_REDIS_URL"] = f"{{{shared}.url}}"
     found.environment |= {name: text for name, text in values.items() if name != "CACHE_URL"}
     if "celery" in packages and "redis" not in packages:
         found.python_packages.append("redis")
     found.uses_redis = True
     found.guesses.append("The project uses Redis, so the cluster gets [cache].")
+
+
+def _shares_address(of_redis: Sequence[Variable], source: str) -> bool:
+    """Say whether the project's cache takes its address from a variable such as REDIS_URL."""
+    general = [each for each in of_redis if "CACHE" not in each.name]
+    if any("CACHE" in str(each.keys) for each in general):
+        return True
+    has_cache = re.search(r"RedisCache|django_redis|CACHE_REDIS_|RedisBackend", source)
+    return bool(has_cache and general) and len(general) == len(of_redis)
 
 
 def _name_redis_part(name: str) -> str:

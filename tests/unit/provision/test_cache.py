@@ -200,7 +200,7 @@ def test_queues_get_a_database_of_their_own_unless_the_secrets_name_another_serv
     toml.write_text(toml.read_text() + TABLE + app)
     config, home = place(toml).config, toml.parent
     url = flightmode(capsys, "url", "--queue", "--config", toml).out.strip()
-    assert url == f"redis://:{password(home, 'default')}@127.0.0.1:6379/15"
+    assert url == f"redis://queue:{password(home, 'default')}@127.0.0.1:6379/15"
     for secrets, expected in (("", url), ('QUEUE_URL="sqs://mine"\n', "sqs://mine")):
         write_private(home / "secrets/app.env", secrets)
         variables = environment_of(config, home)

@@ -121,6 +121,19 @@ def test_flask_with_a_factory_and_celery() -> None:
     assert found.python_packages == ["redis", "gunicorn"]
 
 
+@pytest.mark.parametrize(("more", "service"), [("", "cache"), ('env("CACHE_URL")', "queue")])
+def test_a_cache_never_gets_the_address_of_the_queue(more: str, service: str) -> None:
+    settings = f"""
+REDIS_URL = env("REDIS_URL")
+CELERY_RESULT_BACKEND = REDIS_URL
+BACKEND, LOCATION = "django_redis.cache.RedisCache", {more or "REDIS_URL"}
+"""
+    files = {"requirements.txt": "django\ncelery\nrq", SETTINGS: DJANGO[SETTINGS] + settings}
+    found = describe(DJANGO | files).environment
+    assert found["REDIS_URL"] == found["RQ_REDIS_URL"] == f"{{{service}.url}}"
+    assert found["CELERY_BROKER_URL"] == found["CELERY_RESULT_BACKEND"] == "{queue.url}"
+
+
 def test_fastapi_in_a_workspace_with_a_front_end_and_a_committed_env_file() -> None:
     found = describe(FASTAPI, "api")
     assert found.command.startswith("uvicorn app.main:api --host 127.0.0.1 ")
