@@ -15,13 +15,15 @@ DEFAULT_CONFIG: Final = Path("/etc/flightmode/flightmode.toml")
 def list_nearby_configs() -> list[Path]:
     """Return the files that this user's `init` has made in the current directory, or just below.
 
-    There are none on a node, even if this user may not look into the node's own directory.
+    There are none on a node, even if this user may not look into the node's own directory.  Beside
+    such a file, each other flightmode.toml counts too, because the user may mean that one.
     """
     if os.path.exists(DEFAULT_CONFIG.parent):
         return []
     names = sorted(glob("flightmode.toml") + glob("*/flightmode.toml"))
-    made = (Path(each) for each in names if os.path.isdir(Path(each).with_name("operator")))
-    return [each for each in made if each.is_file() and each.stat().st_uid == os.geteuid()]
+    files = [Path(each) for each in names if os.path.isfile(each)]
+    made = (each for each in files if os.path.isdir(each.with_name("operator")))
+    return files if any(each.stat().st_uid == os.geteuid() for each in made) else []
 
 
 def choose_default_config() -> Path:

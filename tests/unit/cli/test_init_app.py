@@ -80,6 +80,14 @@ def test_check_finds_what_would_stop_a_deploy_or_make_it_unsafe(
     assert "deploy` will fail with FM828" in flightmode(capsys, "provision", "--plan").err
 
 
+def test_a_cluster_below_never_wins_over_the_file_in_the_current_directory(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    assert flightmode(capsys, "init", "cluster").status == 0
+    Path("flightmode.toml").write_text(TOML.read_text())
+    assert "several clusters" in flightmode(capsys, "check", "--json").error["message"]
+
+
 def test_an_unknown_project_writes_nothing(capsys: pytest.CaptureFixture[str]) -> None:
     commit(Path("hats"), {"requirements.txt": "six"})
     assert flightmode(capsys, "init", "cluster", "--app=hats", "--json").error["code"] == "FM836"
