@@ -6,9 +6,10 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any, Final
 
+from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 
-from flightmode.errors import ProjectUnfit
+from flightmode.errors import LockStale, ProjectUnfit
 from flightmode.project import requirements
 from flightmode.project.files import Project, find_table
 from flightmode.project.locks import LOCK_FILES, read_versions
@@ -17,6 +18,8 @@ from flightmode.project.python_version import PythonRange, choose_python
 from flightmode.project.stale_locks import find_unmet, refuse_stale
 
 _FROM_GIT: Final = re.compile(r"""git\+\w+://|\b(git|vcs)["']?\s*[=:]\s*["'{]|type = "git\"""")
+_DEBIAN_PYTHONS: Final = ("3.11.2", "3.13.5")
+_OTHER_LOCK: Final = re.compile(r"requirements\.lock|pylock\.(?!dev|test|doc)[^./]+\.toml")
 
 
 class Installer(StrEnum):
@@ -67,7 +70,39 @@ def plan_build(project: Project, python_packages: Sequence[str] = ()) -> BuildPl
             needs_git=bool(_FROM_GIT.search("\n".join([*_read(project, file), *python_packages]))),
             additions=tuple(python_packages),
         )
-        return _apply_lock(project, plan) if file in LOCK_FILES else plan
+        if file in LOCK_FILES:
+            return _apply_lock(project, plan)
+        _refuse_unused_lock(project, file)
+        return plan
+
+
+def is_plain(plan: BuildPlan) -> bool:
+    """Say whether the build of an archive without a plan would install the same."""
+    return (
+        plan.package_list in ("uv.lock", "requirements.txt", "pyproject.toml")
+        and plan.installer is not Installer.POETRY
+        and plan.directory == "."
+        and all(each in SpecifierSet(plan.python.specifier) for each in _DEBIAN_PYTHONS)
+    )
+
+
+def _refuse_unused_lock(project: Project, file: str) -> None:
+    """Raise LockStale for the lock of Rye or pip-tools, or a named pylock, that nothing reads."""
+
+    def list_wanted(path: str) -> set[str]:
+        lines = requirements.read_lines(project, path) if path.endswith((".txt", ".lock")) else ()
+        found = requirements.parse_requirements(lines)
+        return {f"{canonicalize_name(each.name)}{each.specifier}" for each in found}
+
+    for lock in filter(_OTHER_LOCK.fullmatch, project.list_paths()):
+        if lock.endswith(".toml") and not file.endswith(".txt"):
+            remedy = "Rename the lock for production to pylock.toml"
+        elif not list_wanted(lock) <= list_wanted(file):
+            remedy = f"Write `-r {lock}` into requirements.txt"
+        else:
+            continue
+        text = f"{lock} would be ignored, because the packages come from {file}."
+        raise LockStale(f"{text}\n{remedy}, or remove it. Then commit.", hint=f"git log -3 {lock}")
 
 
 def _apply_lock(project: Project, plan: BuildPlan) -> BuildPlan:

@@ -15,7 +15,7 @@ from flightmode.cli.signals import run_cancellable
 from flightmode.config.staging_config import derive_staging_config
 from flightmode.errors import RequestWrong
 from flightmode.model.staging_site import LOGIN
-from flightmode.operations.app.commit import pack
+from flightmode.operations.app.commit import pack, refuse_other_checkout
 from flightmode.operations.app.deploy import Deployed, Deploys
 from flightmode.operations.app.staging_deploy import StagingDeploy
 from flightmode.operations.checks.flight_guard import nobody_flies, nobody_is_known_to_fly
@@ -86,6 +86,8 @@ def deploy(
         site.refuse_without_site()
         app = derive_staging_config(deploys.here.config).app
     project = Path(*words) if words else app.project or Path()
+    if not words:
+        refuse_other_checkout(project, Path())
     if frontend := app.frontend:
         deploys.report(f"building the front end: {frontend.command}")
     packed = pack(project, "HEAD" if commit is None else commit, app)

@@ -12,20 +12,23 @@ from typing import Final
 
 from flightmode.config.app import Application
 from flightmode.config.databases import OWNER_SECRET
-from flightmode.errors import ProjectUnfit
+from flightmode.errors import ProjectUnfit, RequestWrong
 from flightmode.model import cache
 from flightmode.model.app import HOME
 from flightmode.model.plural import counted
 from flightmode.operations.app.archive import write_archive
 from flightmode.operations.app.frontend import build_frontend
 from flightmode.pki.passwords import BOTH, SECRETS
-from flightmode.project.build_plan import BuildPlan, plan_build
+from flightmode.project.build_plan import BuildPlan, is_plain, plan_build
 from flightmode.project.files import Project
+from flightmode.project.locks import LOCK_FILES
 from flightmode.project.workspace import is_member
 from flightmode.repository.settings import KEY, PASSPHRASE, SSH_KEY
 
 _LFS_POINTER: Final = b"version https://git-lfs.github.com/spec/"
 _SUBMODULE: Final = "160000 "
+_LINK: Final = "120000 "
+_DECIDE_THE_BUILD: Final = (*LOCK_FILES, ".python-version", "runtime.txt")
 _ON_THE_MACHINES: Final = (f"{HOME}/", "/usr/")
 """A link may lead here."""
 _OF_A_CLUSTER: Final = (
@@ -72,7 +75,8 @@ class _Export:
     what: str
     """The project and its commit, for messages."""
     tar: bytes
-    submodules: tuple[str, ...]
+    holes: tuple[str, ...]
+    """Says what the commit has and the tar lacks."""
     project: Project
 
 
@@ -84,6 +88,25 @@ def read_project(directory: Path, revision: str = "HEAD") -> Project:
 def check_project(directory: Path, app: Application, revision: str = "HEAD") -> BuildPlan:
     """Raise ProjectUnfit for whatever would stop a deploy, without a server or a build."""
     return _check_export(_export_commit(directory, revision), app)
+
+
+def refuse_other_checkout(project: Path, directory: Path) -> None:
+    """Raise RequestWrong if `directory` is in a clone or worktree of the project at another commit.
+
+    The user who types `deploy` there may mean either.
+    """
+    places = (project, directory)
+    try:
+        heads = {_text(each, "", "rev-parse", "HEAD") for each in places}
+        firsts = {_text(each, "", "rev-list", "--max-parents=0", "HEAD") for each in places}
+    except ProjectUnfit:
+        return  # One is in no repository.  If that is the project, packing it says so.
+    if len(heads) == 2 and len(firsts) == 1:
+        raise RequestWrong(
+            f"`app.project` is {project}, but you are in another checkout of it, at another "
+            "commit.\nName the directory that you mean.",
+            hint="flightmode deploy .",
+        )
 
 
 def _export_commit(project: Path, revision: str) -> _Export:
@@ -103,9 +126,20 @@ def _export_commit(project: Path, revision: str) -> _Export:
     listed = _text(root, f"{what} can't be read", "ls-tree", "-r", "-z", commit).split("\0")
     if not any(listed):
         raise ProjectUnfit(f"{what} has no files.\nCommit your project, or name its directory.")
-    submodules = (each.partition("\t")[2] for each in listed if each.startswith(_SUBMODULE))
     tar = _git(root, f"{what} can't be packed", "archive", "--format=tar", commit)
-    return _Export(commit, prefix, what, tar, tuple(submodules), Project(_read_files(tar), member))
+    files = Project(_read_files(tar), member)
+    return _Export(commit, prefix, what, tar, tuple(_list_left_out(listed, files)), files)
+
+
+def _list_left_out(listed: list[str], project: Project) -> Iterator[str]:
+    """`listed` are the lines of `git ls-tree`."""
+    deciding = {each for name in _DECIDE_THE_BUILD for each in (name, project.locate(name))}
+    for line in listed:
+        path = line.partition("\t")[2]
+        if line.startswith(_SUBMODULE):
+            yield f"{path} is a submodule"
+        elif path in deciding and path not in project.files and not line.startswith(_LINK):
+            yield f"{path} decides the build, but .gitattributes marks it export-ignore"
 
 
 def _find_member(project: Path, commit: str, prefix: str) -> str:
@@ -137,7 +171,7 @@ def _follow_link(link: tarfile.TarInfo) -> str:
 
 def _check_export(export: _Export, app: Application) -> BuildPlan:
     what, tar = export.what, export.tar
-    if holes := [*(f"{each} is a submodule" for each in export.submodules), *_holes_in(tar)]:
+    if holes := [*export.holes, *_holes_in(tar)]:
         raise ProjectUnfit(
             f"{what} would arrive incomplete:\n  " + "\n  ".join(holes[:10]) + "\n"
             "Commit these files themselves, or install them as a package."
@@ -159,7 +193,9 @@ def pack(project: Path, revision: str, app: Application) -> Packed:
     """Pack the project as it is in that commit.  Raises ProjectUnfit, FrontendFailed."""
     export = _export_commit(project, revision)
     plan, commit, what = _check_export(export, app), export.commit, export.what
-    recipe = _hash_words(export.prefix, app.build, app.migrate, app.database)[:4]
+    # An older Flightmode may have built this commit without its lock or its Python.
+    mark = () if is_plain(plan) else ("by plan",)
+    recipe = _hash_words(export.prefix, app.build, app.migrate, app.database, *mark)[:4]
     folder, files = "", dict[str, bytes]()
     if app.frontend:
         folder = export.project.locate(app.frontend.output)

@@ -39,6 +39,14 @@ def test_a_python_that_cannot_be_had_is_refused(pin: str) -> None:
         plan_build(make_project({".python-version": pin, "pyproject.toml": STANDARD}))
 
 
+@pytest.mark.parametrize("lock", ["requirements.lock", "pylock.production.toml"])
+def test_a_lock_under_another_name_is_not_ignored(lock: str) -> None:
+    files = {"pyproject.toml": STANDARD, lock: "-e file:.\nhats==1.0"}
+    with pytest.raises(LockStale, match=f"{lock} would be ignored"):
+        plan_build(make_project(files))
+    plan_build(make_project(files | {"requirements.txt": "-r requirements.lock" * ("req" in lock)}))
+
+
 def test_included_files_are_read_as_people_save_them() -> None:
     files = {
         "requirements.txt": "-r more/web.txt # ours\r\nDjango[argon2]==6 \\\r\n --hash=sha256:00",

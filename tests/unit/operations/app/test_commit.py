@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 
 from flightmode.config.app import Application
-from flightmode.errors import ProjectUnfit
+from flightmode.errors import ProjectUnfit, RequestWrong
 from flightmode.operations.app.archive import read_plan
-from flightmode.operations.app.commit import pack, read_project
+from flightmode.operations.app.commit import pack, read_project, refuse_other_checkout
 from flightmode.provision.app_units import RUN_SCRIPT
 from tests.unit.operations.app.projects import commit, git
+from tests.unit.project.samples import read_sample
 
 APP = Application()
 
@@ -89,11 +90,40 @@ def test_another_database_makes_another_release_so_that_it_is_migrated(tmp_path:
 
 
 def test_only_new_settings_change_the_name_of_a_release(tmp_path: Path) -> None:
-    commit(tmp_path, {"pyproject.toml": "", ".python-version": "3.14"})
+    commit(tmp_path, {"pyproject.toml": '[project]\nrequires-python = ">=3.10"'})
     older = hashlib.sha256(b"\0\0\0app").hexdigest()[:4]
     packed = pack(tmp_path, "HEAD", APP)
     assert packed.release == f"{packed.commit[:12]}-{older}"
     assert pack(tmp_path, "HEAD", Application(python_packages=("a",))).release != packed.release
+
+
+@pytest.mark.parametrize(
+    "files", [{"pyproject.toml": "", ".python-version": "3.14"}, read_sample("poetry-2")]
+)
+def test_a_build_that_an_older_flightmode_got_wrong_has_another_name(
+    tmp_path: Path, files: dict[str, str]
+) -> None:
+    commit(tmp_path, files)
+    older = hashlib.sha256(b"\0\0\0app").hexdigest()[:4]
+    assert not pack(tmp_path, "HEAD", APP).release.endswith(older)
+
+
+def test_a_lock_that_git_would_leave_out_is_refused(tmp_path: Path) -> None:
+    commit(tmp_path, {**read_sample("uv"), ".gitattributes": "*.lock export-ignore"})
+    with pytest.raises(ProjectUnfit, match=r"uv\.lock decides the build"):
+        pack(tmp_path, "HEAD", APP)
+
+
+def test_another_checkout_of_the_project_is_not_taken_for_it(tmp_path: Path) -> None:
+    shop, fix, other = (tmp_path / each for each in ("shop", "fix", "other"))
+    commit(shop, {"pyproject.toml": ""})
+    commit(other, {"notes": ""})
+    git(shop, "worktree", "add", str(fix))
+    for directory in (shop, fix, other, tmp_path):
+        refuse_other_checkout(shop, directory)
+    commit(fix, {"repair.py": ""})
+    with pytest.raises(RequestWrong, match="another checkout"):
+        refuse_other_checkout(shop, fix)
 
 
 def test_a_member_of_a_workspace_brings_the_root_and_runs_in_its_directory(tmp_path: Path) -> None:
