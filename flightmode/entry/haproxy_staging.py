@@ -7,6 +7,7 @@ On that way a request bears the header of a health check.  So an entry that does
 yet answers it by itself, and never passes it to production.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from flightmode.model.staging_site import StagingSite
@@ -23,16 +24,23 @@ _ANSWERED: Final = "X-Flightmode-Staging"
 _TEXT: Final = f"hdr {_NOINDEX} hdr Cache-Control no-store content-type text/plain string"
 _DOWN: Final = f"status 503 {_TEXT} 'The staging site does not run: flightmode deploy --staging'"
 _FAILED: Final = f"{_TEXT} 'The staging site has not answered.'"
+_GONE: Final = f"status 410 {_TEXT} 'This staging site was removed.'"
+_READ_NAME: Final = (
+    "http-request set-var(txn.name) req.fhdr(host)",
+    "http-request set-var(txn.name) ssl_fc_sni unless { req.fhdr(host) -m reg . }",
+)
 
 
-def render_staging_acl(staging: StagingSite | None) -> str:
-    """Render the ACL `staging` of the frontend `https`, for every spelling of the site's name."""
-    if staging is None:
-        return "acl staging always_false"
-    name = staging.domain.replace(".", "[.]")
-    return f"""http-request set-var(txn.name) req.fhdr(host)
-    http-request set-var(txn.name) ssl_fc_sni unless {{ req.fhdr(host) -m reg . }}
-    acl staging var(txn.name) -m reg -i '^{name}[.]*(:.*)?$'"""
+def render_staging_acl(staging: StagingSite | None, closed_names: Sequence[str]) -> str:
+    """Render the ACL `staging` of the frontend `https`, and refuse the site's former names."""
+    lines = [f"acl staging {_match_name(staging.domain) if staging else 'always_false'}"]
+    lines += [f"http-request return {_GONE} if {{ {_match_name(each)} }}" for each in closed_names]
+    return "\n    ".join([*(_READ_NAME if staging or closed_names else ()), *lines])
+
+
+def _match_name(domain: str) -> str:
+    """Match every spelling of a name."""
+    return f"var(txn.name) -m reg -i '^{domain.replace('.', '[.]')}[.]*(:.*)?$'"
 
 
 def render_staging_backends(

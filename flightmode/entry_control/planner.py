@@ -69,7 +69,8 @@ class Planner:
         if before is None:
             plan = Plan(shipped.setup, "")
         else:
-            plan = replace(before, setup=shipped.setup)
+            closed = _list_closed_names(before, settings)
+            plan = replace(before, setup=shipped.setup, closed_names=closed)
             if plan == before and self._state.holds(plan):
                 return plan
             _check_new_ports(before.setup.settings, settings)
@@ -115,6 +116,13 @@ class Planner:
             self._refused[plan] = now_s, wrong.message
             raise
         return plan
+
+
+def _list_closed_names(before: Plan, settings: EntrySettings) -> tuple[str, ...]:
+    """A staging site's name outlives it in DNS and in browsers.  Only listing it opens it again."""
+    staging = before.setup.settings.staging
+    former = {*before.closed_names, *([staging.domain] if staging else [])}
+    return tuple(sorted(former - {*settings.site.domains}))
 
 
 def _placeholder(settings: EntrySettings) -> bytes:

@@ -38,6 +38,8 @@ class Plan:
     wishes_revision: int = -1
     """-1: no orders have come yet."""
     thumbprint: str = ""
+    closed_names: tuple[str, ...] = ()
+    """The former names of the staging site.  Their requests must not reach production."""
 
     @property
     def files(self) -> tuple[str, ...]:

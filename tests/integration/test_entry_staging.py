@@ -136,3 +136,21 @@ async def test_only_the_password_opens_the_site_and_production_never_answers(
             assert bed.apps[machine].seen == [("GET", "/shop")]
             report = await bed.controllers[machine].step()
             assert (report.requests <= 2, report.failed) == (True, 0), "only production counts"
+
+
+async def test_the_name_of_a_removed_site_never_leads_to_production(tmp_path: Path) -> None:
+    async with bed_of(tmp_path, 1, domains=(DOMAIN, NAME)) as bed:
+        entry = bed.entries["web1"]
+
+        async def ship(staging: StagingSite | None, *domains: str) -> int:
+            site = replace(entry.settings.site, domains=domains)
+            entry.ship(replace(entry.settings, site=site, staging=staging))
+            assert (await bed.controllers["web1"].step()).problem == ""
+            assert (await bed.ask("web1", "/shop", headers={"Connection": "close"})).app == "web1"
+            return (await ask_staging(bed, "web1", "/pay")).status
+
+        assert await ship(replace(SITE, machine="web1"), DOMAIN, NAME) == 401
+        assert await ship(None, DOMAIN) == 410
+        assert await ship(None, DOMAIN, f"*.{DOMAIN}") == 410
+        assert ("GET", "/pay") not in bed.apps["web1"].seen
+        assert await ship(None, DOMAIN, NAME) == 200
