@@ -35,7 +35,7 @@ class AppFacts:
     """Whether the installed Flightmode knows no [app]."""
     has_staging_site: bool = False
     predates_staging_site: bool = False
-    """Whether the installed Flightmode knows no [app.staging]."""
+    """Whether the installed Flightmode knows no [app.staging], and none of the keys as new."""
     units: Mapping[str, str] = field(default_factory=dict)
     """The state of each installed unit, like `active`."""
     enabled: frozenset[str] = frozenset()

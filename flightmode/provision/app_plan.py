@@ -7,12 +7,27 @@ machine's own turn, because a crash or a boot would bring unchecked settings to 
 from dataclasses import replace
 from os.path import basename
 
+from flightmode.config import Config
+from flightmode.model.entry import is_wildcard
 from flightmode.provision.app_commands import remove_workers
 from flightmode.provision.desired import Wanted
 from flightmode.provision.facts import Facts
 from flightmode.provision.step import AppWork, Step
 
 _STOPPED = ("inactive", "failed")
+_OLDER_KEYS = {"command", "health_path", "workers", "packages", "secrets_file", "database"}
+_OLDER_KEYS |= {"build", "migrate", "lock_timeout_s", "start_s", "stop_s"}
+"""The keys of [app] that a release without [app.staging] knows."""
+
+
+def list_newer_settings(config: Config) -> list[str]:
+    """Return what a release without [app.staging] refuses, also if it has its default value.
+
+    With such a file, that release's agent would not start again.
+    """
+    keys = [f"app.{each}" for each in sorted(config.app.model_fields_set - _OLDER_KEYS)]
+    has_wildcard = any(is_wildcard(each.strip()) for each in config.entry.domains)
+    return [*keys, "wildcard in entry.domains"] if has_wildcard else keys
 
 
 def units_of(host: Wanted) -> list[str]:

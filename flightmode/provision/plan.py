@@ -23,7 +23,7 @@ from flightmode.provision import (
 )
 from flightmode.provision.adopt_cutover import changing_over, guarding
 from flightmode.provision.adopt_obstacles import taken_over
-from flightmode.provision.app_plan import app_steps, app_work, with_idle_files
+from flightmode.provision.app_plan import app_steps, app_work, list_newer_settings, with_idle_files
 from flightmode.provision.apt_install import install_command
 from flightmode.provision.desired import (
     AGENT,
@@ -80,7 +80,6 @@ def plan(
     unfit = reasons_against(config, wanted, facts, now_s)
     unfit += _list_unknown_settings(config, facts, release)
     unfit += tuple(cache_plan.reasons_against(config, wanted, facts, release))
-    unfit += staging_site_plan.find_obstacles(config, facts, release)
     present = frozenset(path for path, held in facts.held.items() if held.digest)
     unfit += tuple(list_missing(wanted, present))
     unfit += nat.reasons_against(wanted, config.proxy.port) if facts.behind_nat else ()
@@ -133,6 +132,9 @@ def _list_unknown_settings(config: Config, facts: Facts, release: str) -> tuple[
     names_extensions = "extensions" in config.postgres.model_fields_set
     if names_extensions and facts.predates_extensions and facts.release == release:
         unfit += ("runs a release that knows no postgres.extensions: run `flightmode upgrade`",)
+    newer = list_newer_settings(config)
+    if newer and facts.app.predates_staging_site and facts.release == release != "":
+        unfit += (f"runs a release that knows no {', '.join(newer)}: run `flightmode upgrade`",)
     return unfit
 
 

@@ -11,13 +11,6 @@ from flightmode.provision.step import Step
 REMOVE_SITE: Final = Step("remove the staging site", REMOVAL, lasts=True)
 
 
-def find_obstacles(config: Config, facts: Facts, release: str) -> tuple[str, ...]:
-    """Return why the host can't get [app.staging]: its release would refuse flightmode.toml."""
-    is_too_old = facts.app.predates_staging_site and facts.release == release != ""
-    text = "runs a release that knows no [app.staging]: run `flightmode upgrade` first"
-    return (text,) if config.app.staging.domain and is_too_old else ()
-
-
 def list_masks(config: Config, wanted: Wanted, facts: Facts) -> list[str]:
     """Return Debian's unit of the cache's server, if only the site brings that package."""
     package = f"{config.cache.server}-server"

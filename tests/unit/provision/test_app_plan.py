@@ -88,6 +88,16 @@ def test_an_older_flightmode_gets_no_settings_that_it_can_t_read() -> None:
     assert "knows no [app]" in planned(PLAIN, found).unfit[0]
 
 
+@pytest.mark.parametrize(
+    "line", ["run_once = []", 'check_path = "/"', 'environment.A = "b"', 'project = ".."']
+)
+def test_an_older_flightmode_gets_no_newer_key_of_the_application(line: str) -> None:
+    old, named = replace(has(PLAIN), app=AppFacts(predates_staging_site=True)), f"{PLAIN}{line}\n"
+    assert f"knows no app.{line[:6]}" in planned(named, old).unfit[0]
+    assert planned(WITH_MAIL, old).unfit == planned(named, has(PLAIN)).unfit == ()
+    assert planned(named, replace(old, release="older")).unfit == (), "it gets the new release"
+
+
 def test_an_older_flightmode_gets_no_replay_key() -> None:
     old = replace(has(PLAIN), predates_replay=True)
     named = f'{PLAIN}\n[proxy.users.bob]\nreplay = "full"\n'
