@@ -192,6 +192,7 @@ def expected_of(config: Config, provisioned_s: float | None = None) -> Expected:
         uses_origins=uses_origins(config),
         app_machines=() if provisioned_s is None else app_machines(config),
         workers=tuple(config.app.workers),
+        run_once=config.app.run_once,
     )
 
 

@@ -32,6 +32,7 @@ class Expected:
     app_machines: tuple[str, ...] = ()
     """The machines on which Flightmode runs the application."""
     workers: tuple[str, ...] = ()
+    run_once: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
-"""The findings about the application's workers and files, FM846 to FM851."""
+"""The findings about the application's workers and files, FM846 to FM852."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -60,6 +60,13 @@ class FilesOnOneMachine(Shortfall):
     hint = "flightmode explain FM851"
 
 
+class WorkerRunsTwice(Shortfall):
+    """A worker that must run once runs on several machines."""
+
+    code = "FM852"
+    hint = "flightmode explain FM852"
+
+
 WORK_STOPS: Final = frozenset(each.code for each in (WorkerCrashes, WorkerStopped, WorkerNowhere))
 """The alarms about background work.  They say nothing about the next failover."""
 
@@ -113,6 +120,7 @@ def check_workers(facts: Facts) -> Iterator[Finding]:
             what = f"the worker {', '.join(lacking)}" if report.release else "a release"
             text = f"{name} lacks {what}, so it does not do all background work"
             yield WorkersUnseen.found(text, name, "flightmode provision")
+    yield from _check_copies(facts.evidence.expected.run_once, released)
     # A machine that has not been heard yet may be the one that runs it.
     if facts.evidence.listened_s >= SILENT_S or all(each.report for each in machines):
         yield from _check_run_once([one for each in released.values() for one in each.workers])
@@ -132,6 +140,19 @@ def _judge_worker(machine: str, worker: WorkerReport) -> Iterator[Finding]:
         yield WorkersUnseen.found(f"{subject} is {printable(worker.state)}", machine)
     elif why:
         yield WorkerKilled.found(f"{subject} {why}", machine)
+
+
+def _check_copies(run_once: Sequence[str], reports: Mapping[str, AppReport]) -> Iterator[Finding]:
+    """`upgrade` and a failed `provision` install flightmode.toml, but leave the workers' units."""
+    for name in run_once:
+        busy = [
+            machine
+            for machine, report in reports.items()
+            if any(e.name == name and e.state == WorkerState.RUNNING for e in report.workers)
+        ]
+        if busy[1:]:
+            text = f"the worker {name} must run once, but runs on {' and '.join(busy)}"
+            yield WorkerRunsTwice.found(text)
 
 
 def _check_run_once(workers: list[WorkerReport]) -> Iterator[Finding]:

@@ -56,7 +56,8 @@ def runs_no_jobs(config: Config) -> None:
             f"the new cluster would run your jobs ({', '.join(names)}), also if production "
             "still runs them. Nothing was changed.\n"
             "If production is gone, type the command again with --run-jobs.\n"
-            "For an exercise, remove the [jobs] tables from its flightmode.toml.",
+            "For an exercise, remove the [jobs] tables from its flightmode.toml, and also the "
+            "workers that app.run_once names.",
             hint="flightmode explain everything-is-gone",
         )
 

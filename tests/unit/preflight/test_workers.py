@@ -31,6 +31,7 @@ def make_report(mail: str = "running", beat: str = "waiting", why: str = "") -> 
 
 
 HOLDER = make_report(beat="running")
+WITHOUT_LEASE = replace(HOLDER, workers=(HOLDER.workers[0], WorkerReport("beat", "running")))
 
 
 def build_status(
@@ -60,6 +61,9 @@ def list_codes(status: ClusterStatus) -> list[str]:
         (HOLDER, make_report("stopped"), ["alarm FM847 fra"]),
         (make_report(), make_report(), ["alarm FM848 None"]),
         (make_report(), make_report(beat="stopped"), ["alarm FM847 fra", "alarm FM848 None"]),
+        (HOLDER, HOLDER, ["warning FM852 None"]),
+        (HOLDER, WITHOUT_LEASE, ["warning FM852 None"]),
+        (make_report(), WITHOUT_LEASE, []),
         (HOLDER, None, ["warning FM849 fra"]),
         (HOLDER, AppReport(), ["warning FM849 fra"]),
         (HOLDER, AppReport("abc-1234"), ["warning FM849 fra"]),
