@@ -126,6 +126,10 @@ def _service(config: Config, unit: str, what: str, command: str, lease: str) -> 
     """
     at = config.app.instance
     start = f"{WORKER_SCRIPT} once {lease}" if lease else f"{at.run} {at.current}"
+    last = render_lease_lines(ceil(config.app.stop_s)) if lease else ""
+    if at == app.STAGING and unit != at.web_unit:
+        # The site's one machine needs no lease, but its release is read-only too.
+        last = f"Environment=CELERY_BEAT_SCHEDULE={at.home}/celerybeat-schedule\n"
     return f"""[Unit]
 Description=Flightmode: your application's {literal(what)}
 After=network.target network-online.target flightmode-proxy.socket
@@ -142,7 +146,7 @@ TimeoutStopFailureMode=kill
 Restart=always
 RestartSec=1
 SyslogIdentifier={unit.removesuffix(".service")}
-{sandbox(config)}{render_lease_lines(ceil(config.app.stop_s)) if lease else ""}
+{sandbox(config)}{last}
 [Install]
 WantedBy=multi-user.target
 """

@@ -110,7 +110,8 @@ def add_worker(found: Description, name: str, command: str) -> None:
     name = re.sub(r"[^a-z0-9_]+", "-", name.lower())[:42].strip("-_") or "worker"
     keeps_file = re.search(r"\bcelery\b.* (beat|-B|--beat)\b[^;&|]*$", command)
     if keeps_file and not re.search(r" (-s|-S|--schedule|--scheduler)\b", command):
-        command += " --schedule $HOME/celerybeat-schedule"
+        # A file in the home would outlast a move, and repeat tasks when the worker comes back.
+        command += " --schedule ${CELERY_BEAT_SCHEDULE:-$HOME/celerybeat-schedule}"
     found.workers[name] = command
     if _SCHEDULER_NAME.search(name) or _SCHEDULER.search(command):
         found.run_once.append(name)

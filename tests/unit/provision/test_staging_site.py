@@ -4,10 +4,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from flightmode.config import parse
+from flightmode.config.staging_config import derive_staging_config
 from flightmode.model.app import STAGING
 from flightmode.model.staging_site import SECRET, digest_password
 from flightmode.provision import app_facts
 from flightmode.provision import staging_site_units as site
+from flightmode.provision.app_units import app_units
 from flightmode.provision.desired import UNITS
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import plan
@@ -43,8 +45,14 @@ def test_a_site_that_has_left_the_machine_is_removed() -> None:
     assert REMOVE_SITE in removal(wanted(parse(STAGED), "fra", BUNDLE)).steps
 
 
+def test_celery_beat_has_a_place_for_its_schedule_on_the_site() -> None:
+    text = f'{STAGED}workers = ["beat"]\n'
+    unit = app_units(derive_staging_config(parse(text)))[STAGING.name_worker("beat")]
+    assert f"Environment=CELERY_BEAT_SCHEDULE={STAGING.home}/" in unit
+
+
 def test_an_older_flightmode_gets_no_table_that_it_can_t_read() -> None:
-    assert "knows no [app.staging]" in list_titles(STAGED, "wit", "app unstaged")[0]
+    assert "knows no app.staging" in list_titles(STAGED, "wit", "app unstaged")[0]
 
 
 def test_the_rules_close_every_machine_and_every_port_of_production() -> None:

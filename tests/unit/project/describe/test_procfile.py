@@ -52,7 +52,7 @@ both: celery -A a worker -B
     found = describe({**FLASK, "Procfile": text})
     assert (found.migrate, found.build) == (["flask db upgrade"], ["flask translate compile"])
     assert (found.command, found.run_once) == (f"gunicorn a:b {BIND}", ["clock", "both"])
-    assert found.workers["both"].endswith("--schedule $HOME/celerybeat-schedule")
+    assert found.workers["both"].endswith(" ${CELERY_BEAT_SCHEDULE:-$HOME/celerybeat-schedule}")
 
 
 @pytest.mark.parametrize(("program", "status"), [("true", 0), ("false", 1)])
