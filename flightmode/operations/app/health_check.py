@@ -17,6 +17,8 @@ from pathlib import Path
 from urllib.parse import quote, urljoin, urlsplit
 
 UNHEALTHY = 3
+UNCHECKED = "unchecked: "
+"""Begins a line that names a worker which could not run during a check that has passed."""
 _POLL_S = 0.2
 _ANSWER_S = 5.0
 _LOG_LINES = 40
@@ -181,8 +183,12 @@ def _said(*command: str) -> str:
 
 def main() -> None:
     """The arguments are the `Check` as JSON, and the time from which the log is of interest."""
-    problem, unit = wait(Check(**json.loads(sys.argv[1])))
+    check = Check(**json.loads(sys.argv[1]))
+    problem, unit = wait(check)
     if not problem:
+        for each in check.units[1:]:
+            if _state_of(each).get("StatusText") == "lease: unknown":
+                print(f"{UNCHECKED}{each}")
         return
     print(problem)
     if unit:

@@ -20,7 +20,7 @@ from flightmode.errors import (
     MachineLeftOut,
 )
 from flightmode.operations.app import lock_scripts, scripts
-from flightmode.operations.app.health_check import UNHEALTHY
+from flightmode.operations.app.health_check import UNCHECKED, UNHEALTHY
 from flightmode.operations.app.rule import Machine, Record
 from flightmode.operations.clients.ssh import login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
@@ -102,6 +102,11 @@ class Machines:
         ran = await self._step(name, script)
         if ran.status not in (0, UNHEALTHY):
             raise DeployUnfinished(f"{name} could not be switched or checked:\n{output_of(ran)}")
+        for line in ran.out.splitlines() if ran.status == 0 else ():
+            if line.startswith(UNCHECKED):
+                text = f"{name}: {line.removeprefix(UNCHECKED)} does not run, and was not checked"
+                why = "the database does not answer for its lease. See `flightmode explain FM848`"
+                self.report(Caution(f"{text}: {why}."))
         return "" if ran.status == 0 else output_of(ran)
 
     async def _step(self, name: str, script: str) -> Ran:

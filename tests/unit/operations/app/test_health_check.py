@@ -5,9 +5,10 @@ import os
 import re
 import threading
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import asdict, replace
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from itertools import count
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -15,6 +16,8 @@ from flightmode.config import parse
 from flightmode.model.worker_lease import ROUND_S, TAKE_OVER_S
 from flightmode.operations.app import health_check, scripts
 from flightmode.operations.app.health_check import Check, wait
+from flightmode.operations.app.machines import Machines
+from flightmode.remote.port import Ran
 from flightmode.workers.lease import Holder
 from tests.unit.operations.app.two_machines import WITH_ENTRY
 from tests.wait import NEVER_S
@@ -72,6 +75,23 @@ def test_a_worker_may_wait_only_for_a_lease_that_another_machine_has(
     holders = ("here", Holder.ELSEWHERE, Holder.UNKNOWN, Holder.NOBODY)
     assert [judge(f"lease: {each}") for each in holders] == ["", "", "", "mail"]
     assert judge("") == "mail"
+
+
+async def test_a_deploy_warns_of_a_worker_that_could_not_run(
+    check: Check, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def list_warnings(status: str) -> list[object]:
+        state = RUNS | {"MainPID": str(os.getpid()), "NotifyAccess": "all", "StatusText": status}
+        monkeypatch.setattr(health_check, "_state_of", lambda _: state)
+        health_check.main()
+        remote, said = AsyncMock(), list[object]()
+        remote.run.return_value = Ran(0, capsys.readouterr().out, "")
+        assert await Machines(parse(WITH_ENTRY), {"a": remote}, said.append).judge("a", "") == ""
+        return said
+
+    monkeypatch.setattr("sys.argv", ["check", json.dumps(asdict(check)), "0"])
+    assert await list_warnings("lease: here") == await list_warnings("lease: elsewhere") == []
+    assert "mail does not run, and was not checked" in str(await list_warnings("lease: unknown"))
 
 
 def test_a_switch_watches_the_workers_for_a_while_and_waits_for_the_start() -> None:
