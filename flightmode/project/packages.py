@@ -1,13 +1,17 @@
 """Decides which file lists a project's Python packages, and names these packages."""
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Final
 
 from packaging.utils import canonicalize_name
 
 from flightmode.errors import LockStale, ProjectUnfit
 from flightmode.project import locks, requirements
 from flightmode.project.files import Project, find_table
+
+_OTHER_LIST: Final = re.compile(r"setup\.py|requirements(?!.*(dev|test|doc))[\w./-]*\.(txt|in)")
 
 
 def find_package_list(project: Project) -> str:
@@ -24,11 +28,25 @@ def find_package_list(project: Project) -> str:
     if project.has("Pipfile") and not requirements.read_dependencies(project):
         return "Pipfile"
     if project.has("pyproject.toml"):
+        _refuse_unread_list(project)
         return "pyproject.toml"
     raise ProjectUnfit(
         "the project has no requirements.txt, no pyproject.toml and no Pipfile.\n"
         "Name your project's directory, or commit one of these files."
     )
+
+
+def _refuse_unread_list(project: Project) -> None:
+    """uv installs nothing from a pyproject.toml that holds only settings, and succeeds."""
+    document = project.read_toml("pyproject.toml")
+    if "project" in document or find_table(document, "tool", "poetry"):
+        return
+    for path in filter(_OTHER_LIST.fullmatch, project.list_paths()):
+        line = "." if path == "setup.py" else f"-r {path}"
+        raise ProjectUnfit(
+            f"pyproject.toml lists no packages, and {path} would not be installed.\n"
+            f"Commit a requirements.txt that names the list for production, like `{line}`."
+        )
 
 
 def list_packages(project: Project) -> frozenset[str]:

@@ -12,6 +12,7 @@ from flightmode.project.files import Project, find_table
 
 _FILES: Final = ("requirements.txt", "requirements/production.txt", "requirements/prod.txt")
 _INCLUDE: Final = re.compile(r"(?:-r|--requirement\b)[ =]*(.+)")
+_EDITABLE: Final = re.compile(r"(?m)^[ \t]*(?:-e|--editable)[ \t=]*(?=(?:\S+ ?@ ?)?git\+)")
 _EGG: Final = re.compile(r"[#&]egg=([\w.-]+)")
 
 
@@ -22,6 +23,23 @@ def find_requirements_file(project: Project) -> str:
 
 def read_lines(project: Project, path: str) -> list[str]:
     """Return a requirements file's lines, with those of its `-r` files.  Raises ProjectUnfit."""
+    return _follow_includes(project, path)[0]
+
+
+def drop_editable_marks(project: Project) -> dict[str, bytes]:
+    """Return each requirements file with `-e git+…`, without that `-e`, by its path from the root.
+
+    `pip freeze` writes such lines, and uv refuses them.
+    """
+    file = find_requirements_file(project)
+    paths = _follow_includes(project, file)[1] if file else []
+    texts = {project.locate(each): project.read_text(each) for each in paths}
+    marked = {path: text for path, text in texts.items() if _EDITABLE.search(text)}
+    return {path: _EDITABLE.sub("", text).encode() for path, text in marked.items()}
+
+
+def _follow_includes(project: Project, path: str) -> tuple[list[str], list[str]]:
+    """Return the lines, and the files that hold them."""
     lines, paths = list[str](), [path]
     for each in paths:
         for line in project.read_text(each).replace("\\\n", " ").splitlines():
@@ -37,7 +55,7 @@ def read_lines(project: Project, path: str) -> list[str]:
                 )
             if other not in paths:
                 paths.append(other)
-    return lines
+    return lines, paths
 
 
 def parse_requirements(lines: Iterable[str]) -> Iterator[Requirement]:

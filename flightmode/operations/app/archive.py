@@ -14,8 +14,17 @@ _PLAN: Final = ".flightmode-build.json"
 """The first file.  A machine that is added later builds by it, whatever has changed since."""
 
 
-def write_archive(tar: bytes, plan: BuildPlan, folder: str, files: Mapping[str, bytes]) -> bytes:
-    """Return the compressed archive.  `files` take the place of the commit's `folder`."""
+def write_archive(
+    tar: bytes,
+    plan: BuildPlan,
+    folder: str,
+    files: Mapping[str, bytes],
+    edited: Mapping[str, bytes],
+) -> bytes:
+    """Return the compressed archive.
+
+    `files` take the place of the commit's `folder`, and `edited` that of single files.
+    """
     written = io.BytesIO()
     with (
         tarfile.open(fileobj=io.BytesIO(tar)) as source,
@@ -32,10 +41,12 @@ def write_archive(tar: bytes, plan: BuildPlan, folder: str, files: Mapping[str, 
         add_file(_PLAN, codec.dump(plan))
         for each in source:
             is_replaced = bool(folder) and f"{each.name}/".startswith(f"{folder}/")
-            if not is_replaced and each.name not in (_PLAN, PROJECT_LINK):
+            if not is_replaced and each.name not in (_PLAN, PROJECT_LINK, *edited):
                 archive.addfile(each, source.extractfile(each) if each.isfile() else None)
         for name, content in files.items():
             add_file(f"{folder}/{name}", content)
+        for name, content in edited.items():
+            add_file(name, content)
         if plan.directory != ".":
             link = tarfile.TarInfo(PROJECT_LINK)
             link.type, link.linkname, link.mtime = tarfile.SYMTYPE, plan.directory, committed_s

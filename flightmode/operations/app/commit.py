@@ -22,6 +22,7 @@ from flightmode.pki.passwords import BOTH, SECRETS
 from flightmode.project.build_plan import BuildPlan, is_plain, plan_build
 from flightmode.project.files import Project
 from flightmode.project.locks import LOCK_FILES
+from flightmode.project.requirements import drop_editable_marks
 from flightmode.project.workspace import is_member
 from flightmode.repository.settings import KEY, PASSPHRASE, SSH_KEY
 
@@ -208,7 +209,7 @@ def pack(project: Path, revision: str, app: Application) -> Packed:
         sums = (f"{hashlib.sha256(data).hexdigest()} {name}" for name, data in files.items())
         recipe += _hash_words(*app.python_packages, folder, *sums)[:8]
     subject = _text(project, f"{what} can't be read", "log", "-1", "--format=%s", commit, "--")
-    archive = write_archive(export.tar, plan, folder, files)
+    archive = write_archive(export.tar, plan, folder, files, drop_editable_marks(export.project))
     caution = _uncommitted(_climb(project, export.project.directory))
     return Packed(f"{commit[:12]}-{recipe}", commit, subject, archive, caution)
 

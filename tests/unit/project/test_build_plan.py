@@ -47,6 +47,14 @@ def test_a_lock_under_another_name_is_not_ignored(lock: str) -> None:
     plan_build(make_project(files | {"requirements.txt": "-r requirements.lock" * ("req" in lock)}))
 
 
+@pytest.mark.parametrize("file", ["setup.py", "requirements/base.txt"])
+def test_a_project_never_gets_no_packages_in_place_of_its_list(file: str) -> None:
+    files = {"pyproject.toml": "[tool.ruff]", "requirements-dev.txt": "ruff"}
+    plan_build(make_project(files))
+    with pytest.raises(ProjectUnfit, match=f"{file} would not be installed"):
+        plan_build(make_project(files | {file: ""}))
+
+
 def test_included_files_are_read_as_people_save_them() -> None:
     files = {
         "requirements.txt": "-r more/web.txt # ours\r\nDjango[argon2]==6 \\\r\n --hash=sha256:00",

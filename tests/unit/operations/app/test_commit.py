@@ -108,6 +108,15 @@ def test_a_build_that_an_older_flightmode_got_wrong_has_another_name(
     assert not pack(tmp_path, "HEAD", APP).release.endswith(older)
 
 
+def test_an_editable_package_from_git_arrives_as_a_plain_one(tmp_path: Path) -> None:
+    line = "git+https://a.test/b@v1#egg=b\n"
+    commit(tmp_path, {"requirements.txt": "-r base.txt", "base.txt": f"-e .\n-e {line}"})
+    with tarfile.open(fileobj=io.BytesIO(pack(tmp_path, "HEAD", APP).archive)) as files:
+        assert files.getnames().count("base.txt") == 1
+        assert (file := files.extractfile("base.txt"))
+        assert file.read().decode() == f"-e .\n{line}"
+
+
 def test_a_lock_that_git_would_leave_out_is_refused(tmp_path: Path) -> None:
     commit(tmp_path, {**read_sample("uv"), ".gitattributes": "*.lock export-ignore"})
     with pytest.raises(ProjectUnfit, match=r"uv\.lock decides the build"):
