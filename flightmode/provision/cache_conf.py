@@ -23,6 +23,7 @@ from flightmode.model.cache import (
 PROXY_CONF: Final = "proxy.cfg"
 PROXY_STATE: Final = "proxy.state"
 _VOTES: Final = f"{RUN_DIR}-proxy/votes.sock"
+NO_EVICTION: Final = "maxmemory-policy noeviction"
 _MADE: Final = "# Made by `flightmode provision`."
 
 _RIGHTS: Final = {
@@ -75,7 +76,7 @@ masterauth {passwords[NODE]}
 {users}
 {_user(QUEUE, passwords[APP], for_queues)}
 maxmemory {table.memory_mb}mb
-maxmemory-policy noeviction
+{NO_EVICTION}
 maxmemory-clients {replica_buffer_mb(table.memory_mb or 0)}mb
 client-output-buffer-limit replica {replica_buffer_mb(table.memory_mb or 0)}mb 0 0
 repl-diskless-sync-delay 0

@@ -22,7 +22,9 @@ class CacheFacts:
     """The addresses of the replicas and Sentinels that its Sentinel knows."""
     lacks_rules: bool = False
     release_predates: bool = False
-    """Whether the installed release knows no [cache], or would leave a full one as it is."""
+    """Whether the installed release knows no [cache]."""
+    lacks_eviction: bool = False
+    """Whether the installed release would leave a full cache as it is."""
     memory_mb: int | None = None
     holders: tuple[Holder, ...] = ()
 
@@ -34,8 +36,9 @@ for unit in {" ".join(names.UNITS)}; do [ ! -e {UNITS}/$unit ] || echo "cache un
 """
     if not wanted.cache_ports:
         return of_all
-    module = f"{CURRENT}/lib/python3*/site-packages/flightmode/cache/eviction.py"
-    return f"""{of_all}[ ! -e {CURRENT} ] || ls {module} >/dev/null 2>&1 || echo "cache predates"
+    has = f"[ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode"
+    return f"""{of_all}{has}/config/cache.py >/dev/null 2>&1 || echo "cache predates"
+{has}/cache/eviction.py >/dev/null 2>&1 || echo "cache unevicted"
 nft list table {TABLE} >/dev/null 2>&1 || echo "cache open"
 awk '$1 == "MemTotal:" {{ print "cache memory", int($2 / 1024) }}' /proc/meminfo
 sed -n 's|.*/usr/bin/\\([a-z]*\\)-server.*|cache program \\1\\n|p' \
@@ -60,6 +63,7 @@ def read(answer: str) -> CacheFacts:
         peers=tuple(found.get("peer", ())),
         lacks_rules="open" in found,
         release_predates="predates" in found,
+        lacks_eviction="unevicted" in found,
         memory_mb=next(map(int, found.get("memory", ())), None),
         holders=tuple(dict.fromkeys(holders)),
     )

@@ -1,12 +1,14 @@
 """The cache's own steps of `provision`, and its reasons to refuse a host.  Pure."""
 
 from collections.abc import Collection, Iterator
+from dataclasses import replace
 from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.derive import cache_of
 from flightmode.model import cache as names
 from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER
+from flightmode.provision.cache_conf import NO_EVICTION
 from flightmode.provision.cache_units import LOAD_RULES, RULES, TABLE, control
 from flightmode.provision.desired import UNITS, Wanted
 from flightmode.provision.facts import Facts
@@ -22,7 +24,7 @@ def reasons_against(config: Config, wanted: Wanted, facts: Facts, release: str) 
     """List why the cache can't run on this host.  Each sentence continues after its name."""
     table, found = config.cache, facts.cache
     if found.release_predates and facts.release == release != "":
-        yield "runs a release that knows no [cache] with queues: run `flightmode provision` instead"
+        yield "runs a release that knows no [cache]: run `flightmode provision` instead"
     needs_valkey = "valkey-server" in {*wanted.packages} - facts.packages
     if SENTINEL in wanted.units and needs_valkey and facts.version == "12":
         yield 'has no Valkey to install: Debian 12 has only Redis. Set cache.server = "redis"'
@@ -44,6 +46,23 @@ def reasons_against(config: Config, wanted: Wanted, facts: Facts, release: str) 
                 f"has another program, {who}, listening on port {each.port}: stop it, or change "
                 f"cache.{_KEYS[wanted.cache_ports[each.port]]} in flightmode.toml"
             )
+
+
+def keep_server_eviction(config: Config, wanted: Wanted, facts: Facts, release: str) -> Wanted:
+    """Let the server itself evict, on a host that keeps a release without our eviction.
+
+    A refusal would block `node replace`, and a cluster that has lost a node can't upgrade first.
+    """
+    if not (facts.cache.lacks_eviction and facts.release == release != ""):
+        return wanted
+    path, policy = f"{DIRECTORY}/{names.SERVER_CONF}", f"maxmemory-policy {config.cache.eviction}"
+    files = (
+        replace(each, content=each.content.replace(NO_EVICTION.encode(), policy.encode()))
+        if each.path == path
+        else each
+        for each in wanted.files
+    )
+    return replace(wanted, files=tuple(files))
 
 
 def masks(config: Config, wanted: Wanted, facts: Facts) -> list[str]:

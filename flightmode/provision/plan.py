@@ -87,6 +87,7 @@ def plan(
         unfit += tuple(memory.too_little(wanted, facts.memory_mb))
     if unfit:
         return Plan(wanted.name, unfit, ())
+    wanted = cache_plan.keep_server_eviction(config, wanted, facts, release)
     wanted = memory.fitted(add_copies(wanted, present), facts.memory_mb)
     wanted = with_idle_files(nat.behind_nat(wanted) if facts.behind_nat else wanted, facts)
     steps = [

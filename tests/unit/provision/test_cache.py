@@ -211,3 +211,11 @@ def test_queues_get_a_database_of_their_own_unless_the_secrets_name_another_serv
 def test_a_missing_locale_of_the_host_stops_no_server_and_no_sentinel() -> None:
     for unit in (cache_units.server_unit(64), cache_units.sentinel_unit()):
         assert "\nEnvironment=LC_ALL=C.UTF-8\n" in unit
+
+
+def test_a_host_that_keeps_an_older_release_keeps_the_server_s_own_eviction() -> None:
+    old = replace(running("ams"), held={}, cache=cache_facts.read("cache unevicted"))
+    for release, policy in ((RELEASE, b"allkeys-lru"), ("newer", b"noeviction")):
+        steps = plan(parse(TEXT + TABLE), want("ams"), old, release, NOW_S).steps
+        written = b"".join(file.content for step in steps for file in step.files)
+        assert b"\nmaxmemory-policy %b\n" % policy in written
