@@ -3,6 +3,7 @@
 from typing import Final
 
 UNIT: Final = "flightmode-nginx.service"
+DEBIAN_UNIT: Final = "nginx.service"
 PROGRAM: Final = "/usr/sbin/nginx"
 BODIES_DIR: Final = "/var/lib/flightmode-nginx"
 """Holds the bodies of unknown length while they arrive."""

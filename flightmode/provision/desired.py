@@ -151,6 +151,8 @@ class Wanted:
     """The system user of a staging copy; empty on a host without PostgreSQL."""
     entry_ports: Mapping[int, str] = field(default_factory=dict)
     """The ports that an entry brings to this host, each with the only unit that may hold it."""
+    closed_port: int = 0
+    """The application's port, if the entry's rules close it to other machines."""
     cache_ports: Mapping[int, str] = field(default_factory=dict)
     """The cache's ports on this host, each with its unit.  Empty without any part of the cache."""
     app_files: tuple[File, ...] = ()
@@ -388,6 +390,7 @@ def _with_entry(config: Config, site: Site, host: Wanted, bundle: Bundle) -> Wan
         files=(*host.files, *files),
         units=(*host.units, *units),
         entry_ports=ports if host.role is Role.APP else {**ports, config.proxy.port: PROXY},
+        closed_port=site.port if config.app.command else 0,
     )
 
 

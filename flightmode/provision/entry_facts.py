@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from flightmode.model import nginx
 from flightmode.model.entry_settings import DIRECTORY
 from flightmode.model.processes import CURRENT
 from flightmode.provision.desired import UNITS, Wanted
@@ -31,6 +32,10 @@ class EntryFacts:
     debian_unit: str = ""
     """`masked`, `used` if it runs or starts at boot, or empty."""
     holders: tuple[Holder, ...] = ()
+    has_foreign_nginx: bool = False
+    """Whether an nginx runs under Debian's unit name, or has its path and no package."""
+    callers: tuple[str, ...] = ()
+    """The other machines that use the application's port, as long as it is open."""
 
 
 def script(wanted: Wanted) -> str:
@@ -50,7 +55,25 @@ if [ "$enabled" = masked ]; then echo "entry debian masked"
 elif [ "$enabled" = enabled ] || systemctl is-active --quiet {DEBIAN_HAPROXY}; then
     echo "entry debian used"
 fi
-{holders_script("entry", wanted.entry_ports)}"""
+! systemctl is-active --quiet {nginx.DEBIAN_UNIT} || echo "entry nginx"
+[ ! -e {nginx.PROGRAM} ] || dpkg -S {nginx.PROGRAM} >/dev/null 2>&1 || echo "entry nginx"
+{_ask_for_callers(wanted.closed_port)}{holders_script("entry", wanted.entry_ports)}"""
+
+
+def _ask_for_callers(port: int) -> str:
+    """Closed connections count for a minute, so a load balancer's health checks show too."""
+    if not port:
+        return ""
+    return f"""nft list table {TABLE} 2>/dev/null | grep -q "dport {port} reject" ||
+    ss -Htn state connected "sport = :{port}" 2>/dev/null |
+    awk '{{ print "entry caller", $(NF - 1), $NF }}'
+"""
+
+
+def _parse_address(end: str) -> str:
+    """Return the address of one end of a connection, as `ss` prints it."""
+    bare = end.rpartition(":")[0].partition("%")[0].strip("[]")
+    return bare.removeprefix("::ffff:")
 
 
 def holders_script(part: str, ports: Iterable[int]) -> str:
@@ -68,10 +91,13 @@ done
 def read(answer: str) -> EntryFacts:
     """Parse the output of `script`.  Other lines are ignored."""
     words, debian, holders = set[str](), "", list[Holder]()
+    callers = set[str]()
     for line in answer.splitlines():
         match line.split():
             case ["entry", "holder", port, unit, *program]:
                 holders.append(Holder(int(port), unit.removeprefix("-"), " ".join(program)))
+            case ["entry", "caller", own, other]:
+                callers |= {_parse_address(other)} - {_parse_address(own)}
             case ["entry", "debian", state]:
                 debian = state
             case ["entry", word]:
@@ -82,4 +108,6 @@ def read(answer: str) -> EntryFacts:
         release_predates="predates" in words,
         debian_unit=debian,
         holders=tuple(dict.fromkeys(holders)),
+        has_foreign_nginx="nginx" in words,
+        callers=tuple(sorted(each for each in callers if not each.startswith("127."))),
     )

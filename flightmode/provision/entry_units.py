@@ -1,5 +1,6 @@
 """Renders the units and the firewall rules of a web entry.  Pure."""
 
+from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_network
 from typing import Final
 
 from flightmode.config import Config
@@ -98,6 +99,20 @@ WantedBy=multi-user.target
 """
 
 
+def list_own_proxies(config: Config) -> list[IPv4Network | IPv6Network]:
+    """Return the trusted proxies that may reach the application's port, like a load balancer.
+
+    A public network is a CDN's, through which anybody can connect.
+    """
+    networks = (ip_network(each, strict=False) for each in config.entry.trusted_proxies)
+    own = [each for each in networks if each.num_addresses == 1 or not each.is_global]
+    # nftables refuses a set whose networks overlap.
+    return [
+        *collapse_addresses(each for each in own if isinstance(each, IPv4Network)),
+        *collapse_addresses(each for each in own if isinstance(each, IPv6Network)),
+    ]
+
+
 def entry_rules(config: Config, site: Site) -> str:
     """Render the rules that open the peer port only to the entries.
 
@@ -109,7 +124,9 @@ def entry_rules(config: Config, site: Site) -> str:
     """
     peers = [host for each in site.machines for host in (each.host, *each.addresses)]
     admitted = "".join(f"    {rule}\n" for rule in admit((site.peer_port,), peers))
-    app = f"    tcp dport {site.port} reject with tcp reset\n" if config.app.command else ""
+    own = admit((site.port,), list(map(str, list_own_proxies(config))))
+    closing = (*own, f"tcp dport {site.port} reject with tcp reset") if config.app.command else ()
+    app = "".join(f"    {rule}\n" for rule in closing)
     return f"""# Made by `flightmode provision`.
 table {TABLE}
 delete table {TABLE}

@@ -2,12 +2,15 @@
 
 import os.path
 from collections.abc import Iterator
+from ipaddress import ip_address
 
 from flightmode.config import Config
-from flightmode.provision import host_firewall
+from flightmode.model import nginx
+from flightmode.provision import host_firewall, nginx_part
 from flightmode.provision.adopt_obstacles import away, taken_over
 from flightmode.provision.clock_check import CLOCK_OFF_S
 from flightmode.provision.desired import PROXY, PROXY_SOCKET, Role, Wanted
+from flightmode.provision.entry_units import list_own_proxies
 from flightmode.provision.facts import Above, DebianCluster, Facts
 from flightmode.provision.forbidden_edits import impossible
 from flightmode.provision.systems import NAMED, system_of
@@ -71,6 +74,7 @@ def reasons_against(config: Config, wanted: Wanted, facts: Facts, now_s: float) 
                 "another port in flightmode.toml"
             )
     problems += _taken_from_the_entry(config, wanted, facts)
+    problems += _list_harm_by_entry(config, wanted, facts)
     if facts.changes_over:
         problems.append("is switching to Flightmode right now: try again in two minutes")
     problems += [_somebody_s(each, wanted) for each in _in_the_way(wanted, facts)]
@@ -96,6 +100,23 @@ def _taken_from_the_entry(config: Config, wanted: Wanted, facts: Facts) -> list[
             f"another port, or change {key} in flightmode.toml"
         )
     return problems
+
+
+def _list_harm_by_entry(config: Config, wanted: Wanted, facts: Facts) -> Iterator[str]:
+    """Report what works today, and would stop with the entry's nginx or its rules."""
+    if facts.entry.has_foreign_nginx and nginx_part.PACKAGE not in facts.packages:
+        yield (
+            "has an nginx that is not from the package nginx. The web entry needs that package, "
+            f"which takes {nginx.DEBIAN_UNIT} and {nginx.PROGRAM}: give yours other names, or "
+            "change to the package"
+        )
+    own = list_own_proxies(config)
+    if cut := [e for e in facts.entry.callers if not any(ip_address(e) in net for net in own)]:
+        yield (
+            f"gets requests from {', '.join(cut[:3])} on port {wanted.closed_port}, which the web "
+            "entry closes to other machines. Add your load balancer or monitor to "
+            "entry.trusted_proxies. If they are strangers, let the application listen on 127.0.0.1"
+        )
 
 
 def _no_universe(wanted: Wanted, facts: Facts) -> Iterator[str]:

@@ -11,7 +11,6 @@ from flightmode.provision.entry_units import HAPROXY, RUN_DIR
 from flightmode.provision.units import hardened
 
 PACKAGE: Final = "nginx"
-DEBIAN_NGINX: Final = "nginx.service"
 CONFIG: Final = f"{ETC}/nginx.conf"
 
 

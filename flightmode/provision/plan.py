@@ -7,7 +7,7 @@ from shlex import join, quote
 
 from flightmode.config import Config
 from flightmode.config.derive import parameters_of
-from flightmode.model import cache
+from flightmode.model import cache, nginx
 from flightmode.model.app import STAGING
 from flightmode.model.app import USER as APP_USER
 from flightmode.model.entry_settings import DIRECTORY
@@ -167,7 +167,7 @@ def _masks(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
         # Only if we bring the package.  An HAProxy that is there already is the user's.
         missing.append(DEBIAN_HAPROXY)
     if wanted.has_entry and nginx_part.PACKAGE not in facts.packages:
-        missing.append(nginx_part.DEBIAN_NGINX)
+        missing.append(nginx.DEBIAN_UNIT)
     missing += cache_plan.masks(config, wanted, facts)
     missing += staging_site_plan.list_masks(config, wanted, facts)
     steps = []

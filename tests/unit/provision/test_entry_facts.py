@@ -181,3 +181,36 @@ def test_the_port_of_an_application_that_we_run_is_closed_to_strangers() -> None
 
     assert "tcp dport 8000 reject" in read_rules('[app]\ncommand = "serve"')
     assert "8000" not in read_rules("")
+
+
+def test_an_nginx_without_the_package_is_neither_stopped_nor_replaced() -> None:
+    facts = running("web", entry=entry_facts.read("entry nginx"))
+    assert planned("web", facts).unfit == ()
+    (problem,) = planned("web", replace(facts, packages=facts.packages - {"nginx"})).unfit
+    assert "not from the package nginx" in problem
+
+
+def test_a_load_balancer_at_the_application_s_port_is_not_cut_off() -> None:
+    said = """entry caller [::ffff:10.0.0.4]:8000 [::ffff:10.0.0.9]:5
+entry caller 10.0.0.4:8000 10.0.0.4:6
+entry caller 127.0.0.2:8000 127.0.0.1:7
+entry caller [::1]:8000 [::1]:8"""
+    facts = running("web", entry=entry_facts.read(said))
+    (problem,) = planned("web", facts).unfit
+    assert "from 10.0.0.9 on port" in problem
+    trusted = 'trusted_proxies = ["10.0.0.9", "10.0.0.0/24", "104.16.0.0/13", "104.0.0.1"]'
+    config = parse(f'{TEXT}[entry]\n{ENTRY}{trusted}\n[app]\ncommand = "serve"')
+    host = wanted(config, "web", BUNDLE)
+    assert plan(config, host, facts, RELEASE, NOW_S).unfit == ()
+    rules = next(each.content.decode() for each in host.files if each.path == RULES)
+    assert "{ 10.0.0.0/24, 104.0.0.1/32 } tcp dport { 8000 } accept" in rules
+
+
+def test_the_script_names_the_callers_of_the_application() -> None:
+    with socket.create_server(("127.0.0.2", 0)) as server:
+        port = server.getsockname()[1]
+        script = entry_facts.script(replace(want("web"), closed_port=port))
+        with socket.create_connection(("127.0.0.2", port), source_address=("127.0.0.3", 0)):
+            said = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=True)
+    assert entry_facts.read(said.stdout).callers == ()
+    assert entry_facts.read(said.stdout.replace("127.", "10.")).callers == ("10.0.0.3",)
