@@ -102,6 +102,8 @@ def _render_files(run_dir: str, socket: str, app_root: str) -> str:
             if_modified_since exact;
             add_header Cache-Control $caching;
             add_header X-Content-Type-Options nosniff;
+            # As with WhiteNoise, fonts and modules load from a CDN or another subdomain.
+            add_header Access-Control-Allow-Origin *;
             charset utf-8;
             charset_types {_TEXTS};
             gzip on;

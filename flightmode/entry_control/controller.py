@@ -23,6 +23,7 @@ from flightmode.entry_control.planner import SITE, Planner
 from flightmode.entry_control.state_dir import StateDir
 from flightmode.errors import HaproxyRefuses, HaproxySilent
 from flightmode.haproxy.master import Master
+from flightmode.model import nginx
 from flightmode.model.entry import REPORT_EVERY_S, EntryReport, Orders, Site, Wishes
 from flightmode.model.entry_settings import EntrySettings
 from flightmode.model.haproxy import Plan, Workers
@@ -120,6 +121,7 @@ class Controller:
             except HaproxySilent as silent:
                 problems.insert(0, silent.message)
                 report = replace(self._last, is_running=False, apps=(), obeys=-1)
+            problems += await self._check_nginx()
             report = replace(report, problem="; ".join(problems))
             self._note(report)
         for observer in self.observers:
@@ -160,6 +162,19 @@ class Controller:
             await self._master.tell(workers.current.pid, command)
             _log.info("told HAProxy", command=command)
         return await self._master.workers() if commands else workers
+
+    async def _check_nginx(self) -> list[str]:
+        """No probe passes nginx, so without this a site with no styles would look healthy."""
+        if not self._settings.site.static:
+            return []
+        try:
+            _, writer = await asyncio.open_unix_connection(
+                f"{self._settings.run_dir}/{nginx.FILES_SOCKET}"
+            )
+        except OSError:
+            return [f"{nginx.UNIT} does not run, so static files get 503"]
+        writer.close()
+        return []
 
     async def _spare_disk(self, workers: Workers) -> None:
         """End the uploads that nginx collects on the disk, before they fill it."""

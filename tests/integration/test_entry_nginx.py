@@ -38,6 +38,7 @@ async def check_files(bed: Bed, machine: str) -> None:
     answer = await bed.ask("web1", "/static/a.mjs")
     assert (answer.body.decode(), answer.headers["Cache-Control"]) == (machine, "no-cache")
     assert answer.headers["Content-Type"] == "text/javascript; charset=utf-8"
+    assert answer.headers["Access-Control-Allow-Origin"] == "*"
     again = await bed.ask(
         "web1", "/static/a.mjs", headers={"If-None-Match": answer.headers["ETag"]}
     )
@@ -89,7 +90,9 @@ async def test_files_bodies_and_repeats_follow_the_chosen_application(tmp_path: 
                 path = entry.app_root / STATIC / SERVED / url.lstrip("/")
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_text(entry.name)
+            assert "static files get 503" in (await bed.controllers[entry.name].step()).problem
             await asyncio.to_thread(entry.start_nginx)
+            assert (await bed.controllers[entry.name].step()).problem == ""
         await bed.until_up("web1", "web1", "web2")
         # A request from another entry must stay on web2, wherever web2 sends its own customers.
         await bed.order("web2", Wishes((Drain("web2", app_only=True),)))
