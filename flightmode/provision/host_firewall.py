@@ -129,7 +129,9 @@ def _openings(wanted: Wanted) -> Iterator[tuple[str, str, int, str]]:
     for file in (each for each in wanted.files if each.path.endswith(".nft")):
         for source, port, over in admitted(file.content.decode()):
             guarded.add(port)
-            yield OF_ENTRY if file.path == ENTRY_RULES else OURS, source, port, over
+            # Whether a proxy of the user gets through ufw to the application is the user's choice.
+            if port != wanted.closed_port:
+                yield OF_ENTRY if file.path == ENTRY_RULES else OURS, source, port, over
     # The port of an application's proxy is for that machine itself.
     of_node = () if wanted.role is Role.APP else wanted.ports
     of_entry = [port for port, unit in wanted.entry_ports.items() if unit == HAPROXY]

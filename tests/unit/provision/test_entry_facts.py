@@ -9,7 +9,7 @@ import pytest
 
 from flightmode.config import parse
 from flightmode.model.entry_settings import DIRECTORY, EntrySettings
-from flightmode.provision import entry_facts, processes, service_check
+from flightmode.provision import entry_facts, host_firewall, processes, service_check
 from flightmode.provision.desired import AGENT, PROXY, PROXY_SOCKET, STEWARD, UNITS, Wanted
 from flightmode.provision.entry_facts import EntryFacts, Holder
 from flightmode.provision.entry_units import CONTROLLER, HAPROXY, RULES
@@ -204,6 +204,8 @@ entry caller [::1]:8000 [::1]:8"""
     assert plan(config, host, facts, RELEASE, NOW_S).unfit == ()
     rules = next(each.content.decode() for each in host.files if each.path == RULES)
     assert "{ 10.0.0.0/24, 104.0.0.1/32 } tcp dport { 8000 } accept" in rules
+    (ufw,) = host_firewall.steps(host, host_firewall.Front(ufw={}))
+    assert "8000" not in ufw.command
 
 
 def test_the_script_names_the_callers_of_the_application() -> None:
