@@ -100,13 +100,18 @@ end
 local excess, limit = count_excess_bytes()
 if excess <= 0 then return excess < -limit / 2 and -1 or 0 end
 if not redis.call('INFO', 'replication'):find('role:master') then return -1 end
-local databases = {{}}
-for database in redis.call('INFO', 'keyspace'):gmatch('db(%d+):') do
-    if database ~= '{QUEUE_DATABASE}' then table.insert(databases, database) end
+local databases, most_keys = {{}}, 0
+for database, keys in redis.call('INFO', 'keyspace'):gmatch('db(%d+):keys=(%d+)') do
+    if database ~= '{QUEUE_DATABASE}' then
+        table.insert(databases, database)
+        most_keys = math.max(most_keys, tonumber(keys))
+    end
 end
 -- If the writers are ahead, it holds them up for longer, and chooses less carefully.
 local is_behind = excess > limit / 20
 local until_ms, dropped, misses = read_clock_ms() + (is_behind and 250 or 25), 0, 0
+-- A few large values may hide among many small keys of a queue.
+local most_misses = math.min(3 + most_keys / 64, 64)
 repeat
     local found = sample_keys(databases)
     misses = #found == 0 and misses + 1 or 0
@@ -116,7 +121,7 @@ repeat
         excess = excess - (redis.call('MEMORY', 'USAGE', found[place][2]) or 0)
         dropped = dropped + redis.call('DEL', found[place][2])
     end
-until excess <= 0 or misses == 3 or read_clock_ms() > until_ms
+until excess <= 0 or misses >= most_misses or read_clock_ms() > until_ms
 return dropped > 0 and dropped or -1
 """
 

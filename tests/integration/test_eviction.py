@@ -147,3 +147,18 @@ async def test_values_that_are_in_use_stay(server: CacheServer) -> None:
             while await evict_keys(connection, "allkeys-lru") == 0:
                 pass
         assert cache.exists(*used) == len(used)
+
+
+async def test_a_page_is_found_among_many_keys_of_a_queue(server: CacheServer) -> None:
+    with server.connect() as cache, server.connect(account=NODE) as admin:
+        cache.mset({f"celery-task-meta-{number}": 1 for number in range(2000)})
+        found = 0
+        async with server.local.client(NODE).connect_to_server("127.0.0.1") as connection:
+            for _ in range(30):
+                admin.config_set("maxmemory", "0")
+                cache.set("page", PAGE)
+                admin.config_set("maxmemory", "1")
+                await evict_keys(connection, "allkeys-lru")
+                found += not cache.exists("page")
+        # Two rounds of three find it.  With 200 samples, one of ten would.
+        assert found >= 9
