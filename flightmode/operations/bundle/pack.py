@@ -32,7 +32,7 @@ _FOLDER: Final = "flightmode-bundle"
 _NEVER: Final = (
     "the files of secrets and keys, and the database's data",
     "the logs of the application and its jobs",
-    "the comments and the shell commands of flightmode.toml",
+    "the comments, the shell commands and the values of variables in flightmode.toml",
     "messages in PostgreSQL's log that are not known to be free of values",
 )
 _REMAINS: Final = (
@@ -91,10 +91,14 @@ def _settings(text: str) -> str:
     """Return the toml without comments and shell commands, where people put secrets anyway."""
     data = tomllib.loads(text)
     app = data.get("app", {})
-    for table in (app, *data.get("jobs", {}).values()):
+    for table in (app, app.get("frontend", {}), *data.get("jobs", {}).values()):
         table |= {key: REMOVED for key in ("command", "build", "migrate") if key in table}
-    for name in app.get("workers", {}):
-        app["workers"][name] = REMOVED
+    for table in (app.get("workers", {}), app.get("environment", {})):
+        table |= dict.fromkeys(table, REMOVED)
+    # An address may hold a token in any of its parts.
+    app |= {
+        key: REMOVED for key in ("python_mirror", "python_packages") if "/" in str(app.get(key))
+    }
     parameters = data.get("postgres", {}).get("parameters", {})
     parameters |= {key: REMOVED for key in parameters if key.endswith("_command")}
     return tomlkit.dumps(data)

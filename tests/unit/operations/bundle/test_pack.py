@@ -103,6 +103,11 @@ def home(made: Path) -> Path:
     toml |= {"paths": {"state_dir": "{node}/state"}, "secrets": {"directory": "{node}/secrets"}}
     toml["proxy"] = {"users_file": "users.txt"}
     toml["app"] = {"command": "serve PLANTED", "workers": {"a": "PLANTED"}, "secrets_file": ".env"}
+    toml["app"] |= {
+        "frontend": {"command": "build PLANTED", "output": "dist"},
+        "environment": {"LICENCE": "PLANTED"},
+        "python_packages": ["a @ https://a.test/PLANTED/a.whl"],
+    }
     toml["jobs"] = {"night": {"schedule": "0 1 * * *", "command": "run PLANTED"}}
     toml["websites"] = {"shop": {"url": "https://shop.example/health?k=PLANTED"}}
     toml["entry"] = {"domains": ["shop.example"], "certificate": "own"}
