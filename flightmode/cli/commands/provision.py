@@ -140,6 +140,9 @@ def _warn_about_project(here: ClusterDir, report: Report) -> None:
         warnings = [f"`flightmode deploy` will fail with {unfit.code}: {unfit.message}"]
     except (AppSecretsWrong, FileUnsafe):
         return  # The plan of each machine that needs the secrets refuses them.
+    except Exception as failure:
+        # The readers guess about code that nobody here has seen.
+        warnings = [f"the project could not be checked: {failure!r}"]
     for each in warnings:
         report(Caution(f"warning: {each}"))
 

@@ -46,7 +46,9 @@ def describe_switches(
     for each in variables:
         if each.name in found.environment or each.name in found.generated:
             continue
-        if _RANDOM.fullmatch(each.name) or each.setting == "SECRET_KEY":
+        # Inside another setting, such as STORAGES, it is the key of somebody else's service.
+        is_own = each.setting == "SECRET_KEY" and each.keys[:-1] in ((), ("config",), ("conf",))
+        if _RANDOM.fullmatch(each.name) or is_own:
             if not each.name.endswith(("_FILE", "_PATH")):
                 found.generated.append(each.name)
                 found.safeguards[each.name] = "the application may use a value that is in git"

@@ -1,7 +1,7 @@
 """`init --app`, and what `check` and `provision` then say about the project."""
 
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import tomlkit
@@ -78,6 +78,9 @@ def test_check_finds_what_would_stop_a_deploy_or_make_it_unsafe(
     assert "FM828" in flightmode(capsys, "check").out
     monkeypatch.setattr(provision, "plans_of", AsyncMock(return_value=[]))
     assert "deploy` will fail with FM828" in flightmode(capsys, "provision", "--plan").err
+    monkeypatch.setattr(provision, "check_app", Mock(side_effect=ValueError("odd code")))
+    ran = flightmode(capsys, "provision", "--plan")
+    assert (ran.status, "odd code" in ran.err) == (0, True)
 
 
 def test_a_cluster_below_never_wins_over_the_file_in_the_current_directory(

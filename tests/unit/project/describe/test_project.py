@@ -105,6 +105,12 @@ STATIC_ROOT = os.path.join(os.path.dirname(os.path.dirname(__file__)), "files")
     assert (found.static, found.python_packages) == ({"/s/": "src/files"}, ["psycopg2-binary"])
 
 
+def test_the_key_of_another_service_is_asked_for_and_not_made_up() -> None:
+    bucket = 'STORAGES = {"default": {"OPTIONS": {"secret_key": os.environ["BUCKET_KEY"]}}}'
+    found = describe(DJANGO | {SETTINGS: f"{DJANGO[SETTINGS]}\n{bucket}"})
+    assert (found.generated, "BUCKET_KEY" in found.needed) == (["SIGNING"], True)
+
+
 def test_flask_with_a_factory_and_celery() -> None:
     found = describe(FLASK)
     assert found.command.startswith("gunicorn 'hats:create_app()' ")
