@@ -34,6 +34,7 @@ from flightmode.entry.haproxy_staging import (
     STAGING_BACKEND,
     STAGING_HERE,
     STAGING_MARK,
+    STAGING_THERE,
     render_staging_acl,
     render_staging_backends,
 )
@@ -152,7 +153,9 @@ def _sections(plan: Plan, switches: Wishes) -> str:
             _apps(plan, switches),
             _peers(plan),
             _render_staging(plan),
-            render_nginx_sections(settings, _TO_CUSTOMER, APPS, "local", STAGING_HERE),
+            render_nginx_sections(
+                settings, _TO_CUSTOMER, APPS, "local", STAGING_HERE, STAGING_THERE
+            ),
         )
     )
 
@@ -404,7 +407,8 @@ def _render_staging(plan: Plan) -> str:
             address = _address(each.host, settings.site.peer_port)
             peer = f"{address} init-addr libc,none {_render_tls_to(plan, each.name)}"
         local = "" if peer else _address(settings.app_host, staging.port)
-    to_nginx = render_staging_routes(settings, STAGING_HERE)
+    returns_to = STAGING_THERE if peer else STAGING_HERE
+    to_nginx = render_staging_routes(settings, returns_to, has_files=not peer)
     return render_staging_backends(staging, local, peer, _CHECK_HEADER, to_nginx)
 
 

@@ -14,7 +14,12 @@ from flightmode.model.entry_settings import EntrySettings
 from flightmode.model.nginx import BODIES_SOCKET, FILES_SOCKET, RETURN_SOCKET, STAGING_FILES_SOCKET
 
 BODIES: Final = "bodies"
-"""The backend of the customers whose body nginx collects.  Its server is `nginx`."""
+"""The backend of the customers whose body nginx collects.  Its server is `nginx`.
+
+In a backend of the staging site, the server with this name does that.
+"""
+VIA_NGINX: Final = "{ var(txn.via) -m found }"
+"""Holds in a backend of the staging site for a request that goes to nginx."""
 RETURN_HEADER: Final = "X-Forwarded-Return"
 """Names the backend of a request that comes back from nginx.  Clients can't send it."""
 _IS_FILE: Final = "METH_GET static !health !upgrade"
@@ -30,18 +35,22 @@ def render_files_route(settings: EntrySettings, files_condition: str = "") -> st
     use_backend files if {_IS_FILE}{files_condition}"""
 
 
-def render_staging_routes(settings: EntrySettings, backend: str) -> str:
-    """Render both rules inside a backend of the staging site.  Requests return to `backend`."""
+def render_staging_routes(settings: EntrySettings, backend: str, *, has_files: bool) -> str:
+    """Render the rules inside a backend of the staging site.  Requests return to `backend`.
+
+    Only the site's own machine has its files.
+    """
+    is_file = f"{_IS_FILE} !returned" if has_files else "FALSE"
     return f"""{_render_acls(settings)}
     acl returned fe_name from-nginx
     {UNSIZED_ACLS}
     http-request set-var(txn.via) str(bodies) if has_body !sized !returned
-    http-request set-var(txn.via) str(files) if {_IS_FILE} !returned
-    http-request set-header {RETURN_HEADER} {backend} if {{ var(txn.via) -m found }}
+    http-request set-var(txn.via) str(files) if {is_file}
+    http-request set-header {RETURN_HEADER} {backend} if {VIA_NGINX}
     use-server files if {{ var(txn.via) -m str files }}
-    use-server bodies if {{ var(txn.via) -m str bodies }}
+    use-server {BODIES} if {{ var(txn.via) -m str bodies }}
     server files {quote_socket(settings, STAGING_FILES_SOCKET)} weight 0 pool-max-conn 0
-    server bodies {quote_socket(settings, BODIES_SOCKET)} weight 0 pool-max-conn 0"""
+    server {BODIES} {quote_socket(settings, BODIES_SOCKET)} weight 0 pool-max-conn 0"""
 
 
 def _render_acls(settings: EntrySettings) -> str:

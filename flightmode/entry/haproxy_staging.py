@@ -10,6 +10,7 @@ yet answers it by itself, and never passes it to production.
 from collections.abc import Sequence
 from typing import Final
 
+from flightmode.entry.haproxy_nginx import VIA_NGINX
 from flightmode.model.staging_site import StagingSite
 
 STAGING_BACKEND: Final = "staging"
@@ -17,6 +18,8 @@ STAGING_MARK: Final = "staging"
 """The value of that header."""
 STAGING_HERE: Final = "staging-here"
 """The backend for the requests that other entries pass on."""
+STAGING_THERE: Final = "staging-there"
+"""The backend for the bodies that nginx has collected here for the site on another machine."""
 _COOKIE: Final = "__Host-flightmode-staging"
 _NOINDEX: Final = "X-Robots-Tag 'noindex, nofollow'"
 _ANSWERED: Final = "X-Flightmode-Staging"
@@ -58,7 +61,16 @@ def render_staging_backends(
     errors = f"""http-error {_DOWN}
     http-error status 502 {_FAILED}
     http-error status 504 {_FAILED}"""
-    of_peers = f"""backend {STAGING_HERE}
+    # An answer that comes through nginx has passed this check in `STAGING_THERE`.
+    to_peer = f"""http-request set-header {check_header} {STAGING_MARK}
+    http-response return {_DOWN} unless {{ res.hdr({_ANSWERED}) -m found }} || {VIA_NGINX}
+    http-response del-header {_ANSWERED}
+    server peer {peer} pool-max-conn 0"""
+    of_peers = f"""backend {STAGING_THERE}
+    {errors}
+    {to_peer if peer else "# It runs on no other machine."}
+
+backend {STAGING_HERE}
     {errors}
     http-request del-header {check_header}
     http-after-response set-header {_ANSWERED} 1
@@ -67,10 +79,7 @@ def render_staging_backends(
     if staging is None:
         return f"backend {STAGING_BACKEND}\n\n{of_peers}"
     if not local:
-        inner = f"""http-request set-header {check_header} {STAGING_MARK}
-    http-response return {_DOWN} unless {{ res.hdr({_ANSWERED}) -m found }}
-    http-response del-header {_ANSWERED}
-    server peer {peer} pool-max-conn 0"""
+        inner = f"{to_nginx}\n    {to_peer}"
     is_right = f"sha2(256),hex -m str {staging.digest}"
     cookie = f"{_COOKIE}=%[var(txn.staging_key)]; Path=/; Secure; HttpOnly; SameSite=Lax"
     return f"""backend {STAGING_BACKEND}

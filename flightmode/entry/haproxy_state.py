@@ -14,6 +14,7 @@ from flightmode.entry.haproxy_config import (
     weights,
 )
 from flightmode.entry.haproxy_nginx import BODIES
+from flightmode.entry.haproxy_staging import STAGING_BACKEND, STAGING_HERE
 from flightmode.model.entry import AppState, Wishes
 from flightmode.model.entry_settings import EntrySettings
 from flightmode.model.haproxy import Row, Worker, Workers
@@ -22,6 +23,8 @@ from flightmode.model.totals import Totals
 WINDOW_S: Final = 60.0
 SPARE_BYTES: Final = 10**9
 """What uploads leave free, because PostgreSQL may use the same disk."""
+_COLLECTORS: Final = (f"{BODIES}/nginx", f"{STAGING_BACKEND}/{BODIES}", f"{STAGING_HERE}/{BODIES}")
+"""The servers whose uploads nginx collects."""
 _UNCHECKED: Final = "INI"
 _EVIDENCE: Final = {
     _UNCHECKED: "it is not checked yet",
@@ -59,13 +62,14 @@ def commands(settings: EntrySettings, wishes: Wishes, worker: Worker) -> list[st
     return [switch, *found] if is_on else [*found, switch]
 
 
-def choose_upload_stops(workers: Workers, free_bytes: int) -> dict[int, str]:
-    """Return a command for each worker whose uploads would fill the disk, by pid."""
-    return {
-        each.pid: f"shutdown sessions server {BODIES}/nginx"
+def choose_upload_stops(workers: Workers, free_bytes: int) -> list[tuple[int, str]]:
+    """Return the commands that end the uploads which would fill the disk, each with its pid."""
+    return [
+        (each.pid, f"shutdown sessions server {server}")
         for each in (workers.current, *workers.old)
-        if free_bytes < SPARE_BYTES and each.rows.get(BODIES, Row()).under_way
-    }
+        for server in _COLLECTORS
+        if free_bytes < SPARE_BYTES and each.rows.get(server, Row()).under_way
+    ]
 
 
 def under_way(workers: Workers, *names: str) -> int:

@@ -179,7 +179,7 @@ class Controller:
     async def _spare_disk(self, workers: Workers) -> None:
         """End the uploads that nginx collects on the disk, before they fill it."""
         free_bytes = shutil.disk_usage(self._settings.state_dir).free
-        for pid, command in haproxy_state.choose_upload_stops(workers, free_bytes).items():
+        for pid, command in haproxy_state.choose_upload_stops(workers, free_bytes):
             await self._master.tell(pid, command)
             _log.warning("ended uploads, because the disk is nearly full", free_bytes=free_bytes)
 

@@ -2,19 +2,22 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
+import aiohttp
 import pytest
 from aiohttp import web
 
 from chaos.entries import DOMAIN
+from flightmode.entry import haproxy_state
 from flightmode.model.entry import Drain, Maintenance, Wishes
 from flightmode.model.nginx import SERVED, STATIC
 from flightmode.model.staging_site import StagingSite, build_authorization, digest_password
 from flightmode.operations.app.staging_visit import Visit, find_problem
 from tests.integration.entry_bed import Answer, Bed, bed_of
+from tests.wait import until
 
 pytestmark = pytest.mark.integration
 
@@ -47,6 +50,11 @@ async def ship_site(bed: Bed, machine: str) -> None:
 
 async def ask_staging(bed: Bed, machine: str, path: str = "/", **headers: str) -> Answer:
     return await bed.ask(machine, path, headers={"Host": NAME, "Connection": "close", **headers})
+
+
+async def post_chunks(bed: Bed, machine: str) -> Answer:
+    headers = {"Host": NAME, "Connection": "close", **LOGIN}
+    return await bed.ask(machine, "/", "POST", headers=headers, data=b"order", chunked=True)
 
 
 async def ask_raw(bed: Bed, machine: str, request: str) -> int:
@@ -96,12 +104,32 @@ async def check_files_and_bodies(bed: Bed, machine: str) -> None:
     assert (await ask_staging(bed, machine, "/static/app.css", **LOGIN)).body == b"staging"
     assert (await bed.ask(machine, "/static/app.css")).body == b"app"
     missed = await ask_staging(bed, machine, "/static/other.css", **LOGIN)
-    options = {"headers": {"Host": NAME, **LOGIN}, "data": b"order", "chunked": True}
-    posted = await bed.ask(machine, "/", "POST", **options)  # type: ignore[arg-type]
+    posted = await post_chunks(bed, machine)
     assert (missed.app, posted.app) == ("staging", "staging")
     assert dict(posted.sent)["content-length"] == "5"
-    assert "x-forwarded-return" not in dict(missed.sent)
-    assert "X-Flightmode-Staging" not in missed.headers
+    for each in (missed, posted):
+        assert not {"x-forwarded-return", "x-forwarded-check"} & dict(each.sent).keys()
+        assert "X-Flightmode-Staging" not in each.headers
+
+
+async def check_full_disk(bed: Bed, machine: str) -> None:
+    """The entry that the client has reached collects the body, so only it can end the upload."""
+
+    async def never_end() -> AsyncIterator[bytes]:
+        yield bytes(2**20)
+        await asyncio.Event().wait()
+
+    async def look() -> bool:
+        await bed.controllers[machine].step()
+        return upload.done()
+
+    headers = {"Host": NAME, **LOGIN}
+    upload = asyncio.create_task(bed.ask(machine, "/", "POST", headers=headers, data=never_end()))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(haproxy_state, "SPARE_BYTES", 2**62)
+        await until(look, "the upload has ended")
+    with suppress(aiohttp.ClientError):
+        assert (await upload).status >= 500
 
 
 async def test_only_the_password_opens_the_site_and_production_never_answers(
@@ -117,10 +145,16 @@ async def test_only_the_password_opens_the_site_and_production_never_answers(
             assert "does not know the site" in await visit(bed, "web1")
             await ship_site(bed, "web1")
             assert await visit(bed, "web1") == "GET /health answers 503"
+            assert (await post_chunks(bed, "web1")).status == 503
             await ship_site(bed, "web2")
             assert "another password" in await visit(bed, "web1", "sesam")
             for machine in MACHINES:
                 await check_files_and_bodies(bed, machine)
+                await check_full_disk(bed, machine)
+            # Chunks never go from one HAProxy to another, so the site's nginx has no part.
+            bed.entries["web2"].stop_nginx()
+            assert dict((await post_chunks(bed, "web1")).sent)["content-length"] == "5"
+            await asyncio.to_thread(bed.entries["web2"].start_nginx)
             for machine in MACHINES:
                 assert await visit(bed, machine) == ""
                 await check_closed(bed, machine)
