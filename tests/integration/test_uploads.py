@@ -111,6 +111,17 @@ def test_every_machine_has_each_upload_and_none_can_touch_the_backups(shop: Shop
         client.delete_object(Bucket=BUCKET, Key="backup.info")
 
 
+def test_an_upload_travels_as_the_file_itself(shop: Shop) -> None:
+    """A provider that does not know `aws-chunked` refuses it, or stores a damaged file."""
+    code = """
+from django.core.files.storage import default_storage
+def show(request, **_): print(request.headers.get("Content-Encoding"))
+default_storage.connection.meta.client.meta.events.register("before-send.s3.PutObject", show)
+default_storage.save("a.jpg", ContentFile(b"a"))
+"""
+    assert shop.run_code("ams", code) == "None"
+
+
 def test_old_files_move_with_their_names_and_a_clash_is_told(shop: Shop) -> None:
     for machine in ("ams", "fra"):
         (shop.home / machine / "photos").mkdir(parents=True)
