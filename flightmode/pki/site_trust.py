@@ -1,7 +1,8 @@
 """Decides what the nodes must trust, so that their probes can verify the user's own certificate.
 
-A certificate of a private authority often comes without its root.  The probes then trust exactly
-that certificate.  They still verify its name and its dates, and that the entry has its key.
+A certificate of a private authority often comes without its root, and the nodes may lack a public
+root that is newer than their system.  So the probes trust exactly that certificate.  They still
+verify its name and its dates, and that the entry has its key.
 """
 
 import secrets
@@ -24,17 +25,17 @@ _ROUNDS: Final = 3
 
 
 def find_pin(pem: bytes, host: str, roots: str) -> bytes:
-    """Return the certificate itself in PEM, or nothing if a public root or `roots` vouch for it.
+    """Return the certificate itself in PEM, or nothing if `roots` vouch for it.
 
     `pem` is a result of `site_certificate.checked`.  Raises SiteCertificateInvalid if the probes
     of `host` would fail even so, or if browsers would refuse a public authority's certificate.
     """
-    why = _try_handshake(pem, host, roots, has_public_roots=True)
-    if not why:
+    if not _try_handshake(pem, host, roots, has_public_roots=False):
         return b""
-    leaf = x509.load_pem_x509_certificate(pem)
+    leaf, why = x509.load_pem_x509_certificate(pem), find_distrust(pem, host, roots)
     # Only public authorities enter their certificates into the logs of Certificate Transparency.
-    if any(e.oid == ExtensionOID.PRECERT_SIGNED_CERTIFICATE_TIMESTAMPS for e in leaf.extensions):
+    oids = [each.oid for each in leaf.extensions]
+    if why and ExtensionOID.PRECERT_SIGNED_CERTIFICATE_TIMESTAMPS in oids:
         raise SiteCertificateInvalid(
             f"browsers would refuse this certificate of a public authority ({why}). Add its chain "
             "to the file, as in fullchain.pem. If it is a test authority, put its root into the "
@@ -46,6 +47,11 @@ def find_pin(pem: bytes, host: str, roots: str) -> bytes:
             f"no client would accept the certificate for {host} ({why}). Get one for a web server"
         )
     return pin
+
+
+def find_distrust(pem: bytes, host: str, roots: str) -> str:
+    """Return why a browser that also has `roots` would refuse the certificate, or ""."""
+    return _try_handshake(pem, host, roots, has_public_roots=True)
 
 
 def merge_pins(earlier: bytes, pin: bytes) -> bytes:

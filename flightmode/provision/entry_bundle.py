@@ -28,7 +28,7 @@ from flightmode.pki import Authority, applications, private_text
 from flightmode.pki.entries import issue_entry
 from flightmode.pki.files import check_private, make_directory, write_private
 from flightmode.pki.site_certificate import checked
-from flightmode.pki.site_trust import find_pin, merge_pins
+from flightmode.pki.site_trust import find_distrust, find_pin, merge_pins
 from flightmode.pki.validity import certificates_in
 from flightmode.provision.floating_address import hook_files
 
@@ -77,7 +77,7 @@ def secrets_of_nodes(config: Config, home: Path) -> dict[str, bytes]:
 
 
 def _gather_trust(config: Config, home: Path) -> dict[str, bytes]:
-    """Return the user's roots, and the own certificates that no root vouches for.
+    """Return the user's roots, and the own certificates that none of them vouches for.
 
     The operator's directory remembers earlier ones, because the entries don't all change at once.
     """
@@ -121,7 +121,10 @@ def list_warnings(config: Config, home: Path) -> Iterator[tuple[str, str]]:
     if (provider := config.entry.dns.provider) and provider not in TESTED:
         text = f'entry.dns.provider: "{provider}" is not tested, and may keep a dead address in DNS'
         yield text, "flightmode preflight"
-    if _pin_certificate(config, home):
+    site, pem = site_of(config), own_certificate(config, home).get(CERTIFICATE)
+    if site is None or pem is None:
+        return
+    if find_distrust(pem, site.host, roots(config, home).get(_ROOTS, b"").decode()):
         text = "no public authority has signed your own certificate: browsers refuse it"
         yield f"{text}, unless a CDN is in front", "flightmode explain FM729"
 

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from flightmode.errors import SiteCertificateInvalid
 from flightmode.model.entry import Site
 from flightmode.pki.site_certificate import checked
-from flightmode.pki.site_trust import find_pin, merge_pins
+from flightmode.pki.site_trust import find_distrust, find_pin, merge_pins
 from flightmode.steward.entry.https_probe import HttpsProbe
 from tests.wait import NEVER_S
 
@@ -77,6 +77,21 @@ async def test_the_probes_accept_the_old_and_the_new_certificate_and_no_other(
 
 def test_a_certificate_whose_root_is_known_needs_no_pin() -> None:
     assert find_pin(issue(), HOST, ROOTS) == b""
+
+
+def test_a_public_certificate_is_pinned_because_the_nodes_may_lack_its_root(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Debian 12 lacks more than twenty roots that browsers have."""
+    (tmp_path / "browser.pem").write_text(ROOTS)
+    monkeypatch.setattr("requests.utils.DEFAULT_CA_BUNDLE_PATH", str(tmp_path / "browser.pem"))
+    pem = issue()
+    assert (find_distrust(pem, HOST, ""), bool(find_distrust(sign_itself(), HOST, ""))) == (
+        "",
+        True,
+    )
+    pin = x509.load_pem_x509_certificate(find_pin(pem, HOST, ""))
+    assert pin == x509.load_pem_x509_certificate(pem)
 
 
 def test_only_the_latest_pins_are_kept() -> None:
