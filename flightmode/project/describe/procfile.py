@@ -18,6 +18,7 @@ _BUILDPACK: Final = re.compile(r"(?:\./)?(bin/start-[\w-]+) ")
 _SCHEDULER_NAME: Final = re.compile(r"clock|beat|schedul|cron")
 _SCHEDULER: Final = re.compile(r"\bcelery\b.* (beat|-B|--beat)\b|rqscheduler|runapscheduler")
 _SCRIPT: Final = re.compile(r"(?:(?:/usr)?(?:/bin/)?(?:ba)?sh +)?([\w.][\w./-]*)")
+_NEEDS_PATH: Final = re.compile(r"\bpython[\d.]* (-u )?\w\S*/\S+\.py|\b(alembic|django-admin) ")
 _BINDS: Final = {
     "gunicorn": ("-b|--bind", "--bind 127.0.0.1:$PORT"),
     "hypercorn": ("-b|--bind", "--bind 127.0.0.1:$PORT"),
@@ -62,6 +63,7 @@ def describe_procfile(project: Project, found: Description) -> None:
     if not processes:
         return
     found.guesses.append(f"The Procfile gives these commands: {', '.join(processes)}.")
+    _add_heroku_variables("\n".join(processes.values()), found)
     if release := processes.pop("release", ""):
         # Migrations run with pipefail, and `yes` always ends with a broken pipe.
         release = re.sub(r"\b(yes\b[^|;&]*?)\s*\|(?!\|)", r"{ \1 || true; } |", release)
@@ -73,6 +75,14 @@ def describe_procfile(project: Project, found: Description) -> None:
         found.command = _bind_locally(web)
     for name, command in processes.items():
         add_worker(found, name, command)
+
+
+def _add_heroku_variables(commands: str, found: Description) -> None:
+    """Heroku sets these.  Without the first, gunicorn and uvicorn start only one process."""
+    if re.search(r"\b(gunicorn|uvicorn|WEB_CONCURRENCY)\b", commands):
+        found.environment["WEB_CONCURRENCY"] = "2"
+    if _NEEDS_PATH.search(commands):
+        found.environment["PYTHONPATH"] = "."
 
 
 def describe_declared_server(project: Project, found: Description) -> None:

@@ -55,6 +55,11 @@ both: celery -A a worker -B
     assert found.workers["both"].endswith(" ${CELERY_BEAT_SCHEDULE:-$HOME/celerybeat-schedule}")
 
 
+def test_commands_get_the_variables_that_heroku_sets() -> None:
+    found = describe({**FLASK, "Procfile": "web: gunicorn a:b\nmail: python scripts/mail.py"})
+    assert {"WEB_CONCURRENCY": "2", "PYTHONPATH": "."}.items() <= found.environment.items()
+
+
 @pytest.mark.parametrize(("program", "status"), [("true", 0), ("false", 1)])
 def test_a_release_behind_yes_has_the_status_of_its_program(program: str, status: int) -> None:
     (release,) = describe({**FLASK, "Procfile": f'release: yes "y" | {program}'}).migrate
