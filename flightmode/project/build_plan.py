@@ -15,7 +15,7 @@ from flightmode.project.files import Project, find_table
 from flightmode.project.locks import LOCK_FILES, read_versions
 from flightmode.project.packages import find_package_list, list_packages, refuse_malformed
 from flightmode.project.python_version import PythonRange, choose_python
-from flightmode.project.stale_locks import find_unmet, refuse_stale
+from flightmode.project.stale_locks import find_unmet, has_old_pdm_hash, refuse_stale
 
 _FROM_GIT: Final = re.compile(r"""git\+\w+://|\b(git|vcs)["']?\s*[=:]\s*["'{]|type = "git\"""")
 _DEBIAN_PYTHONS: Final = ("3.11.2", "3.13.5")
@@ -53,6 +53,10 @@ class BuildPlan:
     """Requirements that are installed afterwards, and may change nothing that is installed."""
     locked: tuple[str, ...] = ()
     """The lock's versions in all groups, which the additions must keep to."""
+    uv_version: str = ""
+    """The project's `required-version`.  Any other uv refuses to work in its directory."""
+    has_old_hash: bool = False
+    """Whether pdm.lock is fresh by a hash that today's PDM does not know."""
 
 
 def plan_build(project: Project, python_packages: Sequence[str] = ()) -> BuildPlan:
@@ -69,6 +73,7 @@ def plan_build(project: Project, python_packages: Sequence[str] = ()) -> BuildPl
             is_dynamic="dependencies" in _read_table(project, "project").get("dynamic", ()),
             needs_git=bool(_FROM_GIT.search("\n".join([*_read(project, file), *python_packages]))),
             additions=tuple(python_packages),
+            uv_version=_read_uv_version(project.root),
         )
         if file in LOCK_FILES:
             return _apply_lock(project, plan)
@@ -120,11 +125,20 @@ def _apply_lock(project: Project, plan: BuildPlan) -> BuildPlan:
         # This file may have been exported with groups that the lock's tool leaves out.
         listed = requirements.parse_requirements(requirements.read_lines(project, file))
         additions += [str(each) for each in listed if each.specifier]
+    if lock == "pdm.lock":
+        plan = replace(plan, has_old_hash=has_old_pdm_hash(project.root))
     if lock == "pylock.toml":
         expected = [str(each) for each in requirements.read_dependencies(project) if not each.url]
     pins = (f"{name}=={min(each)}" for name, each in versions.items() if len(each) == 1)
     locked = tuple(pins) if additions else ()
     return replace(plan, expected=tuple(expected), additions=tuple(additions), locked=locked)
+
+
+def _read_uv_version(root: Project) -> str:
+    """Raises ValueError if it is no range of versions."""
+    table = root.read_toml("uv.toml") if root.has("uv.toml") else _read_table(root, "tool", "uv")
+    required = table.get("required-version", "").strip()
+    return str(SpecifierSet(f"=={required}" if required[:1].isdigit() else required))
 
 
 def _choose_installer(project: Project, file: str) -> Installer:

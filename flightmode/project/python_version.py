@@ -97,6 +97,9 @@ def _read_ranges(project: Project) -> list[PythonRange]:
         document, source = member.read_toml("pyproject.toml"), member.locate("pyproject.toml")
         standard = find_table(document, "project").get("requires-python", "")
         poetry = find_table(document, "tool", "poetry", "dependencies").get("python", "")
+        if find_locks(project)[:1] == ["poetry.lock"]:
+            # Poetry takes its own notation there too, and `poetry init` writes it.
+            standard = _translate_poetry(str(standard))
         ranges += [PythonRange(str(standard).strip(), source)]
         ranges += [PythonRange(_translate_poetry(str(poetry)), source)]
     for lock in find_locks(project)[:1]:
@@ -117,7 +120,8 @@ def _translate_poetry(constraint: str) -> str:
         if sign in ("^", "~"):
             parts += [f">={version}", f"=={'.'.join(numbers[: 1 if sign == '^' else 2])}.*"]
         elif sign in ("", "=") and version != "*":
-            parts += [f"=={version}{'' if numbers[2:] or '*' in version else '.*'}"]
+            # To Poetry, `3.12` is 3.12.0.  It installs nothing for another patch version.
+            parts += [f"=={version}"]
         elif version != "*":
             parts += [sign + version]
     return ",".join(parts)

@@ -108,7 +108,7 @@ def _find_staleness(
             wanted = requirements.read_dependencies(project)
             return "; ".join(find_unmet(wanted, versions, python)[:3])
         written = metadata["content_hash"].removeprefix("sha256:")
-        hashes = _hash_for_pdm(root.read_toml("pyproject.toml"))
+        hashes = iter(_hash_for_pdm(root.read_toml("pyproject.toml")))
     return "" if written in set(hashes) else "its packages have changed since"
 
 
@@ -149,15 +149,27 @@ def _hash_pipfile(document: Mapping[str, Any]) -> Iterator[str]:
         yield _hash({"_meta": meta, **each}, is_compact=True)
 
 
-def _hash_for_pdm(document: Mapping[str, Any]) -> Iterator[str]:
+def has_old_pdm_hash(root: Project) -> bool:
+    """Say whether pdm.lock has the hash of a PDM before 2.16, which newer ones call stale."""
+    written = find_table(root.read_toml("pdm.lock"), "metadata").get("content_hash")
+    _, old = _hash_for_pdm(root.read_toml("pyproject.toml"))
+    return bool(written == f"sha256:{old}")
+
+
+def _hash_for_pdm(document: Mapping[str, Any]) -> tuple[str, str]:
+    """Return today's hash, and the one of PDM before 2.16."""
     project, own = find_table(document, "project"), find_table(document, "tool", "pdm")
     groups = dict[str, list[Any]]()
     for table in (find_table(document, "dependency-groups"), find_table(own, "dev-dependencies")):
         for name, lines in table.items():
             groups.setdefault(canonicalize_name(name), []).extend(lines)
-    yield _hash(
+    shared = (
         {"dependencies": [], "optional-dependencies": {}, "requires-python": ""}
         | _pick(project, "dependencies", "optional-dependencies", "requires-python")
-        | {"sources": own.get("source", []), "resolution": own.get("resolution", {})}
-        | {"dev-dependencies": groups}
+        | {"sources": own.get("source", [])}
     )
+    resolution = own.get("resolution", {})
+    old = {"dev-dependencies": own.get("dev-dependencies", {})}
+    old["overrides"] = own.get("overrides", resolution.get("overrides", {}))
+    today = {"dev-dependencies": groups, "resolution": resolution}
+    return _hash(shared | today), _hash(shared | old)

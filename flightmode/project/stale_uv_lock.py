@@ -3,6 +3,7 @@
 `uv sync --locked` needs the network, and also refuses a lock that was made with another index.
 """
 
+import posixpath
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import product
@@ -45,17 +46,18 @@ def find_changes(root: Project, minors: Iterable[int]) -> list[str]:
         | {"sys_platform": "linux", "platform_system": "Linux", "os_name": "posix"}
         for n, cpu in product(list(minors)[:8], ("x86_64", "aarch64"))
     ]
-    changed = set[str]()
-    for directory in list_members(root):
+    changed, members = set[str](), list_members(root)
+    for directory in dict.fromkeys([*members, *_list_directories(own.values())]):
         document = Project(root.files, directory).read_toml("pyproject.toml")
         name = canonicalize_name(find_table(document, "project").get("name", ""))
         if name and name not in own:
             changed.add(name)
             continue
-        tables = (top, find_table(document, "tool", "uv"))
-        named = (each for table in tables for each in table.get("sources", {}).items())
-        sources: Table = {canonicalize_name(package): source for package, source in named}
-        pairs = list(_pair_lists(document, find_table(own.get(name, {}), "metadata"), lock))
+        metadata = find_table(own.get(name, {}), "metadata")
+        sources = _read_sources(top, document, is_member=directory in members)
+        pairs = list(_pair_extras(find_table(document, "project"), metadata))
+        if directory in members:
+            pairs += _pair_groups(document, metadata, lock)
         if directory == "." and not root.has("uv.toml"):
             for kind in ("override", "constraint"):
                 locked = find_table(lock, "manifest").get(f"{kind}s", ())
@@ -69,22 +71,63 @@ def find_changes(root: Project, minors: Iterable[int]) -> list[str]:
     return sorted(changed)
 
 
-def _pair_lists(document: Table, metadata: Table, lock: Table) -> Iterator[tuple[Any, Any, str]]:
-    """Yield each list of a pyproject.toml, the lock's copy of it, and the extra that selects it."""
-    project, locked = find_table(document, "project"), metadata.get("requires-dist", ())
-    dynamic, always = project.get("dynamic", ()), project.get("dependencies", [])
-    if "dependencies" not in dynamic:
-        yield always, locked, ""
-        for extra, lines in find_table(project, "optional-dependencies").items():
-            yield always + lines, locked, canonicalize_name(extra)
+def _list_directories(entries: Iterable[Table]) -> list[str]:
+    """Return where the lock's local packages are.  A dependency on a path need not be a member."""
+    return [posixpath.normpath(path) for each in entries for path in each["source"].values()]
+
+
+def _read_sources(top: Table, document: Table, *, is_member: bool) -> Table:
+    """Return each package's source.  One that applies only sometimes becomes a list of one."""
+    tables = (top if is_member else {}, find_table(document, "tool", "uv"))
+    ignored = set(map(canonicalize_name, top.get("no-sources-package", ())))
+    sources = dict[str, Any]()
+    for package, source in (each for table in tables for each in table.get("sources", {}).items()):
+        is_conditional = isinstance(source, dict) and source.keys() & {"marker", "extra", "group"}
+        if not top.get("no-sources") and canonicalize_name(package) not in ignored:
+            sources[canonicalize_name(package)] = [source] if is_conditional else source
+    return sources
+
+
+def _pair_extras(project: Table, metadata: Table) -> Iterator[tuple[Any, Any, str]]:
+    """Yield each list of `[project]`, the lock's copy of it, and the extra that selects it."""
+    if not project or "dependencies" in project.get("dynamic", ()):
+        return
+    name, locked = canonicalize_name(project.get("name", "")), metadata.get("requires-dist", ())
+    always, named = project.get("dependencies", []), find_table(project, "optional-dependencies")
+    extras: Table = {canonicalize_name(extra): lines for extra, lines in named.items()}
+    # Some build backends replace `shop[web]` in an extra of shop with the packages of `web`.
+    is_flat = not any(each["name"] == name for each in locked)
+    yield always, locked, ""
+    for extra, lines in extras.items():
+        yield always + (_expand_extra(extras, extra, name) if is_flat else lines), locked, extra
+
+
+def _expand_extra(extras: Table, extra: str, project: str) -> list[str]:
+    lines, names = list[str](), [extra]
+    for name in names:
+        for each in parse_requirements(extras.get(name, ())):
+            if canonicalize_name(each.name) == project:
+                names += set(map(canonicalize_name, each.extras)).difference(names)
+            else:
+                lines.append(str(each))
+    return lines
+
+
+def _pair_groups(document: Table, metadata: Table, lock: Table) -> Iterator[tuple[Any, Any, str]]:
+    """Yield each dependency group, and the lock's copy of it."""
     groups = {canonicalize_name(n): g for n, g in find_table(document, "dependency-groups").items()}
     older = find_table(document, "tool", "uv").get("dev-dependencies", [])
     groups[canonicalize_name("dev")] = groups.get(canonicalize_name("dev"), []) + older
     copies = find_table(metadata, "requires-dev")
-    if not project:
+    if not find_table(document, "project"):
         copies = find_table(lock, "manifest", "dependency-groups")
     for group in {*groups, *copies}:
-        yield _expand_group(groups, group), copies.get(group, ()), ""
+        lines, entries = _expand_group(groups, group), copies.get(group, ())
+        if find_table(document, "tool", "uv", "dependency-groups"):
+            # uv adds a group's own `requires-python` to the markers.
+            lines = [each.partition(";")[0] for each in lines]
+            entries = [{**each, "marker": ""} for each in entries]
+        yield lines, entries, ""
 
 
 def _expand_group(groups: Mapping[Any, Any], group: str) -> list[str]:
@@ -109,7 +152,7 @@ def _read_wanted(requirement: Requirement, sources: Table) -> _Need:
     name = canonicalize_name(requirement.name)
     source, origin = sources.get(name, {}), object()
     if isinstance(source, list):
-        origin = "several sources"
+        origin = _name_several(source, requirement.specifier)
     elif "git" in source:
         named = (source[key] for key in ("rev", "tag", "branch") if key in source)
         origin = _name_place(source["git"], next(named, ""))
@@ -125,9 +168,10 @@ def _read_wanted(requirement: Requirement, sources: Table) -> _Need:
 
 
 def _read_locked(entry: Table, sources: Table) -> _Need:
-    origin: object = (SpecifierSet(entry.get("specifier", "")), "index" in entry)
-    if isinstance(sources.get(entry["name"]), list):
-        origin = "several sources"
+    specifier = SpecifierSet(entry.get("specifier", ""))
+    origin: object = (specifier, "index" in entry)
+    if isinstance(source := sources.get(entry["name"]), list):
+        origin = _name_several(source, specifier)
     elif url := entry.get("git", entry.get("url")):
         query = parse_qs(urlsplit(url).query) if "git" in entry else {}
         named = (query[key][0] for key in ("rev", "tag", "branch") if key in query)
@@ -135,6 +179,11 @@ def _read_locked(entry: Table, sources: Table) -> _Need:
     elif entry.keys() & {"path", "directory", "editable", "virtual"}:
         origin = "a path"
     return _Need(entry["name"], frozenset(entry.get("extras", ())), origin, entry.get("marker", ""))
+
+
+def _name_several(sources: Iterable[Table], specifier: SpecifierSet) -> object:
+    """The lock has the allowed versions only for a package from an index."""
+    return specifier if all("index" in each for each in sources) else "several sources"
 
 
 def _name_place(url: str, revision: str) -> tuple[str, ...]:

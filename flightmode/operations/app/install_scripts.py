@@ -105,6 +105,7 @@ case $python in {root}/pythons/*) cache=$cache/$(basename "${{python%/bin/*}}") 
 export UV_CACHE_DIR="$cache" UV_LINK_MODE=copy UV_COMPILE_BYTECODE=1 UV_NO_PROGRESS=1
 export UV_PYTHON_DOWNLOADS=never XDG_CONFIG_HOME=/nonexistent GIT_CONFIG_GLOBAL=/dev/null
 export VIRTUAL_ENV="$PWD/.venv" UV_PROJECT_ENVIRONMENT="$PWD/.venv" GIT_TERMINAL_PROMPT=0
+unset PYTHONPATH
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 {steps}
@@ -123,7 +124,12 @@ else
 fi"""
 
 
-def _install_by_plan(uv: str, plan: BuildPlan) -> str:
+def _install_by_plan(own_uv: str, plan: BuildPlan) -> str:
+    uv = (
+        _run_tool(own_uv, SYSTEM_PYTHON, f"uv{plan.uv_version}", "uv")
+        if plan.uv_version
+        else own_uv
+    )
     pip = f'{uv} pip install --python "$VIRTUAL_ENV/bin/python"'
     lines = [f'{uv} venv --quiet --no-project --python "$python" .venv']
     if plan.package_list == "uv.lock" or plan.package_list not in LOCK_FILES:
@@ -132,9 +138,11 @@ def _install_by_plan(uv: str, plan: BuildPlan) -> str:
         lock = ("--locked" if plan.is_dynamic else "--frozen") * (plan.package_list == "uv.lock")
         lines.append(f'{uv} sync --python "$python" --no-dev {lock}')
     elif plan.installer is Installer.UV_PIP:
+        if plan.package_list not in LOCK_FILES:
+            lines.append(_offer_setuptools(pip))
         lines.append(f"{pip} -r {quote(plan.package_list)}")
     else:
-        lines.append(_run_owner(uv, plan))
+        lines.append(_run_owner(own_uv, plan))
     if plan.expected:
         lines.append(
             f"{pip} --dry-run --no-config --no-index -- {join(plan.expected)} || "
@@ -154,10 +162,29 @@ fi""")
     return "\n".join(lines)
 
 
+def _offer_setuptools(pip: str) -> str:
+    """Install `pkg_resources` up to Python 3.12, as Heroku does.  Newer setuptools lack it.
+
+    Many older packages import it, and `pip freeze` never lists it.  A requirements file can still
+    ask for another version, and an index of one's own need not have it.
+    """
+    return f"""if "$python" -I -c 'import sys; sys.exit(sys.version_info >= (3, 13))'; then
+    {pip} --quiet 'setuptools<81' 2>/dev/null || :
+fi"""
+
+
+def _run_tool(uv: str, python: str, requirement: str, program: str) -> str:
+    return (
+        f"{uv} tool run --quiet --isolated --python {python} --from {quote(requirement)} {program}"
+    )
+
+
 def _run_owner(uv: str, plan: BuildPlan) -> str:
     """Let Poetry, PDM or Pipenv fill the active environment.  The tool stays outside of it."""
-    tool = f"{uv} tool run --quiet --isolated --python {SYSTEM_PYTHON}"
-    tool += f" --from {quote(TOOLS[plan.installer])} {plan.installer}"
+    # Pipenv and PDM run their own code in the environment, so an old Python needs an older tool.
+    is_old = plan.installer is Installer.PDM and plan.python.choose_minor() < 11
+    python = '"$python"' if is_old or plan.installer is Installer.PIPENV else SYSTEM_PYTHON
+    tool = _run_tool(uv, python, TOOLS[plan.installer], plan.installer)
     lines = [
         'export NETRC="${NETRC:-$HOME/.netrc}" HOME="$scratch" XDG_CACHE_HOME="$cache/tools"',
         'export XDG_CONFIG_HOME="$scratch" NO_COLOR=1',
@@ -168,7 +195,8 @@ def _run_owner(uv: str, plan: BuildPlan) -> str:
         lines += [f"{tool} install --no-interaction --only main{root}"]
     elif plan.installer is Installer.PDM:
         lines += ['export PDM_CHECK_UPDATE=false PDM_PYTHON="$VIRTUAL_ENV/bin/python"']
-        lines += [f"{tool} install --check --frozen-lockfile --prod"]
+        verb = "sync" if plan.has_old_hash else "install --check --frozen-lockfile"
+        lines += [f"{tool} {verb} --prod"]
     else:
         lines += ["export PIPENV_DONT_LOAD_ENV=1 PIPENV_NOSPIN=1 PIPENV_VERBOSITY=-1"]
         lines += [f"{tool} {'sync' if plan.package_list == 'Pipfile.lock' else 'install'}"]

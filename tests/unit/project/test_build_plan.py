@@ -114,6 +114,94 @@ def test_every_change_makes_a_uv_lock_stale(old: str, new: str) -> None:
         plan_build(make_project(files))
 
 
+_OWN_INDEX = '[tool.uv.sources]\nhats = { index = "own", marker = "sys_platform == \'darwin\'" }\n'
+_LOCAL = '[[package]]\nname = "NAME"\nsource = { editable = "PATH" }\n[package.metadata]\n'
+_HATS = '{ name = "hats", specifier = ">=1"'
+
+
+def lock_locally(name: str, path: str, *needs: str) -> str:
+    """Return a package of uv.lock with its copy of what was asked for."""
+    listed = ", ".join(f"{each} }}" for each in needs)
+    return f"{_LOCAL.replace('NAME', name).replace('PATH', path)}requires-dist = [{listed}]\n"
+
+
+@pytest.mark.parametrize(
+    ("tables", "lock"),
+    [
+        pytest.param(
+            _OWN_INDEX,
+            lock_locally(
+                "shop",
+                ".",
+                f"{_HATS}, marker = \"sys_platform != 'darwin'\"",
+                f'{_HATS}, marker = "sys_platform == \'darwin\'", index = "https://a.test"',
+            ),
+            id="a source for another system",
+        ),
+        pytest.param(
+            '[tool.uv]\nno-sources = true\nsources.hats.path = "../hats"',
+            lock_locally("shop", ".", _HATS),
+            id="no sources",
+        ),
+        pytest.param(
+            '[project.optional-dependencies]\nall = ["shop[web]"]\nweb = ["caps"]',
+            lock_locally(
+                "shop",
+                ".",
+                _HATS,
+                *(f'{{ name = "caps", marker = "extra == \'{each}\'"' for each in ("all", "web")),
+            ),
+            id="an extra that hatchling has expanded",
+        ),
+        pytest.param(
+            '[dependency-groups]\ndocs = ["caps"]\n'
+            '[tool.uv.dependency-groups]\ndocs.requires-python = ">=3.13"',
+            lock_locally("shop", ".", _HATS)
+            + 'requires-dev.docs = [{ name = "caps", marker = "python_full_version >= \'3.13\'" }]',
+            id="a group with its own Python",
+        ),
+    ],
+)
+def test_a_uv_lock_is_fresh_although_uv_has_rewritten_a_list(tables: str, lock: str) -> None:
+    plan_build(make_project({"pyproject.toml": STANDARD + tables, "uv.lock": lock}))
+    changed = STANDARD.replace("Hats>=1", "Hats>=2") + tables
+    with pytest.raises(LockStale, match="they differ in hats"):
+        plan_build(make_project({"pyproject.toml": changed, "uv.lock": lock}))
+
+
+def test_a_change_in_a_dependency_on_a_path_makes_a_uv_lock_stale() -> None:
+    files = {
+        "pyproject.toml": STANDARD.replace("Hats>=1", "till")
+        + '[tool.uv.sources]\ntill.path = "till"',
+        "till/pyproject.toml": STANDARD.replace("shop", "till"),
+        "uv.lock": lock_locally("shop", ".", '{ name = "till", editable = "till"')
+        + lock_locally("till", "till", _HATS),
+    }
+    plan_build(make_project(files))
+    files["till/pyproject.toml"] = files["till/pyproject.toml"].replace("Hats>=1", "Hats>=2")
+    with pytest.raises(LockStale, match="they differ in hats"):
+        plan_build(make_project(files))
+
+
+def test_a_lock_of_an_older_pdm_is_installed_until_it_is_stale() -> None:
+    written = "ef7e6aef72cab6e83ed4cfbba1fd5c37374b81724bfb3c2ac27d4a28d405ec73"  # by PDM 2.12
+    files = {
+        "pyproject.toml": STANDARD.replace("Hats>=1", "six"),
+        "pdm.lock": f'[metadata]\ncontent_hash = "sha256:{written}"',
+    }
+    assert plan_build(make_project(files)).has_old_hash
+    with pytest.raises(LockStale):
+        plan_build(make_project(files | {"pyproject.toml": STANDARD}))
+
+
+@pytest.mark.parametrize(
+    ("asked", "specifier"), [("^3.12", "==3.*,>=3.12"), ("3.12", "==3.12"), (">=3.12", ">=3.12")]
+)
+def test_poetry_reads_requires_python_in_its_own_way(asked: str, specifier: str) -> None:
+    files = {"pyproject.toml": STANDARD.replace(">=3.11", asked), "poetry.lock": ""}
+    assert choose_python(make_project(files)).specifier == specifier
+
+
 def test_two_locks_must_agree() -> None:
     files = read_sample("pylock") | read_sample("uv")
     assert plan_build(make_project(files)).package_list == "uv.lock"

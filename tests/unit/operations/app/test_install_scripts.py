@@ -2,7 +2,9 @@
 
 import io
 import subprocess
+import sys
 import tarfile
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -61,6 +63,38 @@ def test_a_python_stays_while_a_kept_release_names_it(tmp_path: Path) -> None:
 )
 def test_no_installer_may_renew_the_lock(tool: str, words: str) -> None:
     assert f"{words}\n" in install_packages("/app", plan_build(make_project(read_sample(tool))))
+
+
+def record_uv_calls(root: Path, files: dict[str, str], *, has_old_hash: bool = False) -> list[str]:
+    """Run a project's installation with a uv that prints its arguments."""
+    (root / "uv").write_text('#!/bin/sh\necho "$@"\n')
+    (root / "uv").chmod(0o755)
+    plan = replace(plan_build(make_project(files)), has_old_hash=has_old_hash)
+    script = f"python() {{ :; }}\npython={sys.executable}\n{install_packages(str(root), plan)}"
+    return subprocess.check_output(["sh", "-ec", script], cwd=root, text=True).splitlines()
+
+
+def test_a_project_gets_the_uv_that_it_requires(tmp_path: Path) -> None:
+    files = read_sample("uv")
+    files["pyproject.toml"] += '[tool.uv]\nrequired-version = "0.9.5"'
+    calls = record_uv_calls(tmp_path, files)
+    assert [each.partition("--from uv==0.9.5 uv ")[2][:4] for each in calls] == ["venv", "sync"]
+
+
+def test_requirements_come_after_the_setuptools_that_heroku_gives(tmp_path: Path) -> None:
+    calls = record_uv_calls(tmp_path, {"requirements.txt": "gunicorn==20.1.0"})
+    offered = ["setuptools<81"] if sys.version_info < (3, 13) else []
+    assert [each.split()[-1] for each in calls[1:]] == [*offered, "requirements.txt"]
+
+
+def test_a_tool_that_runs_in_the_environment_must_fit_its_python(tmp_path: Path) -> None:
+    call = record_uv_calls(tmp_path, read_sample("pipenv"))[-1]
+    assert f"--python {sys.executable} --from pipenv" in call
+
+
+def test_pdm_does_not_judge_a_hash_that_it_has_forgotten(tmp_path: Path) -> None:
+    call = record_uv_calls(tmp_path, read_sample("pdm"), has_old_hash=True)[-1]
+    assert call.endswith(" pdm sync --prod")
 
 
 def test_an_archive_of_an_older_flightmode_is_built_as_it_was() -> None:
