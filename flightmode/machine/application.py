@@ -15,7 +15,7 @@ from flightmode.model import app, workers
 from flightmode.model.workers import AppReport, LocalFiles
 from flightmode.workers.crashes import WorkerFacts, judge_worker, parse_exits
 
-_UNIT: Final = re.compile(r"/flightmode-worker-([a-z0-9-]+)\.service(?:/|$)", re.M)
+_UNIT: Final = re.compile(r"/flightmode-worker-([a-z0-9_-]+)\.service(?:/|$)", re.M)
 _MOST_BYTES: Final = 16384
 _SCAN_LASTS_S: Final = 3600.0
 

@@ -122,3 +122,11 @@ def test_only_one_process_keeps_a_lease(tmp_path: Path) -> None:
     file = LeaseFile(tmp_path / "beat")
     with file.try_lock() as one, file.try_lock() as other:
         assert (one, other) == (True, False)
+
+
+def test_a_worker_with_an_underscore_in_its_name_is_seen(tmp_path: Path) -> None:
+    machine, unit = FakeRoot(tmp_path), app.worker_unit("send_mail")
+    machine.write(f"/etc/systemd/system/{unit}", "")
+    machine.write("/proc/12/cgroup", f"0::/system.slice/{unit}\n")
+    machine.write("/proc/12/stat", "12 (a) S" + " 0" * 30)
+    assert machine.read_states() == ["waiting", "running", "running"]
