@@ -63,7 +63,6 @@ def describe_procfile(project: Project, found: Description) -> None:
     if not processes:
         return
     found.guesses.append(f"The Procfile gives these commands: {', '.join(processes)}.")
-    _add_heroku_variables("\n".join(processes.values()), found)
     if release := processes.pop("release", ""):
         # Migrations run with pipefail, and `yes` always ends with a broken pipe.
         release = re.sub(r"\b(yes\b[^|;&]*?)\s*\|(?!\|)", r"{ \1 || true; } |", release)
@@ -75,6 +74,7 @@ def describe_procfile(project: Project, found: Description) -> None:
         found.command = _bind_locally(web)
     for name, command in processes.items():
         add_worker(found, name, command)
+    _add_heroku_variables("\n".join([web, *found.migrate, *processes.values()]), found)
 
 
 def _add_heroku_variables(commands: str, found: Description) -> None:

@@ -56,7 +56,8 @@ both: celery -A a worker -B
 
 
 def test_commands_get_the_variables_that_heroku_sets() -> None:
-    found = describe({**FLASK, "Procfile": "web: gunicorn a:b\nmail: python scripts/mail.py"})
+    procfile = "web: bash web.sh\nmail: python scripts/mail.py"
+    found = describe({**FLASK, "Procfile": procfile, "web.sh": "gunicorn a:b"})
     assert {"WEB_CONCURRENCY": "2", "PYTHONPATH": "."}.items() <= found.environment.items()
 
 
