@@ -6,6 +6,7 @@ from collections.abc import Iterator
 import pytest
 import redis
 
+from flightmode.cache.client import server_seen
 from flightmode.cache.eviction import evict_keys
 from flightmode.cache.flush_guard import guard_queues
 from flightmode.daemon.cache import keep_room
@@ -132,8 +133,8 @@ async def test_eviction_makes_room_and_stops_there(server: CacheServer) -> None:
             assert cache.dbsize() == before
             while await evict_keys(connection, "allkeys-lru") == 0:
                 pass
+            assert not server_seen("127.0.0.1", await connection.call("INFO")).is_full
         assert 0.6 * before < cache.dbsize() < 0.8 * before
-        assert not await is_full(server)
 
 
 @pytest.mark.slow
