@@ -27,6 +27,33 @@ async def split_body() -> AsyncIterator[bytes]:
     yield BODY[10:]
 
 
+async def post_by_http2(bed: Bed, body: bytes) -> bytes:
+    """Send a body without a length, and return the answer's.  aiohttp lacks HTTP/2 (RFC 9113)."""
+    data, headers, settings, ends_stream, ends_headers = 0, 1, 4, 1, 4
+
+    def pack_frame(kind: int, flags: int, stream: int, content: bytes) -> bytes:
+        return len(content).to_bytes(3) + bytes((kind, flags)) + stream.to_bytes(4) + content
+
+    fields = {":method": "POST", ":scheme": "https", ":authority": DOMAIN, ":path": "/upload"}
+    block = "".join(f"\0{len(name):c}{name}{len(text):c}{text}" for name, text in fields.items())
+    tls, where = bed.entries.trust(), (bed.entries["web1"].address, bed.entries.site.https_port)
+    tls.set_alpn_protocols(["h2"])
+    reader, writer = await asyncio.open_connection(*where, ssl=tls, server_hostname=DOMAIN)
+    try:
+        writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + pack_frame(settings, 0, 0, b""))
+        writer.write(pack_frame(headers, ends_headers, 1, block.encode()))
+        writer.write(pack_frame(data, 0, 1, body) + pack_frame(data, ends_stream, 1, b""))
+        answer = b""
+        while True:
+            head = await reader.readexactly(9)
+            content = await reader.readexactly(int.from_bytes(head[:3]))
+            answer += content if head[3] == data else b""
+            if head[3] in (data, headers) and head[4] & ends_stream:
+                return answer
+    finally:
+        writer.transport.abort()
+
+
 def take_requests(bed: Bed) -> list[tuple[str, str]]:
     seen = [(name, method) for name, app in bed.apps.items() for method, _ in app.seen]
     for app in bed.apps.values():
@@ -68,6 +95,9 @@ async def check_bodies(bed: Bed, machine: str) -> None:
         assert json.loads(answer.body)["body"] == hashlib.sha256(BODY).hexdigest()
         assert ("x-forwarded-for", "127.0.0.1") in answer.sent
     assert take_requests(bed) == [(machine, "POST"), (machine, "PUT")]
+    said = json.loads(await post_by_http2(bed, b"order"))
+    assert said["body"] == hashlib.sha256(b"order").hexdigest()
+    assert take_requests(bed) == [(machine, "POST")]
 
 
 async def check_repeats(bed: Bed, machine: str) -> None:

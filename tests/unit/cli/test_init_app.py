@@ -74,6 +74,9 @@ def test_check_finds_what_would_stop_a_deploy_or_make_it_unsafe(
     edit(python_packages=[])
     ran = flightmode(capsys, "check")
     assert (ran.status, 'write python_packages = ["gunicorn"]' in ran.out) == (78, True)
+    edit(python_packages=["gunicorn"], workers={"mail": "celery --app hats worker"})
+    ran = flightmode(capsys, "check")
+    assert (ran.status, 'python_packages = ["gunicorn", "celery"]' in ran.out) == (78, True)
     commit(Path("hats"), {".python-version": "2.7"})
     assert "FM828" in flightmode(capsys, "check").out
     monkeypatch.setattr(provision, "plans_of", AsyncMock(return_value=[]))
@@ -81,6 +84,15 @@ def test_check_finds_what_would_stop_a_deploy_or_make_it_unsafe(
     monkeypatch.setattr(provision, "check_app", Mock(side_effect=ValueError("odd code")))
     ran = flightmode(capsys, "provision", "--plan")
     assert (ran.status, "odd code" in ran.err) == (0, True)
+
+
+def test_a_new_description_keeps_the_user_s_secrets(capsys: pytest.CaptureFixture[str]) -> None:
+    commit(Path("hats"), FLASK)
+    secrets = TOML.parent / "secrets/app.env"
+    secrets.parent.mkdir(mode=0o700, parents=True)
+    write_private(secrets, "SECRET_KEY=of-the-running-site\n")
+    assert flightmode(capsys, "init", "cluster", "--app=hats").status == 0
+    assert secrets.read_text() == "SECRET_KEY=of-the-running-site\n"
 
 
 def test_a_cluster_below_never_wins_over_the_file_in_the_current_directory(

@@ -1,11 +1,13 @@
 """`flightmode run` with a real shell.  tests/hosts/test_run_and_logs.py has the real systemd."""
 
+import asyncio
 import os
 import signal
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -16,7 +18,7 @@ from flightmode.errors import (
     NoMachineToRunOn,
 )
 from flightmode.model.app import PRODUCTION, STAGING
-from flightmode.operations.app import one_off_scripts
+from flightmode.operations.app import one_off, one_off_scripts
 from flightmode.operations.app.one_off import run_command
 from flightmode.operations.app.one_off_rule import Candidate, choose_machine
 from flightmode.operations.app.rule import Machine, OwnDrain, Record
@@ -28,6 +30,7 @@ from flightmode.remote.port import Dialogue, Ran, Shell
 from flightmode.store import codec
 from tests.unit.commands import flightmode
 from tests.unit.operations.app.scratch import Scratch
+from tests.wait import until
 
 Capfd = pytest.CaptureFixture[bytes]
 TOML = """
@@ -76,6 +79,7 @@ class ScratchShell(LocalHost):
         (self.scratch.root / "deploys.json").write_bytes(codec.dump(record))
         self.before_lease: Callable[[], object] = lambda: None
         self.is_lost_afterwards = False
+        self.lease = Mock()
 
     def _move(self, command: str) -> str:
         user, home = PRODUCTION.user, self.scratch.home
@@ -92,7 +96,8 @@ class ScratchShell(LocalHost):
     async def converse(self, command: str) -> AsyncIterator[Dialogue]:
         self.before_lease()
         async with super().converse(self._move(command)) as dialogue:
-            yield dialogue
+            self.lease = Mock(wraps=dialogue)
+            yield self.lease
 
     async def attach(self, command: str, interrupt: Callable[[], None]) -> None:
         await super().attach(self._move(command), interrupt)
@@ -148,6 +153,20 @@ async def test_a_killed_or_missing_program_has_the_status_that_a_shell_gives(
     assert await two.run("sh", "-c", "kill $$") == 128 + signal.SIGTERM
     assert capfdbinary.readouterr().err == b""
     assert await two.run("A=1", "true") == 127
+
+
+async def test_the_lease_is_renewed_for_as_long_as_the_command_runs(
+    two: TwoShells, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(one_off, "_RENEW_S", 0.01)
+    script = f"until [ -e {tmp_path}/done ]; do sleep 0.01; done"
+    running, renewal = asyncio.create_task(two.run("sh", "-c", script)), call(one_off_scripts.RENEW)
+    try:
+        await until(lambda: two.fra.lease.write.call_args_list.count(renewal) > 2, "three renewals")
+    finally:
+        (tmp_path / "done").touch()
+        status = await running
+    assert status == 0
 
 
 async def test_a_command_that_systemd_stops_is_no_success(two: TwoShells) -> None:
