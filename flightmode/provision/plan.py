@@ -37,6 +37,7 @@ from flightmode.provision.desired import (
     PROXY,
     PROXY_SOCKET,
     STEWARD,
+    TOML,
     File,
     Owned,
     Role,
@@ -90,6 +91,8 @@ def plan(
     wanted = cache_plan.keep_server_eviction(config, wanted, facts, release)
     wanted = memory.fitted(add_copies(wanted, present), facts.memory_mb)
     wanted = with_idle_files(nat.behind_nat(wanted) if facts.behind_nat else wanted, facts)
+    writes = _files(wanted, facts)
+    late = [each for each in writes if _needs_release(each, facts, release)]
     steps = [
         *_masks(config, wanted, facts),
         *_packages(config, wanted, facts),
@@ -97,10 +100,11 @@ def plan(
         *_directories(wanted, facts),
         *_home(wanted, facts),
         *_parameters(config, wanted, facts),
-        *_files(wanted, facts),
+        *(each for each in writes if each not in late),
         *_certificates(wanted, facts),
         *_kernel(wanted, facts),
         *_release(facts, release),
+        *late,
         *_unwanted(wanted, facts),
         *_jobs_leave(wanted, facts),
         *staging_site_plan.plan_removal(wanted, facts),
@@ -236,6 +240,15 @@ def _files(wanted: Wanted, facts: Facts) -> list[Step]:
     for file in changed:
         groups.setdefault(file.together or file.path, []).append(file)
     return [*_judged(changed), *(_written(tuple(each)) for each in groups.values())]
+
+
+def _needs_release(step: Step, facts: Facts, release: str) -> bool:
+    """Whether the step writes a file that the host's older release must never start with.
+
+    That release may refuse a key of flightmode.toml, and may not evict for the cache's server.
+    """
+    paths = {TOML, f"{cache.DIRECTORY}/{cache.SERVER_CONF}"}
+    return facts.release not in ("", release) and any(each.path in paths for each in step.files)
 
 
 def _unwanted(wanted: Wanted, facts: Facts) -> list[Step]:

@@ -219,3 +219,13 @@ def test_a_host_that_keeps_an_older_release_keeps_the_server_s_own_eviction() ->
         steps = plan(parse(TEXT + TABLE), want("ams"), old, release, NOW_S).steps
         written = b"".join(file.content for step in steps for file in step.files)
         assert b"\nmaxmemory-policy %b\n" % policy in written
+
+
+def test_an_older_release_never_starts_with_the_settings_of_a_newer_one() -> None:
+    old = replace(running("ams"), held={})
+    steps = plan(parse(TEXT + TABLE), want("ams"), old, "newer", NOW_S).steps
+    at = next(number for number, step in enumerate(steps) if step.release)
+    later = {file.path for step in steps[at:] for file in step.files}
+    assert {"/etc/flightmode/flightmode.toml", "/etc/flightmode/cache/server.conf"} <= later
+    assert not later & {file.path for step in steps[:at] for file in step.files}
+    assert [bool(step.files) for step in steps[at + 1 : at + 3]] == [True, True], "before restarts"
