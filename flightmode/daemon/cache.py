@@ -83,9 +83,14 @@ def run_server(local: Local) -> None:
     lines += f"replicaof {role.follows} {local.cache.server_port}\n" if role.follows else ""
     python = [sys.executable, *sys.orig_argv[1:-2]]
     # They stay in the unit's cgroup, so they end with the server.
-    for verb in ("evict", "admit"):
-        subprocess.run(["setsid", "--fork", *python, verb, str(local.directory)], check=True)
+    for program in ([*repeat_beside(os.getpid()), *python, "evict"], [*python, "admit"]):
+        subprocess.run(["setsid", "--fork", *program, str(local.directory)], check=True)
     local.become(names.SERVER_CONF, local.settings.run_dir, lines)
+
+
+def repeat_beside(pid: int) -> list[str]:
+    """Return the words that run a command again whenever it ends, while that process lives."""
+    return ["/bin/sh", "-c", f'while kill -0 {pid}; do "$@"; sleep 1; done', "sh"]
 
 
 async def admit(local: Local) -> None:
@@ -111,7 +116,9 @@ async def keep_room(local: Local) -> None:
 
     It also keeps `cache.clear()` from erasing a queue.
     """
-    policy = (local.directory / names.EVICTION).read_text().strip()
+    # In the middle of an upgrade the file may be missing.  The server then still evicts by itself.
+    path = local.directory / names.EVICTION
+    policy = path.read_text().strip() if path.exists() else "noeviction"
 
     async def evict(connection: Connection) -> None:
         while True:

@@ -62,6 +62,17 @@ def test_an_empty_server_waits_and_then_starts_as_a_replica_without_priority(nod
     assert copy.read_text().endswith(f"replica-priority 0\nreplicaof {FRA} 6380\n")
     node.programs.execv.assert_called_once_with("/bin/redis", ["/bin/redis", str(copy)])
     assert [call.args[0][-2] for call in node.programs.run.call_args_list] == ["evict", "admit"]
+    assert node.programs.run.call_args_list[0].args[0][2:6] == cache.repeat_beside(os.getpid())
+
+
+def test_a_killed_evictor_starts_again_and_ends_with_its_server() -> None:
+    dies = ["sh", "-c", "echo started; kill -9 $$"]
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as server:
+        loop = subprocess.Popen([*cache.repeat_beside(server.pid), *dies], stdout=subprocess.PIPE)
+        assert loop.stdout is not None
+        starts = [loop.stdout.readline(), loop.stdout.readline()]
+    loop.communicate(timeout=10)
+    assert starts == [b"started\n"] * 2
 
 
 def test_a_sentinel_starts_from_what_it_last_wrote(node: Node) -> None:
