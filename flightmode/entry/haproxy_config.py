@@ -247,7 +247,7 @@ def _https(plan: Plan) -> str:
     clitcpka-idle 60s
     {_challenge(plan)}
     {_headers(plan)}
-    {render_staging_acl(settings.staging, plan.closed_names)}
+    {render_staging_acl(settings.staging, plan.closed_names, site.domains)}
     acl probe req.fhdr(user-agent) -m beg Flightmode-probe
     acl health pathq -m str -- {quoted(site.probe_path)}{answers_probes}
     use_backend {STAGING_BACKEND} if staging

@@ -83,7 +83,7 @@ async def check_closed(bed: Bed, machine: str) -> None:
         for path in ("/", "/health", "/static/app.css", "/.well-known/acme-challenge/../x"):
             answer = await ask_staging(bed, machine, path, **headers)
             assert (answer.status, answer.headers["WWW-Authenticate"][:6]) == (401, "Basic ")
-    for host in (NAME.upper(), f"{NAME}.", f"{NAME}:443", f"{NAME}.:18443"):
+    for host in (NAME.upper(), f"{NAME}.", f"{NAME}:443", f"{NAME}.:18443", f"x.{NAME}"):
         assert (await ask_staging(bed, machine, Host=host)).status == 401
         assert (await ask_staging(bed, machine, Host=host, **LOGIN)).app == "staging"
     assert await ask_raw(bed, machine, "GET / HTTP/1.0") == 401
@@ -186,5 +186,9 @@ async def test_the_name_of_a_removed_site_never_leads_to_production(tmp_path: Pa
         assert await ship(replace(SITE, machine="web1"), DOMAIN, NAME) == 401
         assert await ship(None, DOMAIN) == 410
         assert await ship(None, DOMAIN, f"*.{DOMAIN}") == 410
+        assert (await ask_staging(bed, "web1", "/pay", Host=f"x.{NAME}")).status == 410
+        assert (await ask_staging(bed, "web1", Host=f"x{NAME}")).app == "web1"
+        assert await ship(None, DOMAIN, f"x.{NAME}") == 410
+        assert (await ask_staging(bed, "web1", Host=f"x.{NAME}")).app == "web1"
         assert ("GET", "/pay") not in bed.apps["web1"].seen
         assert await ship(None, DOMAIN, NAME) == 200
