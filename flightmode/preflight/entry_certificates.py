@@ -52,6 +52,7 @@ def _of_order(entry: SiteFacts) -> Iterator[Finding]:
     if missing:
         found = lacks.NoCertificate.found(f"{', '.join(missing)}: there is no certificate yet{why}")
         ours, used = seen.site.addresses.keys(), {*missing} - {seen.site.staging_domain}
+        found = replace(found, blinds=bool(used))
         is_visited = any(e.name in used and ours & set(e.values) for e in seen.dns.records)
         ends_s = min((each.ends_wall_s or 0.0 for each in entry.reports.values()), default=0.0)
         if not stored.fingerprint and ends_s and all(e.fingerprint for e in entry.reports.values()):

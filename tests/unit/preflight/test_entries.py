@@ -30,6 +30,7 @@ FAILED_OVER = SHOP.loses("web1").publishes(A2)
 REBOOTS = SHOP.drains("web1", 300).loses("web1")
 ERRORS = SHOP.reports("web1", requests=100, failed=25, failing_s=20.0)
 REFUSED = {"problem": "refused", "problem_wall_s": WALL_S - 7200}
+STAGED = SHOP.site(domains=(DOMAIN, "s.example"), staging_domain="s.example").certificate(**REFUSED)
 SIX = "2001:db8::1"
 
 
@@ -154,6 +155,9 @@ CASES: dict[str, tuple[Shop, str]] = {
     "the renewal is overdue": (SHOP.expires(29 * DAY_S), "served FM752"),
     "an early renewal fails": (SHOP.certificate(**REFUSED), "served FM752"),
     "six days are left": (SHOP.expires(6 * DAY_S), "served FM752!"),
+    "the staging name blocks the order": (STAGED, "served FM751"),
+    "and the renewal": (STAGED.expires(29 * DAY_S), "served FM751 FM752"),
+    "until six days are left": (STAGED.expires(6 * DAY_S), "served FM752! FM751"),
     "a short certificate is young": (SHOP.expires(5 * DAY_S, 6 * DAY_S), "served"),
     "a short certificate is overdue": (SHOP.expires(1.5 * DAY_S, 6 * DAY_S), "served FM752"),
     "a short certificate is nearly over": (SHOP.expires(DAY_S / 2, 6 * DAY_S), "served FM752!"),
