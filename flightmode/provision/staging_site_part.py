@@ -40,7 +40,7 @@ def with_staging_site(config: Config, host: Wanted, _: Bundle) -> Wanted:
     if host.name != find_staging_machine(config):
         return host
     files = (
-        *unit_files({site.FIREWALL_UNIT: site.render_firewall_unit()}),
+        *unit_files({site.FIREWALL_UNIT: site.render_firewall_unit(config)}),
         File(site.RULES, site.render_rules(config).encode(), PUBLIC, (site.FIREWALL_UNIT,)),
         File(f"{UNITS}/{STAGING.slice}", site.SLICE_UNIT.encode(), PUBLIC),
     )

@@ -4,6 +4,7 @@ All of its code runs in one slice, which is bound to the firewall's unit.  So no
 starts before the rules are loaded.
 """
 
+from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
@@ -39,14 +40,29 @@ TasksMax=10%
 """
 
 
-def render_firewall_unit() -> str:
+def render_port_watch(ports: Collection[int], user: str = STAGING.user) -> str:
+    """Render a loop that stops the site when it listens on one of these ports.
+
+    The rules keep requests from such a socket, but production could not start again.  Debian 12's
+    systemd can't refuse the bind, because it is built without `SocketBindDeny=`.
+    """
+    which = " or ".join(f"sport = :{each}" for each in sorted(ports))
+    listens = f'ss -Htlne "{which}" | grep -qw "uid:$uid"'
+    told = 'echo "the staging site is stopped, because it listens on a port of production"'
+    stop = f"systemctl kill --signal=KILL {STAGING.slice}; systemctl stop {STAGING.slice}"
+    return f"uid=$(id -u {user}); while :; do sleep 2; if {listens}; then {told}; {stop}; fi; done"
+
+
+def render_firewall_unit(config: Config) -> str:
     """Render the unit whose process owns the rules.
 
     The kernel lets no other process change an owned table.  So `nft flush ruleset`, which Debian's
     nftables.service runs, leaves it alone.  The rules end with the process, so if it
     dies, the site is killed at once.  Source: nft(8), "Table flags".
     """
-    hold = f"exec /usr/sbin/nft -i < <(echo 'include \"{RULES}\"'; exec sleep infinity)"
+    watch = render_port_watch(list_production_ports(config))
+    rules = f"echo 'include \"{RULES}\"'; exec sleep infinity"
+    hold = f"({watch}) & exec /usr/sbin/nft -i < <({rules})"
     wait = f"until /usr/sbin/nft list table {_TABLE} >/dev/null 2>&1; do sleep 0.1; done"
     return f"""[Unit]
 Description=Flightmode: keeps your staging site away from production

@@ -35,6 +35,7 @@ ENTRY_POINTS = (
     "flightmode.daemon.proxy_api_check",
     "flightmode.daemon.agent",
     "flightmode.daemon.proxy",
+    "flightmode.daemon.staging_cache",
     "flightmode.daemon.staging_job",
     "flightmode.daemon.staging_runner",
     "flightmode.daemon.trial_start",

@@ -21,6 +21,7 @@ from flightmode.provision.staging_site_units import (
     RULES,
     render_copy_rule,
 )
+from flightmode.provision.units import quoted
 from flightmode.store import codec
 
 _PYTHON: Final = f"{CURRENT}/bin/python3"
@@ -70,15 +71,21 @@ def list_site_files(
     ]
 
 
+def render_cache_command(site: Config, port: int, python: str = _PYTHON) -> str:
+    """Render the command of a cache that saves nothing.  Its own eviction would drop queues."""
+    evict = f"{python} -I -m flightmode.daemon.staging_cache {port} {site.cache.eviction}"
+    options = f"--bind 127.0.0.1 --port {port} --maxmemory 32mb --maxmemory-policy noeviction"
+    server = f"/usr/bin/{site.cache.server}-server {options} --save ''"
+    return f"while sleep 1 && kill -0 $$; do {evict}; done & exec {server}"
+
+
 def _render_cache_unit(site: Config, port: int) -> str:
-    """Render a cache that saves nothing.  It evicts only keys that expire, so a queue stays."""
-    options = f"--bind 127.0.0.1 --port {port} --maxmemory 32mb --maxmemory-policy volatile-lru"
     return f"""[Unit]
 Description=Flightmode: your staging site's cache
 StartLimitIntervalSec=0
 
 [Service]
-ExecStart=/usr/bin/{site.cache.server}-server {options} --save ""
+ExecStart=/bin/sh -c {quoted(render_cache_command(site, port))}
 Restart=always
 RestartSec=1
 {sandbox(site)}

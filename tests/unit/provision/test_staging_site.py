@@ -1,5 +1,6 @@
 """What `provision` plans for the staging site.  tests/hosts/ shows what the kernel does with it."""
 
+import subprocess
 from dataclasses import replace
 from pathlib import Path
 
@@ -7,6 +8,7 @@ from flightmode.config import parse
 from flightmode.config.staging_config import derive_staging_config
 from flightmode.model.app import STAGING
 from flightmode.model.staging_site import SECRET, digest_password
+from flightmode.operations.app.staging_install import render_cache_command
 from flightmode.provision import app_facts
 from flightmode.provision import staging_site_units as site
 from flightmode.provision.app_units import app_units
@@ -75,3 +77,20 @@ def test_the_password_is_made_once_and_entries_get_only_its_hash(tmp_path: Path)
     files = wanted(parse(STAGED), "ams", replace(BUNDLE, staging=made)).files
     shipped = b"".join(each.content for each in files).decode()
     assert (made.digest in shipped, password in shipped) == (True, False)
+
+
+def test_the_site_is_stopped_only_if_its_user_listens_on_a_port_of_production() -> None:
+    assert "sport = :8000 or" in site.render_firewall_unit(parse(STAGED))
+    # The loop ends at its second pause.  The site's user is 990.
+    stand_ins = """sleep() { [ -z "$slept" ] || exit 0; slept=1; }; id() { echo 990; }
+systemctl() { echo "$@"; }; ss() { echo "LISTEN 0 5 127.0.0.1:8000 0.0.0.0:* uid:UID ino:7"; }"""
+    for uid, is_stopped in ((990, True), (9901, False)):
+        script = f"{stand_ins.replace('UID', str(uid))}\n{site.render_port_watch([8000])}"
+        done = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=True)
+        assert (f"stop {STAGING.slice}" in done.stdout) is is_stopped
+
+
+def test_the_site_s_redis_leaves_eviction_to_flightmode() -> None:
+    command = render_cache_command(parse(WITH_CACHE), 6381)
+    assert "staging_cache 6381 allkeys-lru;" in command
+    assert "--maxmemory-policy noeviction" in command

@@ -1,0 +1,29 @@
+"""`python -m flightmode.daemon.staging_cache PORT POLICY`: evicts for the staging site's cache.
+
+It follows the rules of production's cache, so it drops no queue.
+"""
+
+import asyncio
+import sys
+from contextlib import closing
+
+from flightmode.cache.client import Connection
+from flightmode.cache.eviction import evict_keys
+from flightmode.signals import reset_signals
+
+
+async def keep_room(port: int, policy: str) -> None:
+    """Evict cached values whenever the server fills up.  Never returns.  Raises OSError."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    with closing(writer):
+        while True:
+            pause_s = await evict_keys(Connection(reader, writer), policy)
+            await asyncio.sleep(pause_s)
+
+
+if __name__ == "__main__":
+    reset_signals()
+    try:
+        asyncio.run(keep_room(int(sys.argv[1]), sys.argv[2]))
+    except OSError as failure:
+        sys.exit(f"eviction waits for the server: {failure}")
