@@ -66,13 +66,18 @@ class Entry:
         return [*program, str(self.directory), "--haproxy", HAPROXY, *options]
 
     def start(self) -> None:
-        """Start both processes, as at a boot."""
+        """Start all processes, as at a boot."""
         subprocess.run(self.command("--prepare"), check=True, timeout=_WITHIN_S)
         self.start_haproxy()
         self.start_controller()
 
     def start_haproxy(self) -> None:
-        """Start HAProxy with the prepared configuration, and wait until it listens."""
+        """Start HAProxy with the prepared configuration, and wait until it listens.
+
+        As under systemd, nginx starts first.
+        """
+        if self.nginx is None:
+            self.start_nginx()
         config = Path(self.settings.state_dir) / "haproxy.cfg"
         master = f"{self.settings.run_dir}/{SOCKET},mode,600"
         self.haproxy = haproxy = self._start([HAPROXY, "-W", "-f", str(config), "-S", master])
@@ -81,7 +86,7 @@ class Entry:
             raise RuntimeError(f"HAProxy did not start:\n{self.log.read_text()}")
 
     def start_nginx(self) -> None:
-        """Start nginx, and wait until it listens.  Only static files and chunked bodies need it."""
+        """Start nginx, and wait until it listens."""
         config, run_dir = self.log.with_name("nginx.conf"), Path(self.settings.run_dir)
         places = (run_dir, config.parent, self.app_root, self.staging_root)
         config.write_text(render_nginx_config(*map(str, places)))

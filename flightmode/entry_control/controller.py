@@ -18,12 +18,12 @@ from flightmode.entry import haproxy_state
 from flightmode.entry.haproxy_config import CUSTOMERS, stamp_of
 from flightmode.entry.haproxy_nginx import BODIES
 from flightmode.entry.haproxy_orders import Heard, is_news, pause_s
+from flightmode.entry_control.nginx_watch import NginxWatch
 from flightmode.entry_control.nodes import Nodes
 from flightmode.entry_control.planner import SITE, Planner
 from flightmode.entry_control.state_dir import StateDir
 from flightmode.errors import HaproxyRefuses, HaproxySilent
 from flightmode.haproxy.master import Master
-from flightmode.model import nginx
 from flightmode.model.entry import REPORT_EVERY_S, EntryReport, Orders, Site, Wishes
 from flightmode.model.entry_settings import EntrySettings
 from flightmode.model.haproxy import Plan, Workers
@@ -58,6 +58,7 @@ class Controller:
         self._settings, self._state, self._now_s = settings, state, now_s
         self._planner = Planner(directory, state, now_s, wall_s)
         self._master = Master(Path(settings.run_dir))
+        self._nginx = NginxWatch(now_s)
         self._nodes = Nodes(directory / "tls", self.take)
         self._woken = asyncio.Event()
         self._orders: Orders | None = None
@@ -121,7 +122,7 @@ class Controller:
             except HaproxySilent as silent:
                 problems.insert(0, silent.message)
                 report = replace(self._last, is_running=False, apps=(), obeys=-1)
-            problems += await self._check_nginx()
+            problems += await self._nginx.find_problems(self._settings.run_dir)
             report = replace(report, problem="; ".join(problems))
             self._note(report)
         for observer in self.observers:
@@ -162,19 +163,6 @@ class Controller:
             await self._master.tell(workers.current.pid, command)
             _log.info("told HAProxy", command=command)
         return await self._master.workers() if commands else workers
-
-    async def _check_nginx(self) -> list[str]:
-        """No probe passes nginx, so without this a site with no styles would look healthy."""
-        if not self._settings.site.static:
-            return []
-        try:
-            _, writer = await asyncio.open_unix_connection(
-                f"{self._settings.run_dir}/{nginx.FILES_SOCKET}"
-            )
-        except OSError:
-            return [f"{nginx.UNIT} does not run, so static files get 503"]
-        writer.close()
-        return []
 
     async def _spare_disk(self, workers: Workers) -> None:
         """End the uploads that nginx collects on the disk, before they fill it."""

@@ -38,6 +38,8 @@ async def test_a_failed_reload_waits_and_a_certificate_may_lack_a_new_domain(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now_s = 0.0
+    # The clock jumps, so two slow answers of nginx would count as a long silence.
+    monkeypatch.setattr("flightmode.entry_control.nginx_watch.SILENT_S", 3600)
     async with bed_of(tmp_path, 1, has_own_certificate=False) as bed:
         controller = controller_of(bed.entries["web1"], lambda: now_s)
         bed.ship("web1", domains=(DOMAIN, f"new.{DOMAIN}"))

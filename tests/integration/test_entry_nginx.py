@@ -3,6 +3,8 @@
 import asyncio
 import hashlib
 import json
+import os
+import signal
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from pathlib import Path
@@ -13,9 +15,10 @@ from yarl import URL
 
 from chaos.entries import DOMAIN
 from flightmode.entry import haproxy_state
+from flightmode.entry_control.nginx_watch import SILENT_S
 from flightmode.model.entry import Drain, Wishes
 from flightmode.model.nginx import SERVED, STATIC
-from tests.integration.entry_bed import Bed, bed_of
+from tests.integration.entry_bed import Bed, bed_of, controller_of
 from tests.wait import until
 
 HASHED = "/static/app.0123456789ab.css"
@@ -120,9 +123,6 @@ async def test_files_bodies_and_repeats_follow_the_chosen_application(tmp_path: 
                 path = entry.app_root / STATIC / SERVED / url.lstrip("/")
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_text(entry.name)
-            assert "static files get 503" in (await bed.controllers[entry.name].step()).problem
-            await asyncio.to_thread(entry.start_nginx)
-            assert (await bed.controllers[entry.name].step()).problem == ""
         await bed.until_up("web1", "web1", "web2")
         # A request from another entry must stay on web2, wherever web2 sends its own customers.
         await bed.order("web2", Wishes((Drain("web2", app_only=True),)))
@@ -144,7 +144,6 @@ async def test_uploads_end_before_they_fill_the_disk(
 
     monkeypatch.setattr(haproxy_state, "SPARE_BYTES", 1)
     async with bed_of(tmp_path, 1) as bed:
-        await asyncio.to_thread(bed.entries["web1"].start_nginx)
         upload = asyncio.create_task(bed.ask("web1", "/upload", "POST", data=never_end()))
         step = bed.controllers["web1"].step
         await until(step, "the upload is under way", holds=lambda each: each.under_way == 1)
@@ -153,4 +152,28 @@ async def test_uploads_end_before_they_fill_the_disk(
         await until(step, "the upload has ended", holds=lambda each: each.under_way == 0)
         with suppress(aiohttp.ClientError):
             assert (await upload).status >= 500
+        assert bed.apps["web1"].seen == []
+
+
+async def test_a_dead_or_hung_nginx_is_reported_but_not_its_restart(tmp_path: Path) -> None:
+    now_s = 0.0
+
+    async def find_problem(after_s: float) -> str:
+        nonlocal now_s
+        now_s += after_s
+        return (await controller.step()).problem
+
+    async with bed_of(tmp_path, 1) as bed:
+        entry = bed.entries["web1"]
+        controller = controller_of(entry, lambda: now_s)
+        entry.stop_nginx()
+        assert [await find_problem(each) for each in (3600, 10)] == ["", ""]
+        assert "flightmode-nginx.service does not answer" in await find_problem(SILENT_S)
+
+        await asyncio.to_thread(entry.start_nginx)
+        await until(controller.step, "nginx answers", holds=lambda report: not report.problem)
+        assert entry.nginx is not None
+        os.killpg(entry.nginx.pid, signal.SIGSTOP)
+        assert await find_problem(3600) == ""
+        assert "chunked uploads" in await find_problem(SILENT_S)
         assert bed.apps["web1"].seen == []

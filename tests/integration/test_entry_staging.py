@@ -140,7 +140,6 @@ async def test_only_the_password_opens_the_site_and_production_never_answers(
             for root in (entry.app_root, entry.staging_root):
                 (root / STATIC / SERVED / "static").mkdir(parents=True)
                 (root / STATIC / SERVED / "static/app.css").write_text(root.name)
-            await asyncio.to_thread(entry.start_nginx)
         async with run_site(bed):
             assert "does not know the site" in await visit(bed, "web1")
             await ship_site(bed, "web1")

@@ -91,7 +91,6 @@ async def start_site(room: Path, server: str) -> AsyncIterator[Bed]:
                 await bed.apps[entry.name].stop()
                 words = [*SERVERS[server].split(), f"{entry.address}:18000"]
                 stack.enter_context(run_server(words, room))
-                await asyncio.to_thread(entry.start_nginx)
             await until(lambda: all(is_listening(each, 18000) for each in bed.entries))
             for entry in bed.entries:
                 await until(
