@@ -11,8 +11,8 @@ from flightmode.project.build_plan import BuildPlan, Installer
 from flightmode.project.locks import LOCK_FILES
 from flightmode.project.python_version import PythonRange
 from flightmode.provision.apt_install import install_command
+from flightmode.remote.system_python import SYSTEM_PYTHON
 
-SYSTEM_PYTHON: Final = "/usr/bin/python3"
 TOOLS: Final = {
     Installer.POETRY: "poetry>=2,<3",
     # With the newest of its own dependencies, PDM can fail at its start.

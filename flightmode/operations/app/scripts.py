@@ -1,7 +1,6 @@
 """The shell commands with which a deploy changes one machine.  Each may be repeated.  Pure."""
 
 import hashlib
-import inspect
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
@@ -13,7 +12,6 @@ from flightmode.config.site import get_checked_path, site_of
 from flightmode.model.app import PROJECT_LINK, Instance
 from flightmode.operations.app import health_check, static_scripts
 from flightmode.operations.app.install_scripts import (
-    SYSTEM_PYTHON,
     install_packages,
     install_tools,
     prune_pythons,
@@ -24,6 +22,7 @@ from flightmode.project.failures import OLD_RUN_SCRIPT
 from flightmode.provision.app_commands import list_installed
 from flightmode.provision.app_units import sandbox
 from flightmode.provision.desired import UNITS
+from flightmode.remote.system_python import embed_module
 
 BUILD_S: Final = 1800
 STEADY_S: Final = 5.0
@@ -239,8 +238,7 @@ def check(
         within_s,
         STEADY_S if is_steady and units[1:] else 0.0,
     )
-    program = inspect.getsource(health_check)
-    return f"{join([SYSTEM_PYTHON, '-I', '-c', program, json.dumps(asdict(wanted))])} {since}"
+    return f"{join([*embed_module(health_check), json.dumps(asdict(wanted))])} {since}"
 
 
 def _measure_free_mb(at: Instance) -> str:

@@ -3,7 +3,6 @@
 It takes only the site's own lock, drains nothing, and tells the nodes nothing.
 """
 
-import inspect
 import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
@@ -46,6 +45,7 @@ from flightmode.provision.staging_environment import (
     find_shared_secrets,
     read_staging_secrets,
 )
+from flightmode.remote.system_python import embed_module
 
 _DEPLOY: Final = "flightmode deploy"
 
@@ -142,7 +142,7 @@ class StagingDeploy:
         """The site's own entry must lead to it.  Another one may be down."""
         config = self.here.config
         login = build_authorization(read_secret(self.password_file.parent, SECRET))
-        command = join(["/usr/bin/python3", "-I", "-c", inspect.getsource(staging_visit)])
+        command = join(embed_module(staging_visit))
 
         async def visit(entry: str) -> str:
             host, port = self.here.host_of(entry), config.entry.https_port

@@ -1,16 +1,15 @@
 """The shell commands that run `static_store.py` on a machine.  Pure."""
 
-import inspect
 from shlex import join
 
 from flightmode.model.nginx import STATIC
 from flightmode.operations.app import static_store
+from flightmode.remote.system_python import embed_module
 
 
 def call_store(root: str, *words: str) -> str:
     """Run one verb for the application in `root`."""
-    program = inspect.getsource(static_store)
-    return join(["/usr/bin/python3", "-I", "-c", program, f"{root}/{STATIC}", *words])
+    return join([*embed_module(static_store), f"{root}/{STATIC}", *words])
 
 
 def publish_current(root: str) -> str:

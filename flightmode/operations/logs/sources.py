@@ -1,6 +1,5 @@
 """Which logs there are, which machines have them, and the commands that print them.  Pure."""
 
-import inspect
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -18,6 +17,7 @@ from flightmode.model.member import NodeKind
 from flightmode.operations.logs import postgres_file
 from flightmode.provision.desired import AGENT, ETCD, FENCE, PROXY, STEWARD
 from flightmode.provision.entry_units import CONTROLLER, HAPROXY
+from flightmode.remote.system_python import embed_module
 
 ANCHOR: Final = b"anchor "
 """Marks the journal's newest entry of any unit.  An empty log is followed from there."""
@@ -137,6 +137,6 @@ def _read_journal(source: LogSource, *options: str) -> str:
 def _read_file(config: Config, node: str, asked: object) -> str:
     """The file's directory belongs to PostgreSQL's user, who could put a link there."""
     path = str(locations_of(config, node).postgres_log)
-    program = ["/usr/bin/python3", "-I", "-c", inspect.getsource(postgres_file)]
+    program = embed_module(postgres_file)
     words = ["runuser", "-u", config.postgres.user, "--", *program, path, json.dumps(asked)]
     return f"cd / && exec {join(words)}"
