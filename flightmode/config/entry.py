@@ -139,7 +139,8 @@ class Entry(Section):
     trusted_proxies: tuple[Network, ...] = Field(
         default=(),
         description="The networks of a CDN in front of the entries. Only these may name the "
-        "client's address in `X-Forwarded-For`.",
+        "client's address in `X-Forwarded-For`. Single addresses and private networks may also "
+        "reach the port of `[app]`.",
     )
     http_port: int = Field(
         default=80, ge=1, le=65535, description="The public port that redirects to HTTPS."
