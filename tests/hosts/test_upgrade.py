@@ -105,7 +105,8 @@ def cluster_of(commit: str) -> Iterator[Founder]:
         then.begins()
         then.does("provision")
         me.make_database()
-        assert "replication" in me.hosts.ssh("wit", "ls /etc/flightmode/secrets")
+        secrets = me.hosts.ssh("wit", "ls /etc/flightmode/secrets")
+        assert ("replication" in secrets) == (commit in (FIRST, SECOND))
         yield me
 
 
