@@ -86,5 +86,5 @@ def test_every_verb_that_answers_answers_programs_too() -> None:
         if not any("--json" in each.opts for each in command.params)
     }
     # These print in the format of another program.
-    foreign = {"psql", "monitoring grafana", "monitoring rules", "monitoring scrape"}
+    foreign = {"psql", "run", "monitoring grafana", "monitoring rules", "monitoring scrape"}
     assert without - LONG_LIVED == foreign

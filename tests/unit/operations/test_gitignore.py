@@ -58,4 +58,5 @@ def test_a_deploy_sends_the_project_and_of_the_cluster_only_its_settings(
     commit(tmp_path, {"venv/python": ""})
     with tarfile.open(fileobj=io.BytesIO(pack(tmp_path, "HEAD", here.config.app).archive)) as tar:
         sent = {each.name for each in tar if each.isfile()}
-    assert sent == {*PROJECT, *(str(Path(directory, n)) for n in (".gitignore", "flightmode.toml"))}
+    settings = (str(Path(directory, name)) for name in (".gitignore", "flightmode.toml"))
+    assert sent == {*PROJECT, *settings, ".flightmode-build.json"}
