@@ -66,7 +66,9 @@ _CODES: Final[Mapping[Check, str]] = {
         "flightmode entry", "It shows each entry's state, its DNS records and its certificate."
     ): "742 750 751 752 753 754 755 756 757",
     Check("flightmode jobs", "It shows each job's last runs, and the next."): "770 771 772 773",
-    Check("flightmode status", "It shows the cache's servers and Sentinels."): "780 781 782 783 857",
+    Check(
+        "flightmode status", "It shows the cache's servers and Sentinels."
+    ): "780 781 782 783 857",
     Check(
         "flightmode preflight", "It says NO-GO for a worker in trouble, and for local files."
     ): "846 847 848 849 850 851 852",

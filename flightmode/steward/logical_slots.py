@@ -2,9 +2,9 @@
 
 from typing import Final, Protocol
 
-from flightmode.decide.logical_slots import next_report
 from flightmode.model.consumers import SLOTS_DUTY, Consumers, LogicalSlot, SlotsReport
 from flightmode.model.server import Run
+from flightmode.model.slot_copies import next_report
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Store

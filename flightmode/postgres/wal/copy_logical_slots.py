@@ -16,9 +16,9 @@ from typing import Any, Final
 import psycopg
 import structlog
 
-from flightmode.decide.logical_slots import PENDING
 from flightmode.errors import PostgresError
 from flightmode.model.lsn import Lsn
+from flightmode.model.slot_copies import PENDING
 from flightmode.postgres.settings import REWIND, SUPERUSER, PostgresConfig, conninfo
 from flightmode.postgres.sql.connection import fetch
 from flightmode.postgres.sql.encoding import linked

@@ -2,7 +2,7 @@
 
 PostgreSQL doesn't replicate slots.  So this module advances the standby's slots as the consumers
 progress.  Before PostgreSQL 16 a standby can't create a logical slot, so the slot is copied as a
-file before a start (`bring`).  decide/logical_slots.py says why a new slot is pending at first.
+file before a start (`bring`).  model/slot_copies.py says why a new slot is pending at first.
 
 A slot needs the system catalogs as they were at its position.  The standby asks its primary to keep
 them (hot_standby_feedback).  What the primary removed before that is unknown, but the primary's own
@@ -19,16 +19,16 @@ from typing import Any, Final, LiteralString
 import psycopg
 import structlog
 
-from flightmode.decide.logical_slots import (
+from flightmode.errors import PostgresError, SourceNotReady
+from flightmode.model.consumers import LogicalSlot
+from flightmode.model.lsn import Lsn
+from flightmode.model.slot_copies import (
     PENDING,
     keeps_its_name,
     pending_name,
     skips_nothing,
     stays_pending,
 )
-from flightmode.errors import PostgresError, SourceNotReady
-from flightmode.model.consumers import LogicalSlot
-from flightmode.model.lsn import Lsn
 from flightmode.postgres.settings import MONITOR, SUPERUSER, PostgresConfig, conninfo, name_of
 from flightmode.postgres.sql.connection import fetch, local
 from flightmode.postgres.sql.encoding import linked

@@ -4,14 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.decide.logical_slots import (
+from flightmode.model.consumers import LogicalSlot
+from flightmode.model.lsn import Lsn
+from flightmode.model.slot_copies import (
     keeps_its_name,
     pending_name,
     skips_nothing,
     stays_pending,
 )
-from flightmode.model.consumers import LogicalSlot
-from flightmode.model.lsn import Lsn
 
 SOURCE = LogicalSlot("shop", "app", "pgoutput", True, Lsn(50), Lsn(100), 700)
 AHEAD = replace(SOURCE, confirmed=Lsn(101))
