@@ -9,8 +9,8 @@ from flightmode.steward.logical_slots import NAME, KeepSlots
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryStore
-from tests.unit.decide.test_logical_slots import SOURCE
 from tests.unit.decide.views import AMS, PRIMARY, member
+from tests.unit.model.test_slot_copies import SOURCE
 from tests.unit.steward.test_duties import World, looks
 
 
