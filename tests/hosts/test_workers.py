@@ -10,7 +10,7 @@ import pytest
 
 from flightmode.model.app import HOME, USER
 from tests.hosts.machines import Founder, founder, missing
-from tests.hosts.shop_lab import _wheels
+from tests.hosts.shop_lab import make_wheels_layer
 from tests.wait import until_blocking
 
 pytestmark = [
@@ -84,7 +84,7 @@ def check_crash(me: Founder) -> None:
 def test_a_crash_is_no_go_and_a_worker_that_runs_once_moves() -> None:
     with founder() as me:
         for name in MACHINES:
-            shutil.copytree(_wheels(), me.hosts.machines[name].root, dirs_exist_ok=True)
+            shutil.copytree(make_wheels_layer(), me.hosts.machines[name].root, dirs_exist_ok=True)
         me.begins()
         me.toml.write_text(me.toml.read_text() + APP)
         me.does("provision")

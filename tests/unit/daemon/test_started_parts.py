@@ -86,6 +86,8 @@ async def test_the_proxy_runs_each_part_and_closes_each_connection(
     serving = asyncio.create_task(running.serve())
     try:
         await until(lambda: parts["RunningProxy"].offer.await_count)
+        # The first report waits for a look at the application.
+        await until(lambda: parts["Reporter"].run.await_count)
     finally:
         serving.cancel()
         await asyncio.wait({serving})
