@@ -202,10 +202,11 @@ async def test_what_does_not_fit_is_left_out_and_its_sql_adds_it(pair: Pair) -> 
 
 IDS = """
 CREATE SEQUENCE shared; CREATE SEQUENCE ahead;
+CREATE SEQUENCE fives INCREMENT 5; SELECT setval('fives', 40);
 CREATE TABLE orders (
   id serial PRIMARY KEY, down int GENERATED ALWAYS AS IDENTITY (INCREMENT -10) UNIQUE,
   n int DEFAULT nextval('shared'), far int DEFAULT nextval('ahead'),
-  code text DEFAULT 'A' || nextval('ahead')
+  code text DEFAULT 'A' || nextval('ahead'), fifth int DEFAULT nextval('fives')
 );
 CREATE TABLE items (who int REFERENCES orders, down int REFERENCES orders (down));
 CREATE FUNCTION zone(int) RETURNS text IMMUTABLE RETURN current_setting('TimeZone');
@@ -222,10 +223,12 @@ async def test_a_sequence_never_hands_out_an_id_that_is_still_in_use(pair: Pair)
         INSERT INTO orders SELECT FROM generate_series(4, 50); INSERT INTO refunds DEFAULT VALUES;
         INSERT INTO items SELECT id, down FROM orders WHERE id = 40;
         DROP TABLE orders CASCADE; DROP SEQUENCE shared CASCADE; ALTER TABLE items RENAME TO lines;
+        ALTER SEQUENCE fives RESTART;
     """)
     outcome = await pair.restore("orders")
     new = await pair.sql("INSERT INTO orders DEFAULT VALUES RETURNING id, down, n, far")
     assert new == "41|-401|52|101"
+    assert await pair.sql("SELECT fifth % 5, fifth > 55 FROM orders WHERE id = 41") == "0|t"
     said = "\n".join(outcome.notes)
     assert "orders_id_seq now continues at 41, because public.lines.who has the ID 40" in said
     assert "public.orders.code does not store the numbers of public.ahead" in said

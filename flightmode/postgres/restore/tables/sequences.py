@@ -89,14 +89,20 @@ class Position:
         It moves by whole steps, because sequences with a larger step may share a range.
         `anchor` is an ID from before a restart, from which the steps count instead.
         """
-        ahead = [(each - self.following) * (1 if self.step > 0 else -1) for each in used]
-        if max(ahead, default=-1) < 0:
+        furthest = (max if self.step > 0 else min)(used, default=self.passed)
+        if (furthest - self.following) * self.step < 0:
             return None
-        value = self.following + max(ahead) // abs(self.step) * self.step
-        if anchor is not None:
-            furthest = max(used) if self.step > 0 else min(used)
-            value = anchor + (furthest - anchor) // self.step * self.step
+        origin = self.following if anchor is None else anchor
+        value = origin + (furthest - origin) // self.step * self.step
         return value if self.low <= value <= self.high else None
+
+    def find_anchor(self, then: "Position") -> int | None:
+        """Return the last ID of an earlier state, if the sequence was set back behind it since.
+
+        A sequence that has gone further, or has got another step, keeps the steps of today.
+        """
+        is_behind = then.step == self.step and self.beyond([then.passed]) is not None
+        return then.passed if is_behind else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +156,8 @@ async def advance(counter: Counter, restorer: Restorer) -> list[str]:
     for each in (then, *(one for one in later if one.is_called)):
         if position.low <= each.passed <= position.high:
             used.setdefault(each.passed, f"it had {'handed out' if each.is_called else 'passed'}")
-    if (value := await move_beyond(restorer, name, position, [*used])) is None:
+    anchor = position.find_anchor(then)
+    if (value := await move_beyond(restorer, name, position, [*used], anchor)) is None:
         return [f"The sequence {name} continues at {position.following}.", *notes]
     furthest = max(used) if position.step > 0 else min(used)
     cause = f"because {used[furthest]} the ID {furthest}"

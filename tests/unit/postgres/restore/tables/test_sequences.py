@@ -22,3 +22,11 @@ def test_a_sequence_moves_only_forward_and_by_whole_steps(
     position: Position, used: list[int], value: int | None
 ) -> None:
     assert position.beyond(used) == value
+
+
+def test_only_a_sequence_that_was_set_back_takes_its_old_steps() -> None:
+    then = Position(40, True, 5, 1, 99)
+    assert Position(1, False, 5, 1, 99).find_anchor(then) == 40
+    assert Position(42, True, 5, 1, 99).find_anchor(then) is None
+    assert Position(1, False, 2, 1, 99).find_anchor(then) is None
+    assert Position(-1, False, -5, -99, -1).find_anchor(Position(-40, True, -5, -99, -1)) == -40
