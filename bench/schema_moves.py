@@ -127,7 +127,7 @@ async def try_exports(servers: Servers, cases: Sequence[Case]) -> AsyncIterator[
 
 
 def _load_export(servers: Servers, case: Case, role: str, dump: Path) -> Verdict:
-    """Load it as a role that is no superuser."""
+    """Load it as a role that is no superuser.  If the file rightly refuses it, take the owner."""
     plain, trial = servers.plain, Trial("export", case.seed)
     original = plain.record_original(case)
     # The provider owns the extensions in `public`, and has stored what only a superuser may.
@@ -141,6 +141,7 @@ def _load_export(servers: Servers, case: Case, role: str, dump: Path) -> Verdict
     plain.create_empty(empty, "loaded", role)
     plain.administer(f"ALTER ROLE {role} RESET ALL")
     psql = (str(plain.bin_dir / "psql"), "-Xq", "-vON_ERROR_STOP=1", f"-f{dump}")
+    before = plain.execute("loaded", "postgres", _RELATIONS)
     argv = (*psql, plain.conninfo("loaded", role))
     try:
         done = subprocess.run(argv, capture_output=True, encoding="utf-8", check=False)
@@ -151,9 +152,14 @@ def _load_export(servers: Servers, case: Case, role: str, dump: Path) -> Verdict
             for (kind, name), rows in original.items()
         )
         # A function's own search_path with "$user" leads the new owner to another schema.
-        is_misled = {"pinned_path", "schema_of_new_owner"} <= set(case.traits) and role == "app"
-        is_named = is_misled and '"$user" now means the schema app' in done.stderr
-        is_named |= is_stale and "may be out of date" in done.stderr
+        is_pinned = any("SET search_path FROM CURRENT" in each for each in case.statements)
+        is_misled = is_pinned and "schema_of_new_owner" in case.traits and role == NEW_OWNER
+        if is_misled and done.returncode and '"$user" would mean the schema app' in done.stderr:
+            if plain.execute("loaded", "postgres", _RELATIONS) != before:
+                return trial.judge_failure("the load has refused the role, but changed something")
+            plain.drop("loaded")
+            return _load_export(servers, case, case.owner, dump)
+        is_named = is_stale and "may be out of date" in done.stderr
         if done.returncode and not is_named:
             return trial.judge_failure(f"the file does not load: {done.stderr.strip()}")
         if is_stale and not done.returncode:

@@ -84,6 +84,7 @@ class Facts:
     views: Mapping[str, str | None] = field(default_factory=dict)
     """The filled materialized views, and their owners.  None stands for a superuser."""
     view_hashes: Mapping[str, str] = field(default_factory=dict)
+    schemas: Sequence[str] = ()
 
 
 def _spell_locale(database: Mapping[str, Any]) -> str:
@@ -138,4 +139,5 @@ def parse_facts(answer: Mapping[str, Any]) -> Facts:
         answer["bypasses"],
         user_paths,
         dict(answer["views"]),
+        schemas=answer["schemas"],
     )

@@ -119,12 +119,14 @@ BEGIN IF current_user <> {owner} AND current_setting('is_superuser') = 'off' THE
     current_user, {owner}, {objects};
 END IF; END
 """
-_REPORT_SCHEMA: Final = """
-BEGIN IF current_user <> {owner} AND EXISTS (SELECT FROM pg_namespace WHERE nspname = current_user)
-THEN RAISE 'All rows are loaded, but "$user" now means the schema % in these objects: %. %',
+_REFUSE_SCHEMA: Final = """
+BEGIN IF current_user <> {owner} AND (current_user = ANY (ARRAY[{schemas}]::name[])
+  OR EXISTS (SELECT FROM pg_namespace WHERE nspname = current_user))
+THEN RAISE '"$user" would mean the schema % in these objects: %. %',
   current_user, {objects}, 'Load the file as a role whose name no schema has.';
 END IF; END
 """
+"""It comes first: a row, an index or a view that calls such a function can fail, or be wrong."""
 _REPORT_BYPASS: Final = """
 BEGIN IF (SELECT rolbypassrls <> {bypasses} AND NOT rolsuper FROM pg_roles
   WHERE rolname = current_user)
@@ -302,7 +304,19 @@ class ScriptRewriter:
         if SET_PATH.format("''").encode() not in text:
             return text
         ours = "SET lc_monetary = 'C';\nSET array_nulls = on;\n" + self._build_session_settings()
+        ours += self._build_refusal()
         return text + self._encode(ours + _build_path(list_ddl_schemas(self._facts.path))) + b"--\n"
+
+    def _build_refusal(self) -> str:
+        facts = self._facts
+        if not facts.user_paths:
+            return ""
+        block = _REFUSE_SCHEMA.format(
+            owner=literal(facts.owner),
+            schemas=", ".join(map(literal, facts.schemas)),
+            objects=literal(listed(facts.user_paths)),
+        )
+        return _build_block(block.encode()).decode()
 
     def _build_session_settings(self, without: Collection[str] = _OF_THE_SCRIPT) -> str:
         values = ",\n    ".join(
@@ -329,8 +343,6 @@ class ScriptRewriter:
         facts, owner = self._facts, literal(self._facts.owner)
         if facts.role_readers:
             yield _REPORT_ROLE.format(owner=owner, objects=literal(listed(facts.role_readers)))
-        if facts.user_paths:
-            yield _REPORT_SCHEMA.format(owner=owner, objects=literal(listed(facts.user_paths)))
         if facts.forced:
             yield _REPORT_BYPASS.format(
                 bypasses=facts.owner_bypasses,

@@ -94,6 +94,15 @@ def test_the_file_checks_the_locale_and_the_role_and_refreshes_with_the_owners_m
     assert sorted(order, key=text.index) == list(order)
 
 
+def test_a_role_that_would_mislead_a_function_is_refused_before_anything_is_created() -> None:
+    schema = build_entry("SCHEMA", "app", "CREATE SCHEMA app;")
+    pinned = {"kind": "function", "name": "f", "label": "f()", "text": 'search_path="$user"'}
+    text = rewrite(parse_facts(ANSWER | {"definitions": [pinned]}), schema)
+    order = ("ANY (ARRAY['app', 'public']", "would mean the schema", "CREATE SCHEMA")
+    assert sorted(order, key=text.index) == list(order)
+    assert "would mean" not in rewrite(parse_facts(ANSWER), schema)
+
+
 def test_no_line_of_a_comment_becomes_a_statement() -> None:
     comment = "COMMENT ON SCHEMA s IS 'a;\nSET x = 1; DROP TABLE t; --';"
     entry = build_entry("COMMENT", "SCHEMA s", comment) + "SET default_tablespace = '';\n\n"
