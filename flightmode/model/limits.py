@@ -94,18 +94,31 @@ class Hazard:
 
 
 @dataclass(frozen=True, slots=True)
+class Gap:
+    """Keys that a look could not compare with their sequences."""
+
+    text: str
+    """A clause that names them and their database."""
+    database: int
+    is_expected: bool = False
+    """Nobody can close it, so it is no failed look.  `preflight` names it beside its GO."""
+
+
+@dataclass(frozen=True, slots=True)
 class Measured:
     """The result of one look."""
 
     gauges: tuple[Gauge, ...] = ()
     deadlines: tuple[Deadline, ...] = ()
     hazards: tuple[Hazard, ...] = ()
+    gaps: tuple[Gap, ...] = ()
 
     def __add__(self, other: "Measured") -> "Measured":
         return Measured(
             self.gauges + other.gauges,
             self.deadlines + other.deadlines,
             self.hazards + other.hazards,
+            self.gaps + other.gaps,
         )
 
 
@@ -118,7 +131,7 @@ class LimitsReport:
     wall_s: float
     found: Measured = Measured()
     problem: str = ""
-    """Why the last look failed.  `found` then has the earlier figures.  Empty if it succeeded."""
+    """Why the last look failed.  What it missed keeps its figures.  Empty if it succeeded."""
     problem_wall_s: float = 0.0
     """Since when the looks fail."""
     pending: int = 0

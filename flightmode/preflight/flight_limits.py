@@ -70,10 +70,12 @@ def _not_yet(text: str, by_wall_s: float) -> Check:
 
 
 def _lasting(reports: Sequence[LimitsReport], wall_s: float) -> Check:
-    """Say GO, and name what runs out first, if anything does."""
+    """Say GO, and name what runs out first and which keys are never compared, if any."""
     text = "IDs, sequences, inodes, slots and passwords last until after your landing"
     gauges = [(report, each) for report in reports for each in report.found.gauges]
     first = min(gauges, key=lambda pair: ends_wall_s(*pair), default=None)
     if first is not None and ends_wall_s(*first) - wall_s < FAR_S:
         text += f". {forecast(*first, wall_s)}"
+    if gaps := [each.text for report in reports for each in report.found.gaps]:
+        text = f"{text.removesuffix('.')}. Not checked ({_REMEDY}): {'; '.join(gaps)}"
     return Check(_NAME, True, text)

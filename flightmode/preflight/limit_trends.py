@@ -76,6 +76,7 @@ def continued(
         tuple(_marked(each, int(wall_s)) for each in _scarcest(gauges, speeds or {})),
         tuple(sorted(now.deadlines, key=lambda each: (not each.urgent, each.ends_wall_s))[:_KEPT]),
         tuple(_oldest(hazards)),
+        tuple(sorted(now.gaps, key=lambda each: each.is_expected)[:_KEPT]),
     )
 
 
@@ -85,6 +86,7 @@ def of_databases(found: Measured, oids: Collection[int]) -> Measured:
         tuple(each for each in found.gauges if each.database in oids),
         tuple(each for each in found.deadlines if each.database in oids),
         tuple(each for each in found.hazards if each.database in oids),
+        tuple(each for each in found.gaps if each.database in oids),
     )
 
 

@@ -95,6 +95,7 @@ async def test_what_runs_out_is_found_and_the_runbook_fixes_it(machine: Machine)
         await _locked(link, database)
         await _read_with_the_owners_rights(node, link)
         await _without_room(node, link)
+        await _without_reader(node, link)
         await _new_password(node, link)
         await _expiry(node, link, database)
         await _vacuum_off(node, link, database)
@@ -195,9 +196,41 @@ async def _without_room(node: Node, link: Link) -> None:
     await link.execute("ALTER DATABASE postgres CONNECTION LIMIT 1")
     found = await database.measure()
     assert {x for x in gauges if "restarted" not in x.name} <= set(found.gauges)
+    assert [("no connection is free" in x.text, x.is_expected) for x in found.gaps] == [
+        (True, False)
+    ]
     with pytest.raises(ServerUnwilling, match="no connection is free"):
         await database.measure({each.key for each in gauges})
     await link.execute("ALTER DATABASE postgres CONNECTION LIMIT -1")
+    assert (await database.measure()).gaps == ()
+
+
+UNREAD = """
+CREATE ROLE migrator; CREATE SCHEMA theirs AUTHORIZATION app;
+CREATE TABLE theirs.orders (id serial PRIMARY KEY); INSERT INTO theirs.orders VALUES (1);
+CREATE TABLE theirs.tenants (id serial PRIMARY KEY); ALTER TABLE theirs.tenants OWNER TO app;
+ALTER TABLE theirs.tenants ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE TABLE theirs.addon (id serial PRIMARY KEY); ALTER EXTENSION plpgsql ADD TABLE theirs.addon
+"""
+
+
+async def _without_reader(node: Node, link: Link) -> None:
+    """Each block of the runbook lets a reader compare the key, which is in its sequence's way."""
+    await link.execute(UNREAD.encode())
+    database = Database(node.config, 5, "postgres")
+    page = (RUNBOOK / "FM988.md").read_text().replace("public", "theirs")
+    for block in re.findall(r"```sql\n(.*?)```", page, re.DOTALL)[:2]:
+        await link.execute("ALTER TABLE theirs.orders OWNER TO migrator")
+        unknown, expected = (await database.measure()).gaps
+        assert unknown.text.endswith("with their sequences: theirs.orders.id")
+        assert "behind theirs.addon.id, theirs.tenants.id in" in expected.text
+        assert (unknown.is_expected, expected.is_expected) == (False, True)
+        await link.execute(block.replace("shop", "postgres").encode())
+        looks = await database.measure() + await database.measure()
+        assert all(each.is_expected for each in looks.gaps)
+        assert "theirs.orders.id already has 1" in str(looks.hazards)
+    await link.execute("ALTER EXTENSION plpgsql DROP TABLE theirs.addon")
+    await link.execute("DROP SCHEMA theirs CASCADE")
 
 
 async def _new_password(node: Node, link: Link) -> None:
@@ -400,3 +433,6 @@ async def test_no_function_of_the_user_runs_as_the_superuser(machine: Machine) -
             await link.execute(change.encode())
             (hazard,) = (await database.measure()).hazards
             assert "mine.d.id already has 1" in hazard.text
+        (gap,) = (await database.measure()).gaps
+        assert gap.is_expected
+        assert "mine.a.id, mine.b.id, mine.e.id in" in gap.text

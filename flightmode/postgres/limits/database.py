@@ -1,12 +1,12 @@
 """Measures what runs out within one database: sequences, keys and partitions."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import groupby
 from typing import Final
 
 from flightmode.errors import ServerUnwilling
-from flightmode.model.limits import Deadline, Gauge, Hazard, Kind, Measured
+from flightmode.model.limits import Deadline, Gap, Gauge, Hazard, Kind, Measured
 from flightmode.model.printable import printable
 from flightmode.postgres.limits.keys import Counter, counters
 from flightmode.postgres.limits.readers import LogIn, open_readers
@@ -81,6 +81,10 @@ One whose last partition ended days ago is an archive.
 """
 
 
+def _list_some(names: Sequence[str]) -> str:
+    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+
+
 class Database:
     """Looks at one database again and again.  It reads the schema only when that has changed."""
 
@@ -106,11 +110,12 @@ class Database:
         ):
             version = await ask(link, _VERSION)
             if version != self._version:
-                self._counters, self._of_schema = await counters(link), await self._schema(link)
+                self._counters = await counters(link)
+                self._of_schema = await self._schema(link) + Measured(gaps=(*self._find_gaps(),))
                 self._version = version
             gauges = self._gauges(await self._values(link, log_in))
             behind = await self._behind(log_in, suspects)
-        return self._of_schema + Measured(gauges, hazards=behind)
+        return self._of_schema + Measured(gauges) + behind
 
     def _key(self, oid: int) -> str:
         return f"{self._oid}/{oid}"
@@ -128,10 +133,22 @@ class Database:
             for oid, table, ends_s, width_s in await ask(link, _PARTITIONS)
         )
         tables = [printable(name) for (name,) in await ask(link, _VACUUM_OFF) if name]
-        more = f" and {len(tables) - 3} more" if len(tables) > 3 else ""
-        text = f"Autovacuum is off for {', '.join(tables[:3])}{more} {self._where}."
+        text = f"Autovacuum is off for {_list_some(tables)} {self._where}."
         off = (Hazard(Kind.VACUUM_OFF, self._key(0), text, self._oid),) if tables else ()
         return Measured(deadlines=deadlines, hazards=off)
+
+    def _find_gaps(self) -> Iterator[Gap]:
+        """Name the keys that no reader may query.  Other owners or grants would help for some."""
+        keys = [each.unread_key for each in self._counters if each.unread_key and not each.cycles]
+        expected = {each.name for each in keys if each.runs_code or each.is_guarded}
+        if others := {each.name for each in keys} - expected:
+            names = printable(_list_some(sorted(others)))
+            text = f"{self._where}: no reader may compare these keys with their sequences: {names}"
+            yield Gap(text, self._oid)
+        if expected:
+            names = printable(_list_some(sorted(expected)))
+            text = f"whether a sequence is behind {names} {self._where}"
+            yield Gap(text, self._oid, is_expected=True)
 
     async def _values(self, link: Connection, log_in: LogIn) -> Mapping[int, tuple[int, bool]]:
         """Return each sequence's last value, and whether it was given out."""
@@ -175,18 +192,21 @@ class Database:
                 found.append(Gauge(Kind.SEQUENCE, key, name, used, size, database=self._oid))
         return tuple(found)
 
-    async def _behind(self, log_in: LogIn, suspects: Collection[str]) -> tuple[Hazard, ...]:
+    async def _behind(self, log_in: LogIn, suspects: Collection[str]) -> Measured:
         keyed = [each for each in self._counters if each.key is not None and not each.cycles]
         count = max(_KEYS_IN_A_LOOK, len(keyed) // _LOOKS_FOR_ALL_KEYS + 1)
         begin = self._next_key if self._next_key < len(keyed) else 0
         self._next_key = begin + count
-        found = []
+        found, gaps = [], tuple[Gap, ...]()
         for at, each in enumerate(keyed):
             suspect = self._key(each.oid) in suspects
             if each.reader is not None and (suspect or begin <= at < begin + count):
                 if (link := await log_in(each.reader)) is None:
                     if suspect:
                         raise ServerUnwilling(f"no connection is free to check {each.name} again")
+                    text = f"{self._where}: no connection is free to compare keys with sequences"
+                    # These keys keep their turn.
+                    self._next_key, gaps = begin, (Gap(text, self._oid),)
                     continue
                 try:
                     found.append(await self._collision(link, each))
@@ -194,7 +214,7 @@ class Database:
                     # A table that is locked gets its turn again.  A known fault must not vanish.
                     if suspect or refusal.sqlstate not in IN_THE_WAY:
                         raise
-        return tuple(each for each in found if each is not None)
+        return Measured(hazards=tuple(filter(None, found)), gaps=gaps)
 
     async def _collision(self, link: Connection, counter: Counter) -> Hazard | None:
         """Check with one index lookup whether a row has one of the sequence's next values.

@@ -41,12 +41,16 @@ SELECT attrelid, attnum, attlen, textsend(attrelid::regclass::text), textsend(qu
   (SELECT relkind = 'r' FROM pg_class WHERE oid = attrelid)
   AND EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indisunique AND indisvalid
     AND indnkeyatts = 1 AND indkey[0] = attnum AND indpred IS NULL)
-  AND NOT EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = attrelid)
-  AND attrelid NOT IN (
+  AND NOT EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = attrelid),
+  attrelid IN (
     SELECT coalesce(indrelid, stxrelid, 0) FROM pg_depend
     LEFT JOIN pg_index ON classid = 'pg_class'::regclass AND indexrelid = objid
     LEFT JOIN pg_statistic_ext AS s ON classid = 'pg_statistic_ext'::regclass AND s.oid = objid
     WHERE refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass)),
+  EXISTS (SELECT FROM pg_class AS c JOIN pg_roles AS r ON r.oid = relowner
+    WHERE c.oid = attrelid AND relrowsecurity AND (relforcerowsecurity OR rolsuper))
+  OR EXISTS (SELECT FROM pg_depend
+    WHERE classid = 'pg_class'::regclass AND objid = attrelid AND deptype = 'e'),
   (%s)
 FROM unnest('{%s}'::oid[], '{%s}'::int2[]) AS wanted (relation, number)
 JOIN pg_attribute ON attrelid = relation AND attnum = number
@@ -74,7 +78,11 @@ class Column:
     column_sql: bytes
     name: str
     unique: bool
-    """Whether it has a unique index of its own, gets its rows here, and is safe to query."""
+    """Whether it has a unique index of its own, and gets its rows here."""
+    runs_code: bool = False
+    """Whether a query of its table can run a user's function."""
+    is_guarded: bool = False
+    """Whether its table has row security for its reader, or belongs to an extension."""
     reader: int | None = None
     """The role whose rights may query its table, if there is one."""
 
@@ -97,6 +105,8 @@ class Counter:
     """A unique column that it feeds directly, and that the same role may query."""
     reader: int | None = None
     """The role whose rights may query it, if there is one."""
+    unread_key: Column | None = None
+    """A unique column that it feeds directly, if none of them can be `key`."""
 
     def supply(self, last: int, *, called: bool) -> tuple[str, int, int] | None:
         """Return what limits it, how many values are used, and how many there are.
@@ -138,10 +148,13 @@ async def counters(link: Connection) -> list[Counter]:
     found = []
     for oid, sql, name, step, least, most, cycles, reader in sequences:
         every = (columns[place] for place in reached.get(oid, ()) if place in columns)
-        keys = (columns[x] for x in fed.get(oid, ()) if x in columns and columns[x].unique)
-        key = next((each for each in keys if reader and each.reader == reader), None)
+        keys = [columns[x] for x in fed.get(oid, ()) if x in columns and columns[x].unique]
+        key = next((x for x in keys if reader and x.reader == reader and not x.runs_code), None)
+        unread = keys[0] if keys and key is None else None
         narrowest = min(every, key=lambda each: each.width, default=None)
-        found.append(Counter(oid, sql, name, step, least, most, cycles, narrowest, key, reader))
+        found.append(
+            Counter(oid, sql, name, step, least, most, cycles, narrowest, key, reader, unread)
+        )
     return found
 
 

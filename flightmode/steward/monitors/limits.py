@@ -105,6 +105,7 @@ class WatchLimits:
         problem = next((each.problem for each in watched if each.problem), "")
         if any(_LATE_S < self._now_s() - each.tried_s < math.inf for each in watched):
             problem = problem or "the server is too slow to examine all databases in 15 minutes"
+        problem = problem or next((each.text for each in found.gaps if not each.is_expected), "")
         report = replace(before, found=found, pending=len(unseen))
         if problem:
             return _failed(report, wall_s, problem)

@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any, cast
 
 from flightmode.errors import ServerUnwilling
-from flightmode.model.limits import Gauge, Kind, LimitsReport, Measured
+from flightmode.model.limits import Gap, Gauge, Kind, LimitsReport, Measured
 from flightmode.postgres.limits import files
+from flightmode.preflight.flight_limits import limit_checks
 from flightmode.preflight.limits import shortages
 from flightmode.steward.duty import DutyContext, Reports
 from flightmode.steward.monitors.limits import WatchFiles, WatchLimits
@@ -30,6 +31,7 @@ class Primary:
     looks: list[str] = field(default_factory=list)
     record: bytes | None = None
     writes: int = 0
+    gaps: tuple[Gap, ...] = ()
 
     def steward(self) -> WatchLimits:
         return WatchLimits(self._server, partial(Database, self), lambda: self.now_s)
@@ -65,8 +67,8 @@ class Database:
         self.primary.now_s += self.primary.look_s
         if self.name in self.primary.broken:
             raise ServerUnwilling("too many clients\nDETAIL")
-        used = self.primary.used
-        return Measured((Gauge(Kind.SEQUENCE, self.name, "ids", used, 1000, database=self.oid),))
+        gauge = Gauge(Kind.SEQUENCE, self.name, "ids", self.primary.used, 1000, database=self.oid)
+        return Measured((gauge,), gaps=self.primary.gaps)
 
 
 async def test_a_trend_survives_new_stewards_that_see_only_some_databases_at_first() -> None:
@@ -106,6 +108,22 @@ async def test_a_failed_look_keeps_the_figures_and_says_since_when_it_fails() ->
     assert (later.found, later.problem_wall_s) == (report.found, report.wall_s)
     primary.broken = set()
     assert (await primary.round(steward, 15)).problem == ""
+
+
+async def test_a_skipped_key_is_unknown_unless_nobody_can_change_that() -> None:
+    normal = Gap("a.id", 1, is_expected=True)
+    primary = Primary({1: "a"}, gaps=(*[normal] * 9, Gap("no reader", 1)))
+    steward = primary.steward()
+    report = await primary.round(steward, 0)
+    (check,) = limit_checks([report], (), primary.now_s, primary.now_s)
+    assert (check.must_be_fixed, shortages(report, primary.now_s)) == (True, [])
+    (unknown,) = shortages(await primary.round(steward, 300), primary.now_s)
+    assert (unknown.code, unknown.alarm, unknown.text[-9:]) == ("FM988", False, "no reader")
+    primary.gaps = (normal,)
+    report = await primary.round(steward, 60)
+    (check,) = limit_checks([report], (), primary.now_s, primary.now_s)
+    assert check.go
+    assert "Not checked (flightmode explain FM988): a.id" in str(check)
 
 
 async def test_a_node_reports_its_inodes_and_who_writes_temporary_files(tmp_path: Path) -> None:
