@@ -26,13 +26,14 @@ MOST_SHOWN = 20
 def main(
     crashes: Annotated[int, typer.Option(min=1)] = 1000,
     postgres: Annotated[int, typer.Option(min=15, max=18)] = 15,
+    replay: Annotated[str, typer.Option(help="`strict` or `full`.")] = "strict",
     seed: Annotated[int | None, typer.Option(help="Random by default.")] = None,
 ) -> None:
     """What clients notice of crashes, and whether they are told the truth."""
     seed = random.randrange(10**6) if seed is None else seed
     print(f"PostgreSQL {postgres}, seed {seed}", flush=True)
     began_s = time.monotonic()
-    with running_pair(postgres, "full", list(PROTOCOLS), SCHEMA) as pair:
+    with running_pair(postgres, replay, list(PROTOCOLS), SCHEMA) as pair:
         clients = [Customer(pair.proxy.port, mix, at, seed) for at, mix in enumerate(CLIENTS)]
         done = run(pair, clients, KINDS, crashes, seed)
         rows, balances = contents(pair)

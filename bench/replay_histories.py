@@ -81,6 +81,9 @@ def main(
     first: Annotated[int, typer.Option(min=0, help="The number of the first round.")] = 0,
     subject: Annotated[str | None, typer.Option(help=f"Only one of {list(SUBJECTS)}.")] = None,
     show: Annotated[int, typer.Option(help="How many faults of each kind to print.")] = 2,
+    mode: Annotated[str, typer.Option(help="`full` replays most, so it is the harder test.")] = (
+        "full"
+    ),
     replays: Annotated[
         bool, typer.Option(help="Without replays, any fault is likely the checker's own.")
     ] = True,
@@ -94,6 +97,7 @@ def main(
     began_s, tally = time.monotonic(), Tally(show)
     command = f"./dev bench replay_histories --postgres {postgres} --seed {seed}"
     command += f" --subject '{subject}'" * bool(subject) + " --no-replays" * (not replays)
+    command += f" --mode {mode}"
     reasons: Counter[str] = Counter()
     kinds = (
         (calm, Round.play_calmly, "--crashes 0 --calm 1", seed % 2 == 0),
@@ -101,7 +105,7 @@ def main(
     )
     with start_judge(find_programs(postgres)) as judge:
         for count, play, options, has_slots in (kind for kind in kinds if kind[0]):
-            with start_stage(postgres, "full" if replays else "outcome", has_slots) as stage:
+            with start_stage(postgres, mode if replays else "outcome", has_slots) as stage:
                 for number in range(first, first + count):
                     again = f"{command} {options} --first {number}"
                     with ExitStack() as stack:

@@ -36,14 +36,14 @@ WORKERS = 8
 
 
 def main(
-    failovers: Annotated[int, typer.Option(min=1, help="For each of the four cases.")] = 50,
+    failovers: Annotated[int, typer.Option(min=1, help="For each of the six cases.")] = 50,
     postgres: Annotated[int, typer.Option(min=15, max=18)] = 15,
     seed: Annotated[int, typer.Option()] = 1,
 ) -> None:
     """The share of the shop's requests that notice nothing."""
     site = _site()
     faults = []
-    for replay, is_atomic in itertools.product(("off", "full"), (False, True)):
+    for replay, is_atomic in itertools.product(("off", "strict", "full"), (False, True)):
         connections.settings["default"]["ATOMIC_REQUESTS"] = is_atomic
         faults += _measure(site, replay, failovers, postgres, seed)
     print(f"faults: {len(faults)}")

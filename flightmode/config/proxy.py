@@ -9,7 +9,7 @@ from flightmode.config.patterns import HBA_FROM, LINE, LISTEN, TEXT, Line, Setti
 from flightmode.config.section import Location, Section, seconds
 
 PoolMode = Literal["transaction", "session", "statement"]
-ReplayMode = Literal["off", "outcome", "full"]
+ReplayMode = Literal["off", "outcome", "strict", "full"]
 
 SOCKET_DIR: Final = "/run/flightmode-proxy"
 """The value of `proxy.socket_dir` that messages and the docs suggest."""
@@ -197,10 +197,11 @@ class Proxy(Section):
         "statement, or session.",
     )
     replay: ReplayMode = Field(
-        default="full",
+        default="strict",
         description="What the proxy does for a transaction whose server is lost. `outcome`: it "
-        "finds out whether the transaction has committed. `full`: it also runs the transaction "
-        "again, if that is safe. A user's setting overrides the database's.",
+        "finds out whether the transaction has committed. `strict`: it also runs the transaction "
+        "again, if that is certainly right. `full`: it also does so on a busy server, and relies "
+        "on each `LOCK` passing through a proxy. A user's setting overrides the database's.",
     )
     pool_size: int = Field(
         default=20, ge=1, le=10_000, description="Server connections for each database and user."

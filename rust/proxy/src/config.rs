@@ -51,8 +51,16 @@ pub enum Replay {
     Off,
     /// Find out whether it has committed.
     Outcome,
-    /// Also run it again.
+    /// Also run it again. A block that has used a table goes on only if nobody else has written.
+    Strict,
+    /// Such a block goes on unless somebody else has left a trace on its rows, keys or tables.
     Full,
+}
+
+impl Replay {
+    pub fn runs_again(self) -> bool {
+        matches!(self, Self::Strict | Self::Full)
+    }
 }
 
 /// An address to listen on.
@@ -420,7 +428,7 @@ impl Config {
     pub fn replays_anywhere(&self) -> bool {
         let of_databases = self.databases.values().filter_map(|one| one.replay);
         let of_users = self.users.values().filter_map(|one| one.replay);
-        (of_databases.chain(of_users).chain([self.replay])).any(|mode| mode == Replay::Full)
+        (of_databases.chain(of_users).chain([self.replay])).any(Replay::runs_again)
     }
 
     /// The pool mode of this user in a database.

@@ -239,7 +239,11 @@ impl Task {
         if let Some(reason) = find_obstacle(&script, &routines, keeps_snapshot(level.as_bytes())) {
             return Ok(Err(reason));
         }
-        let holdings = find_holdings(&script, &routines);
+        let holdings = match find_holdings(&script, &routines) {
+            // A table lock from a direct connection leaves no trace but its holder's writes.
+            Holdings::Tables if self.pool.replay.mode.get() != Replay::Full => Holdings::Keys,
+            found => found,
+        };
         let bounds = bounds::find_bounds(server, unit).await?;
         if bounds.is_none() && holdings != Holdings::Nothing {
             return Ok(Err(Reason::Overtaken));
@@ -262,7 +266,7 @@ impl Task {
     fn allowed<'a>(&self, script: Script<'a>, unit: &Interrupted) -> Result<Script<'a>, Reason> {
         let commit = &unit.recorder.commit;
         let is_alone = matches!(commit.in_flight(), Some((Kind::Alone, _)));
-        if self.pool.replay.mode.get() != Replay::Full {
+        if !self.pool.replay.mode.get().runs_again() {
             Err(Reason::OutcomeOnly)
         } else if self.at.is_cancelled.get() {
             Err(Reason::Cancelled)

@@ -124,7 +124,7 @@ def test_a_database_may_have_a_user_and_a_user_may_have_limits_of_its_own() -> N
 
 
 def test_replay_is_full_unless_the_proxy_a_database_or_a_user_sets_it() -> None:
-    assert settings()["replay"] == "full"
+    assert settings()["replay"] == "strict"
     made = settings(
         '[proxy]\nreplay = "outcome"\n[proxy.databases.app]\nreplay = "off"\n'
         '[proxy.users.bob]\nreplay = "full"\n'

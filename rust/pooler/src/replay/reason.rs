@@ -22,6 +22,7 @@ pub enum Reason {
     Locks,
     Snapshot,
     Overtaken,
+    Strict,
 }
 
 impl Reason {
@@ -67,6 +68,10 @@ impl Reason {
             Self::Overtaken => (
                 "overtaken",
                 "somebody else may have had its rows, keys or tables in between",
+            ),
+            Self::Strict => (
+                "strict",
+                "proxy.replay is \"strict\": a block goes on only if nobody else has written",
             ),
             Self::Cancelled => ("cancelled", "its statement was cancelled"),
             Self::Timeout => ("timeout", "it did not get done within hold_for"),

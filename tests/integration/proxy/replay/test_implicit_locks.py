@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from flightmode.config.proxy import Proxy
 from flightmode.model import origins
 from tests.integration.proxy.frames import query
 from tests.integration.proxy.replay.link import Loss
@@ -86,6 +87,35 @@ def test_a_key_is_taken_again_if_nobody_else_has_written(rig: Rig) -> None:
     with rig.wire() as wire:
         say(wire, "BEGIN", KEYS["unique"][0])
         assert say(wire, lose_commit(rig, "TABLE mutex")) == COMMITTED
+
+
+@pytest.mark.parametrize(
+    ("in_the_gap", "answer"),
+    [
+        (("BEGIN", LOCK, TOUCH, "COMMIT"), REFUSED),
+        pytest.param(("BEGIN", "LOCK orders", "ROLLBACK"), REFUSED, marks=slow),
+        pytest.param(ERASED_HOLDER, REFUSED, marks=slow),
+        (("TABLE mutex",), COMMITTED),
+    ],
+    ids=["lock_and_write", "exclusive_lock", "erased", "read"],
+)
+def test_by_default_a_direct_connection_is_no_second_holder(
+    rig: Rig, in_the_gap: tuple[str, ...], answer: list[str]
+) -> None:
+    """Its LOCK sets no mark."""
+    rig.start(replay=Proxy().replay)
+    with rig.wire() as wire:
+        say(wire, "BEGIN", ORDER)
+        assert say(wire, lose_commit(rig, *in_the_gap)) == answer
+
+
+@slow
+def test_by_default_a_statement_without_an_answer_runs_again_on_a_busy_server(rig: Rig) -> None:
+    rig.start(replay=Proxy().replay)
+    with rig.wire() as wire:
+        say(wire, "BEGIN")
+        rig.link.lose(Loss(b"INSERT INTO orders", "unsent", lambda: rig.lose_backends(TOUCH)))
+        assert say(wire, ORDER, "COMMIT") == COMMITTED
 
 
 def test_a_key_that_the_server_draws_is_no_lock(rig: Rig) -> None:

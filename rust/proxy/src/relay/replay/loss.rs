@@ -13,7 +13,6 @@ use flightmode_pooler::session::Session;
 
 use super::lookup::{catch_up, pin_after_reading, Reread};
 use crate::client_event::{Failed, Granted};
-use crate::config::Replay;
 use crate::net::stream::read_now;
 use crate::recorder::Recorder;
 use crate::recovery::{Interrupted, Task};
@@ -160,7 +159,7 @@ fn is_recoverable(
         Err(reason)
     } else if script.commits() || !script.is_in_one_block() {
         Err(of.backend.origin.err().unwrap_or(Reason::Pipelined))
-    } else if relay.pool.replay.mode.get() != Replay::Full {
+    } else if !relay.pool.replay.mode.get().runs_again() {
         Err(Reason::OutcomeOnly)
     } else {
         may_run_again(relay, of)

@@ -52,7 +52,7 @@ fn verdict(relay: &Relay, held: &Held, recorder: &Recorder) -> Result<bool, Reas
         return Ok(true);
     } else if has_own_state(relay, held) {
         return Err(Reason::SessionState);
-    } else if relay.pool.replay.mode.get() != Replay::Full {
+    } else if !relay.pool.replay.mode.get().runs_again() {
         return Err(Reason::OutcomeOnly);
     } else if recorder.backend.opts_out || relay.session.opts_out() {
         return Err(Reason::OptedOut);
@@ -62,8 +62,12 @@ fn verdict(relay: &Relay, held: &Held, recorder: &Recorder) -> Result<bool, Reas
         let level = (relay.session.keeps_snapshots()).unwrap_or(recorder.backend.keeps_snapshots);
         find_obstacle(&script, &relay.pool.routines.get(), level).map_or(Ok(()), Err)?;
         // Such a unit goes on only if nobody else has written at all.
-        if find_holdings(&script, &relay.pool.routines.get()) == Holdings::Keys {
-            return Err(Reason::Locks);
+        match find_holdings(&script, &relay.pool.routines.get()) {
+            Holdings::Keys => return Err(Reason::Locks),
+            Holdings::Tables if relay.pool.replay.mode.get() != Replay::Full => {
+                return Err(Reason::Strict)
+            }
+            _ => (),
         }
     }
     if script.returns_fleeting() {
