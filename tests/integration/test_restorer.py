@@ -3,11 +3,13 @@
 import asyncio
 from collections.abc import Sequence
 
+import psycopg
 import pytest
 
 from flightmode.errors import PostgresError, UndoRefused
 from flightmode.postgres.restore.restorer import open_restorer
 from flightmode.postgres.restore.rights import Rights
+from flightmode.postgres.restore.type_owners import INCOMPLETE
 from flightmode.postgres.restore.user_code import RightsRefused
 from flightmode.postgres.undo.connect import Database
 from tests.integration.postgres_server import Machine
@@ -160,8 +162,54 @@ def _insert(table: str) -> tuple[Rights, str]:
     return Rights(changes=(table,), uses_temp=True), f"INSERT INTO {table} VALUES (2)"
 
 
+LOGGED = """
+CREATE TABLE callers (name text); GRANT ALL ON callers TO PUBLIC; SET ROLE shop;
+CREATE FUNCTION log_caller() RETURNS bool LANGUAGE sql
+  AS 'INSERT INTO public.callers VALUES (current_user) RETURNING true';
+CREATE TYPE tag AS ENUM (); SET ROLE clerk; CREATE TABLE tagged (id int, tags tag[])
+"""
+_ADD = "ALTER DOMAIN public.plain ADD CONSTRAINT brief CHECK (public.log_caller()) NOT VALID"
+
+
+async def _insert_between(database: Database, table: str) -> None:
+    """The domain has its check only between the two looks."""
+    rights, statement = _insert(f"public.{table}")
+    async with open_restorer(database.config, database.name) as restorer, restorer.act(rights, {}):
+        await database.ask(_ADD)
+        await restorer.session.ask(statement)
+        await database.ask("ALTER DOMAIN public.plain DROP CONSTRAINT brief")
+
+
+async def _check_blocked(database: Database, table: str, change: str) -> None:
+    async with (
+        open_restorer(database.config, database.name) as restorer,
+        restorer.act(_insert(f"public.{table}")[0], {}),
+        database.connect() as other,
+    ):
+        with pytest.raises(psycopg.errors.LockNotAvailable):
+            await other.ask("SET lock_timeout = '10ms'", change)
+
+
+@pytest.mark.slow
+async def test_a_dropped_database_comes_back_with_other_roles_types(machine: Machine) -> None:
+    case = await _open_owners(machine)
+    await case.sql(f"{LENT}; RESET ROLE; {LOGGED}")
+    await Database(case.live.config, "template1").ask(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'postgres'",
+        f"CREATE DATABASE {INCOMPLETE} TEMPLATE postgres",
+    )
+    database = Database(case.live.config, INCOMPLETE)
+    cast = "CREATE CAST (public.tag AS text) WITH INOUT"
+    for change in (_ADD, cast, "ALTER TYPE public.wrapped ADD ATTRIBUTE more public.marked"):
+        await _check_blocked(database, "late", change)
+    async with database.connect() as other:
+        await other.ask("BEGIN", _ADD)
+        with pytest.raises(RightsRefused, match=f"{_OF_SHOP} clerk"):
+            await _insert_between(database, "late")
+
+
 async def _check_late_definitions(case: Case) -> None:
-    """One change is open while the restorer begins, and one comes after its look."""
+    """One change is open while the restorer begins, and others would come after its look."""
     async with case.live.connect() as other:
         await other.ask("BEGIN", "ALTER TABLE public.a ADD CHECK (public.mark(id)) NOT VALID")
         work = asyncio.create_task(_run_as_owner(case, _insert("public.b"), _insert("public.a")))
@@ -170,10 +218,13 @@ async def _check_late_definitions(case: Case) -> None:
     with pytest.raises(RightsRefused, match=f"{_OF_SHOP} clerk"):
         await work
     assert await case.sql("SELECT is_called FROM calls") == ["False"]
-    async with open_restorer(case.live.config, "postgres") as restorer:
+    await case.sql(LOGGED)
+    for table in ("late", "tagged"):
         with pytest.raises(RightsRefused, match=f"{_OF_SHOP} clerk"):
-            async with restorer.act(_insert("public.late")[0], {}):
-                await case.sql("ALTER DOMAIN plain ADD CHECK (mark(VALUE)) NOT VALID")
+            await _insert_between(case.live, table)
+    assert await case.sql("TABLE callers") == []
+    await _check_blocked(case.live, "b", "CREATE INDEX ON public.b (public.mark(id))")
+    await _check_blocked(case.live, "b", "CREATE STATISTICS public.s ON (-id) FROM public.b")
 
 
 async def test_code_gains_nothing_from_what_the_session_borrows(machine: Machine) -> None:

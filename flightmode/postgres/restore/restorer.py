@@ -22,10 +22,12 @@ import structlog
 from psycopg.pq import TransactionStatus
 
 from flightmode.errors import PostgresError
+from flightmode.postgres.restore import type_owners
 from flightmode.postgres.restore.queries import open_superuser, relation_oid
 from flightmode.postgres.restore.rights import ALL_DATA, Exposure, Owner, Rights, choose_roles
 from flightmode.postgres.restore.user_code import (
     RightsRefused,
+    UserCode,
     check_exposure,
     check_schemas,
     find_code,
@@ -139,7 +141,7 @@ class Restorer:
         """
         async with self.session.link.transaction():
             await self.run_privileged(*await list_locks(self.session, rights))
-            code = await find_code(self.session, rights)
+            code = await self._find_possible_code(rights)
             give, take, owner = await self._prepare(rights, code.owners)
             own = await self._read_settings(owner)
             # A new index keeps its first expressions until the commit, and a lent path prevents
@@ -159,8 +161,21 @@ class Restorer:
             await self.run_privileged(*take)
             await self._check_added_code(rights, code.owners)
 
+    async def _find_possible_code(self, rights: Rights) -> UserCode:
+        """Also count the roles that could add code to a type until the statement has run."""
+        code = await find_code(self.session, rights)
+        owners = await type_owners.find_type_owners(self._superuser, code.types)
+        if owners and self.session.database == type_owners.INCOMPLETE:
+            await self.run_privileged(type_owners.LOCK_TYPES)
+            is_frozen = not await type_owners.has_open_changes(self._superuser)
+            code = await find_code(self.session, rights)
+            if is_frozen:
+                return code
+            owners = await type_owners.find_type_owners(self._superuser, code.types)
+        return replace(code, owners=code.owners | owners)
+
     async def _check_added_code(self, rights: Rights, known: frozenset[str]) -> None:
-        """Look again, because no lock stops ALTER DOMAIN.  An owner alone has nothing to gain."""
+        """Look again, because a name may have got a new meaning.  An owner alone gains nothing."""
         has_others = self._exposure.roles - self._roles or rights.reads or rights.references
         others = _OTHER_OWNERS.format(", ".join(map(literal, (RESTORER, *self._roles))))
         if (has_others and self._roles != ALL_DATA) or await self.session.value(others):

@@ -26,17 +26,30 @@ UNION ALL SELECT class, id, coalesce(to_regrole({owner})::oid, owner) FROM (
 WHERE {has_names} AND schema::regnamespace || '.' || name = ANY (ARRAY[{names}]::text[])
 """
 _FOUND: Final = """
-SELECT role::regrole::text, root FROM code_owner UNION ALL SELECT NULL, function FROM pathless
+SELECT 'owner', role::regrole::text FROM code_owner
+UNION ALL SELECT 'pathless', function::text FROM pathless
+UNION SELECT 'type', id::text FROM used WHERE class = 'pg_type'::regclass AND id >= 16384
 """
 _PATH: Final = "UPDATE pg_proc SET proconfig = {} WHERE oid = ANY (ARRAY{}::oid[])"
-_UNLOCKED: Final = """
-SELECT 'LOCK ' || oid::regclass || ' IN ACCESS SHARE MODE' FROM pg_class
-WHERE oid = ANY (ARRAY[{}]::oid[]) AND relkind IN ('r', 'p') AND oid NOT IN (
-  SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation')
+_UNLOCKED: Final = f"""
+WITH owner AS (
+  SELECT relowner FROM pg_class
+  WHERE oid >= 16384 AND relkind IN ('r', 'p', 'm') AND relpersistence <> 't'
+  UNION SELECT refobjid FROM pg_shdepend JOIN pg_database AS d ON d.oid = dbid
+  WHERE datname = current_database() AND deptype = 'o'
+  EXCEPT SELECT '{RESTORER}'::regrole::oid
+), wanted (name) AS (
+  SELECT CASE WHEN count(*) > 1 THEN 'Share Update Exclusive' ELSE 'Access Share' END FROM owner)
+SELECT format('LOCK %s IN %s MODE', oid::regclass, name) FROM pg_class, wanted
+WHERE oid = ANY (ARRAY[{{}}]::oid[]) AND relkind IN ('r', 'p') AND oid NOT IN (
+  SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation'
+    AND mode = replace(name, ' ', '') || 'Lock')
 """
+"""The stronger lock also keeps new indexes, statistics and partitions away.  It blocks no reader
+and no writer, but it would wait for a VACUUM.  An owner alone has nothing to gain."""
 _BEHIND_SCHEMA: Final = """
-SELECT format('a check, an index or another object calls code of the role %1$s, which would get to '
-  'use the schema %2$s. To allow it: GRANT USAGE ON SCHEMA %2$s TO %1$s', who, place)
+SELECT format('a check, a type or another object can call code of the role %1$s, which would get '
+  'to use the schema %2$s. To allow it: GRANT USAGE ON SCHEMA %2$s TO %1$s', who, place)
 FROM unnest(ARRAY[{owners}]::regrole[]) AS who, unnest(ARRAY[{schemas}]::text[]) AS name,
   to_regnamespace(name) AS place
 WHERE NOT has_schema_privilege(who::oid, place::oid, 'USAGE') AND (EXISTS (
@@ -84,6 +97,8 @@ class UserCode:
     owners: frozenset[str]
     pathless: list[int]
     """The functions that have no search_path of their own."""
+    types: list[int]
+    """The users' types.  No lock keeps their owners from adding a check or a cast."""
 
     def lend_path(self, path: str) -> tuple[list[str], list[str]]:
         """Return the statements that give these functions a search_path, and that take it back.
@@ -108,7 +123,7 @@ async def list_locks(session: Session, rights: Rights) -> list[str]:
 async def find_code(session: Session, rights: Rights) -> UserCode:
     """Look at the catalogs as they are now."""
     if not rights.relations and not rights.evaluates:
-        return UserCode(frozenset(), [])
+        return UserCode(frozenset(), [], [])
     start = _START.format(
         relations=", ".join(map(relation_oid, rights.relations)),
         owner=literal(rights.owner) if rights.owner else "NULL",
@@ -117,8 +132,11 @@ async def find_code(session: Session, rights: Rights) -> UserCode:
         names=", ".join(map(literal, rights.evaluates)),
     )
     found = await session.ask(select_code(start, writes=True) + _FOUND)
-    owners = frozenset(role for role, _ in found if role not in (None, RESTORER))
-    return UserCode(owners, [function for role, function in found if role is None])
+    return UserCode(
+        owners=frozenset(each for kind, each in found if kind == "owner") - {RESTORER},
+        pathless=[int(each) for kind, each in found if kind == "pathless"],
+        types=[int(each) for kind, each in found if kind == "type"],
+    )
 
 
 async def check_exposure(session: Session, exposure: Exposure) -> None:
@@ -126,7 +144,7 @@ async def check_exposure(session: Session, exposure: Exposure) -> None:
     questions = []
     for owner in sorted(exposure.code_owners):
         who = f"{literal(owner)}::regrole::oid"
-        told = f"a check, an index or another object calls code of the role {owner}, which would"
+        told = f"a check, a type or another object can call code of the role {owner}, which would"
         for role in sorted(exposure.roles - {owner}):
             text = (
                 f"{told} get the rights of the role {role}. Give these tables, and the functions "

@@ -15,18 +15,17 @@ from flightmode.postgres.restore.outcome import Outcome, written
 from flightmode.postgres.restore.restorer import Restorer, open_restorer
 from flightmode.postgres.restore.rights import Rights
 from flightmode.postgres.restore.tables import Tables
+from flightmode.postgres.restore.type_owners import INCOMPLETE
 from flightmode.postgres.sql.session import literal, reason
 from flightmode.postgres.system import files
 from flightmode.postgres.undo.connect import Database
 from flightmode.postgres.undo.shape import relations_of
 
-_INCOMPLETE: Final = "flightmode_undo_incomplete"
-"""The name of the database while it is being filled.  CREATE DATABASE is not transactional."""
 _OF_DATABASE: Final = re.compile(
-    rf"^(\d+;) \d+ \d+ (?:DATABASE[A-Z ]* -|[A-Z ]+ - DATABASE) {_INCOMPLETE} ", re.MULTILINE
+    rf"^(\d+;) \d+ \d+ (?:DATABASE[A-Z ]* -|[A-Z ]+ - DATABASE) {INCOMPLETE} ", re.MULTILINE
 )
 """Finds the entries of a dump that describe the database itself."""
-_LIMIT: Final = f"SELECT datconnlimit FROM pg_database WHERE datname = '{_INCOMPLETE}'"
+_LIMIT: Final = f"SELECT datconnlimit FROM pg_database WHERE datname = '{INCOMPLETE}'"
 
 
 async def row_counts(database: Database) -> dict[str, int]:
@@ -59,8 +58,8 @@ class DroppedDatabase:
 
     async def survey(self) -> dict[str, int]:
         """Prepare the restored database for `bring_back`, and count its rows."""
-        await self.copy.ask(f"ALTER DATABASE {written(self.name)} RENAME TO {_INCOMPLETE}")
-        source = replace(self.copy, name=_INCOMPLETE)
+        await self.copy.ask(f"ALTER DATABASE {written(self.name)} RENAME TO {INCOMPLETE}")
+        source = replace(self.copy, name=INCOMPLETE)
         self.unlogged.extend(e.label for e in (await relations_of(source)).values() if not e.logged)
         return await row_counts(source)
 
@@ -69,15 +68,15 @@ class DroppedDatabase:
 
         It gets its name last, so clients never see it half filled.
         """
-        remove = f"DROP DATABASE IF EXISTS {_INCOMPLETE} (FORCE)"
-        target, alter = replace(self.live, name=_INCOMPLETE), f"ALTER DATABASE {_INCOMPLETE}"
+        remove = f"DROP DATABASE IF EXISTS {INCOMPLETE} (FORCE)"
+        target, alter = replace(self.live, name=INCOMPLETE), f"ALTER DATABASE {INCOMPLETE}"
         tables = Tables(self.live.config, self.copy.config, room)
         await self.live.ask(remove)
         try:
             await self._create(room)
             ((limit,),) = await self.live.ask(_LIMIT)
             await target.ask(f"{alter} CONNECTION LIMIT -1", "DROP SCHEMA public")
-            outcome = await tables.apply(await tables.plan_database(_INCOMPLETE))
+            outcome = await tables.apply(await tables.plan_database(INCOMPLETE))
             found = await row_counts(target)
             if wrong := [name for name, rows in expected.items() if found.get(name) != rows]:
                 raise UndoRefused(f"the table {wrong[0]} would not have all its rows")
@@ -96,7 +95,7 @@ class DroppedDatabase:
         """Create the empty database.  pg_restore would fill it as the superuser."""
         dump, chosen = room / "database.dump", room / "database.list"
         how = ("--create", "--schema-only", "-Fc", "--no-sync", f"--file={dump}")
-        await replace(self.copy, name=_INCOMPLETE).program("pg_dump", *how)
+        await replace(self.copy, name=INCOMPLETE).program("pg_dump", *how)
         listing = await self.live.program("pg_restore", "--create", "--list", str(dump))
         numbers = "".join(f"{each}\n" for each in _OF_DATABASE.findall(listing))
         await asyncio.to_thread(files.write, self.live.config, chosen, numbers)
