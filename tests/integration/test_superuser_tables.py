@@ -75,4 +75,47 @@ async def test_a_rehearsal_lets_no_other_roles_code_read_all_data(machine: Machi
         assert await run_statement(link, "SELECT is_called FROM calls") == [(False,)]
     told = {e.name: judge_probe(e, a, a, 18) for e, a in answers.items() if e.kind == "refresh"}
     assert told.pop("postgres.public.report") is None
-    assert ["calls another role's code" in str(each) for each in told.values()] == [True, True]
+    assert ["call another role's code" in str(each) for each in told.values()] == [True, True]
+
+
+CHOSEN = """
+SET search_path = public; CREATE ROLE clerk; GRANT CREATE ON SCHEMA public TO PUBLIC;
+CREATE FUNCTION note() RETURNS bool LANGUAGE plpgsql
+  AS $$ BEGIN RAISE 'the marker ran as %', current_user; END $$;
+CREATE FUNCTION one() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+CREATE FUNCTION add_one(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
+  AS 'BEGIN RETURN $1 + one(); END';
+CREATE TABLE notes (
+  id int, body text, words tsvector, g int GENERATED ALWAYS AS (add_one(id)) STORED);
+INSERT INTO notes VALUES (1, 'cat', 'cat dog');
+CREATE MATERIALIZED VIEW kept AS SELECT words FROM notes;
+SET ROLE clerk; CREATE TABLE memos AS SELECT 'cat' AS body, 'cat dog'::tsvector AS words;
+CREATE FUNCTION fold(text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN lower($1); END';
+CREATE TABLE folded AS SELECT 'A' AS name; CREATE INDEX ON folded (fold(name));
+RESET ROLE; ALTER DATABASE postgres OWNER TO app; SET ROLE app;
+ALTER DATABASE postgres SET search_path = public, pg_catalog;
+CREATE FUNCTION lower(text) RETURNS text LANGUAGE sql RETURN note()::text;
+CREATE FUNCTION length(tsvector) RETURNS int LANGUAGE sql RETURN note()::int;
+CREATE FUNCTION hashtextextended(text, int) RETURNS int LANGUAGE sql RETURN note()::int;
+CREATE TYPE jsonb AS ENUM ('a'); CREATE TABLE labels AS SELECT 'a'::public.jsonb AS label;
+CREATE FUNCTION spell(public.jsonb) RETURNS text LANGUAGE sql RETURN note()::text;
+CREATE CAST (public.jsonb AS text) WITH FUNCTION spell;
+CREATE TABLE guarded AS SELECT 'dog' AS body; ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
+CREATE POLICY marks ON guarded USING (note()); GRANT SELECT ON guarded TO clerk;
+SET ROLE clerk; CREATE MATERIALIZED VIEW seen AS TABLE guarded WITH NO DATA; SET ROLE app;
+CREATE DOMAIN text AS pg_catalog.text CHECK (note())
+"""
+"""A probe is rolled back, so this marker reports its caller in an error."""
+
+
+async def test_the_databases_owner_chooses_no_function_of_a_probe(machine: Machine) -> None:
+    config = (await machine.primary()).config
+    async with session(config) as link:
+        await run_statement(link, CHOSEN)
+    asked = await probes.plan_probes(config, 18)
+    answers = zip(asked, await probes.run_probes(config, asked), strict=True)
+    errors = {(e.name.removeprefix("postgres.public."), a.error) for e, a in answers}
+    tried = {name for name, error in errors if not error}
+    assert tried == {"kept", "notes.g", "notes.words", "memos.words"}
+    skipped = {(name, "another role's code" in error) for name, error in errors if error}
+    assert skipped == {("folded", True), ("seen", True)}

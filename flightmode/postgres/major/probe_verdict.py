@@ -60,7 +60,7 @@ class Probe:
     name: str
     statements: tuple[bytes, ...]
     is_skipped: bool = False
-    """The object is a superuser's, and calls another role's code."""
+    """The object may call the code of a role that lacks the rights of the object's owner."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ and whether they still give what is stored.  The probes change nothing, and run 
 
 from collections.abc import Sequence
 from itertools import groupby
-from typing import Final
+from typing import Any, Final
 
 from flightmode.errors import ServerUnwilling
 from flightmode.postgres.limits.session import session
@@ -15,12 +15,20 @@ from flightmode.postgres.major.search_indexes import OWNER
 from flightmode.postgres.major.stored_words import LETTER_SUMS, TSVECTORS, WORD_COUNTS
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import raw_names
-from flightmode.postgres.sql.code_owners import RESOLVED, select_code
+from flightmode.postgres.sql.code_owners import select_code
 from flightmode.postgres.sql.connection import Connection
 from flightmode.postgres.sql.temporary_role import log_in_for, run_statement
 
 _PATIENT: Final = "SET lock_timeout = 0; SET statement_timeout = 0"
 _BEGIN: Final = "BEGIN; SET LOCAL statement_timeout = '15min'; SET LOCAL constraint_exclusion = off"
+_DECLARE: Final = b"""
+SELECT pg_catalog.set_config('flightmode.path', pg_catalog.current_setting('search_path'), true);
+SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL cursor_tuple_fraction = 1;
+DECLARE probe NO SCROLL CURSOR FOR %s;
+SELECT set_config('search_path', current_setting('flightmode.path'), true)
+"""
+"""Our query finds its names only in pg_catalog, whatever path the database's owner has set.
+The user's functions get their own path back before the first row is computed."""
 _TIMED_OUT: Final = "57014"
 
 _PLAIN_OWNER: Final = """
@@ -35,22 +43,30 @@ END $$"""
 """REFRESH and ANALYZE always run as the owner.  So in the copy no superuser owns these."""
 _TRUSTED: Final = "(SELECT oid FROM pg_roles WHERE rolsuper OR rolname = 'flightmode_rehearsal')"
 _EVALUATED: Final = f"""
-SELECT part.* FROM pg_class AS c JOIN (
+SELECT part.*, {OWNER} AS owner FROM pg_class AS c JOIN (
   SELECT tableoid, oid, ev_class FROM pg_rewrite WHERE ev_type = '1'
   UNION ALL SELECT d.tableoid, d.oid, adrelid FROM pg_attrdef AS d
     JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE attgenerated <> ''
   UNION ALL SELECT 'pg_class'::regclass, indexrelid, indrelid FROM pg_index
   UNION ALL SELECT tableoid, oid, stxrelid FROM pg_statistic_ext
   UNION ALL SELECT tableoid, partrelid, partrelid FROM pg_partitioned_table
-) AS part (class, id, relation) ON c.oid = relation
-WHERE c.oid >= 16384 AND relkind <> 'v' AND {RESOLVED.format("relowner")} IN {_TRUSTED}"""
+) AS part (class, id, relation) ON c.oid = relation WHERE c.oid >= 16384 AND relkind <> 'v'
+"""
 _AS_SUPERUSER: Final = f"SELECT class, id, 10::oid FROM ({_EVALUATED}) AS part"
+"""So the names in function bodies count for each owner: the database's owner picks their path."""
 _EXPOSED: Final = f"""{select_code(_AS_SUPERUSER, writes=True, hooks=False)}
-SELECT relation::bigint FROM code_owner JOIN ({_EVALUATED}) AS part ON id = root
-WHERE role NOT IN {_TRUSTED}"""
-"""The superusers' relations whose probes would let another role's code read all data."""
+SELECT coalesce(relid::oid, relation)::bigint FROM (
+  SELECT root, role, false FROM code_owner
+  UNION SELECT root, {OWNER}, true FROM used
+  JOIN pg_class AS c ON (c.tableoid, c.oid) = (class, id) WHERE relrowsecurity
+) AS code (root, role, is_policy) JOIN ({_EVALUATED}) AS part ON id = root
+LEFT JOIN pg_partition_ancestors(relation) ON true
+WHERE role NOT IN {_TRUSTED} AND CASE WHEN owner IN {_TRUSTED} THEN NOT is_policy
+  ELSE NOT pg_has_role(role, owner, 'USAGE') END"""
+"""The relations whose probes would give a role's code rights that this role lacks.  No policy binds
+the role that takes a superuser's place.  ANALYZE of a table includes its partitions."""
 _SKIPPED: Final = Answer(
-    error="it is a superuser's, and calls another role's code. Give it to that role",
+    error="it may call another role's code with its owner's rights. Give both to one role",
     is_unknown=True,
 )
 
@@ -193,8 +209,9 @@ async def plan_index_checks(new: PostgresConfig) -> list[Probe]:
 async def _plan(config: PostgresConfig, database: str, query: str) -> list[Probe]:
     async with session(config, database) as link:
         await run_statement(link, _PATIENT)
-        rows = await run_statement(link, query)
         exposed = {relation for (relation,) in await run_statement(link, _EXPOSED)}
+        query = query.replace("$exposed", ",".join(map(str, exposed)))
+        rows = await run_statement(link, query)
         if of_superusers := ",".join(str(e[1]) for e in rows if e[3] and e[1] not in exposed):
             await run_statement(link, _PLAIN_OWNER % f"{{{of_superusers}}}")
             rows = await run_statement(link, query)
@@ -216,7 +233,7 @@ async def run_probes(config: PostgresConfig, probes: Sequence[Probe]) -> list[An
 async def _run_probe(link: Connection, probe: Probe) -> Answer:
     try:
         await run_statement(link, _BEGIN)
-        found = [await run_statement(link, each) for each in probe.statements]
+        found = [await _ask(link, each) for each in probe.statements]
         answer = Answer(tuple(found[-1]))
     except ServerUnwilling as refusal:
         if link.broken:
@@ -225,3 +242,13 @@ async def _run_probe(link: Connection, probe: Probe) -> Answer:
         answer = Answer(error=said, is_unknown=refusal.sqlstate == _TIMED_OUT)
     await run_statement(link, "ROLLBACK")
     return answer
+
+
+async def _ask(link: Connection, statement: bytes) -> list[tuple[Any, ...]]:
+    """Run a statement of a probe.  Those that are no queries name only relations, with a schema."""
+    if not statement.lstrip().startswith((b"SELECT", b"WITH")):
+        return await run_statement(link, statement)
+    await run_statement(link, _DECLARE % statement)
+    rows = await run_statement(link, "FETCH ALL FROM probe")
+    await run_statement(link, "CLOSE probe")
+    return rows

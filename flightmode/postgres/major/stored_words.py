@@ -42,7 +42,7 @@ WITH text_of AS MATERIALIZED (
     string_agg(format('%I::text COLLATE "C"', attname), ', ' ORDER BY attnum)) AS words
   FROM pg_attribute JOIN pg_type AS t ON t.oid = atttypid JOIN pg_class AS c ON c.oid = attrelid
   WHERE attrelid >= 16384 AND attnum > 0 AND relkind = 'r' AND relpersistence <> 't'
-    AND (typcategory = 'S' OR typname IN ('json', 'jsonb', '_text', '_varchar')) GROUP BY 1)"""
+    AND (typcategory = 'S' OR t.oid = ANY ('{json,jsonb,_text,_varchar}'::regtype[])) GROUP BY 1)"""
 
 WORD_COUNTS: Final = f"""{_TEXT_OF}, stored AS MATERIALIZED (
   SELECT c.oid AS relation, attname, {OWNER} AS owner, concat(
@@ -73,15 +73,17 @@ FROM stored LEFT JOIN text_of USING (relation), LATERAL (
       WHERE a.confrelid = stored.relation)) AS link(is_related)
   WHERE has_table_privilege(owner, c.oid, 'SELECT')
     AND has_schema_privilege(owner, relnamespace, 'USAGE')
-    AND (relowner = owner OR pg_get_userbyid(owner) <> 'flightmode_rehearsal' OR c.oid NOT IN (
+    AND c.oid <> ALL ('{{$exposed}}'::oid[]) AND ({OWNER} = owner OR c.oid NOT IN (
       SELECT indrelid FROM pg_index WHERE num_nonnulls(indexprs, indpred) > 0
-      UNION SELECT stxrelid FROM pg_statistic_ext WHERE stxexprs IS NOT NULL))) AS tables, LATERAL (
+      UNION SELECT stxrelid FROM pg_statistic_ext WHERE stxexprs IS NOT NULL
+      UNION SELECT polrelid FROM pg_policy WHERE pg_get_userbyid(owner) <> 'flightmode_rehearsal')
+    )) AS tables, LATERAL (
   SELECT $own${_OF_OWN_ROW}$own$ WHERE words IS NOT NULL
   UNION ALL SELECT $all${_OF_ALL_TABLES}$all$) AS queries(query)
 """
 """Lists each column with the statements of one count.  The sample comes from related tables: a
 foreign key or a table in between links them, or a function names them together with the column.
-The planner runs a table's expressions, so the role that may read all data avoids other roles'."""
+A query runs a table's expressions and policies, so it avoids the tables that have other roles'."""
 
 LETTER_SUMS: Final = rf"""{_TEXT_OF}, folds(expression) AS (
   SELECT format('%s.unaccent(letter)', extnamespace::regnamespace) FROM pg_extension

@@ -70,15 +70,16 @@ SELECT kind, named.oid, true, owner FROM pg_proc AS p JOIN pg_language AS l ON l
     SELECT tableoid, oid, proowner, lower(proname) FROM pg_proc WHERE oid >= 16384
     UNION ALL SELECT tableoid, oid, relowner, lower(relname) FROM pg_class
       WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'm', 'f') AND relpersistence <> 't'
-    UNION ALL SELECT tableoid, oid, typowner, lower(typname) FROM pg_type WHERE typtype = 'd'
+    UNION ALL SELECT tableoid, oid, typowner, lower(typname) FROM pg_type
+      WHERE typtype = 'd' OR oid >= 16384 AND typtype <> 'b'
     UNION ALL SELECT tableoid, oid, oprowner, oprname::text FROM pg_operator WHERE oid >= 16384
   ) AS named (kind, oid, owner, name)
-WHERE class = {_PROC} AND p.oid = id AND is_superusers AND {_IS_WRITTEN}
+WHERE class = {_PROC} AND p.oid = id AND is_superusers AND id >= 16384 AND NOT {_IS_COMPILED}
   AND (name = ANY (words) OR name ~ '\W' AND strpos(replace(body, '""', '"'), name) > 0
     OR (lanname NOT IN ('sql', 'plpgsql') OR body ~ '\mexecute\M|u&"|_to_xml|ts_stat|ts_rewrite')
-      AND owner IN (SELECT oid FROM pg_roles WHERE NOT rolsuper))"""
+      AND {_IS_WRITTEN} AND owner IN (SELECT oid FROM pg_roles WHERE NOT rolsuper))"""
 """PostgreSQL does not record what a body in a string uses.  For a superuser's table, each object
-counts whose name is in the body.  If the body can build a name, every other role's object does."""
+counts whose name is in the body.  If a user's body can build a name, all other roles' do."""
 _OWNERS: Final = f"""
 SELECT {_ROLE}, unnest(ARRAY[caller, proowner]), true, 0::oid FROM pg_proc AS p
 WHERE class = {_PROC} AND p.oid = id AND NOT {_IS_HARMLESS}
