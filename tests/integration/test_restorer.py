@@ -223,6 +223,10 @@ async def _check_late_definitions(case: Case) -> None:
         with pytest.raises(RightsRefused, match=f"{_OF_SHOP} clerk"):
             await _insert_between(case.live, table)
     assert await case.sql("TABLE callers") == []
+    await _run_as_owner(case, (Rights(reads=("public.late",), uses_temp=True), "SELECT"))
+    await case.sql("ALTER TABLE late ADD UNIQUE (id)")
+    with pytest.raises(RightsRefused, match="code of the role shop"):
+        await _run_as_owner(case, (Rights(reads=("public.late",), uses_temp=True), "SELECT"))
     await _check_blocked(case.live, "b", "CREATE INDEX ON public.b (public.mark(id))")
     await _check_blocked(case.live, "b", "CREATE STATISTICS public.s ON (-id) FROM public.b")
 

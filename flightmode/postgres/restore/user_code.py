@@ -15,6 +15,12 @@ from flightmode.postgres.sql.session import Session, literal
 
 _START: Final = """
 SELECT tableoid, oid, relowner FROM pg_class WHERE oid = ANY (ARRAY[{relations}]::oid[])
+UNION ALL SELECT 'pg_type'::regclass, atttypid, relowner
+FROM pg_attribute JOIN pg_class AS c ON c.oid = attrelid
+WHERE {uses_keys} AND c.oid = ANY (ARRAY[{relations}]::oid[]) AND atttypid >= 16384 AND (
+  EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisunique AND attnum = ANY (indkey))
+  OR EXISTS (SELECT FROM pg_constraint
+    WHERE conrelid = c.oid AND contype = 'f' AND attnum = ANY (conkey)))
 UNION ALL SELECT class, id, coalesce(to_regrole({owner})::oid, owner) FROM (
   SELECT tableoid, oid, proowner, pronamespace, quote_ident(proname) FROM pg_proc
   WHERE oid >= 16384 AND (provolatile = 'i' OR {validates})
@@ -29,7 +35,10 @@ _FOUND: Final = """
 SELECT 'owner', role::regrole::text FROM code_owner
 UNION ALL SELECT 'pathless', function::text FROM pathless
 UNION SELECT 'type', id::text FROM used WHERE class = 'pg_type'::regclass AND id >= 16384
+  AND (NOT {uses_keys} OR root IN (
+    SELECT oid FROM pg_type WHERE typrelid <> ALL (ARRAY[{relations}]::oid[])))
 """
+"""A statement that only compares keys uses the types of no other column."""
 _PATH: Final = "UPDATE pg_proc SET proconfig = {} WHERE oid = ANY (ARRAY{}::oid[])"
 _UNLOCKED: Final = f"""
 WITH owner AS (
@@ -124,14 +133,18 @@ async def find_code(session: Session, rights: Rights) -> UserCode:
     """Look at the catalogs as they are now."""
     if not rights.relations and not rights.evaluates:
         return UserCode(frozenset(), [], [])
+    uses_keys = bool(rights.references or rights.reads) and not rights.changes
+    relations = ", ".join(map(relation_oid, rights.relations))
     start = _START.format(
-        relations=", ".join(map(relation_oid, rights.relations)),
+        uses_keys=uses_keys,
+        relations=relations,
         owner=literal(rights.owner) if rights.owner else "NULL",
         validates=rights.validates,
         has_names=bool(rights.evaluates),
         names=", ".join(map(literal, rights.evaluates)),
     )
-    found = await session.ask(select_code(start, writes=True) + _FOUND)
+    wanted = _FOUND.format(uses_keys=uses_keys, relations=relations)
+    found = await session.ask(select_code(start, writes=True) + wanted)
     return UserCode(
         owners=frozenset(each for kind, each in found if kind == "owner") - {RESTORER},
         pathless=[int(each) for kind, each in found if kind == "pathless"],

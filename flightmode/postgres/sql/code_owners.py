@@ -16,8 +16,12 @@ _IS_WRITTEN: Final = f"""(id >= 16384 AND NOT {_IS_COMPILED}
   AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (class, id, 'e')))"""
 """A user wrote the body of this function."""
 _IS_HARMLESS: Final = f"""(provolatile = 'i' AND (p.oid < 16384 OR {_IS_COMPILED})
-  OR provolatile = 's' AND p.oid < 16384 AND proname !~ 'xml|^pg_|_in$|_recv$')"""
-"""Such a function runs no SQL and changes nothing.  The excepted ones read tables or any type."""
+  OR provolatile = 's' AND p.oid < 16384 AND proname !~ 'xml|^pg_|_in$|_recv$'
+  OR provolatile = 's' AND p.oid >= 16384 AND {_IS_COMPILED} AND p.oid IN (
+    SELECT unnest(ARRAY[typsend, typreceive])::oid FROM pg_type
+    WHERE oid >= 16384 AND typtype = 'b' AND typelem = 0 AND typcategory = 'S'))"""
+"""Such a function runs no SQL and changes nothing.  The excepted ones read tables or any type.
+The last ones send and receive an extension's string type, such as citext."""
 
 _OF_RELATIONS: Final = f"""
 SELECT part.*, relowner FROM pg_class AS c, LATERAL (
