@@ -5,24 +5,18 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.config.site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET
-from flightmode.model import cache, floating
+from flightmode.model import floating
 from flightmode.model.member import NodeKind
-from flightmode.notify.addresses import HEARTBEAT_SECRET, people_secret
-from flightmode.pki import SECRETS
 from flightmode.pki.files import make_directory
-from flightmode.postgres.system.environment import ENVIRONMENT
-from flightmode.postgres.system.password_files import OWN
-from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, SSH_KEY
+from flightmode.pki.passwords import BOTH
+from flightmode.provision.secret_list import ALL_SECRETS, Holder, find_secret
 
-_OF_THE_DATA: Final = (
-    "app",
-    *OWN.values(),
-    ENVIRONMENT,
-    PASSPHRASE,
-    KEY_ID,
-    KEY,
-    SSH_KEY,
-    cache.SECRET,
+_OF_THE_DATA: Final = tuple(
+    name
+    for each in ALL_SECRETS
+    if Holder.DATABASE in each.holders and Holder.WITNESS not in each.holders
+    for name in each.names
+    if "*" not in name and not name.endswith(BOTH)
 )
 OF_THE_ENTRY: Final = (DNS_SECRET, CA_SECRET, floating.SECRET)
 """Every node gets these if [entry] uses them, because any node may do its work."""
@@ -54,6 +48,5 @@ def share_secrets(home: Path, name: str, kind: NodeKind) -> None:
 
 
 def _is_for_a_witness(name: str) -> bool:
-    known = (*SECRETS, HEARTBEAT_SECRET, *OF_THE_ENTRY)
-    is_known = name in known or name.startswith(people_secret(""))
-    return is_known and name not in _OF_THE_DATA
+    secret = find_secret(name)
+    return name == CA_SECRET or (secret is not None and Holder.WITNESS in secret.holders)

@@ -21,6 +21,7 @@ from flightmode.config import reference as configuration
 from flightmode.errors import FlightmodeError, every_error
 from flightmode.proxy import metrics as of_proxy
 from tests.house import api_reference as api
+from tests.house import secrets_table
 
 _MADE: Final = "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->"
 
@@ -229,3 +230,4 @@ def write(directory: Path) -> None:
 
 if __name__ == "__main__":
     write(Path(sys.argv[1] if len(sys.argv) > 1 else "docs/reference"))
+    secrets_table.PAGE.write_text(secrets_table.fill_page())

@@ -16,13 +16,11 @@ from dotenv.parser import parse_stream
 from flightmode.errors import BundleUnsafe, typed
 from flightmode.model.text_file import decoded
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.pki.admissions import ADMISSIONS
-from flightmode.pki.password_changes import CHANGES
 from flightmode.provision.named_files import read_named_files
+from flightmode.provision.secret_list import ALL_SECRETS, NOT_SECRET
 
 SHORTEST: Final = 6
 """A shorter value, like `true` or `8000`, would match everywhere."""
-_NOT_SECRET: Final = (ADMISSIONS, CHANGES)
 _URL: Final = re.compile(r"([a-z][\w+.-]*)://(?:(\S*)@)?([^/?#\s]*)(\S*)", re.IGNORECASE)
 _PUBLIC: Final = ("ca_file", "tls_cert", "tls_client_ca")
 _JSON_VALUE: Final = re.compile(r'"\s*:\s*"((?:[^"\\]|\\.)+)"')
@@ -38,9 +36,9 @@ def local_secrets(here: ClusterDir) -> set[str]:
     found = set[str]()
     try:
         files = [home / each for each in named if each]
-        files += [
-            key for each in ("ca", "operator", "nodes") for key in home.glob(f"{each}/**/*.key")
-        ]
+        # A deputy's file is encrypted, and no text.
+        patterns = (x for each in ALL_SECRETS for x in each.paths if not x.endswith(".p12"))
+        files += [path for pattern in patterns for path in home.glob(pattern)]
         rooms = [home / "secrets", *home.glob("nodes/*/secrets")]
         rooms += [here.locations(name).secrets_dir for name in config.nodes]
         files += [path for room in rooms if room.is_dir() for path in room.iterdir()]
@@ -59,7 +57,7 @@ def local_secrets(here: ClusterDir) -> set[str]:
 
 def values_in(name: str, content: bytes) -> set[str]:
     """Return the secrets in a file of any of the formats, and each part that is one by itself."""
-    if name in _NOT_SECRET:
+    if name in NOT_SECRET:
         return set()
     text = _PEM.sub("", _decode_leniently(content))
     found = {text, *text.splitlines(), *(e.replace('""', '"') for e in _QUOTED.findall(text))}

@@ -1,0 +1,217 @@
+"""The list of all secrets: who holds each, what it opens, and how it is renewed.  Pure.
+
+The witness's files, the masking of a bundle, `secrets renew` and the table in SECURITY.md follow
+from it.  tests/house/test_secrets.py fails if the code uses a secret that is not here.
+"""
+
+from dataclasses import dataclass
+from enum import StrEnum
+from fnmatch import fnmatchcase
+from typing import Final
+
+from flightmode.config.databases import APP, OWNER_SECRET
+from flightmode.config.site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET
+from flightmode.model import cache, floating, staging_site, status_page
+from flightmode.notify.addresses import HEARTBEAT_SECRET, people_secret
+from flightmode.pki.admissions import ADMISSIONS
+from flightmode.pki.password_changes import CHANGES
+from flightmode.pki.passwords import BOTH
+from flightmode.postgres.system.environment import ENVIRONMENT
+from flightmode.postgres.system.password_files import OWN
+from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, SSH_KEY
+
+API_TOKEN: Final = "api-token"
+HEARTBEAT_KEY: Final = "heartbeat"
+NOT_SECRET: Final = (ADMISSIONS, CHANGES, CA_SECRET)
+"""These files lie among the secrets, and open nothing."""
+
+
+class Holder(StrEnum):
+    """Who has a secret."""
+
+    OPERATOR = "you"
+    DATABASE = "database nodes"
+    WITNESS = "the witness"
+    APPLICATION = "application machines"
+    ENTRY = "web entries"
+    DEPUTY = "a deputy"
+
+
+@dataclass(frozen=True, slots=True)
+class Secret:
+    """One kind of secret."""
+
+    title: str
+    holders: tuple[Holder, ...]
+    opens: str
+    names: tuple[str, ...] = ()
+    """Its files in secrets/, as shell patterns."""
+    paths: tuple[str, ...] = ()
+    """Its other files in the cluster's directory, as shell patterns."""
+    by_hand: str = ""
+    """How the operator renews it.  Empty if `flightmode secrets renew` does."""
+
+
+_YOU: Final = (Holder.OPERATOR,)
+_DATABASES: Final = (*_YOU, Holder.DATABASE)
+_NODES: Final = (*_DATABASES, Holder.WITNESS)
+_PROVISION: Final = "and run `flightmode provision`"
+
+SSH_LOGIN: Final = Secret(
+    "your SSH key",
+    _YOU,
+    "root on every machine, and so every secret there",
+    by_hand="Replace it in `authorized_keys` on every machine, and in your provider's account",
+)
+APP_SECRETS: Final = Secret(
+    "your application's own secrets",
+    (*_YOU, Holder.APPLICATION),
+    "whatever `app.secrets_file` and `app.staging.secrets_file` hold",
+    by_hand=f"Replace each at its provider, edit the file, {_PROVISION}",
+)
+ALL_SECRETS: Final = (
+    SSH_LOGIN,
+    Secret(
+        "the CAs' keys",
+        _YOU,
+        "everything that a certificate opens",
+        paths=("ca/**/*.key",),
+    ),
+    Secret(
+        "your certificate",
+        _YOU,
+        "etcd, and every request of the API",
+        paths=("operator/*.key",),
+    ),
+    Secret(
+        "a node's certificates",
+        _NODES,
+        "on a database node: etcd, and every request of the API",
+        paths=("nodes/**/*.key",),
+    ),
+    Secret(
+        "the certificates of proxies, entries and the cache",
+        (*_NODES, Holder.APPLICATION, Holder.ENTRY),
+        "reports to the API, the entries' peer port, and the cache's ports",
+        paths=("apps/**/*.key", "entries/**/*.key", "cache/**/*.key"),
+    ),
+    Secret(
+        "a deputy's certificate",
+        (*_YOU, Holder.DEPUTY),
+        "the deputy's page",
+        paths=("people/*.p12",),
+        by_hand="A new CA voids it. Give each deputy a new file: `flightmode people add`",
+    ),
+    Secret(
+        "the owners' passwords",
+        (*_DATABASES, Holder.APPLICATION),
+        "the owner's databases",
+        names=(APP, f"{APP}{BOTH}", f"{OWNER_SECRET}*"),
+    ),
+    Secret(
+        "the passwords of Flightmode's roles",
+        _DATABASES,
+        "a copy of all data, from a node's address",
+        names=tuple(OWN.values()),
+    ),
+    Secret("the API's token", _NODES, "every request of the API", names=(API_TOKEN,)),
+    Secret(
+        "the heartbeat key",
+        _NODES,
+        "forged heartbeats and promises between nodes",
+        names=(HEARTBEAT_KEY,),
+    ),
+    Secret(
+        "an adopted server's environment",
+        _DATABASES,
+        "whatever your own `archive_command` reaches",
+        names=(ENVIRONMENT,),
+        by_hand=f"Replace the keys in it, also in `nodes/*/secrets/`, {_PROVISION}",
+    ),
+    Secret(
+        "the backups' passphrase",
+        _DATABASES,
+        "the content of the backups",
+        names=(PASSPHRASE,),
+    ),
+    Secret(
+        "the key of the backup storage",
+        _DATABASES,
+        "reading, writing and deleting the encrypted backups",
+        names=(KEY_ID, KEY, SSH_KEY),
+        by_hand=f"Make a new key at the provider, save it, {_PROVISION}. Then revoke the old one",
+    ),
+    Secret(
+        "the cache's secret",
+        _DATABASES,
+        "all accounts of the cache. Application machines get only `CACHE_URL` and `QUEUE_URL`",
+        names=(cache.SECRET,),
+    ),
+    Secret(
+        "the password of the cache's watcher",
+        (*_NODES, Holder.APPLICATION),
+        "asking which cache server is the primary",
+        names=(cache.WATCHER_SECRET,),
+    ),
+    Secret(
+        "the staging site's password",
+        _YOU,
+        "the staging site. Entries have only a hash",
+        names=(staging_site.SECRET,),
+    ),
+    Secret(
+        "the key of the status page's bucket",
+        _NODES,
+        "writing your status page",
+        names=(status_page.KEY_ID, status_page.KEY),
+        by_hand=f"Make a new key at the provider, save it, {_PROVISION}. Then revoke the old one",
+    ),
+    Secret(
+        "the DNS credentials",
+        _NODES,
+        "your site's DNS records, and so certificates for it",
+        names=(DNS_SECRET,),
+        by_hand=f"Make new ones at the provider, save them, {_PROVISION}. Then revoke the old ones",
+    ),
+    Secret(
+        "the floating address's token",
+        (*_NODES, Holder.ENTRY),
+        "all that your provider lets the token do",
+        names=(floating.SECRET,),
+        by_hand=f"Make a new one at the provider, save it, {_PROVISION}. Then revoke the old one",
+    ),
+    Secret(
+        "your own certificate for the site",
+        (*_YOU, Holder.ENTRY),
+        "posing as your site",
+        names=(CERTIFICATE_SECRET,),
+        by_hand=f"Get one with a new key, save it, {_PROVISION}. Then revoke the old one",
+    ),
+    Secret(
+        "the keys of an ordered certificate",
+        (Holder.DATABASE, Holder.WITNESS, Holder.ENTRY),
+        "posing as your site. They are in etcd, and not in your directory",
+        by_hand="Each order has a new key. Revoke a stolen one at the certificate authority",
+    ),
+    Secret(
+        "the alert addresses",
+        _NODES,
+        "reading and sending your alerts",
+        names=(people_secret("*"),),
+        by_hand=f"Revoke their tokens, give new ones to `flightmode people add`, {_PROVISION}",
+    ),
+    Secret(
+        "the outside heartbeat's URL",
+        _NODES,
+        "hiding an outage from the service that watches you",
+        names=(HEARTBEAT_SECRET,),
+        by_hand=f"Make a new check at that service, save its URL, {_PROVISION}",
+    ),
+    APP_SECRETS,
+)
+
+
+def find_secret(name: str) -> Secret | None:
+    """Return the secret that a file in secrets/ holds.  None: the name is not one of ours."""
+    matches = (each for each in ALL_SECRETS if any(fnmatchcase(name, x) for x in each.names))
+    return next(matches, None)

@@ -1,0 +1,25 @@
+"""Generates the table of secrets in SECURITY.md from `provision/secret_list.py`."""
+
+from pathlib import Path
+from typing import Final
+
+from flightmode.provision.secret_list import ALL_SECRETS, Secret
+
+PAGE: Final = Path(__file__).parents[2] / "SECURITY.md"
+_BEGIN: Final = "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->\n"
+_END: Final = "<!-- The end of the made table. -->"
+
+
+def fill_page() -> str:
+    """Return the page with a fresh table."""
+    before, rest = PAGE.read_text().split(_BEGIN)
+    head = "\n| secret | files | who holds it | what it opens | how it is renewed |\n" + "|---" * 5
+    rows = "".join(map(_render_row, ALL_SECRETS))
+    return f"{before}{_BEGIN}{head}|\n{rows}\n{rest[rest.index(_END) :]}"
+
+
+def _render_row(secret: Secret) -> str:
+    files = ", ".join(f"`{each}`" for each in (*secret.names, *secret.paths))
+    renewal = secret.by_hand or "`flightmode secrets renew`"
+    cells = (secret.title, files, ", ".join(secret.holders), secret.opens, renewal)
+    return f"| {' | '.join(cells)} |\n"
