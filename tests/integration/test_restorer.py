@@ -11,6 +11,7 @@ from flightmode.postgres.restore.restorer import open_restorer
 from flightmode.postgres.restore.rights import Rights
 from flightmode.postgres.restore.type_owners import INCOMPLETE
 from flightmode.postgres.restore.user_code import RightsRefused
+from flightmode.postgres.sql.temporary_role import log_in_for
 from flightmode.postgres.undo.connect import Database
 from tests.integration.postgres_server import Machine
 from tests.integration.test_undo_rows import Case
@@ -22,6 +23,7 @@ INLINED = """
 SET TimeZone = 'Europe/Berlin'; ALTER DATABASE postgres SET TimeZone = 'Europe/Berlin';
 CREATE FUNCTION is_new(t timestamptz) RETURNS bool IMMUTABLE LANGUAGE sql
   AS $$ SELECT t >= '2026-01-01' $$;
+REVOKE CREATE ON SCHEMA public FROM PUBLIC;
 CREATE TABLE sales (at timestamptz) PARTITION BY LIST (is_new(at));
 CREATE TABLE later PARTITION OF sales FOR VALUES IN (true);
 CREATE TABLE earlier PARTITION OF sales DEFAULT;
@@ -37,6 +39,9 @@ async def _check_inlined_functions(case: Case) -> None:
     settings = ("SET TimeZone = 'Europe/Berlin'", "SET enable_seqscan = off")
     found = await case.live.ask(*settings, f"SELECT ({by_index}), count(*) FROM public.later")
     assert found == [(1, 1)]
+    await case.sql("GRANT CREATE ON SCHEMA public TO PUBLIC")
+    with pytest.raises(UndoRefused, match=r"public\.is_new.* in the schema public"):
+        await case.undo(await case.mistake("DELETE FROM visits"))
 
 
 OWNERS = """
@@ -255,3 +260,81 @@ async def test_code_gains_nothing_from_what_the_session_borrows(machine: Machine
         restorer.act(_insert("public.a")[0], {}) as session,
     ):
         assert await session.value("SHOW search_path") == "own"
+
+
+SHADOWED = """
+REVOKE CREATE ON SCHEMA public FROM PUBLIC; GRANT CREATE ON SCHEMA public TO shop;
+CREATE FUNCTION is_short(name varchar) RETURNS bool LANGUAGE plpgsql
+  AS 'BEGIN RETURN length(name) < 9; END';
+CREATE TABLE names (name varchar CHECK (is_short(name)))
+"""
+_SHADOW = """SET ROLE shop; CREATE FUNCTION public.length(varchar) RETURNS int LANGUAGE sql
+  AS 'SELECT nextval(''public.calls'')::int'"""
+_SAFE = "SET search_path = pg_catalog, pg_temp"
+ORDINARY = """
+CREATE EXTENSION citext; CREATE TYPE size AS ENUM ('s'); CREATE DOMAIN age AS int CHECK (VALUE > 0);
+SET ROLE shop; CREATE TYPE mood AS ENUM ('ok'); CREATE DOMAIN price AS int CHECK (VALUE > 0);
+CREATE TABLE goods (id int CHECK (is_short('a')), a citext UNIQUE, b size, c age, d mood, e price);
+RESET ROLE; CREATE TABLE lookup (id int, a citext UNIQUE, b size, c age)
+"""
+
+
+async def _insert_shadowed(database: Database) -> None:
+    """The shadowing function exists only between the two looks."""
+    rights, statement = _insert("public.names")
+    async with open_restorer(database.config, database.name) as restorer, restorer.act(rights, {}):
+        await database.ask(_SHADOW)
+        await restorer.session.ask(statement)
+        await database.ask("DROP FUNCTION public.length(varchar)")
+
+
+@pytest.mark.slow
+async def test_no_role_shadows_a_name_in_a_superusers_function(machine: Machine) -> None:
+    case = await _open_owners(machine)
+    await case.sql(f"{SHADOWED}; {ORDINARY}")
+    await _run_as_owner(case, _insert("public.goods"))
+    await _run_as_owner(case, _insert("public.lookup"))
+    with pytest.raises(RightsRefused, match=r"the schema public\. The role shop can create"):
+        await _insert_shadowed(case.live)
+    await case.sql(f"ALTER FUNCTION is_short {_SAFE}")
+    await _insert_shadowed(case.live)
+    assert await case.sql("SELECT is_called FROM calls") == ["False"]
+
+    await case.sql("GRANT CREATE ON DATABASE postgres TO clerk")
+    for rest, found in (
+        (
+            """SET search_path = "Not Yet" AS 'BEGIN RETURN true; END'""",
+            '"Not Yet". The role clerk',
+        ),
+        (f"{_SAFE} AS 'BEGIN RETURN public.length($1) < 9; END'", "public. The role shop"),
+    ):
+        head = "CREATE OR REPLACE FUNCTION is_short(name varchar) RETURNS bool LANGUAGE plpgsql"
+        await case.sql(f"{head} {rest}")
+        with pytest.raises(RightsRefused, match=found):
+            await _insert_shadowed(case.live)
+
+
+@pytest.mark.slow
+async def test_a_dropped_database_is_closed_for_a_superusers_function(machine: Machine) -> None:
+    config = (await machine.primary()).config
+    home, database = Database(config, "postgres"), Database(config, INCOMPLETE)
+    await home.ask(f"CREATE DATABASE {INCOMPLETE}")
+    await Case(database).sql(f"{OWNERS}; RESET ROLE; {SHADOWED}")
+    rights, statement = _insert("public.names")
+    async with open_restorer(config, INCOMPLETE) as restorer:
+        async with restorer.act(rights, {}) as session:
+            await session.ask(statement)
+            limit = f"SELECT datconnlimit FROM pg_database WHERE datname = '{INCOMPLETE}'"
+            assert await home.ask(limit) == [(0,)]
+            change = f"ALTER DATABASE {INCOMPLETE} CONNECTION LIMIT 5"
+            with pytest.raises(PostgresError, match="lock timeout"):
+                await home.ask("SET lock_timeout = '10ms'", change)
+        await restorer.finish()
+        async with log_in_for(config, INCOMPLETE, await _find_oid(home, "shop")):
+            with pytest.raises(RightsRefused, match="another role has used it"):
+                async with restorer.act(rights, {}):
+                    pytest.fail("the statement may run")
+
+
+async def _find_oid(database: Database, role: str) -> int:
+    return int((await database.ask(f"SELECT '{role}'::regrole::oid"))[0][0])

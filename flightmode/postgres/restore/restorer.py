@@ -22,7 +22,7 @@ import structlog
 from psycopg.pq import TransactionStatus
 
 from flightmode.errors import PostgresError
-from flightmode.postgres.restore import type_owners
+from flightmode.postgres.restore import open_schemas, type_owners
 from flightmode.postgres.restore.queries import open_superuser, relation_oid
 from flightmode.postgres.restore.rights import ALL_DATA, Exposure, Owner, Rights, choose_roles
 from flightmode.postgres.restore.user_code import (
@@ -144,11 +144,14 @@ class Restorer:
             code = await self._find_possible_code(rights)
             give, take, owner = await self._prepare(rights, code.owners)
             own = await self._read_settings(owner)
+            path = ours.get("search_path", own["search_path"])
             # A new index keeps its first expressions until the commit, and a lent path prevents
             # inlining.  So a load gets it too, or its indexes would not match their parents'.
             if rights.alters or rights.evaluates or (rights.changes and not rights.uses_temp):
                 lend, take_back = code.lend_path(own["search_path"])
-                give, take = give + lend, take + take_back
+                give, take, path = give + lend, take + take_back, own["search_path"]
+            if self._roles == ALL_DATA:
+                await self._check_open_schemas(rights, code, path)
             await self.run_privileged(*give)
             if "timezone" not in ours and (tables := (*rights.changes, *rights.alters)):
                 await self._forget_expressions(tables)
@@ -173,6 +176,18 @@ class Restorer:
                 return code
             owners = await type_owners.find_type_owners(self._superuser, code.types)
         return replace(code, owners=code.owners | owners)
+
+    async def _check_open_schemas(self, rights: Rights, code: UserCode, path: str) -> None:
+        """Refuse if a role could shadow a name meanwhile.  A dropped database is closed instead."""
+        if not (refusal := await open_schemas.find_open_schema(self.session, code.functions, path)):
+            return
+        if self.session.database != type_owners.INCOMPLETE:
+            raise RightsRefused(refusal)
+        await open_schemas.limit_logins(self._superuser, closed=True)
+        await self.run_privileged(open_schemas.LOCK_LIMIT)
+        is_deserted = await open_schemas.is_deserted(self._superuser)
+        if not is_deserted or (await find_code(self.session, rights)).owners - code.owners:
+            raise RightsRefused("another role has used it while it was being filled. Try again")
 
     async def _check_added_code(self, rights: Rights, known: frozenset[str]) -> None:
         """Look again, because a name may have got a new meaning.  An owner alone gains nothing."""
@@ -238,6 +253,8 @@ class Restorer:
         await self._become(frozenset())
         await self.session.ask(CHECK_AT_ONCE, "CLOSE ALL")
         await self._check_owns_nothing()
+        if self.session.database == type_owners.INCOMPLETE:
+            await open_schemas.limit_logins(self._superuser, closed=False)
 
     async def _check_owns_nothing(self) -> None:
         """A function or a view of this role would lend its next rights to the one who made it."""

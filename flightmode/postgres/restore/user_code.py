@@ -34,6 +34,7 @@ WHERE {has_names} AND schema::regnamespace || '.' || name = ANY (ARRAY[{names}]:
 _FOUND: Final = """
 SELECT 'owner', role::regrole::text FROM code_owner
 UNION ALL SELECT 'pathless', function::text FROM pathless
+UNION SELECT 'function', id::text FROM used WHERE class = 'pg_proc'::regclass AND id >= 16384
 UNION SELECT 'type', id::text FROM used WHERE class = 'pg_type'::regclass AND id >= 16384
   AND (NOT {uses_keys} OR root IN (
     SELECT oid FROM pg_type WHERE typrelid <> ALL (ARRAY[{relations}]::oid[])))
@@ -108,6 +109,7 @@ class UserCode:
     """The functions that have no search_path of their own."""
     types: list[int]
     """The users' types.  No lock keeps their owners from adding a check or a cast."""
+    functions: list[int]
 
     def lend_path(self, path: str) -> tuple[list[str], list[str]]:
         """Return the statements that give these functions a search_path, and that take it back.
@@ -132,7 +134,7 @@ async def list_locks(session: Session, rights: Rights) -> list[str]:
 async def find_code(session: Session, rights: Rights) -> UserCode:
     """Look at the catalogs as they are now."""
     if not rights.relations and not rights.evaluates:
-        return UserCode(frozenset(), [], [])
+        return UserCode(frozenset(), [], [], [])
     uses_keys = bool(rights.references or rights.reads) and not rights.changes
     relations = ", ".join(map(relation_oid, rights.relations))
     start = _START.format(
@@ -149,6 +151,7 @@ async def find_code(session: Session, rights: Rights) -> UserCode:
         owners=frozenset(each for kind, each in found if kind == "owner") - {RESTORER},
         pathless=[int(each) for kind, each in found if kind == "pathless"],
         types=[int(each) for kind, each in found if kind == "type"],
+        functions=[int(each) for kind, each in found if kind == "function"],
     )
 
 

@@ -68,6 +68,9 @@ SELECT {_PROC}, called[1]::oid, true, {_OWNER} FROM regexp_matches(CASE class
     THEN (SELECT partexprs::text FROM pg_partitioned_table WHERE partrelid = id)
   END, ':(?:op)?funcid (\d+)', 'g') AS called"""
 """pg_depend does not list built-in functions, so this reads the stored expression."""
+BUILDS_NAMES: Final = r"""(
+  lanname NOT IN ('sql', 'plpgsql') OR body ~ '\mexecute\M|u&"|_to_xml|ts_stat|ts_rewrite')"""
+"""This body, in lower case, can use a name that it does not show."""
 _NAMED: Final = rf"""
 SELECT kind, named.oid, true, owner FROM pg_proc AS p JOIN pg_language AS l ON l.oid = prolang,
   lower(prosrc) AS body, regexp_split_to_array(body, '\W+') AS words, LATERAL (
@@ -80,7 +83,7 @@ SELECT kind, named.oid, true, owner FROM pg_proc AS p JOIN pg_language AS l ON l
   ) AS named (kind, oid, owner, name)
 WHERE class = {_PROC} AND p.oid = id AND is_superusers AND id >= 16384 AND NOT {_IS_COMPILED}
   AND (name = ANY (words) OR name ~ '\W' AND strpos(replace(body, '""', '"'), name) > 0
-    OR (lanname NOT IN ('sql', 'plpgsql') OR body ~ '\mexecute\M|u&"|_to_xml|ts_stat|ts_rewrite')
+    OR {BUILDS_NAMES}
       AND {_IS_WRITTEN} AND owner IN (SELECT oid FROM pg_roles WHERE NOT rolsuper))"""
 """PostgreSQL does not record what a body in a string uses.  For a superuser's table, each object
 counts whose name is in the body.  If a user's body can build a name, all other roles' do."""
