@@ -141,7 +141,7 @@ def make_app(
         reports.note(request)
 
     proxies = ForProxies(records, cluster, note)
-    linked = Linked(face, sources, access.token, access.people)
+    linked = Linked(face, sources, access.link_secrets, access.people)
     homes: dict[str, object] = {CLIENTS: Clients(inbox), PROCESSES: releases}
     homes[PASSWORDS] = Passwords(secrets_dir)
     homes[major_upgrade.PATH] = MajorUpgradeRoutes(face, store, cluster)
@@ -180,13 +180,17 @@ def _application(routes: list[HttpRoute]) -> Starlette:
 
 def _guarded(one: Endpoint, access: Access, handler: Handler) -> Handler:
     """Wrap a handler, so that it only sees the callers that its endpoint admits."""
+    callers = one.list_callers(has_public_status=access.has_public_status)
 
     async def answer(request: HttpRequest) -> Response:
-        access.admit(request, one.admits, changes=one.changes)
+        access.admit(request, callers, changes=one.changes)
         if one.changes and one.body is None:
             # A request that is malformed or cut off must change nothing.
             await bodies.read(request, bodies.Ignored)
-        return await handler(request)
+        response = await handler(request)
+        if one.verdict and not (access.has_public_status or is_known(request)):
+            return JSONResponse({"ok": response.status_code == 200}, response.status_code)
+        return response
 
     return answer
 

@@ -4,13 +4,20 @@ from typing import Final
 
 from flightmode.api.endpoint import Endpoint
 from flightmode.api.routes import drills
-from flightmode.api.server.auth import OWNER_OR_DEPUTY, OWNER_OR_PROXY, PROXIES, Kind
+from flightmode.api.server.auth import (
+    OWNER,
+    OWNER_OR_DEPUTY,
+    OWNER_OR_PROXY,
+    PROXIES,
+    WITNESS,
+    Kind,
+)
 from flightmode.drill.look import PATH as LOOK_PATH
 from flightmode.model import drill as paths
 
 _SILENT: Final = {503: "etcd does not answer."}
 _UNSURE: Final = {503: "etcd did not answer, so it may or may not be recorded. It may be repeated."}
-_READERS: Final = OWNER_OR_PROXY | {Kind.DEPUTY}
+_READERS: Final = OWNER_OR_PROXY | WITNESS | {Kind.DEPUTY}
 
 DRILL_ENDPOINTS: Final = (
     Endpoint(
@@ -101,5 +108,6 @@ DRILL_ENDPOINTS: Final = (
         "For stewards: the facts by which a drill takes its next step.",
         {200: "The facts. Their format may change with each release.", **_SILENT},
         live=True,
+        admits=OWNER | WITNESS,
     ),
 )

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 
 from pydantic import BaseModel
 
-from flightmode.api.server.auth import OWNER, Kind, needs
+from flightmode.api.server.auth import KNOWN, OWNER, Kind, needs
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,13 +31,25 @@ class Endpoint:
     """Whether it can change between the agent's observations, so that it is never cached."""
     admits: frozenset[Kind] = field(default=OWNER, kw_only=True)
     """The kinds of caller that may use it.  All others get a 403."""
+    also_admits: frozenset[Kind] = field(default=frozenset(), kw_only=True)
+    """Further callers that may use it while the status is not public."""
+
+    def list_callers(self, *, has_public_status: bool) -> frozenset[Kind]:
+        """Return the admitted callers.  Load balancers and the links in alerts never need more."""
+        if Kind.ANYBODY not in self.admits or has_public_status or self.verdict or self.signed:
+            return self.admits
+        return KNOWN | self.also_admits
 
     @property
     def responses(self) -> dict[int, str]:
         """`answers`, and the refusal of a caller who is not admitted."""
-        if Kind.ANYBODY in self.admits:
+        callers = self.list_callers(has_public_status=False)
+        if Kind.ANYBODY in callers:
             return self.answers
-        refused = f"The request needs {needs(self.admits)}."
+        refused = f"The request needs {needs(callers)}."
+        if Kind.ANYBODY in self.admits:
+            tokens = needs(callers & {Kind.TOKEN, Kind.METRICS})
+            refused = f"With `api.public_status = false`, it needs a certificate or {tokens}."
         return dict(sorted({**self.answers, 403: refused}.items()))
 
     @property

@@ -17,7 +17,15 @@ from flightmode.api.routes.jobs import JobsAnswer, RunsAnswer
 from flightmode.api.routes.limits import LimitsAnswer
 from flightmode.api.routes.major_upgrade import MajorUpgradeWish
 from flightmode.api.routes.status import ClusterStatus, MajorStatus
-from flightmode.api.server.auth import ANYBODY, KNOWN, OWNER, OWNER_OR_DEPUTY, OWNER_OR_PROXY, Kind
+from flightmode.api.server.auth import (
+    ANYBODY,
+    KNOWN,
+    OWNER,
+    OWNER_OR_DEPUTY,
+    OWNER_OR_PROXY,
+    WITNESS,
+    Kind,
+)
 from flightmode.model import major_upgrade
 
 _NOT: Final = {400: "The request names an unknown node, or is incomplete."}
@@ -105,6 +113,7 @@ ENDPOINTS: Final = (
         "Metrics for Prometheus.",
         {200: "Text format 0.0.4."},
         admits=ANYBODY,
+        also_admits=frozenset((Kind.METRICS,)),
     ),
     Endpoint(
         "GET",
@@ -183,7 +192,7 @@ ENDPOINTS: Final = (
             200: "The record, in the same format as in etcd.",
             404: "This node has no such record.",
         },
-        admits=OWNER,
+        admits=OWNER | WITNESS,
     ),
     Endpoint(
         "GET",
@@ -200,7 +209,7 @@ ENDPOINTS: Final = (
         "How busy the machines were, and whether other services answer.",
         {200: "The stewards' latest report.", 503: _SILENT},
         alerts.ReadingsAnswer,
-        admits=OWNER_OR_PROXY,
+        admits=OWNER_OR_PROXY | WITNESS,
     ),
     Endpoint(
         "GET",
@@ -209,7 +218,7 @@ ENDPOINTS: Final = (
         "How much is used of the things that run out: IDs, sequences, inodes and more.",
         {200: "The stewards' latest reports.", 503: _SILENT},
         LimitsAnswer,
-        admits=OWNER_OR_PROXY,
+        admits=OWNER_OR_PROXY | WITNESS,
     ),
     Endpoint(
         "GET",
@@ -236,7 +245,7 @@ ENDPOINTS: Final = (
         "Logical replication consumers, and whether they can continue after a failover.",
         {200: "The stewards' latest report.", 503: _SILENT},
         ConsumersAnswer,
-        admits=OWNER_OR_PROXY,
+        admits=OWNER_OR_PROXY | WITNESS,
     ),
     Endpoint(
         "POST",
@@ -323,7 +332,7 @@ ENDPOINTS: Final = (
         "The release that each process on this node runs, and each proxy that asks this node.",
         {200: "The releases."},
         processes.ProcessesAnswer,
-        admits=OWNER_OR_PROXY,
+        admits=OWNER_OR_PROXY | WITNESS,
     ),
     Endpoint(
         "GET",
@@ -333,7 +342,7 @@ ENDPOINTS: Final = (
         {200: "The changes, without any password."},
         passwords.PasswordsAnswer,
         live=True,
-        admits=OWNER_OR_PROXY,
+        admits=OWNER_OR_PROXY | WITNESS,
     ),
     _ask(
         "/switchover",
@@ -348,7 +357,7 @@ ENDPOINTS: Final = (
         "The cluster's PostgreSQL major, and how far its last upgrade has come.",
         {200: "The major and the upgrade.", 503: _UNSEEN},
         MajorStatus,
-        admits=OWNER_OR_DEPUTY,
+        admits=OWNER_OR_DEPUTY | WITNESS,
     ),
     Endpoint(
         "POST",

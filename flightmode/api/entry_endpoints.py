@@ -6,7 +6,7 @@ from pydantic import BaseModel
 
 from flightmode.api.endpoint import Endpoint
 from flightmode.api.routes import entry
-from flightmode.api.server.auth import ENTRIES, OWNER_OR_DEPUTY
+from flightmode.api.server.auth import ENTRIES, OWNER_OR_DEPUTY, WITNESS
 from flightmode.model import entry_overview as paths
 from flightmode.model.entry import REPORT_PATH
 
@@ -33,7 +33,7 @@ ENTRY_ENDPOINTS: Final = (
         {200: "What this node knows. It does not need etcd.", **_NO_ENTRY},
         entry.EntryAnswer,
         live=True,
-        admits=OWNER_OR_DEPUTY,
+        admits=OWNER_OR_DEPUTY | WITNESS,
     ),
     Endpoint(
         "POST",
@@ -63,7 +63,7 @@ ENTRY_ENDPOINTS: Final = (
     _wish(
         paths.TRIAL_PATH,
         "try_dns",
-        "Make each node write a test record at the DNS provider, and read it back.",
+        "Make each database node write a test record at the DNS provider, and read it back.",
         entry.TrialBody,
     ),
 )

@@ -6,7 +6,7 @@ from pydantic import BaseModel
 
 from flightmode.api.endpoint import Endpoint
 from flightmode.api.routes import record, record_news
-from flightmode.api.server.auth import OWNER_OR_DEPUTY
+from flightmode.api.server.auth import OWNER, OWNER_OR_DEPUTY, WITNESS
 from flightmode.model import record as paths
 from flightmode.model.record_news import NEWS_PATH
 
@@ -32,7 +32,7 @@ def _read(path: str, summary: str, answer: type[BaseModel], *queries: tuple[str,
         None,
         queries,
         live=True,
-        admits=OWNER_OR_DEPUTY,
+        admits=OWNER_OR_DEPUTY | WITNESS,
     )
 
 
@@ -68,6 +68,7 @@ RECORD_ENDPOINTS: Final = (
         record_news.NewsAnswer,
         record_news.AskedBody,
         hears=True,
+        admits=OWNER | WITNESS,
     ),
     Endpoint(
         "POST",

@@ -4,7 +4,7 @@ from typing import Final
 
 from flightmode.api.endpoint import Endpoint
 from flightmode.api.routes import alerts, first_aid, planned_stop, proxy_reports, traffic
-from flightmode.api.server.auth import OWNER, OWNER_OR_DEPUTY, OWNER_OR_PROXY, PROXIES
+from flightmode.api.server.auth import OWNER, OWNER_OR_DEPUTY, OWNER_OR_PROXY, PROXIES, WITNESS
 from flightmode.model.customers import CAUSES_PATH, SITES_PATH
 from flightmode.model.first_aid import PATH as AID_PATH
 from flightmode.model.first_aid import REPORT_PATH as AID_REPORT_PATH
@@ -34,7 +34,7 @@ REPORT_ENDPOINTS: Final = (
         "The reports that proxies sent to this node about waiting or refused clients.",
         {200: "The reports. A proxy with no entry has reported no trouble."},
         proxy_reports.ClientsAnswer,
-        admits=OWNER_OR_PROXY,
+        admits=OWNER_OR_PROXY | WITNESS,
     ),
     Endpoint(
         "POST",
@@ -53,7 +53,7 @@ REPORT_ENDPOINTS: Final = (
         "The last report of each proxy: successes, errors by SQLSTATE, and waits.",
         {200: "The reports."},
         traffic.TrafficAnswer,
-        admits=OWNER_OR_PROXY,
+        admits=OWNER_OR_PROXY | WITNESS,
     ),
     Endpoint(
         "POST",
@@ -72,7 +72,7 @@ REPORT_ENDPOINTS: Final = (
         "For stewards: report whether the user's own websites answer.",
         _HEARD,
         body=traffic.SitesBody,
-        admits=OWNER,
+        admits=OWNER | WITNESS,
     ),
     Endpoint(
         "POST",
@@ -92,7 +92,7 @@ REPORT_ENDPOINTS: Final = (
         first_aid.AidAnswer,
         queries=(("acts", "With `no`, the answer leaves out `acts`."),),
         live=True,
-        admits=OWNER_OR_DEPUTY,
+        admits=OWNER_OR_DEPUTY | WITNESS,
     ),
     Endpoint(
         "POST",

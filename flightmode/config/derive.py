@@ -111,6 +111,11 @@ def record_endpoints(config: "Config") -> tuple[str, ...]:
     return (*(api_url(config, name) for name in names), *etcd_endpoints(config))
 
 
+def list_database_nodes(config: "Config") -> tuple[str, ...]:
+    """Return the names of all nodes but the witness."""
+    return tuple(name for name, each in config.nodes.items() if each.kind is NodeKind.DATABASE)
+
+
 def api_url(config: "Config", node: str) -> str:
     """Return the URL of the node's API."""
     return contacts_of(config)[node].url

@@ -9,6 +9,7 @@ from typing import Literal
 
 from pydantic import Field
 
+from flightmode.config.api import ApiSettings
 from flightmode.config.app import Application
 from flightmode.config.backup import Backup
 from flightmode.config.cache import CacheTable
@@ -326,8 +327,7 @@ class Secrets(Section):
 
     directory: Location = Field(
         default=Path("/etc/flightmode/secrets"),
-        description="Contains the files replication, rewind, monitor, app, api-token and "
-        "heartbeat.",
+        description="Contains the files replication, rewind, monitor, app and heartbeat.",
     )
 
 
@@ -374,6 +374,7 @@ class Config(Section):
     guards: Guards = Field(default_factory=Guards)
     tls: Tls = Field(default_factory=Tls)
     secrets: Secrets = Field(default_factory=Secrets)
+    api: ApiSettings = Field(default_factory=ApiSettings)
     paths: Paths = Field(default_factory=Paths)
     fence: Fence = Field(default_factory=Fence)
     backup: Backup = Field(default_factory=Backup)

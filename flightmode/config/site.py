@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from flightmode.config.schema import Config
 
 DNS_SECRET: Final = "dns"
-"""The credentials for the DNS provider.  Every node has them, because any may write."""
+"""The credentials for the DNS provider.  Each database node has them, because any may write."""
 CA_SECRET: Final = "entry-ca"
 """Roots that nodes trust besides the system's, for the ACME authority and for their probes."""
 CERTIFICATE_SECRET: Final = "entry-certificate"

@@ -27,6 +27,7 @@ from flightmode.notify.tokens import tokens_of
 from flightmode.pki import read_secret
 from flightmode.pki.admissions import Admission, read_admissions
 from flightmode.pki.files import private_text
+from flightmode.pki.passwords import HEARTBEAT_KEY
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.preflight.flight import Token
 from flightmode.preflight.flight_facts import Expected
@@ -178,7 +179,7 @@ def links_of(config: "Config", node: str, secrets_dir: Path) -> Callable[[str, s
     """
     people = {key: each.name or key for key, each in config.people.items()}
     try:
-        secret = read_secret(secrets_dir, "api-token")
+        secret = read_secret(secrets_dir, HEARTBEAT_KEY)
     except FileMissing:
         return lambda *_: ""
 

@@ -36,7 +36,7 @@ from flightmode.api.state.snapshot import Mirror, frame, next_frame
 from flightmode.api.state.steward_files import Beside
 from flightmode.config import Config, locations_of
 from flightmode.config.app import app_machines
-from flightmode.config.derive import Locations, api_url
+from flightmode.config.derive import api_url, list_database_nodes
 from flightmode.config.replay import uses_origins
 from flightmode.config.site import domain_of, entry_machines, site_of
 from flightmode.daemon.api_child import Setup
@@ -48,10 +48,11 @@ from flightmode.machine.processes import provisioned_wall_s
 from flightmode.model.contact import canonical
 from flightmode.model.deputy import name_of_deputy
 from flightmode.model.entry import is_covered, name_of_entry
-from flightmode.model.member import OPERATOR, NodeKind
+from flightmode.model.member import OPERATOR
 from flightmode.model.record import FILE as RECORD_FILE
 from flightmode.pki import read_secret, server_context
 from flightmode.pki.admissions import Admission, read_admissions
+from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.preflight.evidence import Expected
 from flightmode.recorder.reader import Reader
@@ -91,7 +92,7 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         places = locations_of(config, node)
         mirror = Mirror()
         store = open_store(config, node)
-        access = access_of(config, _token(places), places.secrets_dir)
+        access = access_of(config, _read_token(places.secrets_dir), places.secrets_dir)
         name = config.cluster.name
         beside = Beside(places.state_dir / "steward")
         processes = Processes(mirror.now_s, tuple(config.provision.apps))
@@ -156,10 +157,13 @@ def access_of(config: Config, token: str | None, secrets_dir: Path) -> Access:
     except (FileMissing, FileUnsafe) as failure:
         _log.error("no deputy is admitted", why=failure.message)
         admitted = dict.fromkeys(config.people, Admission(removed_wall_s=time.time()))
-    people = config.people.items()
+    people, databases = config.people.items(), list_database_nodes(config)
     return Access(
-        token,
-        names=frozenset((OPERATOR, *config.nodes)),
+        token if config.api.token else None,
+        names=frozenset((OPERATOR, *databases)),
+        witnesses=frozenset(config.nodes).difference(databases),
+        node_secret=_read_optional(secrets_dir, HEARTBEAT_KEY),
+        has_public_status=config.api.public_status,
         deputies=frozenset(name_of_deputy(key) for key, each in people if each.deputy),
         owner=next((each.name or key for key, each in people if not each.deputy), "the owner"),
         apps=frozenset(config.provision.apps),
@@ -203,10 +207,9 @@ def _list_provers(config: Config) -> tuple[str, ...]:
     """Return the nodes to which `proof_duty.list_needs` gives a need."""
     site = site_of(config)
     steers = site is not None and (site.ttl_s is not None or site.floating is not None)
-    if config.people or config.status_page.bucket or steers:
+    if config.people or config.status_page.bucket:
         return tuple(config.nodes)
-    databases = (name for name, each in config.nodes.items() if each.kind is NodeKind.DATABASE)
-    return () if config.backup.kind is None else tuple(databases)
+    return list_database_nodes(config) if steers or config.backup.kind is not None else ()
 
 
 async def _beat(
@@ -226,10 +229,14 @@ async def _beat(
                 await inbox.roster_changed.wait()
 
 
-def _token(places: Locations) -> str | None:
-    """Read the API's token.  Without the file, only certificates are accepted."""
+def _read_token(secrets_dir: Path) -> str | None:
+    return _read_optional(secrets_dir, API_TOKEN)
+
+
+def _read_optional(secrets_dir: Path, name: str) -> str | None:
+    """Read a secret.  Without the file, nothing that depends on it is accepted."""
     try:
-        return read_secret(places.secrets_dir, "api-token")
+        return read_secret(secrets_dir, name)
     except FileMissing:
         return None
 

@@ -17,6 +17,7 @@ from flightmode.model.member import NodeKind
 from flightmode.model.plural import counted
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki import SECRETS, check_certificate, read_secret
+from flightmode.pki.passwords import API_TOKEN
 from flightmode.postgres.conf import dry_run as trial
 from flightmode.postgres.system.bin_dir import find_bin_dir
 from flightmode.postgres.system.os_user import system_user
@@ -67,7 +68,8 @@ def passwords(place: ClusterDir, node: str) -> Iterator[Finding]:
     """Check that the secrets exist and are private."""
     directory = place.locations(node).secrets_dir
     withheld = withheld_from(place.config.nodes[node].kind)
-    needed, wrong = [name for name in SECRETS if name not in withheld], []
+    known = (*SECRETS, API_TOKEN) if place.config.api.asks_for_token else SECRETS
+    needed, wrong = [name for name in known if name not in withheld], []
     for name in needed:
         try:
             read_secret(directory, name)

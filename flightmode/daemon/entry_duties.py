@@ -11,6 +11,7 @@ import structlog
 from flightmode.acme.child import ChildAuthority
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
+from flightmode.config.derive import list_database_nodes
 from flightmode.config.site import CA_SECRET, domain_of, zone_of
 from flightmode.daemon.dns_provider import name_servers_of, provider_of, try_provider
 from flightmode.entry.overview import IDLE_READ_S
@@ -42,19 +43,22 @@ _log = structlog.get_logger("daemon")
 
 
 def entry_duties(config: "Config", site: Site, node: str, store: Store) -> tuple[Duty, ...]:
-    """Build the duties that this site needs."""
+    """Build the duties that this site needs.  The witness only probes."""
     secrets_dir, clock = locations_of(config, node).secrets_dir, SystemClock()
     clocks = Clocks(clock.now_s, clock.wall_s)
     shared = SharedState(EntryRecords(store, config.cluster.name), clocks)
     probe = HttpsProbe(site, partial(_roots, secrets_dir))
     prober = Prober(node, site, site.probed, probe, shared, clocks)
-    duties = [prober.duty()]
+    duties, databases = [prober.duty()], list_database_nodes(config)
+    if node not in databases:
+        # The other duties need a majority in etcd, and each majority has a database node.
+        return tuple(duties)
     if site.ttl_s is not None:
         provider, servers = provider_of(config, secrets_dir), partial(name_servers_of, config)
         duties.append(DnsWriter(node, site, provider, shared, clocks).duty(prober.is_urgent))
         zones = {each: zone_of(config, each) or each for each in site.domains}
         trial = DnsTrial(node, zones, site.ttl_s, provider, servers, shared, clocks)
-        trial.tries_addresses = node == min(config.nodes)
+        trial.tries_addresses = node == min(databases)
         duties.append(trial.duty())
     if site.floating is not None and not site.floating.is_anycast:
         hook = Program(site.floating, secrets_dir.parent / OWN_HOOK, secrets_dir / SECRET)

@@ -47,7 +47,8 @@ def build_proof_duty(config: "Config", node: str, store: Store) -> Duty:
 def list_needs(config: "Config", node: str, now_s: Callable[[], float]) -> Iterator[Need]:
     """Yield this node's needs."""
     secrets_dir = locations_of(config, node).secrets_dir
-    if config.backup.kind is not None and config.nodes[node].kind is NodeKind.DATABASE:
+    is_database = config.nodes[node].kind is NodeKind.DATABASE
+    if config.backup.kind is not None and is_database:
         yield Need("use the backup storage", EVERY_S, _build_storage_proof(config, node, now_s))
     # Two people may have one name, and would then share a proof.  Their keys differ.
     for key in config.people:
@@ -62,7 +63,7 @@ def list_needs(config: "Config", node: str, now_s: Callable[[], float]) -> Itera
         from flightmode.daemon.status_page_duty import prove_bucket
 
         yield Need("push the status page", PAGE_S, _ignore_context(prove_bucket, config, node))
-    if (site := site_of(config)) is not None:
+    if is_database and (site := site_of(config)) is not None:
         from flightmode.daemon.entry_duties import list_entry_needs
 
         yield from list_entry_needs(config, site, secrets_dir)

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from flightmode.alert.from_status import STOPPED, STOPS_CUSTOMERS
 from flightmode.alert.stretches import HOLDS_S, Got, Stretch, combined, seconds
+from flightmode.config.derive import list_database_nodes
 from flightmode.entry.overview import Change
 from flightmode.errors import FlightmodeError
 from flightmode.model.first_aid import Act
@@ -29,8 +30,10 @@ from flightmode.operations.local.node_addresses import Glance
 from flightmode.operations.local.progress import Report, ignore
 from flightmode.operations.people import addresses_of, broken_buttons
 from flightmode.operations.status import status_of
+from flightmode.pki.passwords import API_TOKEN
 from flightmode.pki.validity import ends_wall_s
 from flightmode.preflight.flight import Check, checks
+from flightmode.preflight.flight_api import advise_on_api
 from flightmode.preflight.flight_drills import DrillFacts
 from flightmode.preflight.flight_facts import ASKED, Answers, Expected, facts_from
 from flightmode.store import codec
@@ -48,7 +51,8 @@ async def preflight(
     """Run the GO/NO-GO checks.  Raises NodeUnreachable if no node answers."""
     async with by_operator(here, here.tls(None, None)) as cluster:
         # It may take minutes, so it comes first: the other answers must be fresh.
-        entry = await entry_facts(cluster, report) if here.config.entry.domains else None
+        writers = list_database_nodes(here.config)
+        entry = await entry_facts(cluster, writers, report) if here.config.entry.domains else None
         statuses, _ = await cluster.all("/status")
         status = codec.from_data(Status, best_status(statuses))
         alerts, backups, readings, history, limits = await asyncio.gather(
@@ -67,15 +71,17 @@ async def preflight(
         _of_apps(here),
         deputies,
         websites=tuple(config.websites),
-        has_heartbeat=_has_heartbeat(here),
+        has_heartbeat=_has_secret(here, HEARTBEAT_SECRET),
         broken_buttons=tuple((await broken_buttons(here, people)).values()),
     )
-    return checks(facts_from(answers, expected, time.time(), until_wall_s))
+    found = checks(facts_from(answers, expected, time.time(), until_wall_s))
+    has_token = config.api.asks_for_token or (config.api.token and _has_secret(here, API_TOKEN))
+    return (*found, *advise_on_api(has_token=has_token, is_public=config.api.public_status))
 
 
-def _has_heartbeat(here: ClusterDir) -> bool:
-    """Whether this machine has the heartbeat's address.  Not if its secrets can't be read."""
-    return os.path.exists(here.path.absolute().parent / "secrets" / HEARTBEAT_SECRET)
+def _has_secret(here: ClusterDir, name: str) -> bool:
+    """Whether this machine has that secret.  Not if its secrets can't be read."""
+    return os.path.exists(here.path.absolute().parent / "secrets" / name)
 
 
 def _of_apps(here: ClusterDir) -> dict[str, float]:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from flightmode.config import Config, parse
+from flightmode.config.api import OF_NEW_CLUSTERS
 from flightmode.config.reference import sample
 from flightmode.config.schema import NodeSettings
 from flightmode.errors import AlreadyThere, ConfigInvalid, PlaceUnusable, RequestWrong, typed
@@ -83,6 +84,7 @@ def make_cluster(
     major = found.get("postgres_major", postgres_major)
     given |= _settings(found, nodes, ssh)
     given |= {"cluster": {"name": name, "postgres_major": major}, "nodes": nodes}
+    given["api"] = dict(OF_NEW_CLUSTERS)
     config, edits = _begin(directory, given, description)
     _brought(directory, found)
     _issue(directory, config, renew=False)

@@ -8,8 +8,12 @@ from typing import Final
 from flightmode.errors import FileMissing
 from flightmode.pki.files import make_directory, private_text, write_private
 
-SECRETS: Final = ("replication", "rewind", "monitor", "app", "api-token", "heartbeat")
-"""The files of the secrets directory, the same on all nodes."""
+HEARTBEAT_KEY: Final = "heartbeat"
+"""The only secret that the witness shares with the database nodes."""
+SECRETS: Final = ("replication", "rewind", "monitor", "app", HEARTBEAT_KEY)
+"""The files of the secrets directory that every cluster has."""
+API_TOKEN: Final = "api-token"
+"""It has the owner's rights at the API.  A cluster may be without it."""
 
 BOTH: Final = ".both"
 """The suffix of the file with a role's old and new password, during a change.  It is empty

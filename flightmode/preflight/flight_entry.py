@@ -36,7 +36,7 @@ class EntryFacts:
 
 
 def entry_checks(facts: EntryFacts, nodes: Sequence[str], until_wall_s: float) -> list[Check]:
-    """Return the lines `entry`, `dns` and `https`."""
+    """Return the lines `entry`, `dns` and `https`.  `nodes` are the database nodes."""
     seen = facts.seen
     if seen is None or not knows_records(seen):
         why = facts.problem if seen is None else "no node can read its records from etcd"
@@ -104,7 +104,7 @@ def _judge_failover(trial: FailoverTrial) -> Check:
 
 
 def _trial(node: str, trial: Trial | None) -> Check:
-    """Judge one node's test.  Any node may have to change the records, so each one counts."""
+    """Judge one node's test.  Any database node may have to change the records."""
     if trial is None:
         text = f"{node} has not answered the request to write a test record"
         return Check("dns", False, text, "systemctl status flightmode-steward")

@@ -97,7 +97,7 @@ def facts_from(
         customers=status.customers,
         born_wall_s=born_s,
         limits=limit_checks(answers.limits, list(ends), wall_s, until_wall_s, born_s),
-        entry=entry_checks(answers.entry, list(ends), until_wall_s) if answers.entry else (),
+        entry=entry_checks(answers.entry, databases, until_wall_s) if answers.entry else (),
         drills=tuple(drill_checks(answers.drills, wall_s, has_entry=answers.entry is not None)),
         backups=None if answers.backups is None else _backups(answers.backups),
         readings={} if found is None else fresh_readings(found["nodes"], wall_s),

@@ -24,7 +24,7 @@ from flightmode.pki import (
 )
 from flightmode.pki.admissions import ADMISSIONS, read_admissions
 from flightmode.pki.files import APPS, CLIENTS
-from flightmode.pki.passwords import read_secret
+from flightmode.pki.passwords import API_TOKEN, read_secret
 from flightmode.pki.renewal_hint import renewable
 from flightmode.provision.app_environment import environment_of
 from flightmode.provision.cache_bundle import (
@@ -76,15 +76,16 @@ def _node(config: Config, toml: Path, name: str) -> Bundle:
         f"secrets/{path.name}": path.read_bytes()
         for path in sorted((mine / "secrets").glob("*"))
         # The operator edits these in secrets/, so a node's copy may be outdated.
-        if path.name not in (*OF_THE_ENTRY, CERTIFICATE_SECRET)
+        if path.name not in (*OF_THE_ENTRY, CERTIFICATE_SECRET, API_TOKEN)
     }
     if config.nodes[name].kind is NodeKind.DATABASE:
         # `init` gave this node no passwords if flightmode.toml named it as the witness then.
         shared = (home / "secrets" / each for each in SECRETS if f"secrets/{each}" not in files)
         files |= {f"secrets/{path.name}": path.read_bytes() for path in shared if path.exists()}
         files |= _of_backups(config, home / "secrets") | _of_clients(home, files["tls/ca.crt"])
-        files |= files_of_logins(config, home)
-    files |= _of_alerts(config, home / "secrets") | secrets_of_nodes(config, home)
+        files |= files_of_logins(config, home) | _read_token(config, home / "secrets")
+    files |= _of_alerts(config, home / "secrets")
+    files |= secrets_of_nodes(config, home, config.nodes[name].kind)
     files |= cache_secrets(config, home, config.nodes[name].kind)
     files |= _of_status_page(config, home / "secrets")
     return Bundle(
@@ -92,6 +93,15 @@ def _node(config: Config, toml: Path, name: str) -> Bundle:
         frozenset(app for app in config.provision.apps if applications.reaches_etcd(home, app)),
         applications.retired(home),
     )
+
+
+def _read_token(config: Config, secrets: Path) -> dict[str, bytes]:
+    """Return the API's token, if the cluster has one.  It is only created on request."""
+    if config.api.asks_for_token:
+        make_secrets(secrets, (API_TOKEN,))
+    if not (config.api.token and (secrets / API_TOKEN).exists()):
+        return {}
+    return {f"secrets/{API_TOKEN}": (secrets / API_TOKEN).read_bytes()}
 
 
 def _of_clients(home: Path, ours: bytes) -> dict[str, bytes]:

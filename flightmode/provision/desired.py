@@ -20,7 +20,7 @@ from flightmode.model.named_file import NamedFile
 from flightmode.model.staging_site import StagingSite
 from flightmode.pki.files import APPS, CLIENTS
 from flightmode.pki.password_changes import CHANGES
-from flightmode.pki.passwords import BOTH
+from flightmode.pki.passwords import API_TOKEN, BOTH
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision import entry_judge, entry_units
 from flightmode.provision.entry_units import CONTROLLER, HAPROXY
@@ -400,10 +400,11 @@ def _mode(path: str, own: Owned) -> Owned:
 
 
 def outdated(host: Wanted) -> tuple[str, ...]:
-    """The entry's optional files that this host must not have."""
+    """The optional files that this host must not have."""
     optional = (entry_settings.PAGE, entry_settings.CERTIFICATE, OWN_HOOK, SECRET)
     paths = [f"{entry_settings.DIRECTORY}/{name}" for name in optional if host.has_entry]
-    paths += [f"{ETC}/secrets/{name}" for name in OF_THE_ENTRY]
+    paths += [f"{ETC}/secrets/{name}" for name in (*OF_THE_ENTRY, API_TOKEN)]
+    paths.append(f"{ETC}/{OWN_HOOK}")
     kept = {file.path for file in host.files}
     return tuple(path for path in paths if path not in kept)
 

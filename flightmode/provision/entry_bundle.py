@@ -23,6 +23,7 @@ from flightmode.errors import (
     typed,
 )
 from flightmode.model.entry_settings import CERTIFICATE, PAGE, PAGE_BYTES
+from flightmode.model.member import NodeKind
 from flightmode.model.text_file import decoded
 from flightmode.pki import Authority, applications, private_text
 from flightmode.pki.entries import issue_entry
@@ -70,8 +71,10 @@ def files_of_entry(config: Config, home: Path, machine: str) -> dict[str, bytes]
     return files | {f"tls/{path.name}": path.read_bytes() for path in sorted(tls.glob("[!.]*"))}
 
 
-def secrets_of_nodes(config: Config, home: Path) -> dict[str, bytes]:
-    """Return the entry's secrets that every node gets.  Raises EntryFileWrong, FileUnsafe."""
+def secrets_of_nodes(config: Config, home: Path, kind: NodeKind) -> dict[str, bytes]:
+    """Return the entry's files that such a node gets.  Raises EntryFileWrong, FileUnsafe."""
+    if kind is NodeKind.WITNESS:
+        return _gather_trust(config, home)
     hook = hook_files(config, home, of_entry=False)
     return {**dns_credentials(config, home), **_gather_trust(config, home), **hook}
 

@@ -156,6 +156,8 @@ class Facts:
     """The last change of a password that the host has got.  Empty if there was none."""
     predates_replay: bool = False
     """Whether the installed release refuses the key `proxy.replay`."""
+    predates_access: bool = False
+    """Whether the installed release refuses the table `[api]`."""
     above_data: Above = Above.THEIRS
     forwards: bool = True
     """Whether its sshd allows port forwarding."""
@@ -263,8 +265,7 @@ done
 {host_firewall.script(wanted)}
 {_UNIVERSE}
 {REBOOT_SCRIPT}
-[ ! -e {CURRENT} ] || grep -qs ReplayMode {_PROXY_KEYS} || echo unreplayed
-[ ! -e {CURRENT} ] || ls {_EXTENSIONS} >/dev/null 2>&1 || echo unextended
+{_UNKNOWN_KEYS}
 ! nft list table inet flightmode_firewall >/dev/null 2>&1 || echo firewall
 [ ! -s {AUTHORITY} ] || echo "authority $(base64 -w 0 {AUTHORITY})"
 echo "password $({LAST_CHANGE})"
@@ -273,7 +274,12 @@ echo "end"
 
 
 _PROXY_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/proxy.py"
+_API_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/api.py"
 _EXTENSIONS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/extensions.py"
+_UNKNOWN_KEYS = f"""\
+[ ! -e {CURRENT} ] || grep -qs ReplayMode {_PROXY_KEYS} || echo unreplayed
+[ ! -e {CURRENT} ] || ls {_EXTENSIONS} >/dev/null 2>&1 || echo unextended
+[ ! -e {CURRENT} ] || ls {_API_KEYS} >/dev/null 2>&1 || echo unguarded"""
 
 
 def _paths(wanted: Wanted) -> Iterable[str]:
@@ -374,8 +380,7 @@ def read(answer: str) -> Facts | None:
     lines = [line.strip() for line in answer.splitlines() if line.strip()]
     if not lines or lines[-1] != "end":
         return None
-    found = _by_kind(lines)
-    rows = partial(_rows, found)
+    rows = partial(_rows, found := _by_kind(lines))
 
     def one(kind: str, default: str) -> str:
         return next((word for (word, _) in rows(kind, 2)), "") or default
@@ -418,6 +423,7 @@ def read(answer: str) -> Facts | None:
         authority=_decoded(one("authority", "")),
         password_change="".join(found.get("password", [])),
         predates_replay="unreplayed" in found,
+        predates_access="unguarded" in found,
         above_data=Above(one("above", Above.THEIRS)),
         forwards="forwards" not in found,
         firewall="firewall" in found,

@@ -11,7 +11,7 @@ from flightmode.pki.files import make_directory
 from flightmode.pki.passwords import BOTH
 from flightmode.provision.secret_list import ALL_SECRETS, Holder, find_secret
 
-_OF_THE_DATA: Final = tuple(
+_NOT_FOR_A_WITNESS: Final = tuple(
     name
     for each in ALL_SECRETS
     if Holder.DATABASE in each.holders and Holder.WITNESS not in each.holders
@@ -19,12 +19,12 @@ _OF_THE_DATA: Final = tuple(
     if "*" not in name and not name.endswith(BOTH)
 )
 OF_THE_ENTRY: Final = (DNS_SECRET, CA_SECRET, floating.SECRET)
-"""Every node gets these if [entry] uses them, because any node may do its work."""
+"""Nodes have these only while [entry] uses them."""
 
 
 def withheld_from(kind: NodeKind) -> tuple[str, ...]:
-    """The secrets that such a node must not have.  A witness gets none that opens the data."""
-    return _OF_THE_DATA if kind is NodeKind.WITNESS else ()
+    """The secrets that such a node must not have.  `secret_list.py` names their holders."""
+    return _NOT_FOR_A_WITNESS if kind is NodeKind.WITNESS else ()
 
 
 def share_secrets(home: Path, name: str, kind: NodeKind) -> None:

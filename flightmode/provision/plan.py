@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from shlex import join, quote
 
 from flightmode.config import Config
+from flightmode.config.api import list_access_settings
 from flightmode.config.derive import parameters_of
 from flightmode.model import cache, nginx
 from flightmode.model.app import STAGING
@@ -138,6 +139,9 @@ def _list_unknown_settings(config: Config, facts: Facts, release: str) -> tuple[
     names_extensions = "extensions" in config.postgres.model_fields_set
     if names_extensions and facts.predates_extensions and facts.release == release:
         unfit += ("runs a release that knows no postgres.extensions: run `flightmode upgrade`",)
+    guards = list_access_settings(config)
+    if guards and facts.predates_access and facts.release == release:
+        unfit += (f"runs a release that knows no {', '.join(guards)}: run `flightmode upgrade`",)
     newer = list_newer_settings(config)
     if newer and facts.app.predates_staging_site and facts.release == release != "":
         unfit += (f"runs a release that knows no {', '.join(newer)}: run `flightmode upgrade`",)
@@ -258,7 +262,7 @@ def _needs_release(step: Step, facts: Facts, release: str) -> bool:
 
 def _unwanted(wanted: Wanted, facts: Facts) -> list[Step]:
     """Remove files only after the release is installed: an older `check` asks for them."""
-    there = [path for path in (*wanted.unwanted, *outdated(wanted)) if path in facts.held]
+    there = [e for e in dict.fromkeys((*wanted.unwanted, *outdated(wanted))) if e in facts.held]
     return [Step(f"remove {_listed(there)}", join(["rm", "-f", *there]))] if there else []
 
 

@@ -14,14 +14,13 @@ from flightmode.config.site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET
 from flightmode.model import cache, floating, staging_site, status_page
 from flightmode.notify.addresses import HEARTBEAT_SECRET, people_secret
 from flightmode.pki.admissions import ADMISSIONS
+from flightmode.pki.metrics_token import METRICS_TOKEN
 from flightmode.pki.password_changes import CHANGES
-from flightmode.pki.passwords import BOTH
+from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.postgres.system.password_files import OWN
 from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, SSH_KEY
 
-API_TOKEN: Final = "api-token"
-HEARTBEAT_KEY: Final = "heartbeat"
 NOT_SECRET: Final = (ADMISSIONS, CHANGES, CA_SECRET)
 """These files lie among the secrets, and open nothing."""
 
@@ -86,7 +85,7 @@ ALL_SECRETS: Final = (
     Secret(
         "a node's certificates",
         _NODES,
-        "on a database node: etcd, and every request of the API",
+        "etcd. A database node's opens every request of the API, and the witness's no order",
         paths=("nodes/**/*.key",),
     ),
     Secret(
@@ -114,12 +113,24 @@ ALL_SECRETS: Final = (
         "a copy of all data, from a node's address",
         names=tuple(OWN.values()),
     ),
-    Secret("the API's token", _NODES, "every request of the API", names=(API_TOKEN,)),
+    Secret(
+        "the API's token, with `api.token`",
+        _DATABASES,
+        "every request of the API",
+        names=(API_TOKEN,),
+    ),
     Secret(
         "the heartbeat key",
         _NODES,
-        "forged heartbeats and promises between nodes",
+        "forged heartbeats and promises between nodes, the links in alerts, and `/metrics`",
         names=(HEARTBEAT_KEY,),
+    ),
+    Secret(
+        "the metrics token",
+        _YOU,
+        "`/metrics`, for your Prometheus",
+        paths=(f"operator/{METRICS_TOKEN}",),
+        by_hand="It changes with the heartbeat key. Run `flightmode monitoring scrape` again",
     ),
     Secret(
         "an adopted server's environment",
@@ -168,14 +179,14 @@ ALL_SECRETS: Final = (
     ),
     Secret(
         "the DNS credentials",
-        _NODES,
+        _DATABASES,
         "your site's DNS records, and so certificates for it",
         names=(DNS_SECRET,),
         by_hand=f"Make new ones at the provider, save them, {_PROVISION}. Then revoke the old ones",
     ),
     Secret(
         "the floating address's token",
-        (*_NODES, Holder.ENTRY),
+        (*_DATABASES, Holder.ENTRY),
         "all that your provider lets the token do",
         names=(floating.SECRET,),
         by_hand=f"Make a new one at the provider, save it, {_PROVISION}. Then revoke the old one",

@@ -78,7 +78,7 @@ def everything_runs_the_new_release(me: Founder, old: str) -> None:
     assert running == {name: {(each, new) for each in PROGRAMS[name]} for name in MACHINES}
     until_blocking(lambda: not_current(me), "every process is current", equals=set())
     assert not applications.reaches_etcd(me.home, APP)
-    assert me.hosts.ssh("wit", "ls /etc/flightmode/secrets").split() == ["api-token", "heartbeat"]
+    assert me.hosts.ssh("wit", "ls /etc/flightmode/secrets").split() == ["heartbeat"]
 
 
 def the_proxies_have_their_origins(me: Founder) -> None:

@@ -16,10 +16,12 @@ def reference() -> str:
         "# The API of a node",
         "<!-- Made by `python -m tests.house.reference`; not edited by hand. -->",
         "Each node answers at `https://HOST:8008` (`api_port`), with a certificate from the "
-        "cluster's own CA. Most GET endpoints need no client certificate. Without one, warnings "
-        "are only counted, because they may name roles and databases. For the other endpoints, the "
-        "403 names the callers that they admit. A certificate counts only while flightmode.toml "
-        "lists its machine or its deputy. The token is in the secrets directory: send it as "
+        'cluster\'s own CA. A stranger gets only `{"ok": …}` from `/primary`, `/replica` and '
+        "`/health`. With `api.public_status`, the status is open too, but warnings are only "
+        "counted, because they may name roles and databases. An endpoint's "
+        "403 names the callers that it admits. A certificate counts only while flightmode.toml "
+        "lists its machine or its deputy. With `api.token`, the database nodes accept the "
+        "token in `secrets/api-token`: send it as "
         "`Authorization: Bearer …`. `/acknowledge/{link}` needs only its link. A request must "
         "arrive within 5 seconds. With a "
         "certificate, the body must be sent as `Content-Type: application/json`, and cross-site "

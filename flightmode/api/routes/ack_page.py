@@ -26,12 +26,12 @@ _BUTTON = '<form method="post"><button>I\'m on it</button></form>'
 class Linked:
     """Handles the signed links.
 
-    `secret` is the stewards' signing key, or None if they send no links.
+    `secrets` are the keys with which stewards sign.
     """
 
     face: AgentFace
     sources: Sources
-    secret: str | None
+    secrets: tuple[str, ...]
     people: Mapping[str, float]
     """Each person's display name, and the time before which their links are void."""
 
@@ -59,7 +59,8 @@ class Linked:
     async def _alert(self, request: Request) -> tuple[Alert, str] | None:
         """Return the link's alarm and its person, or None if the link is invalid or outdated."""
         given = request.path_params["link"]
-        link = None if self.secret is None else opened(self.secret, given, self.face.wall_s())
+        tries = (opened(each, given, self.face.wall_s()) for each in self.secrets)
+        link = next(filter(None, tries), None)
         if link is None or link.until_wall_s - LASTS_S < self.people.get(link.who, math.inf):
             return None
         book = await self.sources.book()

@@ -17,6 +17,7 @@ from flightmode.errors import NotAllowed, RequestWrong
 from flightmode.model.deeds import BY_TOKEN
 from flightmode.model.deputy import person_of
 from flightmode.model.member import OPERATOR
+from flightmode.pki.metrics_token import derive_metrics_token
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -26,11 +27,13 @@ class Kind(StrEnum):
     """A kind of caller.  Its value is the credential, as the API's reference names it."""
 
     OPERATOR = "the operator's certificate"
-    NODE = "a node's certificate"
+    NODE = "a database node's certificate"
+    WITNESS = "the witness's certificate"
     PROXY = "an application machine's certificate"
     ENTRY = "a web entry's certificate"
     DEPUTY = "a deputy's certificate"
     TOKEN = "the token"
+    METRICS = "the metrics token"
     ANYBODY = "nothing"
 
 
@@ -38,11 +41,13 @@ ANYBODY: Final = frozenset(Kind)
 OWNER: Final = frozenset((Kind.OPERATOR, Kind.NODE, Kind.TOKEN))
 OWNER_OR_DEPUTY: Final = OWNER | {Kind.DEPUTY}
 OWNER_OR_PROXY: Final = OWNER | {Kind.PROXY}
-KNOWN: Final = ANYBODY - {Kind.ANYBODY, Kind.ENTRY}
+WITNESS: Final = frozenset((Kind.WITNESS,))
+"""It reads what its steward and its web page need, and may ask for no change."""
+KNOWN: Final = ANYBODY - {Kind.ANYBODY, Kind.ENTRY, Kind.METRICS}
 """An entry faces the internet, so it may read no more than a stranger."""
 ENTRIES: Final = frozenset((Kind.ENTRY,))
 PROXIES: Final = OWNER_OR_PROXY - {Kind.TOKEN}
-"""A proxy may also run with a node's or the operator's certificate."""
+"""A proxy may also run with a database node's or the operator's certificate."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +66,7 @@ class Access:
     token: str | None
     """From the secrets directory; None: certificates only."""
     names: frozenset[str]
-    """The certificate names of the nodes and the operator."""
+    """The certificate names of the database nodes and the operator."""
     deputies: frozenset[str] = frozenset()
     """The certificate names of deputies."""
     owner: str = "the owner"
@@ -77,6 +82,17 @@ class Access:
     """Each person's display name, and the Unix time before which their signed links are void."""
     entries: frozenset[str] = frozenset()
     """The certificate names of the web entries."""
+    witnesses: frozenset[str] = frozenset()
+    """The certificate name of the witness, if the cluster has one."""
+    node_secret: str | None = field(default=None, repr=False)
+    """The secret that all nodes share.  It signs links, and gives the metrics token."""
+    has_public_status: bool = True
+    """False: strangers only get what a load balancer needs."""
+
+    @property
+    def link_secrets(self) -> tuple[str, ...]:
+        """What may have signed a link.  The steward of an older release signs with the token."""
+        return tuple(each for each in (self.node_secret, self.token) if each is not None)
 
     def kind_of(self, name: str | None, fingerprint: str | None) -> Kind:
         """Classify a certificate that the TLS layer has verified against the cluster's CAs."""
@@ -86,6 +102,8 @@ class Access:
             return Kind.ANYBODY
         if name in self.deputies:
             return Kind.DEPUTY
+        if name in self.witnesses:
+            return Kind.WITNESS
         if name in self.names:
             return Kind.OPERATOR if name == OPERATOR else Kind.NODE
         if name in self.apps:
@@ -104,7 +122,8 @@ class Access:
         callers = tuple(self._callers(request))
         caller = next((each for each in callers if each.kind in kinds), None)
         if caller is None:
-            raise _refusal(callers[0], _certificate(request)[0], kinds)
+            offered = kinds if self.token is not None else kinds - {Kind.TOKEN}
+            raise _refusal(callers[0], _certificate(request)[0], offered)
         if changes and caller.kind is not Kind.TOKEN:
             _is_no_page_s(request)
         request.state.caller = caller
@@ -115,16 +134,18 @@ class Access:
         kind = self.kind_of(name, fingerprint)
         if kind is not Kind.ANYBODY:
             yield Caller(kind, str(name))
-        if self._knows_token(request.headers.get("authorization", "")):
+        if self.token is not None and _has_bearer(request, self.token):
             host = request.client.host if request.client else "somewhere"
             yield Caller(Kind.TOKEN, f"{BY_TOKEN}{host}")
+        if self.node_secret and _has_bearer(request, derive_metrics_token(self.node_secret)):
+            yield Caller(Kind.METRICS, "")
         yield Caller(Kind.ANYBODY, "")
 
-    def _knows_token(self, header: str) -> bool:
-        scheme, _, given = header.partition(" ")
-        if self.token is None or scheme.lower() != "bearer":
-            return False
-        return hmac.compare_digest(given.strip().encode(), self.token.encode())
+
+def _has_bearer(request: "Request", token: str) -> bool:
+    scheme, _, given = request.headers.get("authorization", "").partition(" ")
+    is_same = hmac.compare_digest(given.strip().encode(), token.encode())
+    return is_same and scheme.lower() == "bearer"
 
 
 def caller_of(request: "Request") -> Caller:
@@ -150,7 +171,7 @@ def _refusal(caller: Caller, shown: str | None, kinds: frozenset[Kind]) -> NotAl
     if shown is None:
         return NotAllowed(f"this needs {needs(kinds)}")
     text = f"this needs {needs(kinds)}; the certificate presented belongs to {shown}"
-    if caller.kind is not Kind.ANYBODY:
+    if caller.kind not in (Kind.ANYBODY, Kind.METRICS):
         return NotAllowed(text)
     if person_of(shown) is not None:
         return NotAllowed(f"this file of {shown} is not admitted: ask the owner for a new one")

@@ -40,7 +40,7 @@ def preflight(
 
     Each line shows the result of a check. NO-GO: it must be fixed, and the line says what to type.
     WAIT: it is not known yet, and the line says by when it will be.
-    With a DNS provider, each node writes and removes a test record. That can take minutes.
+    With a DNS provider, each database node writes and removes a test record. That can take minutes.
     Exit status: 0 GO; 1 NO-GO or WAIT; 69 no node answers.
     """
     here, until_s = place(config), ahead(until)

@@ -18,7 +18,7 @@ from flightmode.model.app import HOME
 from flightmode.model.plural import counted
 from flightmode.operations.app.archive import write_archive
 from flightmode.operations.app.frontend import build_frontend
-from flightmode.pki.passwords import BOTH, SECRETS
+from flightmode.pki.passwords import API_TOKEN, BOTH, SECRETS
 from flightmode.project.build_plan import BuildPlan, is_plain, plan_build
 from flightmode.project.files import Project
 from flightmode.project.locks import LOCK_FILES
@@ -37,6 +37,7 @@ _OF_A_CLUSTER: Final = (
         f"secrets/{name}"
         for name in (
             *SECRETS,
+            API_TOKEN,
             f"app{BOTH}",
             f"{OWNER_SECRET}*",
             cache.SECRET,

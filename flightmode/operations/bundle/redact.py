@@ -40,7 +40,7 @@ _PATTERNS: Final = tuple(
             rf'"? ?[=:] ?"(?![,}}\]])({_IN_STRING}+)"'
             rf'|(?:\\+")? ?[=:]? ?\\+"([^"\n]*?)\\+"'
             rf"|'? ?[=:]? ?'((?:[^'\"\n]|'')+)'"
-            rf"|(?: ?= ?|: )({_WORD}+))",
+            rf"|(?: ?= ?|: )(?!(?:true|false)(?!{_WORD}))({_WORD}+))",
         ),
         ("named values", rf"--[\w-]*(?:password|secret|token|key) ({_WORD}+)"),
         ("named values", rf"(?:requirepass|masterauth|auth-pass {_WORD}+) ({_WORD}+)"),

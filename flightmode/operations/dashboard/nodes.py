@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -69,13 +69,17 @@ class Nodes:
     patience_s: float = 1.0
     """After this time without an answer, a GET also goes to the next node."""
     answer_s: float = 15.0
+    witnesses: Collection[str] = ()
+    """They may not read the primary's statements, so they are not asked for the queries."""
 
     async def get(self, request: Forwarded) -> Reply:
         """Return the first good answer, or else a node's refusal.  Raises NodeUnreachable.
 
         A 404 is no good answer, because a node of an older release lacks the page.
         """
-        waiting, refusals, silent = list(self.order), list[Reply](), list[str]()
+        unfit = self.witnesses if request.target.startswith("/dashboard/queries") else ()
+        waiting = [each for each in self.order if each not in unfit]
+        refusals, silent = list[Reply](), list[str]()
         running: dict[asyncio.Task[Reply], str] = {}
         try:
             while waiting or running:

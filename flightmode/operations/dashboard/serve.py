@@ -15,6 +15,7 @@ from typing import Final
 
 import uvicorn
 
+from flightmode.config.derive import list_database_nodes
 from flightmode.errors import FlightmodeError, NodeTooOld, NotAllowed, PortTaken, WrongAnswer
 from flightmode.operations.clients.api import Cluster
 from flightmode.operations.clients.requests import by_operator, context_of
@@ -41,7 +42,8 @@ async def serve(
     Port 0 is any free one.  Raises PortTaken, and what `check_page` and `context_of` raise.
     """
     connections = Connections(here.contacts, context_of(here, tls))
-    nodes = Nodes(list(here.contacts), connections.send)
+    witnesses = set(here.contacts).difference(list_database_nodes(here.config))
+    nodes = Nodes(list(here.contacts), connections.send, witnesses=witnesses)
     with contextlib.closing(connections), listening(port) as listener:
         await check_page(nodes)
         session = Session(listener.getsockname()[1], time.time)

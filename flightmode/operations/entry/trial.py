@@ -1,7 +1,7 @@
-"""Collects what `preflight` needs of the web entry.  Each node writes a test record for that."""
+"""Collects what `preflight` needs of the web entry.  The database nodes write test records."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from flightmode.entry.drain import Wait, has_arrived
@@ -19,8 +19,8 @@ SILENT_S: Final = 15.0
 """The time for a node whose steward shows no sign of life."""
 
 
-async def entry_facts(cluster: Cluster, report: Report) -> EntryFacts:
-    """Have the DNS provider tested, if there is one.  A failure is part of the facts."""
+async def entry_facts(cluster: Cluster, writers: Collection[str], report: Report) -> EntryFacts:
+    """Have these nodes test the DNS provider, if there is one.  A failure is part of the facts."""
     seen = None
     try:
         seen = await overview(cluster)
@@ -36,7 +36,7 @@ async def entry_facts(cluster: Cluster, report: Report) -> EntryFacts:
             # Somebody else's later test replaces this one, and is as good.
             ids.add(now.wishes.trial)
         is_early = time.monotonic() - began_s < SILENT_S
-        due = set(cluster.nodes if is_early else (each.node for each in now.probes))
+        due = set(writers) if is_early else {each.node for each in now.probes} & set(writers)
         left = sorted(due - {each.node for each in now.trials if each.id in ids})
         if left:
             return [Wait("trial", "", f"the DNS test record of {', '.join(left)}")]

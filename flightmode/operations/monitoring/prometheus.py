@@ -4,8 +4,12 @@ import json
 import os
 from pathlib import Path
 
+from flightmode.errors import PlaceUnusable, typed
 from flightmode.model.contact import bracketed
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.pki.files import write_private
+from flightmode.pki.metrics_token import METRICS_TOKEN, derive_metrics_token
+from flightmode.pki.passwords import HEARTBEAT_KEY, read_secret
 
 
 def rules() -> str:
@@ -13,8 +17,25 @@ def rules() -> str:
     return Path(__file__).with_name("rules.yml").read_text(encoding="utf-8")
 
 
+def _save_metrics_token(here: ClusterDir, tls_dir: Path) -> Path:
+    """Write the metrics token to a file in `tls_dir`.  Raises FlightmodeError."""
+    secrets_dir = here.path.absolute().parent / "secrets"
+    if not secrets_dir.exists():
+        secrets_dir = here.locations(min(here.config.nodes)).secrets_dir
+    path, token = (
+        tls_dir / METRICS_TOKEN,
+        derive_metrics_token(read_secret(secrets_dir, HEARTBEAT_KEY)),
+    )
+    try:
+        write_private(path, f"{token}\n")
+    except OSError as wrong:
+        text = f"can't write {path}: {wrong.strerror}"
+        raise PlaceUnusable(text, hint=f"ls -ld {typed(tls_dir)}") from None
+    return path
+
+
 def scrape_jobs(here: ClusterDir, tls_dir: Path) -> str:
-    """Return the `scrape_configs` of prometheus.yml."""
+    """Return the `scrape_configs` of prometheus.yml, and write the token's file if they need it."""
     cluster, port = here.config.cluster.name, here.config.proxy.metrics_port
     lines = [
         "scrape_configs:",
@@ -24,8 +45,15 @@ def scrape_jobs(here: ClusterDir, tls_dir: Path) -> str:
         "    tls_config:",
         "      # Copy this file to where Prometheus can read it. It is no secret.",
         f"      ca_file: {json.dumps(os.path.abspath(tls_dir / 'ca.crt'))}",
-        "    static_configs:",
     ]
+    if not here.config.api.public_status:
+        path = os.path.abspath(_save_metrics_token(here, tls_dir))
+        lines += [
+            "    authorization:",
+            "      # Copy this file too, and let only Prometheus read it. It opens only /metrics.",
+            f"      credentials_file: {json.dumps(path)}",
+        ]
+    lines.append("    static_configs:")
     for name, each in here.contacts.items():
         lines += _target(f"{bracketed(each.host)}:{each.port}", cluster=cluster, instance=name)
     if port is not None:

@@ -12,6 +12,7 @@ from typing import Any, Final
 import tomlkit
 
 from flightmode.config import Config
+from flightmode.config.api import OF_NEW_CLUSTERS
 from flightmode.config.schema import Parameter
 from flightmode.errors import RequestWrong
 from flightmode.model.member import NodeKind
@@ -32,7 +33,7 @@ KEPT: Final[Mapping[str, tuple[str, ...]]] = {
 }
 """The keys that the copy takes from production.  They describe machines, and reach nothing."""
 
-REPLACED: Final = frozenset({"cluster.name", "nodes", "postgres.parameters"})
+REPLACED: Final = frozenset({"cluster.name", "nodes", "postgres.parameters", "api"})
 """The copy has its own."""
 
 LEFT_OUT: Final = frozenset(
@@ -127,7 +128,7 @@ def _settings(production: Config, name: str, hosts: Sequence[str]) -> dict[str, 
     }
     found["cluster"]["name"] = name
     found["postgres"]["parameters"] = _parameters(production.postgres.parameters)
-    return found | {"nodes": _nodes(production, hosts)}
+    return found | {"api": dict(OF_NEW_CLUSTERS), "nodes": _nodes(production, hosts)}
 
 
 def _nodes(production: Config, hosts: Sequence[str]) -> dict[str, dict[str, str]]:

@@ -1,4 +1,4 @@
-"""The duty `dns-trial`: on request, each node proves that it can change the DNS records.
+"""The duty `dns-trial`: on request, each database node proves that it can change DNS.
 
 It writes a TXT record of its own, waits until each authoritative server has it, and removes it.
 One node also adds two addresses at a test name, and removes one, as a failover does.

@@ -213,9 +213,10 @@ def test_the_last_probes_of_a_silent_node_show_their_age(
     assert "passes from ams (30 s ago), fra, wit" in capsys.readouterr().out
 
 
-def test_preflight_waits_for_each_node_s_test_record(world: World) -> None:
+def test_preflight_waits_for_each_database_node_s_test_record(world: World) -> None:
     ran = world.types("preflight")
-    for node in NODES:
+    assert "test record of wit" not in ran.out
+    for node in ("ams", "fra"):
         assert f"GO     dns           the test record of {node} reached ns1 after 1.5 s" in ran.out
     assert "where do your uploads go?" in ran.out
     world.lacks = "route"

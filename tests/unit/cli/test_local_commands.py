@@ -54,13 +54,13 @@ def test_init_gives_each_node_what_it_needs_and_no_more(made: Path) -> None:
 
 def test_every_secret_that_init_makes_is_private(made: Path) -> None:
     keys = [*made.rglob("*.key"), *made.rglob("secrets/*")]
-    assert len(keys) == 6 + 3 * 6 + 2, "the witness has only two of the six secrets"
+    assert len(keys) == 6 + 3 * 5 + 1, "the witness has only one of the five secrets"
     assert {stat.S_IMODE(path.stat().st_mode) for path in keys} == {0o600}
     assert stat.S_IMODE(made.stat().st_mode) == 0o700
 
 
 def test_all_nodes_have_the_same_passwords(made: Path) -> None:
-    for name in ("rewind", "api-token"):
+    for name in ("rewind", "heartbeat"):
         assert len({path.read_text() for path in made.rglob(f"secrets/{name}")}) == 1
 
 
@@ -170,7 +170,7 @@ def findings(capsys: Capsys, path: Path) -> dict[str, list[str]]:
 def test_check_looks_at_the_machine(made: Path, capsys: Capsys) -> None:
     levels = findings(capsys, local(made))
     assert "the certificate of ams is valid for 825 days" in levels["ok"]
-    assert "all 6 secrets exist and are private" in levels["ok"]
+    assert "all 5 secrets exist and are private" in levels["ok"]
     assert "this machine has the address 127.0.0.1" in levels["ok"]
 
 

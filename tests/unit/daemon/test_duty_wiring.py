@@ -106,10 +106,11 @@ def test_the_alerts_ignore_a_stranger_and_the_heartbeat_depends_on_them(
     assert not found["heartbeat"].fit()
 
 
-@pytest.mark.parametrize("node", ["ams", "wit"])
-def test_with_an_entry_every_node_probes_and_any_may_write_dns(node: str, tmp_path: Path) -> None:
-    found = duties(node, tmp_path, more=ENTRY.format(port=443))
+def test_with_an_entry_every_node_probes_and_a_database_node_writes_dns(tmp_path: Path) -> None:
+    found = duties("ams", tmp_path, more=ENTRY.format(port=443))
     assert (found["entry-probes"].where, found["dns"].where) == (Where.EVERYWHERE, Where.ANYWHERE)
+    of_witness = duties("wit", tmp_path, more=ENTRY.format(port=443)).keys()
+    assert of_witness - duties("wit", tmp_path).keys() == {"entry-probes"}
 
 
 @pytest.mark.parametrize("has_roots", [True, False])
@@ -152,7 +153,7 @@ async def test_the_probes_trust_a_private_authority_only_with_its_roots(
         ("", {}),
         ('[backup]\nkind = "directory"\npath = "/b"\n', {"ams": "storage", "fra": "storage"}),
         (JO, dict.fromkeys(("ams", "fra", "wit"), "jo")),
-        (ENTRY.format(port=443), dict.fromkeys(("ams", "fra", "wit"), "provider")),
+        (ENTRY.format(port=443), dict.fromkeys(("ams", "fra"), "provider")),
     ],
 )
 def test_the_api_expects_proofs_of_the_nodes_that_have_needs(

@@ -56,8 +56,9 @@ def test_nodes_get_the_newest_secrets_and_only_entries_get_the_site_s_key(site: 
     assert not [*site.parent.glob("nodes/*/secrets/entry-certificate")]
     write_private(site.parent / "secrets/dns", f"{KEY}AAAA")
     ams, wit = bundle(site, "ams"), bundle(site, "wit")
+    assert ams.files["secrets/dns"] == f"{KEY}AAAA\n".encode()
+    assert "secrets/dns" not in wit.files
     for each in (ams, wit):
-        assert each.files["secrets/dns"] == f"{KEY}AAAA\n".encode()
         assert each.files["secrets/entry-ca"].startswith(b"-----BEGIN CERTIFICATE")
         assert "secrets/entry-certificate" not in each.files
     assert wit.entry == {}

@@ -32,21 +32,21 @@ def test_only_the_hosts_that_call_the_hook_get_it(
         return {f.path.removeprefix("/etc/flightmode/"): f for f in files if "floating" in f.path}
 
     with pytest.raises(EntryFileWrong, match="needs the API token for hetzner"):
-        shipped("wit", 'hook = "hetzner"')
+        shipped("ams", 'hook = "hetzner"')
     with pytest.raises(EntryFileWrong, match="No such file"):
-        shipped("wit", 'hook = "own"')
+        shipped("ams", 'hook = "own"')
     (home / "floating-hook").write_text("true\n")
     with pytest.raises(EntryFileWrong, match="first line"):
-        shipped("wit", 'hook = "own"')
+        shipped("ams", 'hook = "own"')
     (home / "floating-hook").write_bytes(b"\xef\xbb\xbf#!/bin/sh\r\ntrue\r\n")
     write_private(home / "secrets" / "floating", "token\n")
     hook, secret = (
-        shipped("wit", 'hook = "own"')[p] for p in ("floating-hook", "secrets/floating")
+        shipped("ams", 'hook = "own"')[p] for p in ("floating-hook", "secrets/floating")
     )
-    assert (hook.content, hook.owned) == (b"#!/bin/sh\ntrue\n", Owned(0o750, "root:flightmode"))
+    assert (hook.content, hook.owned) == (b"#!/bin/sh\ntrue\n", Owned(0o750, "root:postgres"))
     assert (secret.content, secret.owned.mode) == (b"token\n", 0o600)
     anycast = 'hook = "own"\nanycast = true'
-    assert shipped("wit", anycast) == {}
+    assert shipped("wit", anycast) == shipped("wit", 'hook = "own"') == {}
     modes = {path: each.owned.mode for path, each in shipped("ams", anycast).items()}
     assert modes == {"entry/floating-hook": 0o750, "entry/floating": 0o600}
 

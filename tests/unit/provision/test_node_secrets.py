@@ -1,5 +1,6 @@
 """The witness only votes, so it gets no secret that opens the data."""
 
+import re
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -16,7 +17,7 @@ from flightmode.provision.parts import wanted
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import RELEASE, done, planned, titles, want
 
-OF_A_WITNESS = {"api-token", "heartbeat"}
+OF_A_WITNESS = {"heartbeat"}
 
 
 def in_directory(toml: Path, name: str) -> set[str]:
@@ -75,6 +76,40 @@ def test_an_older_witness_loses_them_after_it_has_the_new_release() -> None:
     assert removal.command.endswith(" ".join(paths))
     assert steps[steps.index(removal) - 1].title == f"install {RELEASE}"
     assert not any(each.startswith("remove ") for each in titles("ams", facts))
+
+
+def set_token(toml: Path, line: str) -> None:
+    toml.write_text(re.sub(r"(?m)^#?token = .*", line, toml.read_text()))
+
+
+def test_only_database_nodes_get_a_token_and_only_on_request(toml: Path) -> None:
+    token = toml.parent / "secrets" / "api-token"
+    set_token(toml, "#token = true")
+    assert "api-token" not in on_host(toml, "ams")
+    assert not token.exists()
+    set_token(toml, "token = true")
+    assert ["api-token" in on_host(toml, name) for name in ("ams", "wit")] == [True, False]
+    # A file of an older release has no such line.
+    set_token(toml, "#token = true")
+    as_an_older_init(toml)
+    assert ["api-token" in on_host(toml, name) for name in ("ams", "wit")] == [True, False]
+    set_token(toml, "token = false")
+    assert "api-token" not in on_host(toml, "ams")
+
+
+@pytest.mark.parametrize(
+    ("node", "name"),
+    [
+        *(("wit", f"secrets/{each}") for each in ("api-token", "dns", "floating")),
+        ("wit", "floating-hook"),
+        ("ams", "secrets/api-token"),
+    ],
+)
+def test_a_host_loses_what_an_older_release_gave_it(node: str, name: str) -> None:
+    host, path = want(node), f"{ETC}/{name}"
+    assert path in script(host)
+    facts = replace(done(host), held={**done(host).held, path: Held(0o600, "x:x", "1")})
+    assert planned(node, facts).steps[0].command == f"rm -f {path}"
 
 
 def test_check_asks_a_witness_only_for_its_own_and_warns_of_others(toml: Path) -> None:

@@ -1,10 +1,13 @@
 """The callers that each endpoint admits, and what it does with a malformed body."""
 
+from dataclasses import replace
+
 import pytest
 from starlette.types import ASGIApp
 
 from flightmode.api.app import Access, make_app
 from flightmode.api.endpoints import ENDPOINTS
+from flightmode.pki.metrics_token import derive_metrics_token
 from flightmode.store import keys
 from flightmode.store.wire import range_body, watch_body
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -19,7 +22,10 @@ ACCESS = Access(
     apps=APPS,
     fingerprints={"deputy.anna": frozenset(["new"])},
     entries=frozenset(["entry.web"]),
+    witnesses=frozenset(["wit"]),
+    node_secret="shared",
 )
+METRICS_TOKEN = derive_metrics_token("shared")
 ENTRY = {"POST /entry/report"}
 ALL = {f"{each.method} {each.path}" for each in ENDPOINTS} - ENTRY
 PAGES = ("", "desk", "openapi.json", "requests/{id}", "acknowledge/{link}")
@@ -40,10 +46,18 @@ PROXY = {
     *("GET /limits", "GET /jobs", "GET /passwords", "GET /drills", "GET /drills/history"),
     *("GET /clients", "GET /traffic", "POST /v3/kv/range", "POST /v3/watch", *REPORTS),
 }
+WITNESS = {
+    *(each for each in DEPUTY | PROXY if each.startswith("GET ")),
+    *("GET /alerts/copy", "GET /drills/look", "POST /record/news", "POST /sites"),
+} - {"GET /drills/plan", *(f"GET /dashboard/{e}" for e in ("series", "incidents", "timeline"))}
+VERDICTS = ("/primary", "/replica", "/health")
+BALANCER = {f"GET {each}" for each in (*VERDICTS, "/acknowledge/{link}")}
+BALANCER |= {"POST /acknowledge/{link}"}
 
 
-def node() -> ASGIApp:
-    return make_app(Face(), MemoryStore(MemoryCluster()), "main", ACCESS, Records())
+def node(*, has_public_status: bool = True) -> ASGIApp:
+    access = replace(ACCESS, has_public_status=has_public_status)
+    return make_app(Face(), MemoryStore(MemoryCluster()), "main", access, Records())
 
 
 @pytest.mark.parametrize(
@@ -57,6 +71,7 @@ def node() -> ASGIApp:
         ("retired", "any", "", STRANGER),
         ("entry.web", "any", "", STRANGER | ENTRY),
         ("entry.retired", "any", "", STRANGER),
+        ("wit", "any", "", STRANGER | WITNESS),
         ("ams", "any", "", ALL),
         ("operator", "any", "", ALL),
         (None, None, TOKEN, ALL - REPORTS),
@@ -66,7 +81,39 @@ def node() -> ASGIApp:
 async def test_each_caller_is_admitted_to_exactly_its_list(
     certificate: str | None, fingerprint: str | None, token: str, admitted: set[str]
 ) -> None:
-    app, found, headers = node(), set(), {"Authorization": f"Bearer {token}"}
+    assert await list_admitted(node(), certificate, fingerprint, token) == admitted
+
+
+@pytest.mark.parametrize(
+    ("certificate", "token", "admitted"),
+    [
+        (None, "shared", BALANCER),
+        (None, METRICS_TOKEN, BALANCER | {"GET /metrics"}),
+        ("entry.web", "", BALANCER | ENTRY),
+        ("web", "", STRANGER | PROXY),
+        ("wit", "", STRANGER | WITNESS),
+    ],
+)
+async def test_without_a_public_status_only_strangers_lose_something(
+    certificate: str | None, token: str, admitted: set[str]
+) -> None:
+    app = node(has_public_status=False)
+    assert await list_admitted(app, certificate, "any", token) == admitted
+
+
+async def test_without_a_public_status_a_stranger_gets_only_yes_or_no() -> None:
+    app = node(has_public_status=False)
+    for path in VERDICTS:
+        known = await call(app, "GET", path, certificate="wit")
+        stranger = await call(app, "GET", path)
+        assert (stranger.status, stranger.json) == (known.status, {"ok": known.json["ok"]})
+        assert "node" in known.json
+
+
+async def list_admitted(
+    app: ASGIApp, certificate: str | None, fingerprint: str | None, token: str
+) -> set[str]:
+    found, headers = set(), {"Authorization": f"Bearer {token}"}
     for each in ENDPOINTS:
         # The owner asks first, so that a cached answer would show.
         await call(app, each.method, each.path, b"?", certificate="operator")
@@ -84,7 +131,7 @@ async def test_each_caller_is_admitted_to_exactly_its_list(
         assert reply.status != 500
         assert reply.headers["x-frame-options"] == "DENY"
         assert "frame-ancestors 'none'" in reply.headers["content-security-policy"]
-    assert found == admitted
+    return found
 
 
 async def test_a_certificate_on_no_list_sees_a_stranger_s_status() -> None:

@@ -232,7 +232,7 @@ async def test_without_etcd_too_the_deputy_is_called_first_while_the_owner_flies
 
 async def test_who_is_removed_during_their_test_stops_nobody_else_s_alarm(night: Night) -> None:
     """Their address was wrong, and the right one was added as another person."""
-    write_private(night.room / "api-token", "secret")
+    write_private(night.room / "heartbeat", "secret")
     config = parse(TOML + '[people.jo]\nname = "Jo"\n', base=night.room, name="x")
     one = night.steward(people=("jo",))
     one._delivery.links = links_of(config, "ams", night.room)
