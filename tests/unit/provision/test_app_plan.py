@@ -98,6 +98,13 @@ def test_an_older_flightmode_gets_no_newer_key_of_the_application(line: str) -> 
     assert planned(named, replace(old, release="older")).unfit == (), "it gets the new release"
 
 
+def test_an_older_flightmode_gets_no_strict_replay() -> None:
+    old = replace(has(PLAIN), app=AppFacts(predates_staging_site=True))
+    named = f'{PLAIN}\n[proxy.users.bob]\nreplay = "strict"\n'
+    assert 'knows no proxy.replay = "strict"' in planned(named, old).unfit[0]
+    assert planned(PLAIN, old).unfit == planned(named.replace("strict", "full"), old).unfit == ()
+
+
 def test_an_older_flightmode_gets_no_replay_key() -> None:
     old = replace(has(PLAIN), predates_replay=True)
     named = f'{PLAIN}\n[proxy.users.bob]\nreplay = "full"\n'
