@@ -1,6 +1,6 @@
 """Finds a role that could give a name in a superuser's function a new meaning.
 
-A body in a string finds its names when it runs.  Whoever may create objects in such a schema can
+A body in a string finds its names when it runs.  A role with CREATE on such a schema can
 add a function, an operator or a view that fits better, and drop it again before anybody looks.
 """
 
