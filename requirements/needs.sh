@@ -68,6 +68,7 @@ missing_servers() {
     command -v nginx >/dev/null || echo nginx
     command -v knotd >/dev/null || echo knot
     command -v pebble >/dev/null || echo pebble
+    command -v rclone >/dev/null || echo rclone
     missing_cache
 }
 

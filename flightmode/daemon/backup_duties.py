@@ -8,6 +8,7 @@ from flightmode.backup.stanzas import ended_by_upgrade
 from flightmode.config import locations_of
 from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY
+from flightmode.model.protection import PROTECTION_DUTY
 from flightmode.postgres.major.old_wal import OldWal
 from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.wal.idle import ProbedPrimary
@@ -23,6 +24,7 @@ from flightmode.steward.backups import (
     highest_timeline,
     old_version,
     pad_wal,
+    protection,
     rehearsal,
     retain_wal,
 )
@@ -76,6 +78,7 @@ def backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]
     old = old_version.OldVersion(old_wal, archive, archive.ended, ancestry, plan)
     alone = partial(old.unless_undecided, keep.alone)
     padding = partial(pad_wal.work, lambda: keep.ending, partial(pad, own))
+    trial = protection.TryProtection(archive.try_protection)
     return (
         Duty(REHEARSAL_DUTY, Where.STANDBY, 15.0, rehearse.work),
         Duty(ARCHIVE_DUTY, Where.LEADER, 5.0, keep.work, alone=alone, urgent=back_up.is_proving),
@@ -86,4 +89,5 @@ def backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]
         Duty(base_backup.HURRY, Where.EVERYWHERE, 5.0, back_up.hurry),
         Duty(retain_wal.NAME, Where.EVERYWHERE, 10.0, hold.work),
         Duty(archive_from_standby.NAME, Where.EVERYWHERE, archive_from_standby.EVERY_S, lend.work),
+        Duty(PROTECTION_DUTY, Where.LEADER, protection.EVERY_S, trial.work),
     )

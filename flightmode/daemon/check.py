@@ -4,10 +4,12 @@ import asyncio
 import os
 import shutil
 import socket
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final, Literal
 
+from flightmode.backup.protection import judge_protection
 from flightmode.config.units import unreadable
 from flightmode.daemon.factories import archive_config
 from flightmode.daemon.fence import find_fence
@@ -15,6 +17,7 @@ from flightmode.errors import ConfigInvalid, FlightmodeError, typed
 from flightmode.model.archive import Trial
 from flightmode.model.member import NodeKind
 from flightmode.model.plural import counted
+from flightmode.model.protection import Destroyable, describe_verdict
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki import SECRETS, check_certificate, read_secret
 from flightmode.pki.passwords import API_TOKEN
@@ -240,29 +243,13 @@ def about_key(trial: Trial) -> Iterator[Finding]:
     if not trial.deletes:
         text = "the storage key can't delete backups: old backups stay forever and cost money"
         yield Finding("warning", text)
-    elif trial.keeps_versions is False:
-        text = (
-            "the storage key can delete backups, and the bucket keeps no old versions: a "
-            "stolen key can destroy all backups. Turn on versioning at your provider"
-        )
-        yield Finding("warning", text)
-    elif trial.keeps_versions:
-        yield _about_versions(trial)
-
-
-def _about_versions(trial: Trial) -> Finding:
-    if trial.deletes_versions is None:
-        text = "the bucket keeps old versions, but it is unknown whether the key can delete them"
-        return Finding("warning", text)
-    if trial.deletes_versions:
-        text = (
-            "the bucket keeps old versions, but the storage key can delete them: a stolen key can "
-            "destroy all backups. Take that right from the key, or turn on object lock"
-        )
-        return Finding("warning", text)
-    lock = "" if trial.lock_days is None else f" (object lock, {counted(trial.lock_days, 'day')})"
-    text = f"the key can't delete old versions{lock}: deleted backups can be recovered"
-    return Finding("ok", text)
+    if trial.protection is not None:
+        answer, reason = judge_protection(trial.protection, time.time())
+        text = describe_verdict(answer, reason)
+        if answer is Destroyable.NO:
+            yield Finding("ok", text)
+        else:
+            yield Finding("warning", text, "flightmode explain protect-the-backups")
 
 
 def _wrong(failure: FlightmodeError) -> Finding:

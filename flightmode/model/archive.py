@@ -6,6 +6,7 @@ from enum import StrEnum
 from typing import Final
 
 from flightmode.model.lsn import NOWHERE, Lsn
+from flightmode.model.protection import Protection
 from flightmode.model.stanza import Ancestry
 from flightmode.model.timeline import History
 
@@ -120,12 +121,8 @@ class Trial:
     """The result of a storage test: what the credentials allow besides writing and reading."""
 
     deletes: bool
-    keeps_versions: bool | None
-    """Whether deleted files can be recovered. None: the storage is not S3, or did not say."""
-    deletes_versions: bool | None = None
-    """Whether the key can delete an old version for good.  None: it is not known."""
-    lock_days: int | None = None
-    """How long object lock protects each new file.  None: it does not, or it is not known."""
+    protection: Protection | None = None
+    """What protects a bucket from this key.  None: the storage is not S3."""
 
 
 @dataclass(frozen=True, slots=True)

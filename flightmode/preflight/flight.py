@@ -153,6 +153,8 @@ class FlightFacts:
     """The lines about the web entry, from `flight_entry.py`."""
     drills: Sequence[Check] = ()
     """The lines about drills, from `flight_drills.py`."""
+    theft: Sequence[Check] = ()
+    """The line about the storage's key, from `flight_theft.py`."""
     notes: Sequence[tuple[str, str]] = ()
     """Like `lacks`, but they make neither a failover nor a flight worse."""
 
@@ -469,6 +471,7 @@ _CHECKS: Final[tuple[Callable[[FlightFacts], Iterator[Check]], ...]] = (
     _calm,
     _standby_carries_the_peak,
     _backups,
+    lambda facts: iter(facts.theft),
     _disks_last,
     lambda facts: iter(facts.limits),
     _certificates_last,

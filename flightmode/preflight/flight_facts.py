@@ -14,6 +14,7 @@ from flightmode.preflight.flight import CALM_S, Backups, Dependency, FlightFacts
 from flightmode.preflight.flight_drills import DrillFacts, drill_checks
 from flightmode.preflight.flight_entry import EntryFacts, entry_checks
 from flightmode.preflight.flight_limits import limit_checks
+from flightmode.preflight.flight_theft import check_theft
 from flightmode.preflight.machine_load import Hour, Readings
 from flightmode.preflight.outside_heartbeat import Ping
 
@@ -100,6 +101,7 @@ def facts_from(
         entry=entry_checks(answers.entry, databases, until_wall_s) if answers.entry else (),
         drills=tuple(drill_checks(answers.drills, wall_s, has_entry=answers.entry is not None)),
         backups=None if answers.backups is None else _backups(answers.backups),
+        theft=check_theft(answers.backups),
         readings={} if found is None else fresh_readings(found["nodes"], wall_s),
         databases=databases,
         machines=[each.name for each in status.nodes],

@@ -1,24 +1,20 @@
-"""Sends requests to an S3 bucket, and asks it how it protects deleted files.
+"""Sends requests to an S3 bucket.
 
 Each request is signed as in the AWS reference, "Signature Version 4 for API requests".
 """
 
 import hashlib
 import hmac
-import re
-import secrets
 import ssl
 import urllib.error
 import urllib.request
-from base64 import b64encode
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from http.client import HTTPException
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
-from flightmode.model.archive import Trial
 from flightmode.repository.settings import KEY, KEY_ID, ArchiveConfig
 
 if TYPE_CHECKING:
@@ -26,12 +22,6 @@ if TYPE_CHECKING:
     from flightmode.config.status_page import StatusPage
 
 _REFUSAL_BYTES: Final = 4096
-_NO_BODY_MD5: Final = b64encode(hashlib.md5(b"", usedforsecurity=False).digest()).decode()
-"""A bucket with object lock demands this checksum for each upload."""
-_STATUS: Final = re.compile(rb"<Status>(\w+)</Status>")
-_LOCK: Final = re.compile(rb"<DefaultRetention>.*?<(Days|Years)>(\d+)<", re.DOTALL)
-_REFUSED: Final = (400, 401, 403)
-"""Providers refuse a locked version with any of these."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,39 +48,6 @@ class Answer:
     @property
     def version(self) -> str | None:
         return self.headers.get("x-amz-version-id")
-
-
-def protection(config: ArchiveConfig, trial: Trial, within_s: float) -> Trial:
-    """Add to `trial` what the bucket keeps.  What it does not tell stays None."""
-    versioning = ask(of_backups(config), "GET", "", "versioning=", {}, within_s)
-    if versioning.status != 200:
-        return trial
-    status = _STATUS.search(versioning.body)
-    if status is None or status[1] != b"Enabled":
-        return replace(trial, keeps_versions=False)
-    lock = _LOCK.search(ask(of_backups(config), "GET", "", "object-lock=", {}, within_s).body)
-    days = None if lock is None else int(lock[2]) * (365 if lock[1] == b"Years" else 1)
-    deletes = _deletes_versions(config, within_s)
-    return replace(trial, keeps_versions=True, deletes_versions=deletes, lock_days=days)
-
-
-def _deletes_versions(config: ArchiveConfig, within_s: float) -> bool | None:
-    """Write an empty file beside the backups, and try to delete that version of it.
-
-    The last try asks to bypass the lock, because a key may have that right too.
-    """
-    name = f"{config.place.path.strip('/')}/flightmode-check-{secrets.token_hex(8)}".lstrip("/")
-    made = ask(of_backups(config), "PUT", name, "", {"content-md5": _NO_BODY_MD5}, within_s)
-    if made.version is None:
-        return None
-    query, answers = f"versionId={quote(made.version, safe='')}", []
-    for headers in ({}, {"x-amz-bypass-governance-retention": "true"}):
-        answers.append(ask(of_backups(config), "DELETE", name, query, headers, within_s).status)
-        if answers[-1] in (200, 204):
-            return True
-    # Hide the file, so that a lifecycle rule for old versions removes it.
-    ask(of_backups(config), "DELETE", name, "", {}, within_s)
-    return False if all(each in _REFUSED for each in answers) else None
 
 
 def of_backups(config: ArchiveConfig) -> Bucket:

@@ -23,9 +23,11 @@ from flightmode.model.archive import (
     Trial,
 )
 from flightmode.model.lsn import Lsn
+from flightmode.model.protection import Protection
 from flightmode.model.stanza import Ancestry
 from flightmode.model.timeline import file_name
-from flightmode.repository import ancestry_file, bucket, commands, lineage_file
+from flightmode.repository import ancestry_file, commands, lineage_file
+from flightmode.repository.bucket_trial import BucketTrial
 from flightmode.repository.program import error_of, run
 from flightmode.repository.settings import ArchiveConfig, conf
 from flightmode.repository.upload import upload
@@ -138,10 +140,26 @@ class PgBackRest:
             await self._ask(commands.trial(self._config, "rm", name))
         except ArchiveRefused:
             deletes = False
-        trial = Trial(deletes, None)
         if self._config.place.kind is not Kind.S3:
-            return trial
-        return await asyncio.to_thread(bucket.protection, self._config, trial, self._answer_s)
+            return Trial(deletes)
+        backups = (await self.contents()).backups
+        return Trial(deletes, await self.try_protection(backups[-1].full if backups else None))
+
+    async def try_protection(self, full: str | None) -> Protection:
+        """Try what a thief could do with this node's key.  `full` is the newest full backup.
+
+        The test file has one name, so that a storage which refuses to delete keeps only one.
+        """
+        config, name = self._config, f"flightmode-trial-{self._given.stanza}"
+        if config.place.kind is Kind.S3:
+            trial = BucketTrial(config, name, self._answer_s)
+            return await asyncio.to_thread(trial.find_protection, full)
+        await self._put(commands.trial(config, "put", name), "\n")
+        try:
+            await self._ask(commands.trial(config, "rm", name))
+        except ArchiveRefused:
+            return Protection(deletes_files=False)
+        return Protection(deletes_files=True)
 
     async def try_write(self, node: str) -> None:
         """Write this node's test file.  It stays, because a key may not be able to delete."""

@@ -126,7 +126,7 @@ class MemoryArchive:
 
     async def try_out(self) -> Trial:
         self._reach()
-        return Trial(deletes=True, keeps_versions=None)
+        return Trial(deletes=True)
 
     async def prepare(self) -> None:
         self.prepared = False

@@ -27,6 +27,7 @@ from flightmode.errors import (
 )
 from flightmode.model.archive import BackupKind, Branch, Cause, Gap, Lineage, Segment
 from flightmode.model.lsn import Lsn
+from flightmode.model.protection import Protection
 from flightmode.model.server import Role
 from flightmode.model.timeline import History, Switch, file_name
 from flightmode.postgres.wal.retention import Archiving
@@ -225,10 +226,10 @@ async def test_whether_a_bucket_keeps_versions_is_asked(scene: Scene) -> None:
     """
     with ObjectStorage() as storage:
         archive = PgBackRest(replace(scene.config, place=storage.section()))
-        assert (await archive.try_out()).keeps_versions is False
+        assert (await archive.try_out()).protection == Protection(keeps_versions=False)
         storage.keep_versions(True)
         try:
-            assert (await archive.try_out()).keeps_versions is True
+            assert (await archive.try_protection(None)).keeps_versions is True
         finally:
             storage.keep_versions(False)
 

@@ -28,6 +28,7 @@ from flightmode.repository import ancestry_file
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 from flightmode.repository.stanzas import Stanzas
+from tests.integration.object_storage import SECRETS
 from tests.integration.postgres_server import Machine, Node, need
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]
@@ -38,13 +39,13 @@ _NOTES = "SELECT word FROM notes ORDER BY id"
 class Site:
     """A cluster of one node.  Its client of the storage may be older than its data directory."""
 
-    def __init__(self, machine: Machine, node: Node) -> None:
+    def __init__(self, machine: Machine, node: Node, place: Backup | None = None) -> None:
         own, room = node.config, node.config.data_dir.parent
         self.node, self.server = node, Archiving(own)
         self.config = ArchiveConfig(
             stanza="main",
-            place=Backup(kind=Kind.DIRECTORY, path=str(machine.base / "repository")),
-            secrets={PASSPHRASE: "open"},
+            place=place or Backup(kind=Kind.DIRECTORY, path=str(machine.base / "repository")),
+            secrets={PASSPHRASE: "open", **SECRETS},
             secrets_dir=own.secrets_dir,
             home=room / "backup",
             data_dir=own.data_dir,

@@ -1,21 +1,27 @@
 """What `flightmode check` learns from a real S3 and a real pgBackRest."""
 
+import os
 import shutil
+import time
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import replace
 
 import pytest
 
+from flightmode.backup.protection import judge_protection
 from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
 from flightmode.errors import ArchiveError, ArchiveRefused
 from flightmode.model.archive import Trial
+from flightmode.model.protection import Protection
 from flightmode.postgres.wal.retention import Archiving
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.program import installed
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
+from flightmode.repository.upload import upload
 from tests.integration.object_storage import SECRETS, ObjectStorage
 from tests.integration.postgres_server import Machine, Node, need
+from tests.integration.test_destroyed_backups import list_versions
 
 pytestmark = [
     pytest.mark.integration,
@@ -73,11 +79,27 @@ async def test_a_certificate_that_does_not_fit_is_named_as_the_cause(
 async def test_a_key_that_deletes_versions_is_found_and_so_is_object_lock(
     machine: Machine, storage: ObjectStorage
 ) -> None:
-    archive = PgBackRest(config_of(machine.node("ams"), storage.section()))
+    config = config_of(machine.node("ams"), storage.section())
+    archive = PgBackRest(config)
     storage.keep_versions(True)
-    assert await archive.try_out() == Trial(True, True, deletes_versions=True)
+    deleting = Protection(keeps_versions=True, deletes_new_versions=True)
+    assert await archive.try_out() == Trial(True, deleting)
+    manifest = "backup/main/{}/backup.manifest"
+    await upload(config, manifest.format("before"), b"a backup", CHECK_S)
     storage.lock_objects(days=3)
-    assert await archive.try_out() == Trial(True, True, deletes_versions=False, lock_days=3)
+    await upload(config, manifest.format("after"), b"a backup", CHECK_S)
+    for full, answer in ((None, "unknown"), ("before", "yes"), ("after", "no")):
+        found = await archive.try_protection(full)
+        assert judge_protection(found, time.time())[0] == answer, found
+        assert (found.keeps_versions, found.locks_new_files) == (True, True)
+        assert found.open_settings == ("versioning", "lifecycle", "policy")
+    assert sum("flightmode-trial" in name for name, _ in list_versions(config)) == 1
+
+
+async def test_a_directory_does_not_protect_its_files_from_a_node(machine: Machine) -> None:
+    config = config_of(machine.node("ams"))
+    assert await PgBackRest(config).try_protection(None) == Protection(deletes_files=True)
+    assert os.listdir(config.place.path) == []
 
 
 async def test_a_damaged_segment_is_not_taken_for_a_wrong_passphrase(machine: Machine) -> None:

@@ -8,6 +8,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from flightmode.api.routes.status import Answer
 from flightmode.backup.gaps import reported_damage
 from flightmode.backup.page_damage import current, damage_text
+from flightmode.backup.protection import judge_report
 from flightmode.backup.read_back import describe_unreadable
 from flightmode.backup.restorable import branches_of, last_rehearsal, proven, spans
 from flightmode.model.archive import (
@@ -23,6 +24,7 @@ from flightmode.model.archive import (
     WalReport,
 )
 from flightmode.model.pages import PAGES_DUTY, PageReport
+from flightmode.model.protection import PROTECTION_DUTY, ProtectionReport
 from flightmode.store import codec, keys
 from flightmode.store.port import Put, Snapshot, Store
 
@@ -147,6 +149,10 @@ class Backups(Answer):
         description="If this cluster was upgraded, or made from backups: its ancestors, oldest "
         "first, and then itself. The other fields only describe its own backups."
     )
+    destroyable: str = Field(
+        description="Whether a node's key could destroy the backups: `yes`, `no` or `unknown`."
+    )
+    destroyable_reason: str = Field(description="What the daily trial of that key has seen.")
     backup_duty: DutyStatus
     rehearsal_duty: DutyStatus
 
@@ -167,6 +173,8 @@ async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
     present = [each.to_wall_s for each in offered if not each.abandoned]
     hindrance = (stored.problem if stored else None) or (kept.hindrance if kept else None)
     last = last_rehearsal(tried, kept)
+    trial = codec.load_at(ProtectionReport, taken, keys.report(cluster, PROTECTION_DUTY))
+    destroyable, reason = judge_report(trial, wall_s)
     return Backups(
         wall_s=wall_s,
         newest_wall_s=present[-1] if present else None,
@@ -194,6 +202,8 @@ async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
             )
             for each in (() if kept is None else kept.ancestry)
         ),
+        destroyable=destroyable.value,
+        destroyable_reason=reason,
         backup_duty=_duty(BackupRequest, taken, cluster, BACKUP_DUTY),
         rehearsal_duty=_duty(RehearsalRequest, taken, cluster, REHEARSAL_DUTY),
     )

@@ -1,0 +1,70 @@
+"""Decides whether a node's key could destroy the backups.
+
+Two things prevent that: a lock on the backups, or old versions that the key has no right to touch.
+The answer is only "no" if a trial has seen all that one of them needs.
+"""
+
+from typing import Final
+
+from flightmode.model.duration import duration
+from flightmode.model.protection import Destroyable, Protection, ProtectionReport
+
+TRIAL_EVERY_S: Final = 86400.0
+_FRESH_S: Final = 2 * TRIAL_EVERY_S
+
+Verdict = tuple[Destroyable, str]
+"""The answer, and its reason."""
+
+
+def judge_report(report: ProtectionReport | None, wall_s: float) -> Verdict:
+    """Judge the steward's last trial.  An old one proves nothing, because settings change."""
+    if report is None:
+        return Destroyable.UNKNOWN, "no steward has tried it yet"
+    if abs(wall_s - report.wall_s) > _FRESH_S:
+        return Destroyable.UNKNOWN, f"no steward has tried it within {duration(_FRESH_S)}"
+    return judge_protection(report.found, wall_s)
+
+
+def judge_protection(found: Protection, wall_s: float) -> Verdict:
+    """Judge the findings of a trial."""
+    if found.problem is not None:
+        return Destroyable.UNKNOWN, found.problem
+    if found.deletes_files:
+        return Destroyable.YES, "it can delete files, and only the storage's own snapshots help"
+    if found.deletes_files is not None:
+        return Destroyable.UNKNOWN, "it can't delete files, but it may be able to overwrite them"
+    if found.keeps_versions is None:
+        return Destroyable.UNKNOWN, "the storage does not say whether it keeps old versions"
+    if not found.keeps_versions:
+        return Destroyable.YES, "the bucket keeps no old versions"
+    if found.deletes_new_versions is None:
+        return Destroyable.UNKNOWN, "the storage does not say whether it may delete old versions"
+    if found.deletes_new_versions:
+        return Destroyable.YES, "it can delete old versions"
+    return _judge_refusal(found, wall_s)
+
+
+def _judge_refusal(found: Protection, wall_s: float) -> Verdict:
+    """Judge a bucket that has kept the test file.  That alone says nothing about older files."""
+    lock, settings = found.backup_lock, found.open_settings
+    is_locked = lock is not None and lock.until_wall_s > wall_s
+    if found.deletes_unlocked_versions is False and settings == ():
+        return Destroyable.NO, "it may neither delete old versions nor change the bucket's settings"
+    is_binding = lock is not None and (lock.is_compliance or _obeys_governance(found, wall_s))
+    if lock is not None and is_locked and is_binding and found.locks_new_files:
+        left = duration(lock.until_wall_s - wall_s)
+        return Destroyable.NO, f"object lock keeps the newest full backup for another {left}"
+    if found.deletes_unlocked_versions and lock is not None and not is_locked:
+        return Destroyable.YES, "it can delete old versions, and the newest full backup has no lock"
+    if found.locks_new_files and lock is None:
+        return Destroyable.UNKNOWN, "new files get a lock, but none was seen on a full backup"
+    if settings:
+        return Destroyable.UNKNOWN, f"it may be able to change the bucket's {', '.join(settings)}"
+    return Destroyable.UNKNOWN, "the test file is protected, but the backups were not seen to be"
+
+
+def _obeys_governance(found: Protection, wall_s: float) -> bool:
+    """Whether the key has failed to bypass a governance lock, and can't give itself that right."""
+    tried, settings = found.test_file_lock, found.open_settings
+    has_failed = tried is not None and not tried.is_compliance and tried.until_wall_s > wall_s
+    return has_failed and settings is not None and "policy" not in settings

@@ -1,0 +1,66 @@
+"""What a node's key may do to the backup storage, as a trial has seen it."""
+
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+PROTECTION_DUTY: Final = "protection"
+"""The duty that publishes a `ProtectionReport`."""
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectLock:
+    """The lock on one stored file."""
+
+    until_wall_s: float
+    is_compliance: bool
+    """If not, it is a governance lock, which a key with the right to bypass it can lift."""
+
+
+@dataclass(frozen=True, slots=True)
+class Protection:
+    """The findings of one trial.  None always means that the storage did not tell."""
+
+    problem: str | None = None
+    """Why the trial could not be made."""
+    deletes_files: bool | None = None
+    """Whether a node can delete a file.  It is only tried in a directory and over SFTP."""
+    keeps_versions: bool | None = None
+    deletes_new_versions: bool | None = None
+    """Whether the key can delete a version that was just written, if need be past its lock."""
+    deletes_unlocked_versions: bool | None = None
+    open_settings: tuple[str, ...] | None = None
+    """The bucket's settings that the storage did not forbid the key to change."""
+    locks_new_files: bool = False
+    """Whether the bucket was seen to have a default retention."""
+    test_file_lock: ObjectLock | None = None
+    backup_lock: ObjectLock | None = None
+    """The lock on the newest full backup.  It ends at 0 if that backup has none."""
+
+
+@dataclass(frozen=True, slots=True)
+class ProtectionReport:
+    """The last trial of the leader's steward."""
+
+    wall_s: float
+    found: Protection
+
+
+class Destroyable(StrEnum):
+    """Whether a node's key could destroy the backups."""
+
+    YES = "yes"
+    NO = "no"
+    UNKNOWN = "unknown"
+
+
+_OPENINGS: Final = {
+    Destroyable.YES: "a node's key could destroy the backups",
+    Destroyable.NO: "a node's key can't destroy the backups",
+    Destroyable.UNKNOWN: "it is unknown whether a node's key could destroy the backups",
+}
+
+
+def describe_verdict(answer: Destroyable, reason: str) -> str:
+    """Return the sentence that `check` and `preflight` print."""
+    return f"{_OPENINGS[answer]}: {reason}"

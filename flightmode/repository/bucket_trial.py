@@ -1,0 +1,135 @@
+"""Tries what the key may do to a bucket, and harms nothing.
+
+It writes and deletes only one empty file beside the backups.  It reads the lock of a backup.  Its
+changes to the bucket's settings are invalid, so a storage can only answer "forbidden" or "invalid".
+"""
+
+import hashlib
+import re
+from base64 import b64encode
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Final
+from urllib.parse import quote
+
+from flightmode.model.protection import ObjectLock, Protection
+from flightmode.repository import bucket
+from flightmode.repository.bucket import Answer
+from flightmode.repository.settings import ArchiveConfig
+
+_SETTINGS: Final = ("versioning", "lifecycle", "policy")
+"""With one of these, a key can end versioning, expire old versions, or give itself rights."""
+_NO_SETTING: Final = b"Flightmode only tries whether this key has the right."
+"""It is neither XML nor JSON."""
+_BYPASS: Final = {"x-amz-bypass-governance-retention": "true"}
+_DONE: Final = (200, 204)
+_FORBIDDEN: Final = ("AccessDenied",)
+_LOCKED: Final = (*_FORBIDDEN, "InvalidRequest", "ObjectLocked")
+"""Providers refuse a locked version with one of these.  A wrong signature has other codes."""
+_NO_LOCK: Final = ("NoSuchObjectLockConfiguration", "ObjectLockConfigurationNotFoundError")
+
+
+@dataclass(frozen=True, slots=True)
+class BucketTrial:
+    """The trial of one cluster's bucket.  `within_s` is the timeout of each request."""
+
+    config: ArchiveConfig
+    file: str
+    """The name of the test file, below the repository's path."""
+    within_s: float
+
+    def find_protection(self, full: str | None) -> Protection:
+        """Make the trial.  `full` is the label of the newest full backup."""
+        versioning = self._ask("GET", "", "versioning=")
+        if versioning.status == 0 or (versioning.status >= 500 and versioning.status != 501):
+            why = versioning.failure or f"HTTP {versioning.status}"
+            return Protection(problem=f"the storage does not answer ({why})")
+        if versioning.status != 200 or b"VersioningConfiguration" not in versioning.body:
+            return Protection()
+        if _read_element(versioning, "Status") != "Enabled":
+            return Protection(keeps_versions=False)
+        deletes = self._delete_new_version()
+        if deletes is not False:
+            return Protection(keeps_versions=True, deletes_new_versions=deletes)
+        # No lock protects a file that does not exist, so only the key's rights can forbid this.
+        unlocked = self._ask("DELETE", f"{self.file}-absent", "versionId=null")
+        default = self._ask("GET", "", "object-lock=")
+        manifest = f"backup/{self.config.stanza}/{full}/backup.manifest"
+        return Protection(
+            keeps_versions=True,
+            deletes_new_versions=False,
+            deletes_unlocked_versions=_was_allowed(unlocked, _FORBIDDEN),
+            open_settings=tuple(each for each in _SETTINGS if not self._is_forbidden(each)),
+            locks_new_files=default.status == 200 and b"<DefaultRetention>" in default.body,
+            test_file_lock=self._read_lock(self.file),
+            backup_lock=None if full is None else self._read_lock(manifest),
+        )
+
+    def _delete_new_version(self) -> bool | None:
+        """Try to delete a version of the test file.
+
+        A file that an earlier trial had to leave is tried again, so that none pile up.  If it can
+        be deleted now, its lock may have ended, and only a new one tells.
+        """
+        left = self._ask("HEAD", self.file, "")
+        if left.status not in (200, 404):
+            return None
+        if left.status == 200 and not (deletes := self._delete_version(left.version or "null")):
+            return deletes
+        made = self._ask("PUT", self.file, "")
+        return None if made.version is None else self._delete_version(made.version)
+
+    def _delete_version(self, version: str) -> bool | None:
+        """The second try asks to bypass the lock, because a key may have that right too."""
+        query, outcomes = f"versionId={quote(version, safe='')}", []
+        for headers in ({}, _BYPASS):
+            outcomes.append(_was_allowed(self._ask("DELETE", self.file, query, headers), _LOCKED))
+            if outcomes[-1]:
+                return True
+        return None if None in outcomes else False
+
+    def _is_forbidden(self, setting: str) -> bool:
+        answer = self._ask("PUT", "", f"{setting}=", body=_NO_SETTING)
+        return _was_allowed(answer, _FORBIDDEN) is False
+
+    def _read_lock(self, name: str) -> ObjectLock | None:
+        answer = self._ask("GET", name, "retention=")
+        if _read_element(answer, "Code") in _NO_LOCK:
+            return ObjectLock(0.0, is_compliance=False)
+        try:
+            until = datetime.fromisoformat(_read_element(answer, "RetainUntilDate"))
+        except ValueError:
+            return None
+        return ObjectLock(until.timestamp(), _read_element(answer, "Mode") == "COMPLIANCE")
+
+    def _ask(
+        self,
+        method: str,
+        name: str,
+        query: str,
+        headers: Mapping[str, str] | None = None,
+        body: bytes = b"",
+    ) -> Answer:
+        """Send a request for a file of the repository, or for the bucket if `name` is empty."""
+        path = f"{self.config.place.path.strip('/')}/{name}".lstrip("/") if name else ""
+        sent = dict(headers or {})
+        if method == "PUT":
+            # Object lock and the bucket's settings demand the checksum.
+            digest = hashlib.md5(body, usedforsecurity=False).digest()
+            sent |= {"content-md5": b64encode(digest).decode(), "content-type": "text/plain"}
+        signer = bucket.of_backups(self.config)
+        return bucket.ask(signer, method, path, query, sent, self.within_s, body)
+
+
+def _was_allowed(answer: Answer, refusals: tuple[str, ...]) -> bool | None:
+    if answer.status in _DONE:
+        return True
+    is_refused = answer.status in (400, 401, 403) and _read_element(answer, "Code") in refusals
+    return False if is_refused else None
+
+
+def _read_element(answer: Answer, name: str) -> str:
+    """Return the text of the answer's first XML element with this name, or nothing."""
+    found = re.search(rf"<{name}>\s*([^<\s]*)", answer.body.decode(errors="replace"))
+    return "" if found is None else found[1]

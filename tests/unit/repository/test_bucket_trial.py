@@ -1,0 +1,128 @@
+"""The trial of a key, and its verdict, for buckets that the tests' S3 server can't imitate."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from flightmode.backup.protection import judge_protection
+from flightmode.config.backup import Backup
+from flightmode.config.storage import Kind
+from flightmode.repository import bucket
+from flightmode.repository.bucket import Answer
+from flightmode.repository.bucket_trial import BucketTrial
+from flightmode.repository.settings import KEY, KEY_ID, ArchiveConfig
+
+NOW = 1.8e9
+PLACE = Backup(kind=Kind.S3, bucket="backups", endpoint="localhost:1", path="/fm")
+HERE = Path()
+CONFIG = ArchiveConfig("main", PLACE, {KEY_ID: "a", KEY: "b"}, HERE, HERE, HERE, HERE, 1, 0, 0)
+
+
+def refuse(status: int, code: str) -> Answer:
+    return Answer(status, f"<Error><Code>{code}</Code></Error>".encode())
+
+
+def describe_lock(mode: str | None, left_s: float) -> Answer:
+    if mode is None:
+        return refuse(404, "NoSuchObjectLockConfiguration")
+    until = f"{datetime.fromtimestamp(NOW + left_s, UTC):%FT%T.000Z}"
+    return Answer(200, f"<Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate>".encode())
+
+
+@dataclass
+class Provider:
+    """A bucket and a key's rights.  `odd` replaces the answers to requests that begin so."""
+
+    rights: str = ""
+    status: str = "Enabled"
+    mode: str | None = None
+    backup_mode: str | None = None
+    backup_left_s: float = 86400.0
+    odd: Mapping[str, Answer] = field(default_factory=dict)
+    versions: int = 0
+
+    def ask(
+        self,
+        _: object,
+        method: str,
+        name: str,
+        query: str,
+        headers: Mapping[str, str],
+        __: float,
+        body: bytes,
+    ) -> Answer:
+        if method not in ("GET", "HEAD"):
+            assert name.startswith("fm/trial") if name else body[:1].isalpha(), "it does harm"
+        for begin, answer in self.odd.items():
+            if f"{method} {query}".startswith(begin):
+                return answer
+        if method == "DELETE":
+            return self._delete(name, "x-amz-bypass-governance-retention" in headers)
+        if not query:
+            self.versions += method == "PUT"
+            return Answer(200, b"", {"x-amz-version-id": "v"}) if self.versions else Answer(404)
+        if method == "PUT":
+            may = query.rstrip("=") in self.rights
+            return refuse(400, "MalformedXML") if may else refuse(403, "AccessDenied")
+        if query == "retention=":
+            is_backup = name == "fm/backup/main/F/backup.manifest"
+            lock = (self.backup_mode, self.backup_left_s) if is_backup else (self.mode, 9e5)
+            return describe_lock(*lock)
+        if query == "object-lock=":
+            return Answer(200, b"<DefaultRetention>") if self.mode else Answer(404)
+        return Answer(200, f"<VersioningConfiguration><Status>{self.status}</Status>".encode())
+
+    def _delete(self, name: str, bypasses: bool) -> Answer:
+        exists = name == "fm/trial"
+        is_lifted = self.mode == "GOVERNANCE" and bypasses and "bypass" in self.rights
+        if "delete" not in self.rights or (exists and self.mode and not is_lifted):
+            return refuse(403, "AccessDenied")
+        self.versions -= exists
+        return Answer(204)
+
+
+ALL = "delete bypass versioning lifecycle policy"
+LACKING = refuse(501, "NotImplemented")
+COMPLIANCE, GOVERNANCE = "COMPLIANCE", "GOVERNANCE"
+
+
+@pytest.mark.parametrize(
+    ("provider", "answer"),
+    [
+        (Provider(), "no"),
+        (Provider(status=""), "yes"),
+        (Provider(status="Suspended"), "yes"),
+        (Provider("delete"), "yes"),
+        (Provider("delete", versions=1), "yes"),
+        (Provider("versioning"), "unknown"),
+        (Provider("lifecycle"), "unknown"),
+        (Provider("policy"), "unknown"),
+        (Provider(odd={"GET versioning": LACKING}), "unknown"),
+        (Provider(odd={"GET versioning": Answer(200, b"<ListBucketResult>")}), "unknown"),
+        (Provider(odd={"": Answer(0, failure="timed out")}), "unknown"),
+        (Provider(odd={"PUT lifecycle": LACKING}), "unknown"),
+        (Provider(odd={"PUT policy": refuse(403, "SignatureDoesNotMatch")}), "unknown"),
+        (Provider(odd={"DELETE": refuse(400, "InvalidArgument")}), "unknown"),
+        (Provider(odd={"DELETE versionId=null": LACKING}), "unknown"),
+        (Provider(ALL, mode=COMPLIANCE, backup_mode=COMPLIANCE), "no"),
+        (Provider(ALL, mode=COMPLIANCE), "yes"),
+        (Provider(ALL, mode=COMPLIANCE, backup_mode=COMPLIANCE, backup_left_s=-1), "yes"),
+        (Provider(ALL, mode=COMPLIANCE, odd={"GET retention": LACKING}), "unknown"),
+        (Provider(ALL, "Enabled", COMPLIANCE, COMPLIANCE, odd={"GET obj": Answer(404)}), "unknown"),
+        (Provider(ALL, mode=GOVERNANCE, backup_mode=GOVERNANCE), "yes"),
+        (Provider("delete lifecycle", mode=GOVERNANCE, backup_mode=GOVERNANCE), "no"),
+        (Provider("delete policy", mode=GOVERNANCE, backup_mode=GOVERNANCE), "unknown"),
+        (Provider("delete bypass", mode=COMPLIANCE, backup_mode=GOVERNANCE), "unknown"),
+    ],
+)
+def test_the_answer_is_only_no_if_that_was_seen_and_no_files_pile_up(
+    provider: Provider, answer: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bucket, "ask", provider.ask)
+    for _ in range(3):
+        found = BucketTrial(CONFIG, "trial", 1.0).find_protection("F")
+        assert judge_protection(found, NOW)[0] == answer
+    assert provider.versions <= 1

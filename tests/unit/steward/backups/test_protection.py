@@ -1,0 +1,76 @@
+"""The daily trial of the storage's key, from the steward to the line of `preflight`."""
+
+import pytest
+
+from flightmode.errors import ArchiveUnreachable
+from flightmode.model.protection import PROTECTION_DUTY, Protection
+from flightmode.preflight.flight import Check
+from flightmode.preflight.flight_theft import check_theft
+from flightmode.steward.backups.protection import TryProtection
+from flightmode.steward.duty import Duty, Where
+from tests.unit.daemon.test_check_backup_key import SAFE
+from tests.unit.steward.test_duties import DAY, Stage, looks, stage
+
+__all__ = ["stage"]
+
+
+class Trials:
+    """A steward with this duty alone.  Its storage does not answer while `found` is None."""
+
+    def __init__(self, stage: Stage, found: Protection | None) -> None:
+        self.stage, self.found, self.fulls = stage, found, list[str | None]()
+        duty = Duty(PROTECTION_DUTY, Where.LEADER, 0.0, TryProtection(self._try).work)
+        self._steward = stage.world.steward("ams", duty)
+
+    async def _try(self, full: str | None) -> Protection:
+        self.fulls.append(full)
+        if self.found is None:
+            raise ArchiveUnreachable("the storage is away")
+        return self.found
+
+    async def run_after(self, pause_s: float) -> Check:
+        self.stage.world.now += pause_s
+        await looks(self._steward)
+        (line,) = check_theft(await self.stage.answer())
+        return line
+
+
+async def test_the_key_is_tried_each_day_and_after_a_full_backup(stage: Stage) -> None:
+    trials = Trials(stage, SAFE)
+    assert "can't destroy" in (await trials.run_after(0)).evidence
+    trials.found = Protection(keeps_versions=False)
+    assert not (await trials.run_after(DAY - 1)).advice
+    line = await trials.run_after(1)
+    assert (line.go, line.advice) == (True, True)
+    assert line.evidence.startswith("a node's key could destroy")
+    await stage.backs_up()
+    await trials.run_after(0)
+    fulls = [each.label for each in (await stage.kept()).backups if each.full == each.label]
+    assert trials.fulls == [fulls[0], fulls[0], fulls[1]]
+
+
+async def test_a_missing_a_failed_and_an_old_trial_are_unknown(stage: Stage) -> None:
+    assert (await stage.answer())["destroyable"] == "unknown"
+    trials = Trials(stage, SAFE)
+    await trials.run_after(0)
+    trials.found = None
+    assert "unknown" in (await trials.run_after(DAY)).evidence
+    trials.found = SAFE
+    assert "the storage is away" in (await trials.run_after(60)).evidence
+    assert not (await trials.run_after(3600)).advice
+    stage.world.now += 2 * DAY + 1
+    assert (await stage.answer())["destroyable"] == "unknown"
+
+
+@pytest.mark.parametrize(("deletes", "answer"), [(True, "yes"), (False, "unknown")])
+async def test_a_storage_that_is_no_bucket_never_counts_as_protected(
+    stage: Stage, deletes: bool, answer: str
+) -> None:
+    await Trials(stage, Protection(deletes_files=deletes)).run_after(0)
+    assert (await stage.answer())["destroyable"] == answer
+
+
+def test_an_older_release_s_answer_is_unknown_and_no_backup_has_no_line() -> None:
+    (line,) = check_theft({"newest_wall_s": 1.0})
+    assert (line.go, line.advice, "unknown" in line.evidence) == (True, True, True)
+    assert check_theft({"newest_wall_s": None}) == ()
