@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.api.routes.backups import BackupWish, ask_for_backup
+from flightmode.backup.due import Plan
 from flightmode.cli.commands import backup as command
 from flightmode.cli.show import backups_view, out
 from flightmode.model.archive import REHEARSAL_DUTY, BackupKind, RehearsalReport, Segment
@@ -17,7 +18,7 @@ from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.repository import MemoryArchive
 from simulator.memory.store import MemoryStore
-from tests.unit.steward.test_duties import PLAN, SIZE, Stage, keeper, stage
+from tests.unit.steward.test_duties import DAY, PLAN, SIZE, Stage, keeper, stage
 
 __all__ = ["stage"]
 
@@ -30,6 +31,33 @@ async def has_passed(stage: Stage, label: str) -> None:
     report = codec.dump(RehearsalReport("fra", stage.world.now, stage.world.now, 1, passed=label))
     put = Put(keys.report("main", REHEARSAL_DUTY), report)
     await MemoryStore(stage.world.cluster).commit((), (put,))
+
+
+async def test_four_requested_backups_and_a_rehearsal_keep_the_last_22_days(stage: Stage) -> None:
+    archive = stage.archive()
+    stage.steward = stage.world.steward(
+        "ams",
+        Duty("archive", Where.LEADER, 1.0, keeper(stage.server, archive, stage.world).work),
+        Duty(
+            "backups", Where.LEADER, 1.0, BackUp(stage.server, archive, Plan(7 * DAY, DAY, 4)).work
+        ),
+    )
+    for _ in range(22):
+        stage.world.now += DAY
+        stage.server.write(1)
+        await stage.stored(4)
+    before, (span,) = labels(stage), (await stage.answer())["spans"]
+    for _ in range(4):
+        await stage.backs_up()
+    await has_passed(stage, labels(stage)[-1])
+    await stage.stored(4)
+    assert labels(stage)[:-4] == before
+    assert (await stage.answer())["spans"][0]["from_wall_s"] == span["from_wall_s"]
+    assert stage.world.now - span["from_wall_s"] > 22 * DAY
+    stage.world.now += 7 * DAY
+    await stage.backs_up()
+    await stage.stored(4)
+    assert before[0] not in labels(stage), "a week later the oldest one is no longer needed"
 
 
 async def test_a_backup_counts_only_when_its_wal_is_stored(stage: Stage) -> None:
