@@ -41,8 +41,7 @@ pub use crate::routines::SETTING;
 
 /// Whether this value of [`SETTING`] forbids a replay. A value that is misspelled does.
 pub fn opts_out(value: &[u8]) -> bool {
-    let allowing: [&[u8]; 4] = [b"", b"on", b"strict", b"full"];
-    !allowing.iter().any(|one| value.eq_ignore_ascii_case(one))
+    !value.is_empty() && !value.eq_ignore_ascii_case(b"full") && !value.eq_ignore_ascii_case(b"on")
 }
 
 /// The setting that gives a transaction its isolation level, unless it names one.
