@@ -41,7 +41,7 @@ class Locations:
 
     @property
     def backup_dir(self) -> Path:
-        """The directory of pgbackrest.conf and pgBackRest's locks."""
+        """The directory of pgBackRest's locks."""
         return self.state_dir / "backup"
 
     @property

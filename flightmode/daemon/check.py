@@ -24,6 +24,8 @@ from flightmode.pki.passwords import API_TOKEN
 from flightmode.postgres.conf import dry_run as trial
 from flightmode.postgres.system.bin_dir import find_bin_dir
 from flightmode.postgres.system.os_user import system_user
+from flightmode.process.landlock import has_landlock
+from flightmode.process.node_group import find_node_group
 from flightmode.provision.node_secrets import withheld_from
 from flightmode.provision.parameter_check import question
 from flightmode.repository.pgbackrest import PgBackRest
@@ -85,6 +87,9 @@ def passwords(place: ClusterDir, node: str) -> Iterator[Finding]:
     if needless := [name for name in withheld if os.path.exists(directory / name)]:
         text = f"a witness does not need these secrets in {directory}: {', '.join(needless)}"
         yield Finding("warning", text, "flightmode provision")
+    if not withheld and find_node_group() is not None and not has_landlock():
+        text = "this kernel has no Landlock, so a restored server could read the node's secrets"
+        yield Finding("warning", text, "cat /sys/kernel/security/lsm")
 
 
 def programs(place: ClusterDir, node: str) -> Iterator[Finding]:

@@ -1,5 +1,6 @@
 """Builds a node's settings for PostgreSQL, etcd and the backup repository from flightmode.toml."""
 
+import os
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
@@ -15,12 +16,14 @@ from flightmode.machine.memory import memory_mb
 from flightmode.machine.nat import listen_address
 from flightmode.model.contact import bracketed
 from flightmode.model.member import NodeKind
+from flightmode.model.node_users import POSTGRES_TLS
 from flightmode.pki import client_context, read_secret
 from flightmode.pki.files import CLIENTS
 from flightmode.postgres.datadir.offline_state import major_of
 from flightmode.postgres.settings import Peer, PostgresConfig
 from flightmode.postgres.system.bin_dir import bin_dir_of, find_bin_dir
 from flightmode.postgres.system.os_user import system_user
+from flightmode.process.guarded_path import GuardedPath
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import ArchiveConfig, needed_secrets
 from flightmode.store.etcd import EtcdStore
@@ -40,6 +43,9 @@ def postgres_config(config: "Config", node: str, major: int | None = None) -> Po
     places, me = locations_of(config, node), config.nodes[node]
     user = system_user(config.postgres.user)
     major = major or _major_here(config, places.data_dir)
+    # `provision` gives PostgreSQL a certificate of its own.
+    tls_dir = places.tls_dir.with_name(POSTGRES_TLS)
+    tls_dir = tls_dir if os.path.exists(tls_dir / "node.key") else places.tls_dir
     peers = tuple(
         Peer(name, each.host, each.postgres_port)
         for name, each in config.nodes.items()
@@ -49,12 +55,12 @@ def postgres_config(config: "Config", node: str, major: int | None = None) -> Po
         name=node,
         host=me.host,
         port=me.postgres_port,
-        data_dir=places.data_dir,
+        data_dir=GuardedPath(places.data_dir),
         bin_dir=find_bin_dir(programs_of(config, major), major),
-        socket_dir=places.socket_dir,
+        socket_dir=GuardedPath(places.socket_dir),
         secrets_dir=places.secrets_dir,
-        log=places.postgres_log,
-        tls_dir=places.tls_dir if config.postgres.tls else None,
+        log=GuardedPath(places.postgres_log),
+        tls_dir=tls_dir if config.postgres.tls else None,
         peers=peers,
         parameters=parameters_of(config),
         hba=hba_of(config),
@@ -63,7 +69,7 @@ def postgres_config(config: "Config", node: str, major: int | None = None) -> Po
         gid=user.pw_gid,
         pg_major=major,
         also_at=config.postgres.also_at,
-        clients_ca=clients_ca if (clients_ca := places.tls_dir / CLIENTS).exists() else None,
+        clients_ca=clients_ca if (clients_ca := tls_dir / CLIENTS).exists() else None,
         archive_every_s=None if config.backup.kind is None else config.backup.archive_every_s,
         copy_mb_per_s=config.postgres.copy_mb_per_s,
         behind_nat=listen_address(me.host) != me.host,

@@ -123,18 +123,26 @@ class Authority:
     def issue_peer(self, name: str, hosts: Iterable[str], days: float = LEAF_DAYS) -> Leaf:
         """Issue a certificate for a server at exactly these `hosts`, and for a client."""
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-        return self._issue(name, dict.fromkeys(hosts), usages, days)
+        return self._issue(_name(name), dict.fromkeys(hosts), usages, days)
 
-    def issue_client(self, name: str, days: float = LEAF_DAYS) -> Leaf:
-        """Issue a certificate for a client only."""
-        return self._issue(name, (), [ExtendedKeyUsageOID.CLIENT_AUTH], days)
+    def issue_server(self, name: str, hosts: Iterable[str], days: float = LEAF_DAYS) -> Leaf:
+        """Issue a certificate for a server only.  No server accepts it from a client."""
+        return self._issue(_name(name), hosts, [ExtendedKeyUsageOID.SERVER_AUTH], days)
+
+    def issue_client(self, name: str, days: float = LEAF_DAYS, *, unit: str = "") -> Leaf:
+        """Issue a certificate for a client only, optionally with an organizational unit."""
+        return self._issue(_name(name, unit), (), [ExtendedKeyUsageOID.CLIENT_AUTH], days)
 
     def _issue(
-        self, name: str, hosts: Iterable[str], usages: list[x509.ObjectIdentifier], days: float
+        self,
+        name: x509.Name,
+        hosts: Iterable[str],
+        usages: list[x509.ObjectIdentifier],
+        days: float,
     ) -> Leaf:
         key = ec.generate_private_key(ec.SECP256R1())
         builder = (
-            _begin(_name(name), self.certificate.subject, key.public_key(), days)
+            _begin(name, self.certificate.subject, key.public_key(), days)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_usage(signs_certificates=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
@@ -164,8 +172,9 @@ def _begin(
     )
 
 
-def _name(common: str) -> x509.Name:
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common)])
+def _name(common: str, unit: str = "") -> x509.Name:
+    units = [x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, unit)] if unit else []
+    return x509.Name([*units, x509.NameAttribute(NameOID.COMMON_NAME, common)])
 
 
 def _general_name(host: str) -> x509.GeneralName:

@@ -5,19 +5,27 @@ import os
 import signal
 from asyncio.subprocess import Process
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
+
+from flightmode.process.node_group import hide_secrets
 
 _PIECE_BYTES: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """The user that a program runs as.  Only root can choose: other callers stay themselves."""
+    """The user that a program runs as.  Only root can choose: other callers stay themselves.
+
+    Such a program works on PostgreSQL's files, so it can't open the node's secrets.
+    """
 
     uid: int
     gid: int
+    reads: tuple[Path, ...] = ()
+    """The secret files that it may open all the same."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +89,20 @@ async def _start(
     argv: Sequence[str], environment: Mapping[str, str], user: User | None, *, reads: bool
 ) -> Process:
     drops = user if os.geteuid() == 0 else None
-    start = asyncio.create_subprocess_exec(
+    gid = None if drops is None else drops.gid
+    hiding = nullcontext() if user is None else hide_secrets(gid, user.reads)
+    with hiding as confine:
+        return await _started(asyncio.create_task(_spawn(argv, environment, drops, reads, confine)))
+
+
+async def _spawn(
+    argv: Sequence[str],
+    environment: Mapping[str, str],
+    drops: User | None,
+    reads: bool,
+    confine: Callable[[], None] | None,
+) -> Process:
+    return await asyncio.create_subprocess_exec(
         *argv,
         stdin=asyncio.subprocess.PIPE if reads else asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
@@ -92,8 +113,8 @@ async def _start(
         user=None if drops is None else drops.uid,
         group=None if drops is None else drops.gid,
         extra_groups=None if drops is None else [],
+        preexec_fn=confine,
     )
-    return await _started(asyncio.create_task(start))
 
 
 async def _started(starting: asyncio.Task[Process]) -> Process:

@@ -24,6 +24,7 @@ from flightmode.pki import (
 )
 from flightmode.pki.admissions import ADMISSIONS, read_admissions
 from flightmode.pki.files import APPS, CLIENTS
+from flightmode.pki.node_parts import read_part_certificates
 from flightmode.pki.passwords import API_TOKEN, read_secret
 from flightmode.pki.renewal_hint import renewable
 from flightmode.provision.app_environment import environment_of
@@ -55,6 +56,8 @@ def bundle_of(config: Config, toml: Path, name: str) -> Bundle:
     own = _app(config, toml, name) if name in config.provision.apps else _node(config, toml, name)
     if name in app_machines(config):
         own = replace(own, environment=environment_of(config, home))
+    if name in config.nodes and config.nodes[name].kind is NodeKind.DATABASE:
+        own = replace(own, parts=read_part_certificates(home, name))
     own = replace(own, cache=files_of_cache(config, home, name))
     own = replace(own, named=read_named_files(config, toml, name))
     if name in entry_machines(config):

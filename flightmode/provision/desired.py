@@ -157,6 +157,7 @@ class Wanted:
     """The cache's ports on this host, each with its unit.  Empty without any part of the cache."""
     app_files: tuple[File, ...] = ()
     """The application's environment and units.  `app_plan.py` says when they may change."""
+    proxy_user: str = OWN_USER
     proxy_writes: str = ""
     """A directory that the proxy needs, and that its sandbox closes unless its unit opens it."""
     named: tuple[NamedFile, ...] = ()
@@ -193,6 +194,8 @@ class Bundle:
     named: tuple[NamedFile, ...] = ()
     staging: StagingSite | None = None
     """What its web entry must know of the staging site."""
+    parts: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+    """The certificates of a database node's PostgreSQL and proxy (`pki/node_parts.py`)."""
 
 
 def without_parts(config: Config, name: str, bundle: Bundle) -> Wanted:
@@ -283,6 +286,7 @@ def _node(config: Config, name: str, bundle: Bundle) -> Wanted:
         str(locations_of(config, name).socket_dir) if database else "",
         bootstraps=name == bootstrap_of(config),
         unwanted=unwanted,
+        proxy_user=user,
         staging_user=config.postgres.staging_user if database else "",
     )
 

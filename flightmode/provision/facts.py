@@ -158,6 +158,10 @@ class Facts:
     """Whether the installed release refuses the key `proxy.replay`."""
     predates_access: bool = False
     """Whether the installed release refuses the table `[api]`."""
+    predates_node_group: bool = False
+    """Whether the installed release needs PostgreSQL to read the node's own certificate."""
+    proxy_user: str = ""
+    """The user of the running proxy.  Empty if none runs."""
     above_data: Above = Above.THEIRS
     forwards: bool = True
     """Whether its sshd allows port forwarding."""
@@ -266,6 +270,7 @@ done
 {_UNIVERSE}
 {REBOOT_SCRIPT}
 {_UNKNOWN_KEYS}
+{_USERS}
 ! nft list table inet flightmode_firewall >/dev/null 2>&1 || echo firewall
 [ ! -s {AUTHORITY} ] || echo "authority $(base64 -w 0 {AUTHORITY})"
 echo "password $({LAST_CHANGE})"
@@ -275,11 +280,16 @@ echo "end"
 
 _PROXY_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/proxy.py"
 _API_KEYS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/api.py"
+_NODE_USERS = f"{CURRENT}/lib/python3*/site-packages/flightmode/model/node_users.py"
 _EXTENSIONS = f"{CURRENT}/lib/python3*/site-packages/flightmode/config/extensions.py"
 _UNKNOWN_KEYS = f"""\
 [ ! -e {CURRENT} ] || grep -qs ReplayMode {_PROXY_KEYS} || echo unreplayed
 [ ! -e {CURRENT} ] || ls {_EXTENSIONS} >/dev/null 2>&1 || echo unextended
 [ ! -e {CURRENT} ] || ls {_API_KEYS} >/dev/null 2>&1 || echo unguarded"""
+_USERS = f"""\
+[ ! -e {CURRENT} ] || ls {_NODE_USERS} >/dev/null 2>&1 || echo ungrouped
+pid=$(systemctl show --property=MainPID --value flightmode-proxy.service 2>/dev/null)
+echo "pooler $(stat -c %U "/proc/${{pid:-0}}" 2>/dev/null)" """
 
 
 def _paths(wanted: Wanted) -> Iterable[str]:
@@ -424,6 +434,8 @@ def read(answer: str) -> Facts | None:
         password_change="".join(found.get("password", [])),
         predates_replay="unreplayed" in found,
         predates_access="unguarded" in found,
+        predates_node_group="ungrouped" in found,
+        proxy_user=one("pooler", ""),
         above_data=Above(one("above", Above.THEIRS)),
         forwards="forwards" not in found,
         firewall="firewall" in found,

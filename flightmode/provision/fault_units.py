@@ -12,6 +12,7 @@ from flightmode.config import Config
 from flightmode.fault.rules import REMOVE, cut_rules
 from flightmode.model import entry_settings
 from flightmode.model.fault import ENTRY_RUNNER, LONGEST_S, NODE_RUNNER, Fault, socket_of
+from flightmode.model.node_users import NODE_GROUP
 from flightmode.model.processes import CURRENT
 from flightmode.provision.desired import (
     AGENT,
@@ -44,7 +45,8 @@ class _Runner:
     name: str
     caller: str
     """The unit that gives the orders."""
-    user: str
+    group: str
+    """The group that only the caller has."""
     faults: tuple[Fault, ...]
     units: tuple[str, ...]
     """The units that die, in this order.  The agent must not see the fence die."""
@@ -53,7 +55,7 @@ class _Runner:
 
 def with_faults(config: Config, host: Wanted, _: Bundle) -> Wanted:
     """Add the runners.  Each socket starts before its caller."""
-    for runner in _runners(config, host):
+    for runner in _runners(host):
         socket, at = f"{runner.name}.socket", host.units.index(runner.caller)
         files = [
             *unit_files({socket: _socket_unit(runner)}),
@@ -70,12 +72,12 @@ def leftovers(runner: str) -> tuple[str, ...]:
     return f"{UNITS}/{runner}@.service", f"/var/lib/{runner}"
 
 
-def _runners(config: Config, host: Wanted) -> list[_Runner]:
+def _runners(host: Wanted) -> list[_Runner]:
     found = []
     if host.role is Role.DATABASE:
         faults = (Fault.PRIMARY, Fault.HOST, Fault.LINK, Fault.STANDBY)
-        units, user = (STEWARD, STAND_IN, AGENT, FENCE, ETCD), config.postgres.user
-        found.append(_Runner(NODE_RUNNER, STEWARD, user, faults, units))
+        units = (STEWARD, STAND_IN, AGENT, FENCE, ETCD)
+        found.append(_Runner(NODE_RUNNER, STEWARD, NODE_GROUP, faults, units))
     elif host.role is Role.WITNESS:
         dying = (STEWARD, STAND_IN, AGENT, ETCD)
         found.append(_Runner(NODE_RUNNER, STEWARD, OWN_USER, (Fault.WITNESS,), dying))
@@ -91,8 +93,8 @@ Description=Flightmode: takes the orders for a drill's fault
 
 [Socket]
 ListenStream={socket_of(runner.name)}
-SocketUser={literal(runner.user)}
-SocketMode=0600
+SocketGroup={literal(runner.group)}
+SocketMode=0660
 Accept=yes
 MaxConnections=8
 RemoveOnStop=yes

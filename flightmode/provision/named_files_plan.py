@@ -16,8 +16,10 @@ import tomlkit
 
 from flightmode.config import Config
 from flightmode.model.named_file import FileReader, NamedFile
+from flightmode.model.node_users import POSTGRES_TLS, PROXY_USER
 from flightmode.provision.desired import (
     ETC,
+    OWN_USER,
     PROXY,
     STEWARD,
     TOML,
@@ -27,12 +29,15 @@ from flightmode.provision.desired import (
     Role,
     Wanted,
 )
+from flightmode.provision.units import PROXY_HOME
 
 Present = frozenset[str]
 """Those of `list_paths` at which the host has a file."""
 
 _COPIES: Final = "files"
-_TAKEN: Final = frozenset({"app", "cache", "entry", "etcd-tls", "secrets", "tls"})
+_TAKEN: Final = frozenset(
+    {"app", "cache", "entry", "etcd-tls", "pooler", POSTGRES_TLS, "secrets", "tls"}
+)
 """Flightmode's own directories in /etc/flightmode."""
 
 
@@ -64,6 +69,11 @@ def _locate_copy(file: NamedFile) -> str:
     return f"{ETC}/{_COPIES}/{file.keys[-1]}-{hashlib.sha256(bytes(path)).hexdigest()[:12]}"
 
 
+def is_always_copied(file: NamedFile) -> bool:
+    """Whether the host reads the operator's file, whatever it has itself."""
+    return file.content is not None and _locate_copy(file) == locate_on_host(file)
+
+
 def _list_directories(path: str) -> list[str]:
     above = map(str, reversed(PurePosixPath(path).parents))
     return [each for each in above if each.startswith(f"{ETC}/")]
@@ -73,6 +83,7 @@ def list_paths(host: Wanted) -> Iterator[str]:
     """Yield the files and directories whose state the functions below need."""
     for file in host.named:
         yield from (locate_on_host(file), _locate_copy(file))
+        yield _locate_copy(file).replace(ETC, PROXY_HOME, 1)
         yield from _list_directories(_locate_copy(file))
 
 
@@ -100,16 +111,21 @@ def add_copies(host: Wanted, present: Present) -> Wanted:
     copied = [each for each in host.named if not _has_its_own(each, present)]
     if not copied:
         return host
-    owner = host.directories[f"{ETC}/secrets"].owner
+    group = host.postgres_user or OWN_USER
     files, directories = dict[str, File](), dict[str, Owned]()
     for each in copied:
         if each.content is None:
             continue
         path, unit = _locate_copy(each), PROXY if each.reader is FileReader.PROXY else STEWARD
+        user = host.proxy_user if unit == PROXY else group
+        if user == PROXY_USER and path.startswith(f"{ETC}/secrets/"):
+            path = path.replace(ETC, PROXY_HOME, 1)
         restarts = (*(files[path].restarts if path in files else ()), unit)
         # A key and its certificate change together.
-        files[path] = File(path, each.content, Owned(0o600, owner), restarts, together="named")
-        closed = Owned(0o750, f"root:{owner.partition(':')[2]}")
+        files[path] = File(
+            path, each.content, Owned(0o600, f"{user}:{user}"), restarts, together="named"
+        )
+        closed = Owned(0o750, f"root:{group}")
         directories |= dict.fromkeys(_list_directories(path), closed)
     moved = [each for each in copied if _locate_copy(each) != locate_on_host(each)]
     others = (

@@ -6,6 +6,7 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.model.extensions import packages_of
+from flightmode.provision.app_firewall import add_app_firewall
 from flightmode.provision.app_host import with_app
 from flightmode.provision.automatic_updates import with_automatic_updates
 from flightmode.provision.cache_part import with_cache
@@ -14,6 +15,7 @@ from flightmode.provision.fault_units import with_faults
 from flightmode.provision.job_units import with_jobs
 from flightmode.provision.named_files_plan import with_named_files
 from flightmode.provision.nginx_part import with_nginx
+from flightmode.provision.node_users import separate_users
 from flightmode.provision.proxy_socket_dir import with_socket_dir
 from flightmode.provision.staging_site_part import with_staging_site
 from flightmode.provision.worker_part import add_worker_watch
@@ -29,6 +31,7 @@ def with_extensions(config: Config, host: Wanted, _bundle: Bundle) -> Wanted:
 
 
 PARTS: Final[tuple[Part, ...]] = (
+    separate_users,
     with_extensions,
     with_nginx,
     with_app,
@@ -40,6 +43,7 @@ PARTS: Final[tuple[Part, ...]] = (
     with_faults,
     with_automatic_updates,
     with_named_files,
+    add_app_firewall,
 )
 
 

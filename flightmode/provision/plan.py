@@ -20,6 +20,7 @@ from flightmode.provision import (
     memory,
     nat,
     nginx_part,
+    node_users,
     staging_site_plan,
 )
 from flightmode.provision.adopt_cutover import changing_over, guarding
@@ -83,6 +84,9 @@ def plan(
     unfit = reasons_against(config, wanted, facts, now_s)
     unfit += _list_unknown_settings(config, facts, release)
     unfit += tuple(cache_plan.reasons_against(config, wanted, facts, release))
+    if facts.predates_node_group and facts.release == release:
+        wanted, lacks = node_users.keep_shared_user(wanted, facts)
+        unfit += lacks
     present = frozenset(path for path, held in facts.held.items() if held.digest)
     unfit += tuple(list_missing(wanted, present))
     unfit += nat.reasons_against(wanted, config.proxy.port) if facts.behind_nat else ()
@@ -115,6 +119,7 @@ def plan(
         *_units(config, wanted, facts, release),
         *app_steps(wanted, facts),
         *(_fence(config, wanted, facts, release) if fence_too else ()),
+        *node_users.plan_closing(wanted, facts),
     ]
     return Plan(
         wanted.name,
@@ -213,8 +218,12 @@ def _packages(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
 def _users(wanted: Wanted, facts: Facts) -> list[Step]:
     make = "useradd --system --user-group --no-create-home --shell /usr/sbin/nologin"
     of_cache = cache.USER if wanted.cache_ports else ""
-    of_parts = (ENTRY_USER if wanted.has_entry else "", APP_USER if wanted.app_files else "")
+    of_parts: tuple[str, ...] = (
+        ENTRY_USER if wanted.has_entry else "",
+        APP_USER if wanted.app_files else "",
+    )
     of_staging = STAGING.user if wanted.has_staging_site else ""
+    of_parts += node_users.list_users(wanted)
     return [
         Step(
             f"add the user {name}",
@@ -226,9 +235,11 @@ def _users(wanted: Wanted, facts: Facts) -> list[Step]:
 
 
 def _directories(wanted: Wanted, facts: Facts) -> list[Step]:
-    steps = []
+    steps, deferred = [], node_users.list_deferred(wanted, facts)
     for path, owned in wanted.directories.items():
         held = facts.held.get(path)
+        if path in deferred:
+            continue
         if held is None or (held.mode, held.owner) != (owned.mode, owned.owner):
             steps.append(Step(f"set up the directory {path}", _made(path, owned)))
     return steps
@@ -282,7 +293,8 @@ def _listed(paths: Sequence[str]) -> str:
 def _certificates(wanted: Wanted, facts: Facts) -> list[Step]:
     """Reload at once: a standby can't connect to a primary with an expired certificate, and the
     wait for a healthy cluster would never succeed."""
-    tls = [file for file in wanted.files if file.path.startswith(f"{ETC}/tls/")]
+    rooms = (f"{ETC}/tls/", f"{node_users.OF_POSTGRES}/")
+    tls = [file for file in wanted.files if file.path.startswith(rooms)]
     changed = any(_differs(file, facts) for file in tls)
     if not (wanted.data_dir and changed and facts.runs(FENCE)):
         return []
@@ -370,6 +382,8 @@ def _units(config: Config, wanted: Wanted, facts: Facts, release: str) -> list[S
 def _restart(config: Config, wanted: Wanted, facts: Facts, name: str) -> Step:
     """A proxy is not restarted: a new process takes over its clients, unless the port changed."""
     if name == PROXY and _proxy_listens(config, facts):
+        if node_users.moves_proxy(wanted, facts):
+            return Step(TAKEOVER, node_users.render_proxy_move(config, wanted), in_turn=True)
         return proxy_takeover(wanted.proxy_writes)
     if name == PROXY and PROXY_SOCKET in wanted.units:
         both = f"{PROXY_SOCKET} {PROXY}"
@@ -437,6 +451,8 @@ def _restarted(wanted: Wanted, facts: Facts, changed: set[str], release: str) ->
         for name in file.restarts
         if file.path in changed or _is_older(name, file.path, facts)
     }
+    if node_users.moves_proxy(wanted, facts):
+        names.add(PROXY)
     if not facts.firewall:
         # The rules were flushed from outside, but the unit still shows as active.
         names.add(FIREWALL)

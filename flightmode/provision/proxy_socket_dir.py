@@ -19,7 +19,6 @@ from flightmode.config import Config, locations_of
 from flightmode.config.proxy import SOCKET_DIR, SOCKET_PATH_BYTES, socket_in
 from flightmode.provision.desired import (
     ETC,
-    OWN_USER,
     PROXY,
     PROXY_SOCKET,
     PUBLIC,
@@ -41,7 +40,7 @@ def with_socket_dir(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
     directory, private = _on_the_host(config, bundle), _of_the_node(config, host)
     if directory is None or not host.has_proxy or directory in private:
         return replace(host, unwanted=(*host.unwanted, SCRIPT, AT_BOOT))
-    user = host.postgres_user or OWN_USER
+    user = host.proxy_user
     above = [each for each in private if directory.is_relative_to(each)]
     socket = socket_in(directory, config.proxy.port)
     additions = {

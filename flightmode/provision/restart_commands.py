@@ -83,7 +83,11 @@ def reexec_in(script: str) -> str:
 def take_over_proxy() -> str:
     """A shell command that ends when a proxy of the installed release is the service."""
     main = f"$(systemctl show --property=MainPID --value {PROXY})"
-    begin = f"systemctl kill --kill-whom=main --signal=USR2 {PROXY}"
+    begin = (
+        f'if [ "$(systemctl show --property=CanReload --value {PROXY})" = yes ]; '
+        f"then systemctl reload {PROXY}; "
+        f"else systemctl kill --kill-whom=main --signal=USR2 {PROXY}; fi"
+    )
     wait = f'until [ "{main}" != "$0" ]; do sleep 0.1; done'
     told = f"no new proxy took over; the old one keeps running: journalctl -u {PROXY}"
     return (

@@ -92,7 +92,7 @@ ALL_SECRETS: Final = (
         "the certificates of proxies, entries and the cache",
         (*_NODES, Holder.APPLICATION, Holder.ENTRY),
         "reports to the API, the entries' peer port, and the cache's ports",
-        paths=("apps/**/*.key", "entries/**/*.key", "cache/**/*.key"),
+        paths=("apps/**/*.key", "entries/**/*.key", "parts/**/*.key", "cache/**/*.key"),
     ),
     Secret(
         "a deputy's certificate",

@@ -10,8 +10,10 @@ from shlex import quote
 from flightmode.machine.updates import STALE
 from flightmode.model import app, cache, entry_settings, nginx
 from flightmode.model.fault import ENTRY_RUNNER, NODE_RUNNER
+from flightmode.model.node_users import PROXY_USER
 from flightmode.model.staging import STAGING_USER
 from flightmode.provision import (
+    app_firewall,
     entry_units,
     fault_units,
     host_firewall,
@@ -47,7 +49,7 @@ from flightmode.provision.plan import Plan, Step
 from flightmode.provision.proxy_socket_dir import AT_BOOT
 from flightmode.provision.staging_site_plan import REMOVE_SITE
 from flightmode.provision.staging_units import STAGING, TABLE
-from flightmode.provision.units import FIREWALL_OFF
+from flightmode.provision.units import FIREWALL_OFF, PROXY_HOME, PROXY_RUN_DIR
 
 KEPT = "what is kept"
 """The title of the step that prints the path of everything that stays."""
@@ -65,7 +67,9 @@ rm -rf {nginx_part.CONFIG} {nginx.BODIES_DIR}
 
 
 _CACHE_KEPT = f"[ ! -d {cache.STATE_DIR} ] || echo {cache.STATE_DIR}\n"
-_STOP_APP = Step("stop the application", STOP_ALL + worker_part.REMOVAL, lasts=True)
+_STOP_APP = Step(
+    "stop the application", STOP_ALL + worker_part.REMOVAL + app_firewall.REMOVAL, lasts=True
+)
 _APP_KEPT = f"[ ! -d {app.HOME} ] || rmdir {app.HOME} 2>/dev/null || echo {app.HOME}\n"
 """What the application wrote may be data.  Its user stays too, because it owns these files."""
 
@@ -87,6 +91,7 @@ def removal(wanted: Wanted, *, had_app: bool = False) -> Plan:
     ours += [f"{STATE}/backup", RELEASES, "/run/flightmode", "/usr/local/bin/flightmode"]
     # A later agent on this machine could not open these if it runs as another user.
     ours += [AGENT_S, f"{STATE}/steward"]
+    ours += [PROXY_RUN_DIR] if wanted.proxy_user == PROXY_USER else []
     ours += [APT, NEEDRESTART, STALE]
     ours += [f"{UNITS}/{name}.d" for name in (FENCE, AGENT)]
     ours += [f"{cache.STATE_DIR}/{cache.SENTINEL_CONF}"] if cache.SENTINEL in units else []
@@ -125,6 +130,7 @@ def entry_removal(wanted: Wanted) -> Plan:
     files = " ".join(f"{UNITS}/{name}" for name in (*units, *of_a_node))
     # The directory goes last: it tells a repeated run that something is left.
     rest = f"rm -f {files}\nrm -rf {' '.join(fault_units.leftovers(ENTRY_RUNNER))}\n"
+    rest += f"rm -rf {PROXY_HOME}\n" if of_a_node else ""
     rest += f"systemctl daemon-reload\nrm -rf {entry_settings.DIRECTORY}\n"
     stop = "stop the web entry" + (" and the proxy" if of_a_node else "")
     steps = (
@@ -142,8 +148,9 @@ def app_removal(wanted: Wanted) -> Plan:
     """
     proxy = () if wanted.has_proxy else (PROXY_SOCKET, PROXY)
     files = " ".join((app.CURRENT, app.RECORD, *(f"{UNITS}/{name}" for name in (SLICE, *proxy))))
+    own = f"{PROXY_HOME} " if proxy else ""
     # The directory goes last: it tells a repeated run that something is left.
-    rest = f"rm -f {files} && systemctl daemon-reload && rm -rf {app.DIRECTORY}"
+    rest = f"rm -f {files} && systemctl daemon-reload && rm -rf {own}{app.DIRECTORY}"
     stop = [Step("stop the proxy", stop_command(proxy))] if proxy else []
     return Plan(wanted.name, (), (_STOP_APP, *stop, Step("remove the application", rest)))
 

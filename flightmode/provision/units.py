@@ -1,5 +1,6 @@
 """Renders the systemd units that run Flightmode on a host."""
 
+import os.path
 from collections.abc import Iterable
 from ipaddress import ip_address
 from math import ceil
@@ -9,7 +10,11 @@ from flightmode.config import Config, locations_of
 from flightmode.config.etcd import etcd_argv, initial_cluster
 from flightmode.model.contact import bracketed
 from flightmode.model.fault import NODE_RUNNER, SOCKET_VARIABLE, socket_of
+from flightmode.model.member import NodeKind
+from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
 
+PROXY_HOME = "/etc/flightmode/pooler"
+PROXY_RUN_DIR = "/run/flightmode-pooler"
 PROGRAM = "/opt/flightmode/current/bin/flightmode"
 
 _WATCHDOG = "/dev/watchdog"
@@ -52,6 +57,26 @@ ProtectControlGroups=yes
 """
 
 
+NO_PRIVILEGES = """CapabilityBoundingSet=
+PrivateDevices=yes
+ProtectClock=yes
+ProtectHostname=yes
+RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
+RestrictNamespaces=yes
+RestrictRealtime=yes
+SystemCallArchitectures=native
+SystemCallFilter=@system-service landlock_create_ruleset landlock_add_rule landlock_restrict_self
+SystemCallErrorNumber=EPERM
+"""
+"""What the long-running services have besides `hardened`.  They look at other users' processes,
+and share PostgreSQL's user, so `ProtectProc=` and `RemoveIPC=` are not among these."""
+
+_OPENS_SECRETS = f"""SupplementaryGroups={NODE_GROUP}
+CapabilityBoundingSet={SHIELD}
+AmbientCapabilities={SHIELD}
+"""
+
+
 def opening(path: Path) -> str:
     """Render the options that, after those of `hardened`, let a unit write in this directory."""
 
@@ -88,7 +113,8 @@ def of_node(config: Config, node: str) -> str:
     places = locations_of(config, node)
     # Copies are made beside the data.
     writes = (places.data_dir.parent, places.socket_dir, places.state_dir, places.run_dir)
-    return hardened((places.tls_dir, places.secrets_dir), writes)
+    group = _OPENS_SECRETS if config.nodes[node].kind is NodeKind.DATABASE else ""
+    return hardened((places.tls_dir, places.secrets_dir), writes) + NO_PRIVILEGES + group
 
 
 # Stops the unit before the network at shutdown, so that the last WAL reaches the standby.
@@ -136,7 +162,8 @@ LimitNOFILE=65536
 OOMScoreAdjust=-900
 Nice=-5
 CPUWeight=1000
-{hardened()}
+{hardened()}{NO_PRIVILEGES}ProtectProc=invisible
+
 [Install]
 WantedBy=multi-user.target
 """
@@ -344,29 +371,57 @@ def proxy_unit(config: Config, user: str) -> str:
 def node_proxy_unit(config: Config, node: str) -> str:
     """Render the proxy's unit for a database node.  It runs as the agent's user, with its files.
 
-    It shares its run directory with the fence and PostgreSQL.  So that must not be a
-    `RuntimeDirectory=`, which systemd removes when the unit stops.
+    `node_users.py` replaces this unit wherever it can.  It shares its run directory with the fence
+    and PostgreSQL.  So that must not be a `RuntimeDirectory=`, which systemd removes at a stop.
     """
     user, places = config.postgres.user, locations_of(config, node)
     make = " ".join(map(quoted, ("-d", "-m", "0700", "-o", user, str(places.run_dir))))
+    console = quoted(str(places.run_dir / "console"))
     return _proxy_unit(
         config,
         user,
         "After=flightmode-fence.service flightmode-agent.service\n",
-        f"ExecStartPre=+/usr/bin/install {make}\n",
+        f"ExecStartPre=+/usr/bin/install {make}\n"
+        f"ExecStartPre=-+/usr/bin/find {console} -maxdepth 0 -type l -delete\n",
         (places.tls_dir, places.secrets_dir, places.run_dir),
+        _OPENS_SECRETS if config.nodes[node].kind is NodeKind.DATABASE else "",
     )
 
 
+def render_pooler_unit(config: Config, node: str) -> str:
+    """Render the unit of a node's proxy with a user of its own.
+
+    It sees its own directories in the place of the node's, so all settings keep their meaning.  A
+    link shows its console where the node has it.  PostgreSQL's group opens flightmode.toml.
+    """
+    user, places = config.postgres.user, locations_of(config, node)
+    link = (
+        'install -d -m 0700 -o "$1" "$0" && rm -rf "$0/console" && '
+        f'ln -sT {PROXY_RUN_DIR}/console "$0/console"'
+    )
+    outside = f"/proc/1/root{places.run_dir}"
+    views = " ".join(f"{PROXY_HOME}/{os.path.basename(each)}:{each}" for each in CLOSED)
+    start = f"""SupplementaryGroups={literal(user)}
+RuntimeDirectory={os.path.basename(PROXY_RUN_DIR)}
+RuntimeDirectoryMode=0711
+BindPaths={PROXY_RUN_DIR}:{quoted(str(places.run_dir))}
+BindReadOnlyPaths={views}
+ExecStartPre=-+/bin/sh -c {" ".join(map(quoted, (link, outside, user)))}
+"""
+    after = "After=flightmode-fence.service flightmode-agent.service\n"
+    return _proxy_unit(config, PROXY_USER, after, start, (places.run_dir,))
+
+
 def _proxy_unit(
-    config: Config, user: str, after: str, run_dir: str, reads: Iterable[Path] = ()
+    config: Config, user: str, after: str, run_dir: str, reads: Iterable[Path] = (), more: str = ""
 ) -> str:
     """Render the proxy's unit.
 
     systemd's stop timeout is longer than the proxy's grace for clients.
 
     During a takeover there are two processes, each with clients.  The service ends with the last of
-    them (ExitType), and either may name the main one.
+    them (ExitType), and either may name the main one.  A reload starts the successor with the
+    user and the sandbox of this text.  One that the proxy starts itself inherits the old ones.
     """
     sockets = "" if proxy_socket(config) is None else "Sockets=flightmode-proxy.socket\n"
     grace_s = ceil(config.proxy.stop_grace_s) + 20
@@ -379,13 +434,14 @@ Description=Flightmode: proxy
 Type=simple
 User={literal(user)}
 {run_dir}{sockets}ExecStart={PROGRAM} proxy --take-over
+ExecReload=/bin/sh -c "{PROGRAM} proxy --take-over &"
 ExitType=cgroup
 NotifyAccess=all
 Restart=always
 RestartSec=0.2
 TimeoutStopSec={grace_s}
 LimitNOFILE=65536
-{hardened(path for path in files if path is not None)}
+{hardened(path for path in files if path is not None)}{NO_PRIVILEGES}{more}
 [Install]
 WantedBy=multi-user.target
 """

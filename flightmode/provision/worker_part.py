@@ -10,7 +10,6 @@ from flightmode.machine import home_scan
 from flightmode.model import app, workers
 from flightmode.provision.app_units import STOP_LINE, sandbox
 from flightmode.provision.desired import (
-    OWN_USER,
     PUBLIC,
     UNITS,
     Bundle,
@@ -74,7 +73,7 @@ def add_worker_watch(config: Config, host: Wanted, _: Bundle) -> Wanted:
     """Add the workers' script and hooks, the directory of their leases, and the scan."""
     if host.name not in app_machines(config):
         return host
-    proxy_user, of_root = host.postgres_user or OWN_USER, Owned(0o755, "root:root")
+    proxy_user, of_root = host.proxy_user, Owned(0o755, "root:root")
     files = (
         File(workers.SCRIPT, WORKER_SCRIPT.encode(), of_root),
         File(f"{_DROP_INS}/exits.conf", render_exit_hooks(STOP_LINE).encode(), PUBLIC),

@@ -12,11 +12,10 @@ _QUERY_S = 1800
 
 
 def _command(config: ArchiveConfig, *words: str) -> tuple[str, ...]:
-    return (PROGRAM, f"--config={config.conf}", f"--stanza={config.stanza}", *words)
+    return (PROGRAM, "--no-config", f"--stanza={config.stanza}", *words)
 
 
 def _data(config: ArchiveConfig) -> str:
-    """pgbackrest.conf only describes the server for the stanza that has the cluster's name."""
     return f"--pg1-path={config.data_dir}"
 
 

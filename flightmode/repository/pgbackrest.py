@@ -29,7 +29,7 @@ from flightmode.model.timeline import file_name
 from flightmode.repository import ancestry_file, commands, lineage_file
 from flightmode.repository.bucket_trial import BucketTrial
 from flightmode.repository.program import error_of, run
-from flightmode.repository.settings import ArchiveConfig, conf
+from flightmode.repository.settings import ArchiveConfig
 from flightmode.repository.upload import upload
 
 _ANSWER_S: Final = 60.0
@@ -126,7 +126,7 @@ class PgBackRest:
         self, argv: Sequence[str], within_s: float | None, given: bytes | None = None
     ) -> str:
         if not self._written:
-            await asyncio.to_thread(_write_settings, self._given)
+            await asyncio.to_thread(_prepare_home, self._given)
             self._written = True
         return await run(self._config, argv, within_s=within_s, given=given)
 
@@ -294,17 +294,12 @@ def _checksum(path: Path) -> str:
         return hashlib.file_digest(file, "sha1").hexdigest()
 
 
-def _write_settings(config: ArchiveConfig) -> None:
-    """Write pgbackrest.conf from flightmode.toml and the secrets.  Each client does this once."""
+def _prepare_home(config: ArchiveConfig) -> None:
+    """Make the locks' directory, and delete the file in which older releases kept the secrets."""
     for room in (config.home, config.home / "lock"):
         room.mkdir(mode=0o700, parents=True, exist_ok=True)
         _own(config, room)
-    beside = config.conf.with_name(f".{secrets.token_hex(8)}")
-    number = os.open(beside, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    with os.fdopen(number, "w") as file:
-        file.write(conf(config))
-    _own(config, beside)
-    beside.replace(config.conf)
+    (config.home / "pgbackrest.conf").unlink(missing_ok=True)
 
 
 def _own(config: ArchiveConfig, path: Path) -> None:

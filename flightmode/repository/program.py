@@ -16,7 +16,9 @@ from flightmode.errors import (
     ProgramMissing,
     StoredDiffers,
 )
-from flightmode.repository.settings import PROGRAM, ArchiveConfig
+from flightmode.model.node_users import CLOSED
+from flightmode.process.node_group import find_node_group
+from flightmode.repository.settings import PROGRAM, SSH_KEY, ArchiveConfig, build_variables
 from flightmode.repository.versions import check_version
 
 _SHOWN: Final = 1000
@@ -75,13 +77,13 @@ async def run(
     or one of its subclasses.
     """
     _check_ca_file(config)
-    user = process.User(config.uid, config.gid)
+    user = _choose_user(config)
     if within_s is not None:
         # pgBackRest retries any failure until this timeout.  It must give up before we do, or its
         # reason is lost.
         argv = (argv[0], f"--io-timeout={min(max(within_s / 3, 5), 60):.0f}", *argv[1:])
     options = _OPTIONS if config.pg_major < 17 else f"{_OPTIONS} {_SINCE_17}"
-    environment = {**_ENVIRONMENT, "PGOPTIONS": options}
+    environment = {**_ENVIRONMENT, **build_variables(config), "PGOPTIONS": options}
     if argv[-1] in ("restore", "expire"):
         environment |= _DESPITE_BAD_PAGES
     try:
@@ -99,6 +101,13 @@ async def run(
         # A damaged pg_control has the same message.
         check_version(await installed(), config.pg_major)
     raise error_of(ended.complaint)
+
+
+def _choose_user(config: ArchiveConfig) -> process.User:
+    """Root gives pgBackRest the node's group, so that PostgreSQL can't read its environment."""
+    files = (config.secrets_dir / SSH_KEY, config.place.ca_file)
+    gid = find_node_group() if str(config.secrets_dir) in CLOSED else None
+    return process.User(config.uid, gid or config.gid, tuple(filter(None, files)))
 
 
 def _check_ca_file(config: ArchiveConfig) -> None:

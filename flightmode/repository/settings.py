@@ -1,4 +1,4 @@
-"""Renders pgbackrest.conf.  Pure.
+"""Renders pgBackRest's settings.  Pure.
 
 Secrets go into that file (0600) and never into arguments, which every user of the machine can read.
 Source: pgBackRest's configuration reference.  Only options of Debian 12's version 2.45 are used.
@@ -33,18 +33,13 @@ class ArchiveConfig:
     """The content of the files that `needed_secrets` names."""
     secrets_dir: Path
     home: Path
-    """The directory for pgbackrest.conf and pgBackRest's locks."""
+    """The directory for pgBackRest's locks."""
     data_dir: Path
     socket_dir: Path
     port: int
     uid: int
     gid: int
     pg_major: int = 15
-
-    @property
-    def conf(self) -> Path:
-        """The path of pgbackrest.conf."""
-        return self.home / "pgbackrest.conf"
 
 
 def needed_secrets(kind: Kind) -> tuple[str, ...]:
@@ -57,8 +52,8 @@ def all_secrets(kind: Kind) -> tuple[str, ...]:
     return (*needed_secrets(kind), *((SSH_KEY,) if kind is Kind.SFTP else ()))
 
 
-def conf(config: ArchiveConfig) -> str:
-    """The text of pgbackrest.conf."""
+def build_variables(config: ArchiveConfig) -> dict[str, str]:
+    """Return the settings as environment variables.  PostgreSQL could read and change a file."""
     place = config.place
     settings = {
         **_storage(config),
@@ -82,11 +77,10 @@ def conf(config: ArchiveConfig) -> str:
         "pg1-port": str(config.port),
         "pg1-user": "postgres",
     }
-    sections = {"global": settings, config.stanza: server}
-    return "".join(
-        f"[{title}]\n" + "".join(f"{name}={value}\n" for name, value in each.items()) + "\n"
-        for title, each in sections.items()
-    )
+    return {
+        f"PGBACKREST_{name.upper().replace('-', '_')}": value
+        for name, value in (settings | server).items()
+    }
 
 
 def _storage(config: ArchiveConfig) -> dict[str, str]:

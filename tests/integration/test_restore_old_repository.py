@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(400
 
 
 async def released(bench: Bench, *words: str) -> None:
-    argv = ("pgbackrest", f"--config={bench.config.conf}", "--stanza=main", *words)
+    argv = ("pgbackrest", "--no-config", "--stanza=main", *words)
     await run(bench.config, argv, within_s=None)
 
 

@@ -17,6 +17,7 @@ from flightmode.errors import NotAllowed, RequestWrong
 from flightmode.model.deeds import BY_TOKEN
 from flightmode.model.deputy import person_of
 from flightmode.model.member import OPERATOR
+from flightmode.model.node_users import PROXY_OF
 from flightmode.pki.metrics_token import derive_metrics_token
 
 if TYPE_CHECKING:
@@ -106,7 +107,7 @@ class Access:
             return Kind.WITNESS
         if name in self.names:
             return Kind.OPERATOR if name == OPERATOR else Kind.NODE
-        if name in self.apps:
+        if name in self.apps or name.removeprefix(PROXY_OF) in self.names:
             return Kind.PROXY
         return Kind.ENTRY if name in self.entries else Kind.ANYBODY
 
@@ -133,7 +134,7 @@ class Access:
         name, fingerprint = _certificate(request)
         kind = self.kind_of(name, fingerprint)
         if kind is not Kind.ANYBODY:
-            yield Caller(kind, str(name))
+            yield Caller(kind, str(name).removeprefix(PROXY_OF))
         if self.token is not None and _has_bearer(request, self.token):
             host = request.client.host if request.client else "somewhere"
             yield Caller(Kind.TOKEN, f"{BY_TOKEN}{host}")

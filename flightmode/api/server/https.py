@@ -15,6 +15,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol, RequestResponseCycle
 
 from flightmode.api.server.admission import Door, Guest
 from flightmode.model.deputy import fingerprint_of
+from flightmode.model.node_users import PROXY_OF, PROXY_UNIT_NAME
 
 _GRACE_S = 1
 REQUEST_S = 5.0
@@ -193,11 +194,9 @@ class _WithPeer:
 
 def common_name(peer: dict[str, Any] | None) -> str | None:
     """Return the common name from the result of ssl.getpeercert(),
-    or None without a certificate."""
+    or None without a certificate.  That of a node's proxy gets a prefix."""
     if not peer:
         return None
-    for relative in peer.get("subject", ()):
-        for key, value in relative:
-            if key == "commonName":
-                return str(value)
-    return "a certificate without a name"
+    fields = dict(field for relative in peer.get("subject", ()) for field in relative)
+    prefix = PROXY_OF if fields.get("organizationalUnitName") == PROXY_UNIT_NAME else ""
+    return prefix + str(fields.get("commonName", "a certificate without a name"))

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import shlex
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -27,6 +26,7 @@ from flightmode.operations.rollout.apply_config import files_only
 from flightmode.postgres.settings import member_of
 from flightmode.provision.apply import LASTS_WITHIN_S, carry_out
 from flightmode.provision.desired import TOML
+from flightmode.provision.node_users import render_as_agent
 from flightmode.provision.postgres_packages import install_step, needs_of, trial
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.step import Plan
@@ -181,9 +181,8 @@ class Nodes:
 
     async def _try(self, remote: Remote, order: str, name: str, major: int) -> dict[str, Any]:
         """Run `daemon/major_trial.py` on that node.  Raises MajorRehearsalFailed."""
-        user = ("runuser", "-u", self.here.config.postgres.user, "--")
         program = (f"{CURRENT}/bin/python3", "-I", "-m", "flightmode.daemon.major_trial")
-        command = f"cd / && {shlex.join((*user, *program, order, name, str(major)))}"
+        command = render_as_agent(self.here.config, (*program, order, name, str(major)))
         ran = await remote.run(command, within_s=LASTS_WITHIN_S)
         said: dict[str, Any] = {"error": ran.err.strip()[-_TAIL:], "hint": "flightmode upgrade"}
         if ran.status == 0:

@@ -29,8 +29,10 @@ from flightmode.pki.validity import APPS
 from flightmode.provision.apply import plan_all
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import ETC, Wanted
+from flightmode.provision.node_users import OF_POSTGRES
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import Plan
+from flightmode.provision.units import PROXY_HOME
 from flightmode.remote.port import Remote
 
 
@@ -64,7 +66,13 @@ async def learn_to_trust(
 def trusting(host: Wanted) -> Wanted:
     """Return the host's desired state with the CA files,
     but without changes to its own certificates."""
-    rooms = (f"{ETC}/tls/", f"{ETC}/etcd-tls/", f"{DIRECTORY}/tls/", f"{cache.DIRECTORY}/tls/")
+    rooms: tuple[str, ...] = (
+        f"{ETC}/tls/",
+        f"{ETC}/etcd-tls/",
+        f"{DIRECTORY}/tls/",
+        f"{cache.DIRECTORY}/tls/",
+    )
+    rooms += (f"{OF_POSTGRES}/", f"{PROXY_HOME}/tls/")
     files = (
         file
         for file in host.files

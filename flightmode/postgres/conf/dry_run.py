@@ -13,7 +13,7 @@ import os
 import re
 import subprocess
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TypedDict
 
@@ -61,18 +61,20 @@ def complaints(
     under: Path | None = None,
     text_only: bool = False,
     altered: bool = True,
+    confine: Callable[[], None] | None = None,
+    path_type: type[Path] = Path,
 ) -> list[str]:
     """Return the errors, each with its setting's name.  Empty means that the server would start.
 
     `user` runs PostgreSQL if this process is root.  `under` is a directory for a few temporary
     files.  `text_only`: only parse the file, since these settings have worked here.  `altered`:
-    include the ALTER SYSTEM settings.
+    include the ALTER SYSTEM settings.  `confine` runs in each child before PostgreSQL does.
 
     Raises Silent, OSError.
     """
     with tempfile.TemporaryDirectory(prefix="judged.", dir=under) as room:
-        trial = _Trial(asked, Path(room), user)
-        auto = Path(asked["data_dir"]) / AUTO
+        trial = _Trial(asked, Path(room), user, confine, path_type)
+        auto = path_type(asked["data_dir"]) / AUTO
         if altered and auto.exists():
             trial.lay(AUTO, auto.read_bytes())
         try:
@@ -84,8 +86,16 @@ def complaints(
 class _Trial:
     """The dry run of one configuration on this machine."""
 
-    def __init__(self, asked: Question, room: Path, user: tuple[int, int] | None) -> None:
-        self._asked, self._data, self._room, self._user = asked, Path(asked["data_dir"]), room, user
+    def __init__(
+        self,
+        asked: Question,
+        room: Path,
+        user: tuple[int, int] | None,
+        confine: Callable[[], None] | None,
+        path_type: type[Path],
+    ) -> None:
+        self._asked, self._room, self._user, self._confine = asked, room, user, confine
+        self._data = path_type(asked["data_dir"])
 
     def complaints(self, *, text_only: bool) -> list[str]:
         self.lay("postgresql.conf", self._asked["conf"].encode())
@@ -126,6 +136,7 @@ class _Trial:
                 user=uid,
                 group=gid,
                 extra_groups=None if uid is None else [],
+                preexec_fn=self._confine,
             )
         except subprocess.TimeoutExpired:
             raise Silent(f"PostgreSQL did not check its settings within {WITHIN_S:g} s") from None

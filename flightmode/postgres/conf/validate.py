@@ -12,6 +12,8 @@ from flightmode.errors import PostgresCommandFailed
 from flightmode.postgres.conf import dry_run
 from flightmode.postgres.settings import PostgresConfig, least_of
 from flightmode.postgres.system.threads import in_thread
+from flightmode.process.guarded_path import GuardedPath
+from flightmode.process.node_group import hide_secrets
 
 
 async def refusals(
@@ -36,9 +38,15 @@ async def refusals(
         under=config.socket_dir,
         text_only=text_only,
         altered=altered,
+        path_type=GuardedPath,
     )
+
+    def judge_confined() -> list[str]:
+        with hide_secrets() as confine:
+            return judge(confine=confine)
+
     try:
-        return tuple(await in_thread(judge))
+        return tuple(await in_thread(judge_confined))
     except dry_run.Silent as silent:
         raise PostgresCommandFailed(f"{config.name}: {silent}") from None
 

@@ -13,6 +13,7 @@ from flightmode.config import Config
 from flightmode.errors import HostRefused, HostUnreachable, RequestUnfinished, StepFailed
 from flightmode.model.member import NodeKind
 from flightmode.provision.desired import ETCD
+from flightmode.provision.node_users import CLOSING
 from flightmode.provision.plan import TAKEOVER, Plan, Step
 
 
@@ -38,8 +39,11 @@ def etcd_apart(plan: Plan) -> tuple[Plan, Plan]:
 
 
 def proxy_apart(plan: Plan) -> tuple[Plan, Plan]:
-    """Split a plan into the other steps and the proxy's takeover, which needs a primary."""
-    return _split(plan, lambda step: step.title != TAKEOVER)
+    """Split a plan into the other steps and the proxy's takeover, which needs a primary.
+
+    The secrets are closed only after that.
+    """
+    return _split(plan, lambda step: step.title not in (TAKEOVER, CLOSING))
 
 
 def _is_etcd_s(step: Step) -> bool:

@@ -42,7 +42,9 @@ def bundle(text: str, certificate: str = "first") -> Bundle:
         "tls/node.key": f"key, {certificate}",
         "secrets/app": "secret",
     }
-    return Bundle({path: content.encode() for path, content in files.items()})
+    names = (f"{stem}.{end}" for stem in ("server", "client") for end in ("crt", "key"))
+    parts = {name: f"{name}, {certificate}".encode() for name in names}
+    return Bundle({path: content.encode() for path, content in files.items()}, parts=parts)
 
 
 def hosts(text: str, certificate: str = "first") -> tuple[Config, dict[str, Wanted]]:

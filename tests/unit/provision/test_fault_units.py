@@ -1,13 +1,18 @@
 """The runners of drills' faults come and go with their callers."""
 
+from flightmode.model.node_users import NODE_GROUP
 from flightmode.provision.uninstall import removal
 from tests.unit.provision.test_plan import want
 
 
-def test_only_the_stewards_user_reaches_the_socket_that_its_unit_names() -> None:
-    for name, user in (("ams", "postgres"), ("wit", "flightmode")):
+def test_only_the_stewards_group_reaches_the_socket_that_its_unit_names() -> None:
+    for name, user, group in (("ams", "postgres", NODE_GROUP), ("wit", "flightmode", "flightmode")):
         files = {each.path.rpartition("/")[2]: each.content.decode() for each in want(name).files}
-        lines = {"ListenStream=/run/flightmode-fault.sock", f"SocketUser={user}", "SocketMode=0600"}
+        lines = {
+            "ListenStream=/run/flightmode-fault.sock",
+            f"SocketGroup={group}",
+            "SocketMode=0660",
+        }
         assert lines <= {*files["flightmode-fault.socket"].splitlines()}
         lines = {"Environment=FLIGHTMODE_FAULT_SOCKET=/run/flightmode-fault.sock", f"User={user}"}
         assert lines <= {*files["flightmode-steward.service"].splitlines()}

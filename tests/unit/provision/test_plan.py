@@ -12,6 +12,7 @@ from flightmode.config import Config, locations_of, parse
 from flightmode.provision.desired import Bundle, Wanted
 from flightmode.provision.facts import Above, DebianCluster, Facts, Held, Unit, read, script
 from flightmode.provision.firewall import firewall
+from flightmode.provision.node_users import list_users
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import Plan, fence_restart, plan, summary
 
@@ -71,7 +72,9 @@ def done(host: Wanted) -> Facts:
         release=RELEASE,
         packages=frozenset({*host.packages, "chrony"}),
         kernel=host.kernel,
-        users=frozenset({"root", "flightmode", "flightmode-staging", "postgres"}),
+        users=frozenset(
+            {"root", "flightmode", "flightmode-staging", "postgres", *list_users(host)}
+        ),
         held=held,
         units=units,
         listeners=dict.fromkeys(host.ports, "postgres"),

@@ -38,7 +38,7 @@ def steps(before: str, after: str) -> tuple[Step, ...]:
     return plan(config, want["web"], done(hosts(before)[1]["web"]), RELEASE, NOW_S).steps
 
 
-@pytest.mark.parametrize(("name", "user"), [("web", "flightmode"), ("ams", "postgres")])
+@pytest.mark.parametrize(("name", "user"), [("web", "flightmode"), ("ams", "flightmode-pooler")])
 def test_a_host_with_a_proxy_gets_the_directory_at_boot_and_keeps_it(name: str, user: str) -> None:
     host = hosts(toml())[1][name]
     assert f'd "/run/flightmode-proxy" :0755 :{user} :{user} -\n' in text(host, AT_BOOT)

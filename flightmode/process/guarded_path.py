@@ -1,0 +1,24 @@
+"""A path in a place where PostgreSQL's user can put links."""
+
+import errno
+import os
+from pathlib import PosixPath
+from typing import IO, Any
+
+from flightmode.model.node_users import CLOSED
+
+
+class GuardedPath(PosixPath):
+    """It opens no secret of the node.  Every path that is derived from it is guarded too.
+
+    Otherwise a link in the data directory could make the agent copy a key into a settings file.
+    """
+
+    def open(self, *arguments: Any, **options: Any) -> IO[Any]:  # type: ignore[override]
+        """Check the file once it is open, because the link may change at any moment."""
+        file: IO[Any] = super().open(*arguments, **options)
+        opened = os.readlink(f"/proc/self/fd/{file.fileno()}")
+        if opened.startswith(tuple(f"{os.path.realpath(each)}/" for each in CLOSED)):
+            file.close()
+            raise PermissionError(errno.EACCES, "It is a link to a secret of the node", str(self))
+        return file

@@ -1,0 +1,224 @@
+"""Keeps a database node's secrets from PostgreSQL and from its proxy.  Pure.
+
+docs/explanation/node-users.md describes the result.  On a running node the order matters: each
+process first gets its new rights and files, and the directories are closed last.
+"""
+
+import inspect
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from shlex import join, quote
+from typing import Final
+
+from flightmode.config import Config, locations_of
+from flightmode.config.databases import logins, secret_of
+from flightmode.config.proxy import SOCKET_DIR
+from flightmode.model import workers
+from flightmode.model.named_file import FileReader, NamedFile
+from flightmode.model.node_users import CLOSED, NODE_GROUP, POSTGRES_TLS, PROXY_USER, SHIELD
+from flightmode.pki.files import CLIENTS
+from flightmode.pki.passwords import BOTH
+from flightmode.provision import takeover_relay
+from flightmode.provision.desired import (
+    AGENT,
+    ETC,
+    PROXY,
+    STEWARD,
+    UNITS,
+    Bundle,
+    File,
+    Owned,
+    Role,
+    Wanted,
+)
+from flightmode.provision.facts import Facts
+from flightmode.provision.named_files_plan import is_always_copied, locate_on_host
+from flightmode.provision.restart_commands import take_over_proxy
+from flightmode.provision.step import Step
+from flightmode.provision.units import PROXY_HOME, PROXY_RUN_DIR, render_pooler_unit
+
+CLOSING: Final = "close the node's secrets to PostgreSQL"
+OF_POSTGRES: Final = f"{ETC}/{POSTGRES_TLS}"
+_RELAY_UNIT: Final = "flightmode-relay"
+_SOCKET: Final = "proxy-takeover.sock"
+_PUBLIC_TLS: Final = ("ca.crt", CLIENTS)
+
+
+def separate_users(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
+    """Close the secrets, and give PostgreSQL and the proxy files of their own."""
+    if host.role is not Role.DATABASE:
+        return host
+    user = host.postgres_user
+    own, tls = Owned(0o600, f"{user}:{user}"), _list_server_files(bundle)
+    # It comes first, and the agent restarts for it: that makes the agent name it to PostgreSQL.
+    files = (
+        File(f"{OF_POSTGRES}/{name}", text, own, (AGENT, STEWARD), together=POSTGRES_TLS)
+        for name, text in tls.items()
+    )
+    directories = {
+        **host.directories,
+        **dict.fromkeys(CLOSED, Owned(0o750, f"root:{NODE_GROUP}")),
+        OF_POSTGRES: Owned(0o750, f"root:{user}"),
+    }
+    host = replace(host, files=(*files, *host.files), directories=directories)
+    if host.has_proxy and _may_have_own_user(config, bundle):
+        return _separate_proxy(config, host, bundle)
+    return replace(host, unwanted=(*host.unwanted, *_list_proxy_secrets(config)))
+
+
+def _list_server_files(bundle: Bundle) -> dict[str, bytes]:
+    """The names are those of the node's own files, which flightmode.toml may give the proxy."""
+    public = {e: bundle.files[f"tls/{e}"] for e in _PUBLIC_TLS if f"tls/{e}" in bundle.files}
+    pair = {f"node.{end}": bundle.parts.get(f"server.{end}") for end in ("crt", "key")}
+    return public | {name: text for name, text in pair.items() if text is not None}
+
+
+def _may_have_own_user(config: Config, bundle: Bundle) -> bool:
+    """A file or a directory that the operator keeps on the host may be open only to PostgreSQL."""
+
+    def is_ours(file: NamedFile) -> bool:
+        shown = (f"{ETC}/tls/{name}" for name in ("node.crt", "node.key", *_PUBLIC_TLS))
+        return is_always_copied(file) or locate_on_host(file) in shown
+
+    named = [each for each in bundle.named if each.reader is FileReader.PROXY]
+    shared = {each.source for each in bundle.named if each.reader is not FileReader.PROXY}
+    has_own_files = all(is_ours(each) and each.source not in shared for each in named)
+    return has_own_files and config.proxy.socket_dir in (None, Path(SOCKET_DIR))
+
+
+def _list_proxy_secrets(config: Config) -> list[str]:
+    names = (f"{secret_of(role)}{end}" for role in logins(config) for end in ("", BOTH))
+    return [f"{PROXY_HOME}/secrets/{name}" for name in names]
+
+
+def _separate_proxy(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
+    """The proxy's unit shows it these directories in the place of the node's."""
+    own, unit = Owned(0o600, f"{PROXY_USER}:{PROXY_USER}"), f"{UNITS}/{PROXY}"
+    tls = _list_server_files(bundle)
+    tls |= {name: text for name, text in bundle.parts.items() if name.startswith("client.")}
+    secrets = {
+        path: bundle.files.get(path.removeprefix(f"{PROXY_HOME}/"))
+        for path in _list_proxy_secrets(config)
+    }
+    files = (
+        *(
+            File(f"{PROXY_HOME}/tls/{n}", t, own, (PROXY,), together="proxy")
+            for n, t in tls.items()
+        ),
+        *(File(path, text, own, (PROXY,)) for path, text in secrets.items() if text is not None),
+        *(
+            replace(each, content=render_pooler_unit(config, host.name).encode())
+            if each.path == unit
+            else each
+            for each in host.files
+        ),
+    )
+    rooms = (PROXY_HOME, f"{PROXY_HOME}/tls", f"{PROXY_HOME}/secrets")
+    return replace(
+        host,
+        files=files,
+        directories={
+            **host.directories,
+            **dict.fromkeys(rooms, Owned(0o750, f"root:{PROXY_USER}")),
+        },
+        unwanted=(*host.unwanted, *(path for path, text in secrets.items() if text is None)),
+        proxy_user=PROXY_USER,
+    )
+
+
+def list_deferred(wanted: Wanted, facts: Facts) -> list[str]:
+    """List the directories whose new owner would lock a running process out."""
+    paths = [*CLOSED] if wanted.role is Role.DATABASE and facts.runs(AGENT) else []
+    paths += [workers.LEASES] if moves_proxy(wanted, facts) else []
+    held = {path: facts.held[path].owner for path in paths if path in facts.held}
+    owners = {path: each.owner for path, each in wanted.directories.items()}
+    return [path for path, owner in held.items() if owners.get(path, owner) != owner]
+
+
+def moves_proxy(wanted: Wanted, facts: Facts) -> bool:
+    """Whether the running proxy has another user than it should."""
+    return wanted.has_proxy and facts.proxy_user not in ("", wanted.proxy_user)
+
+
+def render_proxy_move(config: Config, wanted: Wanted) -> str:
+    """Render the commands that give the clients and the workers' leases to the proxy's new user.
+
+    The way back to PostgreSQL's user follows only an edit of flightmode.toml, and is a restart.
+    """
+    user = quote(wanted.proxy_user)
+    leases = f"[ ! -d {workers.LEASES} ] || chown -hR {user}:{user} {workers.LEASES}"
+    if wanted.proxy_user != PROXY_USER:
+        return f"{leases}; systemctl restart {PROXY}"
+    old = locations_of(config, wanted.name).run_dir / _SOCKET
+    new = f"{PROXY_RUN_DIR}/{_SOCKET}"
+    relay = ["systemd-run", "--quiet", "--collect", f"--unit={_RELAY_UNIT}", "/usr/bin/python3"]
+    relay += ["-I", "-c", inspect.getsource(takeover_relay), str(old), new]
+    return f"""systemctl stop {_RELAY_UNIT} 2>/dev/null
+install -d -m 0711 -o {user} -g {user} {PROXY_RUN_DIR} && rm -f {new} && {join(relay)} &&
+    timeout 30 sh -c 'until [ -S {new} ]; do sleep 0.1; done' || exit 1
+{{ {take_over_proxy()}; }} || exit 1
+{leases}"""
+
+
+def keep_shared_user(wanted: Wanted, facts: Facts) -> tuple[Wanted, tuple[str, ...]]:
+    """Leave the users as they are, for a host that keeps an older release.
+
+    Also returns why that is impossible, as it is if the host lacks one of the files.
+    """
+    if wanted.role is not Role.DATABASE:
+        return wanted, ()
+
+    def is_new(path: str) -> bool:
+        return path.startswith((PROXY_HOME, OF_POSTGRES))
+
+    others = [each for each in wanted.files if not is_new(each.path)]
+    kept = [each.path for each in others if PROXY_USER.encode() in each.content]
+    shared = f"{wanted.postgres_user}:{wanted.postgres_user}"
+    directories = {
+        path: replace(owned, owner=shared) if path == workers.LEASES else owned
+        for path, owned in wanted.directories.items()
+        if not is_new(path) and path not in CLOSED
+    }
+    files = tuple(each for each in others if each.path not in kept)
+    wanted = replace(wanted, files=files, directories=directories, proxy_user=wanted.postgres_user)
+    if facts.held.keys() >= set(kept):
+        return wanted, ()
+    return wanted, ("runs a release that is too old for this change: run `flightmode upgrade`",)
+
+
+def render_as_agent(config: Config, argv: Sequence[str]) -> str:
+    """Render the command with which root runs a program with the agent's rights."""
+    user, shield = config.postgres.user, f"+{SHIELD.removeprefix('CAP_').lower()}"
+    who = join(("setpriv", f"--reuid={user}", f"--regid={user}", "--reset-env"))
+    rights = f"--groups={NODE_GROUP} --inh-caps={shield} --ambient-caps={shield}"
+    choose = f"getent group {NODE_GROUP} >/dev/null && echo {rights} || echo --init-groups"
+    return f"cd / && {who} $({choose}) -- {join(argv)}"
+
+
+def list_users(wanted: Wanted) -> tuple[str, ...]:
+    """List the users to add.  Each comes with a group of its name."""
+    if wanted.role is not Role.DATABASE:
+        return ()
+    return (NODE_GROUP, PROXY_USER) if wanted.proxy_user == PROXY_USER else (NODE_GROUP,)
+
+
+def plan_closing(wanted: Wanted, facts: Facts) -> list[Step]:
+    """Plan the last step on a running node.  It checks that nobody would be locked out."""
+    paths = [each for each in list_deferred(wanted, facts) if each in CLOSED]
+    if not paths:
+        return []
+    needy = [AGENT, STEWARD]
+    needy += [PROXY] if wanted.has_proxy and wanted.proxy_user != PROXY_USER else []
+    conf = quote(f"{wanted.data_dir}/flightmode.conf")
+    waits = f"while grep -qsF {ETC}/tls/ {conf}; do sleep 0.2; done"
+    command = f"""gid=$(getent group {NODE_GROUP} | cut -d: -f3)
+for unit in {" ".join(needy)}; do
+    pid=$(systemctl show --property=MainPID --value "$unit")
+    [ "$pid" = 0 ] || grep -qE "^Groups:.*[[:space:]]$gid( |$)" "/proc/$pid/status" ||
+        {{ echo "$unit still runs without the group {NODE_GROUP}" >&2; exit 1; }}
+done
+timeout 60 sh -c {quote(waits)} ||
+    {{ echo "PostgreSQL still uses the node's own certificate" >&2; exit 1; }}
+install -d -m 0750 -o root -g {NODE_GROUP} {" ".join(paths)}"""
+    return [Step(CLOSING, command, in_turn=True)]

@@ -1,0 +1,192 @@
+"""A database node keeps its secrets from PostgreSQL and its proxy, and locks nobody out."""
+
+import os
+import socket
+import struct
+import threading
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from flightmode.api.server.auth import Access, Kind
+from flightmode.api.server.https import common_name
+from flightmode.errors import BundleMissing
+from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.rollout.trust_new_ca import trusting
+from flightmode.pki import Authority, write_private
+from flightmode.provision.app_units import SLICE
+from flightmode.provision.bundle import bundle_of
+from flightmode.provision.desired import AGENT, PROXY, STAND_IN, STEWARD, UNITS, Wanted
+from flightmode.provision.facts import Facts, Held
+from flightmode.provision.node_users import CLOSING, OF_POSTGRES
+from flightmode.provision.parts import wanted
+from flightmode.provision.plan import TAKEOVER, Plan, plan
+from flightmode.provision.rollout.host_order import in_two, proxy_apart
+from flightmode.provision.takeover_relay import relay_takeover
+from flightmode.provision.units import PROXY_HOME
+from tests.unit.commands import flightmode
+from tests.unit.provision.test_plan import NOW_S, RELEASE, done
+from tests.wait import until_blocking
+
+
+@pytest.fixture
+def toml(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Path:
+    assert flightmode(capsys, "init", tmp_path / "cluster").status == 0
+    path = tmp_path / "cluster" / "flightmode.toml"
+    path.write_text(f'{path.read_text()}\n[app]\ncommand = "serve $PORT"\n')
+    return path
+
+
+def describe_node(toml: Path) -> Wanted:
+    config = place(toml).config
+    return wanted(config, "ams", bundle_of(config, toml, "ams"))
+
+
+def list_contents(host: Wanted, directory: str) -> dict[str, bytes]:
+    ours = (each for each in host.files if each.path.startswith(f"{directory}/"))
+    return {each.path.removeprefix(f"{directory}/"): each.content for each in ours}
+
+
+def describe_shared_user(host: Wanted) -> Facts:
+    """The node as an older release has left it."""
+    facts = done(host)
+    held = {p: h for p, h in facts.held.items() if not p.startswith((PROXY_HOME, OF_POSTGRES))}
+    held |= dict.fromkeys(CLOSED, Held(0o700, "postgres:postgres", ""))
+    held[f"{UNITS}/{PROXY}"] = Held(0o644, "root:root", "old")
+    listeners = {**facts.listeners, 6432: "systemd"}
+    return replace(
+        facts, held=held, listeners=listeners, proxy_user="postgres", predates_node_group=True
+    )
+
+
+def plan_node(toml: Path, facts: Facts, release: str) -> Plan:
+    return plan(place(toml).config, describe_node(toml), facts, release, NOW_S)
+
+
+def test_only_the_agent_and_the_steward_can_open_the_secrets(toml: Path) -> None:
+    host = describe_node(toml)
+    assert {(host.directories[e].mode, host.directories[e].owner) for e in CLOSED} == {
+        (0o750, f"root:{NODE_GROUP}")
+    }
+    units = list_contents(host, UNITS)
+    for line in (f"SupplementaryGroups={NODE_GROUP}", f"AmbientCapabilities={SHIELD}"):
+        have_it = {name for name, text in units.items() if line.encode() in text}
+        assert have_it == {AGENT, STAND_IN, STEWARD}
+    assert f"\nUser={PROXY_USER}\n".encode() in units[PROXY]
+    assert set(list_contents(host, f"{PROXY_HOME}/secrets")) == {"app"}
+
+
+def test_neither_postgres_nor_the_proxy_has_a_key_for_etcd(toml: Path) -> None:
+    host = describe_node(toml)
+    own = list_contents(host, CLOSED[1])
+    server, proxy = list_contents(host, OF_POSTGRES), list_contents(host, f"{PROXY_HOME}/tls")
+    assert own["node.key"] not in (*server.values(), *proxy.values())
+    node, shown, client = map(
+        x509.load_pem_x509_certificate, (own["node.crt"], server["node.crt"], proxy["client.crt"])
+    )
+    uses = shown.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    assert list(uses) == [ExtendedKeyUsageOID.SERVER_AUTH]
+    names = (
+        e.extensions.get_extension_for_class(x509.SubjectAlternativeName) for e in (node, shown)
+    )
+    assert len(set(names)) == 1
+    assert shown.issuer == node.issuer != client.issuer
+    subject = [((each.oid._name, each.value),) for each in client.subject]
+    access = Access(None, frozenset({"ams"}))
+    assert access.kind_of(common_name({"subject": subject}), None) is Kind.PROXY
+
+
+def test_their_certificates_follow_the_node_s(toml: Path) -> None:
+    home, first = toml.parent, list_contents(describe_node(toml), OF_POSTGRES)
+    assert list_contents(describe_node(toml), OF_POSTGRES) == first
+    Authority.load(home / "ca").issue_node("ams", ["10.0.0.7"]).save(home / "nodes/ams/tls", "node")
+    (home / "ca/ca.key").rename(home / "away")
+    with pytest.raises(BundleMissing, match="put that file back"):
+        describe_node(toml)
+    (home / "away").rename(home / "ca/ca.key")
+    assert list_contents(describe_node(toml), OF_POSTGRES)["node.crt"] != first["node.crt"]
+    for room in (OF_POSTGRES, f"{PROXY_HOME}/tls"):
+        assert set(list_contents(trusting(describe_node(toml)), room)) == {"ca.crt"}
+
+
+def test_an_upgrade_closes_the_secrets_after_everything_else(toml: Path) -> None:
+    steps = plan_node(toml, describe_shared_user(describe_node(toml)), "newer")
+    assert not [each for each in steps.steps[:-1] if each.title.endswith(CLOSED)]
+    takeover, closing = proxy_apart(in_two(steps)[1])[1].steps
+    assert (takeover.title, closing.title) == (TAKEOVER, CLOSING)
+    assert "relay_takeover" in takeover.command
+    assert "systemctl restart" not in takeover.command
+
+
+def test_a_host_that_keeps_an_older_release_keeps_its_users(toml: Path) -> None:
+    steps = plan_node(toml, describe_shared_user(describe_node(toml)), RELEASE).steps
+    assert not [each.title for each in steps if PROXY in each.title or CLOSING in each.title]
+    assert not [each.title for each in steps if each.title.endswith(CLOSED)]
+
+
+@pytest.mark.parametrize(
+    ("line", "user"),
+    [
+        ('users_file = "users"', PROXY_USER),
+        ('users_file = "secrets/users"', PROXY_USER),
+        ('tls_cert = "tls/node.crt"\ntls_key = "tls/node.key"', PROXY_USER),
+        ('users_file = "/etc/pgbouncer/userlist.txt"', "postgres"),
+        ('socket_dir = "/run/postgresql"', "postgres"),
+    ],
+)
+def test_the_proxy_can_read_the_files_that_it_is_given(toml: Path, line: str, user: str) -> None:
+    for name in ("users", "secrets/users"):
+        write_private(toml.parent / name, '"app" "word"\n')
+    toml.write_text(toml.read_text().replace("\n[proxy]\n", f"\n[proxy]\n{line}\n"))
+    host = describe_node(toml)
+    assert host.proxy_user == user
+    steps = plan_node(toml, done(host), RELEASE).steps
+    for file in (file for step in steps for file in step.files if file.path.endswith("/users")):
+        assert file.owned.owner == f"{user}:{user}"
+        assert not file.path.startswith(CLOSED)
+
+
+def test_the_application_is_kept_off_each_port_of_its_machine(toml: Path) -> None:
+    files = {each.path.rpartition("/")[2]: each.content for each in describe_node(toml).files}
+    for port in (2379, 5432, 6432):
+        assert f"SocketBindDeny=tcp:{port}\n".encode() in files[SLICE]
+        assert f"sport = :{port}".encode() in files["flightmode-guard.service"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root may speak as another process")
+def test_the_relay_passes_messages_and_sockets_both_ways(tmp_path: Path) -> None:
+    old_path, new_path, notify = (str(tmp_path / name) for name in "onp")
+    with (
+        socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener,
+        socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as heir,
+        socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd,
+        open(os.devnull) as client,
+    ):
+        listener.bind(old_path)
+        listener.listen()
+        systemd.bind(notify)
+        systemd.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+        relay = threading.Thread(target=relay_takeover, args=(old_path, new_path, notify))
+        relay.start()
+        until_blocking(lambda: os.path.exists(new_path), "the relay listens")
+        heir.connect(new_path)
+        with listener.accept()[0] as old:
+            heir.send(b"G")
+            assert old.recv(9) == b"G"
+            old.send(b"Y")
+            socket.send_fds(old, [b"e" * 60_001], [client.fileno()])
+        assert heir.recv(9) == b"Y"
+        words, ((*_, sender),), *_ = systemd.recvmsg(99, 99)
+        assert words == f"MAINPID={struct.unpack('3i', sender)[0]}".encode()
+        state, (number,), *_ = socket.recv_fds(heir, 1 << 17, 1)
+        with open(number) as received:
+            assert (len(state), os.path.sameopenfile(received.fileno(), client.fileno())) == (
+                60_001,
+                True,
+            )
+        assert heir.recv(9) == b""
+        relay.join()
