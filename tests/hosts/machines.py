@@ -198,13 +198,13 @@ class Founder:
         return (self.home / "secrets" / "app").read_text().strip()
 
     @contextmanager
-    def tunnel(self) -> Iterator[str]:
-        """Open an SSH tunnel to the application's proxy, and yield the conninfo for it."""
+    def tunnel(self, machine: str = APP) -> Iterator[str]:
+        """Open an SSH tunnel to that machine's proxy, and yield the conninfo for it."""
         socket = self.hosts.scratch / ".s.PGSQL.6432"
         argv = ["ssh", "-N", "-i", str(self.hosts.key), "-o", "StrictHostKeyChecking=no"]
         argv += ["-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR"]
         argv += ["-L", f"{socket}:127.0.0.1:6432"]
-        argv.append(f"root@{self.hosts.machines[APP].address}")
+        argv.append(f"root@{self.hosts.machines[machine].address}")
         process = subprocess.Popen(argv, stdin=subprocess.DEVNULL)
         try:
             until_blocking(lambda: socket.exists() or process.poll(), "ssh opens the tunnel")

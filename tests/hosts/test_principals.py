@@ -1,0 +1,165 @@
+"""Each principal reaches what SECURITY.md says, in a new cluster and in an upgraded one.
+
+Both have backups, an application with a job and an entry on the database nodes, the cache, and a
+deputy.  Clients write through the proxy of a node.
+"""
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from datetime import UTC, datetime
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import psycopg
+import pytest
+import tomlkit
+import web_site
+from ports import free_port
+from web_site import DOMAIN
+
+from flightmode.pki import write_private
+from tests.hosts.machines import MACHINES, Founder, missing
+from tests.hosts.principals import check_sandboxes, read_table, try_cells
+from tests.hosts.released import environment_of
+from tests.hosts.shop_lab import make_wheels_layer
+from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage, stored
+from tests.hosts.test_upgrade import PAUSE_S, under_load
+from tests.hosts.web_lab import ENTRIES, GENEROUS_S, TTL_S, Shop, lab
+from tests.integration.object_storage import ObjectStorage
+from tests.unit.operations.app.projects import commit
+from tests.wait import until_blocking
+
+pytestmark = [
+    pytest.mark.hosts,
+    pytest.mark.story,
+    pytest.mark.timeout(3000),
+    pytest.mark.skipif(missing() is not None, reason=str(missing())),
+]
+
+PROJECT = {
+    "requirements.txt": "",
+    "health": "well",
+    "job.py": "import os, socket, urllib.parse\n"
+    "url = urllib.parse.urlsplit(os.environ['CACHE_URL'])\n"
+    "socket.create_connection((url.hostname, url.port)).close()\n",
+}
+SETTINGS = {
+    "databases": {"ledger": {"owner": "app"}},
+    "app": {"command": "python -m http.server --bind 127.0.0.1 $PORT", "database": "ledger"},
+    "jobs": {"tick": {"schedule": "* * * * *", "command": "python job.py"}},
+    "cache": {"memory_mb": 64},
+}
+
+
+ALERTS_PORT = free_port()
+
+
+class AlertSink(BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        print(self.rfile.read(int(self.headers["Content-Length"])).decode())
+        self.send_response(200)
+        self.end_headers()
+
+
+@contextmanager
+def boot_lab() -> Iterator[tuple[Shop, ObjectStorage]]:
+    with (
+        lab(web_site.PAGE, MACHINES, make_wheels_layer(), (), 90 * 86400) as site,
+        ObjectStorage(site.me.hosts.entrance, STORAGE) as storage,
+        ThreadingHTTPServer((site.me.hosts.entrance, ALERTS_PORT), AlertSink) as sink,
+    ):
+        knows_storage(site.me, storage)
+        threading.Thread(target=sink.serve_forever).start()
+        try:
+            yield site, storage
+        finally:
+            sink.shutdown()
+
+
+def describe_cluster(site: Shop, me: Founder, storage: ObjectStorage) -> str:
+    """Write flightmode.toml with the release of `me`.  Returns the deputy's password."""
+    me.begins()
+    backs_up(me, storage)
+    dns = {**site.knot.settings, "zones": [site.knot.zone], "ttl_s": TTL_S}
+    entry = {"domains": [DOMAIN], "machines": list(ENTRIES), "dns": dns}
+    settings = {**SETTINGS, "entry": {**entry, "acme_directory": site.pebble.directory}}
+    me.toml.write_text(f"{me.toml.read_text()}\n{tomlkit.dumps(settings)}")
+    write_private(me.home / "secrets/dns", site.knot.secret)
+    write_private(me.home / "secrets/entry-ca", site.pebble.roots)
+    address = f"json://{me.hosts.entrance}:{ALERTS_PORT}"
+    me.does("people", "add", "owner", "--address", address)
+    said = me.asks("people", "add", "deputy", "--address", f"{address}/deputy")
+    assert said is not None
+    return str(said["deputy"]["password"])
+
+
+def open_shop(me: Founder) -> None:
+    me.does("provision", within_s=900.0)
+    project = me.home.parent / "project"
+    commit(project, PROJECT)
+    me.does("deploy", str(project))
+    me.does("entry", "--wait")
+    me.does("backup", "now")
+
+
+def check_parts(site: Shop) -> None:
+    """The site, the cache, the job, the record and the backups work."""
+    me, since = site.me, datetime.now(UTC).timestamp()
+    me.until_whole(GENEROUS_S)
+    for name in ENTRIES:
+        until_blocking(lambda n=name: site.get(n, "/health")[::2], "the site", equals=(200, "well"))
+    me.does("backup", "now")
+    me.does("backup", "rehearse")
+    runs = f"SELECT count(*) FROM flightmode.runs WHERE exit_status = 0 AND began > {since}"
+    until_blocking(
+        lambda: site.sql(runs, "flightmode_jobs") != ["0"], "the job reaches the cache", GENEROUS_S
+    )
+    me.does("incident")
+    for name in ENTRIES:
+        console = 'psql "host=/run/flightmode/console port=6432 user=root dbname=flightmode"'
+        assert "ledger" in me.hosts.ssh(name, f"{console} -c 'SHOW POOLS'")
+
+
+def check_principals(me: Founder, password: str, *, is_status_public: bool) -> None:
+    table = read_table()
+    for who in table.keys() - {"the role `app`"} if is_status_public else ():
+        table[who].add("status")
+    with me.tunnel("ams") as conninfo:
+        assert try_cells(me, conninfo, password) == table
+    check_sandboxes(me)
+
+
+async def test_in_a_new_cluster() -> None:
+    with boot_lab() as (site, storage):
+        password = describe_cluster(site, site.me, storage)
+        open_shop(site.me)
+        check_parts(site)
+        check_principals(site.me, password, is_status_public=False)
+
+
+async def upgrade_under_load(me: Founder) -> None:
+    """Afterwards a table is restored from a moment before."""
+    with me.tunnel("ams") as conninfo:
+        with psycopg.connect(conninfo, autocommit=True) as client:
+            client.execute("CREATE TABLE orders AS SELECT generate_series(1, 100) AS id")
+            moment = datetime.now(UTC)
+            stored(me, moment.timestamp())
+            client.execute("DROP TABLE orders")
+        found = await under_load(conninfo, "upgrade", lambda: me.does("upgrade", within_s=1500.0))
+        found.undisturbed(PAUSE_S)
+        assert "nothing to do" in me.does("upgrade").out
+        restore = f"flightmode restore --at {moment.isoformat()} --table orders --database ledger"
+        print(me.hosts.ssh(me.primary, restore, within_s=300.0))
+        with psycopg.connect(conninfo) as client:
+            assert client.execute("SELECT count(*) FROM orders").fetchone() == (100,)
+
+
+async def test_after_an_upgrade() -> None:
+    with boot_lab() as (site, storage):
+        then = replace(site.me, environment=environment_of("e7cd0cbe"))
+        password = describe_cluster(site, then, storage)
+        open_shop(then)
+        await upgrade_under_load(site.me)
+        check_parts(site)
+        check_principals(site.me, password, is_status_public=True)
