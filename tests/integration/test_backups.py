@@ -187,6 +187,14 @@ async def test_a_standby_proves_the_backups_when_a_person_asks(here: Live) -> No
         assert not room.with_name(f"{room.name}.rehearsal").exists()
 
 
+async def test_preflight_notes_that_a_node_could_destroy_a_directory_of_backups(here: Live) -> None:
+    await listed(here, lambda found: found["destroyable"] == "yes", "the steward's trial")
+    ran = await here.types("preflight", "--json")
+    (line,) = [each for each in ran.json["checks"] if each["name"] == "theft"]
+    assert (line["go"], line["advice"]) == (True, True)
+    assert line["evidence"].startswith("a node's key could destroy the backups")
+
+
 async def test_a_standby_restores_a_moment_after_which_no_commit_is_stored(here: Live) -> None:
     """The steward is stopped until the restore asks it, or it might archive a probe's commit."""
     await backed_up(here)

@@ -1,5 +1,6 @@
 """What `flightmode check` learns from a real S3 and a real pgBackRest."""
 
+import json
 import os
 import shutil
 import time
@@ -8,6 +9,7 @@ from dataclasses import replace
 
 import pytest
 
+from chaos.storage import BUCKET
 from flightmode.backup.protection import judge_protection
 from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
@@ -15,6 +17,7 @@ from flightmode.errors import ArchiveError, ArchiveRefused
 from flightmode.model.archive import Trial
 from flightmode.model.protection import Protection
 from flightmode.postgres.wal.retention import Archiving
+from flightmode.repository import bucket
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.program import installed
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
@@ -94,6 +97,34 @@ async def test_a_key_that_deletes_versions_is_found_and_so_is_object_lock(
         assert (found.keeps_versions, found.locks_new_files) == (True, True)
         assert found.open_settings == ("versioning", "lifecycle", "policy")
     assert sum("flightmode-trial" in name for name, _ in list_versions(config)) == 1
+
+
+async def test_a_key_without_rights_to_versions_and_settings_can_t_destroy(
+    machine: Machine,
+) -> None:
+    """It has a storage of its own, because the key can't take the policy back."""
+    settings = ["s3:PutBucketVersioning", "s3:PutLifecycleConfiguration"]
+    with ObjectStorage() as storage:
+        storage.keep_versions(True)
+        config = config_of(machine.node("ams"), storage.section())
+        key, answers = bucket.of_backups(config), []
+        for more in ([], settings, [*settings, "s3:PutBucketPolicy"]):
+            rule = {
+                "Effect": "Deny",
+                "Principal": "*",
+                "Action": ["s3:DeleteObjectVersion", *more],
+                "Resource": [f"arn:aws:s3:::{BUCKET}", f"arn:aws:s3:::{BUCKET}/*"],
+            }
+            policy = json.dumps({"Version": "2012-10-17", "Statement": [rule]}).encode()
+            assert bucket.ask(key, "PUT", "", "policy=", {}, 60, policy).status in (200, 204)
+            found = await PgBackRest(config).try_protection(None)
+            answers.append((judge_protection(found, time.time())[0], found.open_settings))
+        assert answers == [
+            ("unknown", ("versioning", "lifecycle", "policy")),
+            ("unknown", ("policy",)),
+            ("no", ()),
+        ]
+        assert bucket.ask(key, "GET", "", "versions=", {}, 60).body.count(b"<Key>") == 1
 
 
 async def test_a_directory_does_not_protect_its_files_from_a_node(machine: Machine) -> None:

@@ -14,11 +14,13 @@ from flightmode.config.derive import api_url, hba_of, parameters_of
 from flightmode.config.plain import plain
 from flightmode.config.storage import Kind
 from flightmode.daemon.steward import duties_of
+from flightmode.model.protection import PROTECTION_DUTY
 from flightmode.notify.addresses import people_secret
 from flightmode.pki import Authority, write_private
 from flightmode.repository import settings as of_archive
 from flightmode.repository.settings import ArchiveConfig
 from flightmode.steward.backups import base_backup
+from flightmode.steward.duty import Where
 from simulator.memory.store import MemoryCluster, MemoryStore
 
 MOST_MB = 64
@@ -103,6 +105,13 @@ def test_keep_full_reaches_the_plan_of_the_backups(
     duties_of(plain(config), "ams", MemoryStore(MemoryCluster()))
     _, _, plan = back_up.call_args.args
     assert plan.keep_full == 9
+
+
+def test_the_leader_tries_the_storage_s_key(config: Config, tmp_path: Path) -> None:
+    for name in of_archive.needed_secrets(Kind.S3):
+        write_private(tmp_path / "secrets" / name, "x\n")
+    duties = duties_of(plain(config), "ams", MemoryStore(MemoryCluster()))
+    assert [each.where for each in duties if each.name == PROTECTION_DUTY] == [Where.LEADER]
 
 
 def test_what_is_made_of_plain_settings_is_the_same(config: Config) -> None:

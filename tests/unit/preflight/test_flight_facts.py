@@ -69,6 +69,19 @@ def test_a_failover_is_no_calm_day_although_the_primary_was_put_back() -> None:
     assert "last failover is unknown" in str(calm(None))
 
 
+def test_the_steward_s_trial_of_the_storage_key_becomes_a_line() -> None:
+    backups = dict.fromkeys(("rehearsed_wall_s", "problem", "rehearsal_problem")) | {
+        "newest_wall_s": NOW,
+        "destroyable": "no",
+        "destroyable_reason": "it is locked",
+    }
+    answers = Answers(STATUS, None, backups, None, None)
+    found = checks(facts_from(answers, Expected({}, ()), NOW, NOW + 86400))
+    (line,) = (each for each in found if each.name == "theft")
+    assert line.evidence == "a node's key can't destroy the backups: it is locked"
+    assert (line.go, line.advice) == (True, False)
+
+
 def test_a_node_that_was_away_today_is_no_calm_day() -> None:
     """This holds even if the outage was handled, and its warning never became an alarm."""
     away = {
