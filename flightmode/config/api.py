@@ -37,4 +37,6 @@ class ApiSettings(Section):
 
 def list_access_settings(config: "Config") -> list[str]:
     """Return the settings of this file that a release without [api] refuses."""
-    return ["[api]"] if "api" in config.model_fields_set else []
+    found = ["[api]"] if "api" in config.model_fields_set else []
+    has_cap = "connections_per_client" in config.entry.model_fields_set
+    return [*found, "entry.connections_per_client"] if has_cap else found

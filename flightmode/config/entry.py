@@ -142,6 +142,13 @@ class Entry(Section):
         "client's address in `X-Forwarded-For`. Single addresses and private networks may also "
         "reach the port of `[app]`.",
     )
+    connections_per_client: int = Field(
+        default=2000,
+        ge=0,
+        le=10000,
+        description="How many connections, and how many open requests, one client address may have "
+        "at an entry. The entry takes 10,000 connections in all. 0 turns the cap off.",
+    )
     http_port: int = Field(
         default=80, ge=1, le=65535, description="The public port that redirects to HTTPS."
     )

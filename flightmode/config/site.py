@@ -45,6 +45,7 @@ def site_of(config: "Config") -> Site | None:
         floating=floating_of(config),
         publish_s=0 if entry.dns.provider in ("", "rfc2136") else _PUBLISH_S,
         staging_domain=staging,
+        connections_per_client=entry.connections_per_client,
         static=tuple(config.app.static),
     )
 

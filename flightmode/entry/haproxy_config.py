@@ -21,6 +21,11 @@ from functools import lru_cache
 from ipaddress import ip_network
 from typing import Final
 
+from flightmode.entry.haproxy_client_cap import (
+    REQUESTS_SECTION,
+    render_connection_cap,
+    render_request_cap,
+)
 from flightmode.entry.haproxy_nginx import (
     BODIES,
     RETURN_HEADER,
@@ -54,6 +59,8 @@ MAINTENANCE_SWITCH: Final = "switches/maintenance"
 
 _LEAST_BUFFER_BYTES: Final = 32768
 _HEADER_BYTES: Final = 4096
+_HTTP_CONNECTIONS: Final = 2000
+_HTTPS_CONNECTIONS: Final = 10000
 _CHECK_HEADER: Final = "X-Forwarded-Check"
 """Marks another entry's health check.  It is one of the headers that clients can't send."""
 _UNANSWERED_HEADER: Final = "X-Flightmode-Unanswered"
@@ -149,6 +156,7 @@ def _sections(plan: Plan, switches: Wishes) -> str:
             _defaults(plan),
             _http(plan),
             _https(plan),
+            REQUESTS_SECTION,
             _to_router(plan, switches),
             _apps(plan, switches),
             _peers(plan),
@@ -220,7 +228,9 @@ def _http(plan: Plan) -> str:
     port = "" if site.https_port == 443 else f":{site.https_port}"
     return f"""frontend http
     {_binds(plan, site.http_port)}
-    maxconn 2000
+    maxconn {_HTTP_CONNECTIONS}
+    {_render_trusted(plan)}
+    {render_connection_cap(plan.setup.settings, _HTTP_CONNECTIONS / _HTTPS_CONNECTIONS)}
     option httpclose
     {_challenge(plan)}
     http-request replace-header Host '^(.*?)(:[0-9]*)?$' '\\1{port}'
@@ -239,12 +249,15 @@ def _https(plan: Plan) -> str:
     answers_probes = "" if site.has_health_page else _ANSWERS_PROBES
     return f"""frontend https
     {_binds(plan, site.https_port, f"ssl crt {_file(plan, plan.certificate)} alpn {alpn}")}
-    maxconn 10000
+    maxconn {_HTTPS_CONNECTIONS}
     option {"httpclose" if is_withdrawn else "http-keep-alive"}
-    # A slow client must not occupy one of the application's workers.
-    option http-buffer-request
     option clitcpka
     clitcpka-idle 60s
+    {_render_trusted(plan)}
+    {render_connection_cap(settings)}
+    {render_request_cap(settings)}
+    # A slow client must not occupy one of the application's workers.
+    http-request wait-for-body time 15s
     {_challenge(plan)}
     {_headers(plan)}
     {render_staging_acl(settings.staging, plan.closed_names, site.domains)}
@@ -260,7 +273,7 @@ def _https(plan: Plan) -> str:
 """
 
 
-def _headers(plan: Plan) -> str:
+def _render_trusted(plan: Plan) -> str:
     site = plan.setup.settings.site
     try:
         networks = [str(ip_network(each, strict=False)) for each in site.trusted_proxies]
@@ -268,13 +281,17 @@ def _headers(plan: Plan) -> str:
         raise HaproxyRefuses(f"entry.trusted_proxies: {wrong}") from None
     # A line has at most 64 words, so each network gets its own.
     trusted = "\n    ".join(f"acl trusted src {each}" for each in networks)
+    return trusted or "acl trusted always_false"
+
+
+def _headers(plan: Plan) -> str:
+    site = plan.setup.settings.site
     of_cdns = "\n    ".join(
         f"http-request del-header {each} unless trusted\n"
         f"    http-request replace-header {each} .* %[var(txn.client)]"
         for each in _OF_CDNS
     )
-    return f"""{trusted or "acl trusted always_false"}
-    acl websocket req.hdr(upgrade) -i websocket
+    return f"""acl websocket req.hdr(upgrade) -i websocket
     http-request deny deny_status 400 if {{ req.fhdr(host),length gt 260 }}
     http-request set-var(txn.client) src
     http-request set-var(txn.client) req.hdr_ip(x-forwarded-for,-1) if trusted

@@ -104,6 +104,8 @@ class Site:
     """False: `health_path` is an ordinary page, which fails while the database is away."""
     staging_domain: str = ""
     """The last of `domains`, if that is the staging site's.  No customer uses it."""
+    connections_per_client: int = 2000
+    """For one client address at one entry; 0: no cap."""
 
     @property
     def host(self) -> str:

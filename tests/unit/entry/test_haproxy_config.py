@@ -57,12 +57,23 @@ def test_only_a_withdrawal_of_this_entry_needs_a_reload() -> None:
 
 
 def test_only_listed_networks_may_name_the_client() -> None:
-    assert lines_of(plan_of(), "acl trusted") == ["acl trusted always_false"]
+    assert lines_of(plan_of(), "acl trusted") == ["acl trusted always_false"] * 2
     plan = plan_of(trusted_proxies=("192.0.2.7/24", "2001:db8::/32"))
-    assert lines_of(plan, "acl trusted") == [
-        "acl trusted src 192.0.2.0/24",
-        "acl trusted src 2001:db8::/32",
-    ]
+    assert (
+        lines_of(plan, "acl trusted")
+        == [
+            "acl trusted src 192.0.2.0/24",
+            "acl trusted src 2001:db8::/32",
+        ]
+        * 2
+    )
+
+
+def test_no_cap_counts_the_nodes_or_the_entries() -> None:
+    machines = (EntryMachine("b", "web.internal", ("192.0.2.1",)),)
+    settings = EntrySettings("b", Site(("shop.test",), machines), ("https://[2001:db8::1]:8008",))
+    plan = replace(plan_of(), setup=replace(plan_of().setup, settings=settings))
+    assert {*lines_of(plan, "acl own ")} == {"acl own src 2001:db8::1", "acl own src 192.0.2.1"}
 
 
 def test_a_client_behind_one_cdn_cannot_send_the_header_of_another() -> None:

@@ -113,6 +113,12 @@ def test_an_older_flightmode_gets_no_replay_key() -> None:
     assert planned(named, replace(old, release="older")).unfit == (), "it gets the new release"
 
 
+def test_an_older_flightmode_gets_no_api_table() -> None:
+    old, named = replace(has(PLAIN), predates_access=True), f"{PLAIN}\n[api]\ntoken = false\n"
+    assert "knows no [api]" in planned(named, old).unfit[0]
+    assert planned(PLAIN, old).unfit == planned(named, has(PLAIN)).unfit == ()
+
+
 def test_a_node_s_proxy_belongs_to_the_application_too() -> None:
     ams = host(PLAIN, "ams")
     assert ams.entry_ports == {6432: PROXY}
