@@ -27,7 +27,7 @@ def list_newer_settings(config: Config) -> list[str]:
     """
     keys = [f"app.{each}" for each in sorted(config.app.model_fields_set - _OLDER_KEYS)]
     pools = (config.proxy, *config.proxy.databases.values(), *config.proxy.users.values())
-    if any(each.replay == "strict" and "replay" in each.model_fields_set for each in pools):
+    if any(each.model_dump(exclude_unset=True).get("replay") == "strict" for each in pools):
         keys.append('proxy.replay = "strict"')
     has_wildcard = any(is_wildcard(each.strip()) for each in config.entry.domains)
     return [*keys, "wildcard in entry.domains"] if has_wildcard else keys
