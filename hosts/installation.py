@@ -12,7 +12,6 @@ import sysconfig
 import time
 from dataclasses import dataclass
 from functools import partial
-from importlib.metadata import distributions
 from pathlib import Path
 
 from flightmode import version
@@ -48,9 +47,7 @@ class Installation:
 def installation(cache: Path = CACHE) -> Installation:
     """Copy the checkout, unless the cache has this content.  Raises HostsFailed."""
     files = _files()
-    # A release's name depends on its dependencies too.
-    pins = "".join(sorted({f"{each.name}=={each.version}\n" for each in distributions()}))
-    home = cache / "releases" / digest({**files, "pins": pins.encode()})
+    home = cache / "releases" / digest(files)
     home.mkdir(parents=True, exist_ok=True)
     os.utime(home)
     _delete_unused(home.parent)

@@ -212,6 +212,7 @@ from flightmode.errors.provision import (
     ProvisionError,
     StepFailed,
     SudoRefused,
+    WheelRefused,
 )
 from flightmode.errors.proxy import (
     ProxyError,
@@ -429,6 +430,7 @@ __all__ = [
     "UpgradeFailed",
     "VacuumHeldBack",
     "VacuumOff",
+    "WheelRefused",
     "WishChanged",
     "WrongAnswer",
     "XidsRunOut",

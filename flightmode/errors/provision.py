@@ -54,6 +54,14 @@ class StepFailed(ProvisionError):
     hint = "flightmode provision"
 
 
+class WheelRefused(ProvisionError):
+    """A downloaded Python package does not have the hash in Flightmode's lock. No host got it."""
+
+    code = "FM862"
+    exit_status = 65
+    hint = "pip config list"
+
+
 class BundleMissing(ProvisionError):
     """The files that `flightmode init` created are not next to flightmode.toml."""
 

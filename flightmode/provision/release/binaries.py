@@ -39,7 +39,16 @@ class Kind:
 
     @property
     def is_supported(self) -> bool:
-        return self.version in SYSTEMS and self.machine in _PROCESSORS
+        return self in KINDS
+
+
+KINDS = tuple(
+    Kind(version, machine, python)
+    for version in SYSTEMS
+    for machine in _PROCESSORS
+    for python in sorted({each.python for each in SYSTEMS.values()})
+)
+"""All that are supported.  A host's `python3` may be that of another supported system."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)

@@ -90,7 +90,8 @@ async def look_at(name: str, remote: Remote) -> Builder:
     except (KeyError, ValueError):
         kind = None
     if kind is None or not kind.is_supported:
-        text = f"{name} does not answer like a supported host ({NAMED}, on x86_64 or aarch64)"
+        text = f"{name} does not answer like a supported host ({NAMED}, on x86_64 or aarch64"
+        text += ", with its own Python)"
         raise HostUnfit(f"{text}: {' '.join((answer.out + answer.err).split())[-_TAIL:]}")
     cores, memory_mb, swap_mb, disk_mb = amounts
     is_primary, compiles = "primary" in said, "compiles" in said

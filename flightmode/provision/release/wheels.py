@@ -19,7 +19,8 @@ from flightmode.errors import RequestWrong, StepFailed, typed
 from flightmode.provision.release import cache
 from flightmode.provision.release.binaries import FENCE, Binaries, Kind, tar, untar
 from flightmode.provision.release.cargo import chosen_profile
-from flightmode.provision.release.dependencies import Package, download, installed_for
+from flightmode.provision.release.dependencies import download_wheels, list_mismatches
+from flightmode.provision.release.lock import LOCK, parse_lock
 from flightmode.provision.release.source import Files, Source, digest, read_source, rust_in
 from flightmode.provision.systems import SYSTEMS
 
@@ -35,7 +36,6 @@ class Release:
     name: str
     """Version and content: two releases of one name are the same."""
     source: Source = field(default_factory=lambda: Source("", {}, {}), repr=False)
-    dependencies: dict[str, Package] = field(default_factory=dict, repr=False)
     profile: str = "release"
     _binaries: list[Binaries] = field(default_factory=list, repr=False)
     _packed: dict[Kind, bytes] = field(default_factory=dict, repr=False)
@@ -64,11 +64,18 @@ class Release:
         cache.store(self._entry(kind.version, kind.machine), binaries.packed())
 
     def dependencies_for(self, kind: Kind) -> Files:
-        """Return the dependencies' wheels, from the cache or the index.  Raises StepFailed."""
-        own = Package.described_by(self.source.about["METADATA"])
-        wanted = {"own": "\n".join(own.requires).encode(), **_pins(self.dependencies)}
-        name = f"dependencies-{digest(wanted)}-{_on(kind.version, kind.machine)}-{kind.python}"
-        return untar(cache.kept(name, lambda: tar(download(own, self.dependencies, kind))))
+        """Return the locked wheels of the dependencies, from the cache or the index.
+
+        Raises StepFailed, WheelRefused.
+        """
+        lock = self.source.package[f"flightmode/{LOCK}"]
+        packages = [each for each in parse_lock(lock.decode()).dependencies if each.is_for(kind)]
+        name = f"locked-{digest({LOCK: lock})}-{_on(kind.version, kind.machine)}-{kind.python}"
+        wheels: Files = untar(cache.kept(name, lambda: tar(download_wheels(packages, kind))))
+        if list_mismatches(packages, wheels):
+            wheels = download_wheels(packages, kind)
+            cache.store(name, tar(wheels))
+        return wheels
 
     def archive_for(self, kind: Kind) -> bytes:
         """Return a tar archive of all wheels for such a host.  Raises StepFailed."""
@@ -103,17 +110,12 @@ def build() -> Release:
 
 def release_of(source: Source) -> Release:
     """Return the release of this source.  Raises RequestWrong."""
-    dependencies = installed_for(Package.described_by(source.about["METADATA"]))
     ready = [_ready(Path(os.environ[READY]), source)] if os.environ.get(READY) else []
     binaries = [*ready, *filter(None, [source.binaries])]
     profile = chosen_profile()
-    content = {**source.package, **source.about, **_pins(dependencies)}
+    content = {**source.package, **source.about}
     content["binaries"] = binaries[0].packed() if binaries else profile.encode()
-    return Release(f"{source.version}-{digest(content)}", source, dependencies, profile, binaries)
-
-
-def _pins(dependencies: dict[str, Package]) -> Files:
-    return {f"{name}==": each.version.encode() for name, each in dependencies.items()}
+    return Release(f"{source.version}-{digest(content)}", source, profile, binaries)
 
 
 def _ready(wheel: Path, source: Source) -> Binaries:

@@ -4,6 +4,7 @@ import zipfile
 from pathlib import Path
 
 from flightmode.provision.release.binaries import Binaries, Kind
+from flightmode.provision.release.lock import LOCK
 from flightmode.provision.release.source import Source
 
 INTEL, ARM = Kind("12", "x86_64", "3.11"), Kind("12", "aarch64", "3.11")
@@ -21,10 +22,13 @@ def binaries(machine: int = 62, needs: str = "GLIBC_2.34") -> Binaries:
     return Binaries(elf(machine, needs) + b"proxy", elf(machine, needs) + b"fence")
 
 
-def source(code: str = "", rust: str = "", compiled: Binaries | None = None) -> Source:
-    """A Flightmode without dependencies."""
+def source(
+    code: str = "", rust: str = "", compiled: Binaries | None = None, lock: str = ""
+) -> Source:
+    """A Flightmode, by default without dependencies."""
     number = "0.2.0.dev202601020304+g0123abcd"
     package = {"flightmode/__init__.py": code, "flightmode/_rust/Cargo.toml": rust}
+    package[f"flightmode/{LOCK}"] = lock
     package["flightmode/version.txt"] = f"{number}\n"
     about = {"METADATA": f"Metadata-Version: 2.1\nName: flightmode\nVersion: {number}\n".encode()}
     return Source(number, {name: text.encode() for name, text in package.items()}, about, compiled)

@@ -1,14 +1,20 @@
 """The dependencies that a host gets, downloaded by the real pip from a directory."""
 
+import hashlib
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from flightmode.errors import StepFailed
-from flightmode.provision.release.dependencies import Package, download, installed_for
-from tests.unit.provision.release.parts import ARM, INTEL, TRIXIE, wheel
+from flightmode.errors import StepFailed, WheelRefused
+from flightmode.provision.release import cache, dependencies
+from flightmode.provision.release.binaries import tar
+from flightmode.provision.release.lock import LockedPackage
+from flightmode.provision.release.wheels import Release, release_of
+from requirements.write_lock import render_package
+from tests.unit.provision.release.parts import ARM, INTEL, TRIXIE, source, wheel
 
-pytestmark = pytest.mark.slow
+PURE = "lib-1-py3-none-any"
 
 
 @pytest.fixture
@@ -18,56 +24,59 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def needing(*requirements: str) -> Package:
-    return Package("flightmode", "1", requirements)
+def publish(index: Path, *files: str) -> LockedPackage:
+    """Put the wheels of one version on the index, and return its entry for a lock."""
+    for file in files:
+        wheel(index, file)
+    paths = [index / f"{file}.whl" for file in files]
+    hashes = {path.name: hashlib.sha256(path.read_bytes()).hexdigest() for path in paths}
+    name, version, _ = files[0].split("-", 2)
+    return LockedPackage(name, version, hashes)
 
 
-def test_each_host_gets_the_installed_version_for_its_own_platform(index: Path) -> None:
+def lock_release(*packages: LockedPackage) -> Release:
+    return release_of(source(lock="".join(render_package("dependencies", e) for e in packages)))
+
+
+@pytest.mark.slow
+def test_each_host_gets_the_locked_version_for_its_own_platform(index: Path) -> None:
     for_arm = "fast-1-cp311-cp311-manylinux2014_aarch64"
     for_trixie = "fast-1-cp311-abi3-manylinux_2_39_x86_64"
-    for file in (for_arm, for_trixie, "fast-1-cp311-abi3-macosx_11_0_arm64", "fast-2-py3-none-any"):
-        wheel(index, file)
-    own, here = needing("fast>=1", "pip>=22"), {"fast": Package("fast", "1")}
-    assert list(download(own, here, ARM)) == [f"{for_arm}.whl"]
-    assert list(download(own, here, TRIXIE)) == [f"{for_trixie}.whl"]
+    old = replace(publish(index, PURE), marker='python_version < "3.13"')
+    release = lock_release(publish(index, for_arm, for_trixie), old)
+    wheel(index, "fast-2-py3-none-any")
+    assert release.dependencies_for(ARM).keys() == {f"{for_arm}.whl", f"{PURE}.whl"}
+    assert release.dependencies_for(TRIXIE).keys() == {f"{for_trixie}.whl"}
     with pytest.raises(StepFailed, match=r"could not download .* for Debian 12 on x86_64"):
-        download(own, here, INTEL)
+        release.dependencies_for(INTEL)
 
 
-def test_conditions_and_extras_are_evaluated_for_the_host(index: Path) -> None:
-    conditions = {
-        "old": 'python_version < "3.13"',
-        "new": 'python_version >= "3.13"',
-        "arm": 'platform_machine == "aarch64"',
-        "mac": 'sys_platform == "darwin"',
-        "binary": 'extra == "binary"',
-        "docs": 'extra == "docs"',
-    }
-    wheel(index, "top-1-py3-none-any", *(f"Requires-Dist: {n}; {c}" for n, c in conditions.items()))
-    for name in conditions:
-        wheel(index, f"{name}-1-py3-none-any")
-    for kind, names in ((ARM, {"old", "arm"}), (TRIXIE, {"new"})):
-        got = download(needing("top[binary]"), {}, kind)
-        assert {file.partition("-")[0] for file in got} == {"top", "binary", *names}
+@pytest.mark.slow
+def test_a_wheel_with_another_hash_is_refused_and_not_kept(index: Path) -> None:
+    release = lock_release(publish(index, PURE))
+    wheel(index, PURE, "Summary: changed")
+    with pytest.raises(WheelRefused, match="download of lib==1 for Debian 12 on x86_64 does not"):
+        release.dependencies_for(INTEL)
+    assert not cache.cache().exists()
 
 
-def test_a_version_that_needs_a_newer_python_than_the_host_s_is_replaced(index: Path) -> None:
-    wheel(index, "lib-1-py3-none-any")
-    wheel(index, "lib-2-py3-none-any", "Requires-Python: >=3.12")
-    here = {"lib": Package("lib", "2", python=">=3.12")}
-    assert list(download(needing("lib"), here, INTEL)) == ["lib-1-py3-none-any.whl"]
-
-
-def test_versions_that_contradict_each_other_are_refused_here_and_not_on_a_host(
-    index: Path,
+def test_only_the_locked_content_counts_from_pip_and_from_the_cache(
+    index: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    wheel(index, "lib-2-py3-none-any")
-    wheel(index, "other-1-py3-none-any", "Requires-Dist: lib<2")
-    with pytest.raises(StepFailed, match="need lib<2, but would get 2"):
-        download(needing("lib", "other"), {}, INTEL)
-
-
-def test_the_installed_versions_are_those_that_flightmode_needs() -> None:
-    found = installed_for(needing("psycopg[binary]", "pip", "not-installed"))
-    assert {"psycopg", "psycopg-binary"} <= found.keys()
-    assert not {"pytest", "pip", "not-installed"} & found.keys()
+    release, name = lock_release(publish(index, PURE)), f"{PURE}.whl"
+    right = (index / name).read_bytes()
+    downloads = [b"changed", right, right]
+    monkeypatch.setattr(
+        dependencies,
+        "_run_pip",
+        lambda listed, _: listed.with_name(name).write_bytes(downloads.pop(0)),
+    )
+    with pytest.raises(WheelRefused, match=name):
+        release.dependencies_for(INTEL)
+    for _ in range(2):
+        assert release.dependencies_for(INTEL) == {name: right}
+    assert len(downloads) == 1
+    (entry,) = cache.cache().iterdir()
+    cache.store(entry.stem, tar({name: b"changed"}))
+    assert release.dependencies_for(INTEL) == {name: right}
+    assert lock_release().name != release.name

@@ -1,0 +1,77 @@
+"""Reads lock.toml: the version and the hashes of each Python package that hosts get."""
+
+import tomllib
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cache
+from importlib.resources import files
+from typing import Final
+
+from packaging.markers import Marker
+
+from flightmode.provision.release.binaries import Kind
+
+LOCK: Final = "provision/release/lock.toml"
+"""Its path in the package.  `./dev lock` writes it."""
+
+
+@dataclass(frozen=True, slots=True)
+class LockedPackage:
+    """One version of a package, and its wheels for all supported hosts."""
+
+    name: str
+    version: str
+    wheels: Mapping[str, str]
+    """The SHA-256 of each, by file name."""
+    marker: str = ""
+    """The hosts that need it, as an environment marker of PEP 508.  Empty means all."""
+
+    def is_for(self, kind: Kind) -> bool:
+        """Whether such a host needs it.  pip would evaluate the marker for this machine."""
+        return not self.marker or Marker(self.marker).evaluate(describe_host(kind))
+
+    def render_requirement(self) -> str:
+        """Return a line of a requirements file, with which pip accepts only these wheels."""
+        hashes = (f"--hash=sha256:{each}" for each in self.wheels.values())
+        return " ".join((f"{self.name}=={self.version}", *hashes))
+
+
+@dataclass(frozen=True, slots=True)
+class PackageLock:
+    """The content of lock.toml."""
+
+    dependencies: tuple[LockedPackage, ...]
+    """What Flightmode itself needs."""
+    tools: tuple[LockedPackage, ...]
+    """What `deploy` needs."""
+
+
+def parse_lock(text: str) -> PackageLock:
+    """Parse the text of a lock."""
+    tables = tomllib.loads(text)
+    dependencies, tools = (
+        tuple(LockedPackage(**each) for each in tables.get(key, ()))
+        for key in ("dependencies", "tools")
+    )
+    return PackageLock(dependencies, tools)
+
+
+@cache
+def read_own_lock() -> PackageLock:
+    """Return the lock of the Flightmode that runs here."""
+    return parse_lock(files("flightmode").joinpath(LOCK).read_text(encoding="utf-8"))
+
+
+def describe_host(kind: Kind) -> dict[str, str]:
+    """Return the host's values for environment markers."""
+    return {
+        "implementation_name": "cpython",
+        "implementation_version": f"{kind.python}.0",
+        "os_name": "posix",
+        "platform_machine": kind.machine,
+        "platform_python_implementation": "CPython",
+        "platform_system": "Linux",
+        "python_full_version": f"{kind.python}.0",
+        "python_version": kind.python,
+        "sys_platform": "linux",
+    }

@@ -1,0 +1,78 @@
+"""Writes the lock of what hosts get, with the versions of constraints.txt.  `./dev lock` runs it.
+
+uv asks the package index for the wheels and their hashes.  The lock keeps only the wheels that a
+supported host can use, and no address.
+"""
+
+import json
+import subprocess
+import sys
+import tomllib
+from collections.abc import Iterator, Sequence
+from functools import cache
+from pathlib import Path
+from urllib.parse import unquote
+
+from packaging.tags import Tag, compatible_tags, cpython_tags
+from packaging.utils import parse_wheel_filename
+
+from flightmode.provision.release.binaries import KINDS, Kind
+from flightmode.provision.release.dependencies import list_platforms
+from flightmode.provision.release.lock import LOCK, LockedPackage
+
+ROOT = Path(__file__).parents[1]
+CONSTRAINTS = ROOT / "requirements" / "constraints.txt"
+HEADER = "# The only wheels that hosts get, with their SHA-256.  Made by `./dev lock`.\n"
+
+
+def list_requirements() -> list[str]:
+    """Return what Flightmode needs on a host.  Each virtual environment there has Debian's pip."""
+    listed = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    return [each for each in listed if not each.startswith("pip>")]
+
+
+@cache
+def list_tags(kind: Kind) -> frozenset[Tag]:
+    """Return the tags of the wheels that such a host can use."""
+    version, platforms = tuple(map(int, kind.python.split("."))), list_platforms(kind)
+    own = f"cp{kind.python.replace('.', '')}"
+    return frozenset(
+        (*cpython_tags(version, [own], platforms), *compatible_tags(version, own, platforms))
+    )
+
+
+def can_use(kind: Kind, wheel: str) -> bool:
+    """Whether such a host can use the wheel of this file name."""
+    return not list_tags(kind).isdisjoint(parse_wheel_filename(wheel)[3])
+
+
+def resolve_packages(requirements: Sequence[str]) -> Iterator[LockedPackage]:
+    """Yield each package that some supported host needs for these requirements."""
+    argv = [sys.executable, "-m", "uv", "pip", "compile", "-", "--quiet", "--system-certs"]
+    argv += ["--universal", "--python-version", min(kind.python for kind in KINDS)]
+    argv += ["--constraints", str(CONSTRAINTS), "--format", "pylock.toml"]
+    said = subprocess.check_output(argv, input="\n".join(requirements), text=True)
+    for each in tomllib.loads(said)["packages"]:
+        offered = {unquote(w["url"].rpartition("/")[2]): w["hashes"] for w in each["wheels"]}
+        usable = (name for name in sorted(offered) if any(can_use(kind, name) for kind in KINDS))
+        wheels = {name: offered[name]["sha256"] for name in usable}
+        package = LockedPackage(each["name"], each["version"], wheels, each.get("marker", ""))
+        if any(map(package.is_for, KINDS)):
+            yield package
+
+
+def render_package(table: str, package: LockedPackage) -> str:
+    """Render one entry of the lock."""
+    fields = {"name": package.name, "version": package.version, "marker": package.marker}
+    lines = [f"[[{table}]]", *(f"{k} = {json.dumps(v)}" for k, v in fields.items() if v)]
+    lines += [f'wheels."{name}" = "{digest}"' for name, digest in package.wheels.items()]
+    return "\n".join(lines) + "\n"
+
+
+if __name__ == "__main__":
+    entries = [
+        render_package(table, package)
+        for table, wanted in (("dependencies", list_requirements()), ("tools", ["uv"]))
+        for package in resolve_packages(wanted)
+    ]
+    (ROOT / "flightmode" / LOCK).write_text("\n".join([HEADER, *entries]))

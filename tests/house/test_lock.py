@@ -1,0 +1,40 @@
+"""The lock of what hosts get has the tested versions, for every supported host."""
+
+import re
+
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from flightmode.provision.release.binaries import KINDS
+from flightmode.provision.release.lock import LOCK, read_own_lock
+from requirements.write_lock import CONSTRAINTS, ROOT, can_use, list_requirements
+
+PACKAGES = (*read_own_lock().dependencies, *read_own_lock().tools)
+REMEDY = "run ./dev lock"
+
+
+def test_each_locked_version_is_the_one_that_the_tests_run_with() -> None:
+    lines = re.findall(r"(?m)^(\S+)==(\S+)$", CONSTRAINTS.read_text())
+    pins = {(canonicalize_name(name), version) for name, version in lines}
+    assert {(each.name, each.version) for each in PACKAGES} <= pins, REMEDY
+
+
+def test_the_lock_has_each_requirement() -> None:
+    versions = {each.name: each.version for each in PACKAGES}
+    for each in map(Requirement, [*list_requirements(), "psycopg-binary", "uv"]):
+        assert versions[canonicalize_name(each.name)] in each.specifier, REMEDY
+
+
+def test_each_supported_host_has_a_wheel_of_each_package_that_it_needs() -> None:
+    lacking = [
+        (each.name, kind)
+        for kind in KINDS
+        for each in PACKAGES
+        if each.is_for(kind) and not any(can_use(kind, name) for name in each.wheels)
+    ]
+    assert lacking == []
+
+
+def test_the_lock_has_hashes_and_no_address() -> None:
+    assert all(re.fullmatch("[0-9a-f]{64}", h) for each in PACKAGES for h in each.wheels.values())
+    assert "://" not in (ROOT / "flightmode" / LOCK).read_text()
