@@ -9,6 +9,7 @@ from flightmode.errors.base import typed
 from flightmode.project.python_version import PythonRange
 from flightmode.project.stale_locks import RENEW
 
+NO_UV: Final = "pip could not install uv"
 NO_PYTHON: Final = "no Python could be installed for"
 CHANGES_LOCK: Final = "app.python_packages would change the installed version of"
 LACKS_EXTRA: Final = "pylock.toml lacks something that pyproject.toml asks for"
@@ -99,8 +100,11 @@ def explain_build(output: str, package_list: str) -> Explanation:
         return Explanation(output, remedy, "sensible-editor flightmode.toml")
     if re.search(r"the disk of \S+ (is full|has \d+ MB free)", text):
         return Explanation(output.splitlines()[-1], "Free some space there.", "flightmode status")
+    if line := _search((rf"^({NO_UV} .+)",), output):
+        return _explain_missing_uv(line, text)
     if wanted := _search((rf"^{NO_PYTHON} (.+)",), output):
         remedy = "Name a Python that exists, or set `app.python_mirror` to a mirror that has it."
+        remedy += " One that is newer than this Flightmode needs a list of your own there."
         return Explanation(f"{NO_PYTHON} {wanted}", remedy, "uv python list --all-versions")
     if line := _search((rf"^({CHANGES_LOCK}.+|{LACKS_EXTRA})",), output):
         return Explanation(line, "Write the lock again with these packages, and commit.", edit)
@@ -198,6 +202,13 @@ def _find_last_error(output: str) -> str:
 
 def _is_error(line: str) -> bool:
     return bool(_EXCEPTION.match(line) or re.match(r"(?i)(error|failed):? ", line))
+
+
+def _explain_missing_uv(line: str, text: str) -> Explanation:
+    if "DO NOT MATCH THE HASHES" in text:
+        cause = f"{line}: the download does not have the hash that Flightmode was tested with"
+        return Explanation(cause, "Check the package index in the machine's /etc/pip.conf.", "")
+    return Explanation(line, "The machine must reach a package index that has this version.", "")
 
 
 def _unwrap(output: str) -> str:

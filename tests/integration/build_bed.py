@@ -20,7 +20,7 @@ from flightmode.config import parse
 from flightmode.errors import BuildFailed
 from flightmode.operations.app import rule
 from flightmode.operations.app.commit import pack
-from flightmode.operations.app.install_scripts import TOOLS
+from flightmode.operations.app.install_scripts import TOOLS, get_locked_uv
 from flightmode.operations.app.machines import Machines
 from flightmode.operations.app.rollout import Rollout
 from flightmode.project.build_plan import Installer
@@ -34,8 +34,16 @@ from tests.unit.operations.app.two_machines import WITHOUT_ENTRY
 
 AS_USER = f"setpriv --reuid={UID} --regid={GID} --clear-groups" if UID == NOBODY else ""
 SYSTEMD_RUN = f"""#!/bin/sh
-while [ "${{1#--}}" != "$1" ]; do shift; done
-exec {AS_USER} "$@" >> $MACHINE/app/output.log 2>&1 9>&-
+while [ "${{1#--}}" != "$1" ]; do
+    case $1 in --property=BindPaths=*) bound=${{1##*=}};; esac
+    shift
+done
+from=${{bound%:*}} to=${{bound#*:}}
+[ -z "$bound" ] || {{ mv $to $to.hidden && mv $from $to; }}
+{AS_USER} "$@" >> $MACHINE/app/output.log 2>&1 9>&-
+status=$?
+[ -z "$bound" ] || {{ mv $to $from && mv $to.hidden $to; }}
+exit $status
 """
 _PACKAGES = {
     ("hats", "1.0"): 'Provides-Extra: box\nRequires-Dist: boxes; extra == "box"\n',
@@ -146,8 +154,7 @@ def open_bed() -> Iterator[BuildBed]:
 
 def _set_up(bed: BuildBed) -> None:
     base, machine = bed.base, bed.machine
-    digest = hashlib.sha256(str(TOOLS).encode()).hexdigest()
-    tools = made_once(CACHE, f"tool-wheels-{digest[:8]}", _download_tools)
+    tools = fetch_tool_wheels()
     (base / "uv").mkdir()
     (base / "uv/uv.toml").write_text(f'index-url = "{bed.index}"\nfind-links = ["{tools}"]\n')
     (base / "pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {tools}\n")
@@ -156,12 +163,26 @@ def _set_up(bed: BuildBed) -> None:
     machine.program("bin/systemd-run", SYSTEMD_RUN)
     machine.program("bin/systemctl", "#!/bin/sh\necho inactive")
     machine.program("etc/run", RUN_SCRIPT)
-    machine.root.mkdir()
-    shutil.copy(find_uv_bin(), machine.root / "uv")
+    place_uv(machine)
     bed.publish("1.0")
 
 
-def _download_tools(draft: Path) -> None:
-    for each in (*TOOLS.values(), "uv"):
+def place_uv(machine: Scratch) -> None:
+    """Give the machine uv as an earlier deploy would have.  That saves some seconds."""
+    machine.root.mkdir(exist_ok=True)
+    shutil.copy(find_uv_bin(), machine.root / "uv")
+    digest = hashlib.sha256((machine.root / "uv").read_bytes()).hexdigest()
+    (machine.root / "uv.installed").write_text(f"{get_locked_uv().version} {digest}  -\n")
+
+
+def fetch_tool_wheels() -> Path:
+    """Return a directory with the wheels of uv, Poetry, PDM and Pipenv."""
+    wanted = (*TOOLS.values(), f"uv=={get_locked_uv().version}")
+    digest = hashlib.sha256(str(wanted).encode()).hexdigest()
+    return made_once(CACHE, f"tool-wheels-{digest[:8]}", partial(_download_tools, wanted))
+
+
+def _download_tools(wanted: tuple[str, ...], draft: Path) -> None:
+    for each in wanted:
         options = ("-q", "--only-binary=:all:", f"--dest={draft}")
         run(sys.executable, "-m", "pip", "download", *options, each)

@@ -11,8 +11,9 @@ from flightmode.errors import BuildFailed, LockStale
 from flightmode.model.app import PRODUCTION
 from flightmode.operations.app import scripts
 from flightmode.operations.app.commit import check_project
+from flightmode.operations.app.install_scripts import get_locked_uv
 from hosts.python_mirror import serve_pythons
-from tests.integration.build_bed import AS_USER, BuildBed, open_bed
+from tests.integration.build_bed import AS_USER, BuildBed, open_bed, write_wheel
 from tests.unit.operations.app.projects import commit, git
 from tests.unit.project.samples import SAMPLES, STANDARD
 
@@ -172,3 +173,18 @@ async def test_a_missing_package_is_named(bed: BuildBed) -> None:
         bed.commit({"requirements.txt": line})
         with pytest.raises(BuildFailed, match=f"^FM822.*the package index has no {line}"):
             await bed.build()
+
+
+async def test_any_other_uv_is_replaced_and_only_by_the_locked_wheel(bed: BuildBed) -> None:
+    uv, marker, settings = bed.machine.root / "uv", bed.base / "ran", bed.base / "pip.conf"
+    other, right = f"#!/bin/sh\ntouch {marker}\n".encode(), settings.read_text()
+    uv.write_bytes(other)
+    version = get_locked_uv().version
+    write_wheel(bed.base, "uv", {f"uv-{version}.data/scripts/uv": other}, version)
+    settings.write_text(f"[global]\nno-index = true\nfind-links = {bed.base}\n")
+    bed.commit({"requirements.txt": "hats"})
+    with pytest.raises(BuildFailed, match=rf"^FM822.*uv {version}: .* does not have the hash"):
+        await bed.build()
+    settings.write_text(right)
+    assert bed.list_installed(await bed.build()) >= {"hats==1.0"}
+    assert not marker.exists()

@@ -4,7 +4,6 @@ Small scripts stand in for systemd.  The story on hosts has the real one.
 """
 
 import asyncio
-import shutil
 import socket
 import subprocess
 import tempfile
@@ -26,7 +25,13 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
 from flightmode.provision.app_units import RUN_SCRIPT
 from flightmode.remote.port import Remote
-from tests.integration.build_bed import AS_USER, SYSTEMD_RUN, write_wheel
+from tests.integration.build_bed import (
+    AS_USER,
+    SYSTEMD_RUN,
+    fetch_tool_wheels,
+    place_uv,
+    write_wheel,
+)
 from tests.unit.operations.app.projects import commit
 from tests.unit.operations.app.scratch import UID, Scratch
 from tests.unit.operations.app.two_machines import WITHOUT_ENTRY
@@ -117,15 +122,13 @@ def bed() -> Iterator[Bed]:
             (base / each).mkdir()
         (base / "shared").chmod(0o777)
         write_wheel(base / "wheels", "hats", {"hats.py": b""})
-        write_wheel(
-            base / "wheels", "uv", {"uv-0.10.data/scripts/uv": Path(find_uv_bin()).read_bytes()}
+        (base / "pip.conf").write_text(
+            f"[global]\nno-index = true\nfind-links = {fetch_tool_wheels()}\n"
         )
-        (base / "pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {base}/wheels\n")
         (base / "uv/uv.toml").write_text(f'no-index = true\nfind-links = ["{base}/wheels"]\n')
         made = Bed(base, {each: machine_in(base, each) for each in ("ams", "fra")}, [])
         # One installation of uv is enough to show that it works.
-        made.machines["fra"].root.mkdir()
-        shutil.copy(find_uv_bin(), made.machines["fra"].root / "uv")
+        place_uv(made.machines["fra"])
         try:
             yield made
         finally:
@@ -179,8 +182,7 @@ async def test_static_files_outlast_deploys_a_new_machine_and_a_rollback(bed: Be
         return await catch_up(bed.deploys.here, report=bed.news.append, connect=bed.connect)
 
     for each in bed.machines.values():
-        each.root.mkdir(exist_ok=True)
-        shutil.copy(find_uv_bin(), each.root / "uv")
+        place_uv(each)
     await bed.deploy(describe("a") | {"requirements.txt": "hats", "migrate.sh": ""})
     bed.toml += 'static."/s/" = "files"\n'
     assert (await provision(), read_served()) == ([], [{"a": "", "same": "a"}] * 2)
@@ -204,8 +206,7 @@ async def test_static_files_outlast_deploys_a_new_machine_and_a_rollback(bed: Be
 
 async def test_a_migration_runs_on_alone_and_once_when_its_deploy_is_gone(bed: Bed) -> None:
     shared = bed.base / "shared"
-    bed.machines["ams"].root.mkdir()
-    shutil.copy(find_uv_bin(), bed.machines["ams"].root / "uv")
+    place_uv(bed.machines["ams"])
     slow = "echo >> $SHARED/migrations; while [ -d $SHARED -a ! -e $SHARED/go ]; do sleep 0.1; done"
     files = {"web.py": WEB, "text": "one", "requirements.txt": "hats", "migrate.sh": slow}
     first = asyncio.create_task(bed.deploy(files))

@@ -1,16 +1,20 @@
 """The shell commands that install uv, a Python and a release's packages.  Pure.
 
-`root` is the directory that holds the releases, uv, the Pythons and the cache.
+`root` is the directory that holds the releases, uv, the Pythons and the cache.  Root runs neither
+uv nor anything that uv has downloaded.
 """
 
 from shlex import join, quote
 from typing import Final
 
+from flightmode.model.app import Instance
 from flightmode.project import failures
 from flightmode.project.build_plan import BuildPlan, Installer
 from flightmode.project.locks import LOCK_FILES
 from flightmode.project.python_version import PythonRange
 from flightmode.provision.apt_install import install_command
+from flightmode.provision.release.lock import LockedPackage, read_own_lock
+from flightmode.provision.throwaway_user import render_systemd_run
 from flightmode.remote.system_python import SYSTEM_PYTHON
 
 TOOLS: Final = {
@@ -19,63 +23,103 @@ TOOLS: Final = {
     Installer.PDM: "pdm[locked]>=2.26,<3",
     Installer.PIPENV: "pipenv>=2024",
 }
+_PYTHON_S: Final = 1800
 
 
-def install_tools(root: str, plan: BuildPlan | None, mirror: str | None) -> str:
-    """Install what the build needs, as root.  Set `$python` to the release's interpreter."""
-    uv = f"{root}/uv"
-    lines = [
-        f"""install_uv() {{
-    rm -rf {uv}.new &&
-    nice {SYSTEM_PYTHON} -m venv {uv}.new &&
-    nice {uv}.new/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \\
-        --only-binary :all: 'uv>=0.9,<1' &&
-    sync {uv}.new/bin/uv &&
-    mv {uv}.new/bin/uv {uv} &&
-    rm -rf {uv}.new
-}}
-{uv} --version >/dev/null 2>&1 || install_uv
-python={SYSTEM_PYTHON}"""
-    ]
+def get_locked_uv() -> LockedPackage:
+    """Return the uv that machines get."""
+    return next(each for each in read_own_lock().tools if each.name == "uv")
+
+
+def install_tools(at: Instance, plan: BuildPlan | None, mirror: str | None) -> str:
+    """Install what the build needs.  Set `$python` to the release's interpreter."""
+    lines = [_install_uv(at.root), f"python={SYSTEM_PYTHON}"]
     if plan and plan.needs_git:
         quietly = f'said=$({install_command(["git"])} 2>&1) || {{ echo "$said"; exit 1; }}'
         lines.append(f"command -v git >/dev/null || {quietly}")
     if plan and plan.python.specifier:
-        lines.append(_install_python(root, plan.python, mirror))
+        lines.append(_install_python(at, plan.python, mirror))
     return "\n".join(lines)
 
 
-def _install_python(root: str, python: PythonRange, mirror: str | None) -> str:
+def _install_uv(root: str) -> str:
+    """Replace any other uv by the locked one.  Debian's pip checks its hash, and only unpacks it.
+
+    `uv.installed` has its version and checksum, so that nobody has to run it to know them.
+    """
+    uv, locked = f"{root}/uv", get_locked_uv()
+    described = f'"{locked.version} $(sha256sum 2>/dev/null < {uv})"'
+    return f"""if [ "$(cat {uv}.installed 2>/dev/null)" != {described} ]; then
+    rm -rf {uv}.new
+    nice {SYSTEM_PYTHON} -m venv {uv}.new
+    echo {quote(locked.render_requirement())} > {uv}.new/wanted
+    nice {uv}.new/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \\
+        --only-binary :all: --no-deps --require-hashes --requirement {uv}.new/wanted ||
+        {{ rm -rf {uv}.new; echo {quote(f"{failures.NO_UV} {locked.version}")}; exit 1; }}
+    sync {uv}.new/bin/uv
+    mv {uv}.new/bin/uv {uv}
+    rm -rf {uv}.new
+    echo {described} > {uv}.installed
+fi"""
+
+
+def _install_python(at: Instance, python: PythonRange, mirror: str | None) -> str:
     """Take Debian's Python if it fits, and else one of uv's.  Only root can write to those.
 
-    uv checks each download against the checksum in its list.  It gets that list with its own
-    release, so a newer uv may know the Python.  Its link `cpython-3.N` is removed, because it would
-    give the older releases each new patch version.
+    uv checks each download against the checksum in its list.  It sees an empty directory in place
+    of the Pythons, so it can't change an earlier one.  When it has ended, root takes the new one
+    over.  Its link `cpython-3.N` is left behind, because it would give the older releases each new
+    patch version.
     """
-    home, request = f"{root}/pythons", f"{python.specifier},==3.{python.choose_minor()}.*"
+    home, draft = f"{at.root}/pythons", f"{at.root}/pythons.new"
+    request = f"{python.specifier},==3.{python.choose_minor()}.*"
     option = "--python-downloads-json-url" if (mirror or "").endswith(".json") else "--mirror"
     source = [option, mirror.rstrip("/")] if mirror else []
     uv = f"env -C / UV_PYTHON_INSTALL_DIR={home} UV_NO_CACHE=1 UV_NO_PROGRESS=1 PATH=/usr/bin"
-    uv += f" {root}/uv python"
+    uv += f" {at.root}/uv python"
     find = f"{uv} find --system --no-project --no-python-downloads"
-    install = f"nice {uv} install --no-bin {join([*source, request])}"
+    managed = f"{find} --managed-python {quote(request)}"
+    look = f"{find} --no-managed-python {quote(python.specifier)} 2>/dev/null || {managed}"
+    download = f"""{uv} install --no-bin {join([*source, request])}
+find {home} -maxdepth 1 -type l -delete
+python=$({managed})
+"$python" -I -m compileall -qq -x /tests?/ "${{python%/bin/*}}"/lib/python3.*/ || :"""
     failed = f"{failures.NO_PYTHON} {python.specifier} ({python.source or 'its packages'})"
-    return f"""if ! python=$({find} --no-managed-python {quote(python.specifier)} 2>/dev/null); then
-    mkdir -p {home}
-    for each in {home}/*; do [ -e "$each/.complete" ] || rm -rf "$each"; done
-    if ! {find} --managed-python {quote(request)} >/dev/null 2>&1; then
-        {install} 2>/dev/null || {{ install_uv; {install}; }} || {{ echo {quote(failed)}; exit 1; }}
-    fi
-    find {home} -maxdepth 1 -type l -delete
-    python=$({find} --managed-python {quote(request)})
-    if [ ! -e "${{python%/bin/*}}/.complete" ]; then
-        nice "$python" -I -m compileall -qq -x /tests?/ "${{python%/bin/*}}"/lib/python3.*/ || :
-        chown -hR "$(id -u):$(id -g)" {home}
-        chmod -R u=rwX,go=rX {home}
-        sync -f {home}
-        touch "${{python%/bin/*}}/.complete"
-    fi
+    fail = f"{{ rm -rf {draft}; cat {at.log}; echo {quote(failed)}; exit 1; }}"
+    return f"""find_python() {{
+    {_run_unprivileged(at, look)} && python=$(tail -n 1 {at.log})
+}}
+mkdir -p {home}
+for each in {home}/*; do [ -e "$each/.complete" ] || rm -rf "$each"; done
+if ! find_python; then
+    rm -rf {draft}
+    mkdir -m 700 {draft}
+    mkdir -m 777 {draft}/open
+    {_run_unprivileged(at, download, f"BindPaths={draft}/open:{home}")} || {fail}
+    chown -hR "$(id -u):$(id -g)" {draft}
+    chmod -R u=rwX,go=rX {draft}/open
+    for each in {draft}/open/*; do
+        [ -d "$each" ] && [ ! -L "$each" ] && [ ! -e "{home}/${{each##*/}}" ] || continue
+        rm -rf "$each/.complete"
+        touch "$each/.complete"
+        sync -f "$each"
+        mv -T "$each" "{home}/${{each##*/}}"
+    done
+    rm -rf {draft}
+    find_python || {fail}
 fi"""
+
+
+def _run_unprivileged(at: Instance, script: str, *properties: str) -> str:
+    """Run a script without the application's secrets, and leave its output in `at.log`.
+
+    It is in a file, because systemd would expand each `$` of an argument.
+    """
+    file = f"{at.deploy_dir}/script"
+    limits = ("Type=oneshot", f"TimeoutStartSec={_PYTHON_S}", "Nice=10")
+    return f"""printf '%s\\n' {quote(script)} > {file} &&
+    install -m 600 /dev/null {at.log} &&
+    {render_systemd_run(at.log, *limits, *properties)} /bin/sh -e {file} 2>>{at.log}"""
 
 
 def prune_pythons(root: str, built: str) -> str:

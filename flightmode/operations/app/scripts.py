@@ -123,7 +123,7 @@ def build(config: Config, release: str, plan: BuildPlan | None = None) -> str:
     lines += ["OOMScoreAdjust=1000"]
     script = _render_build(config, release, plan)
     return f"""{_refuse_old_run_script(at) if plan and plan.directory != "." else ""}
-{install_tools(at.root, plan, config.app.python_mirror)}
+{install_tools(at, plan, config.app.python_mirror)}
 echo "$python" > {at.last_python}
 rm -rf {at.built}/{release} {home}
 install -d -m 750 -o {at.user} -g {at.user} {home} {at.cache}

@@ -1,5 +1,6 @@
 """Tests the shell around a build.  tests/integration/test_build.py has the real installers."""
 
+import hashlib
 import io
 import subprocess
 import sys
@@ -14,7 +15,7 @@ from flightmode.model.app import PRODUCTION
 from flightmode.operations.app import scripts
 from flightmode.operations.app.archive import read_plan
 from flightmode.operations.app.commit import pack
-from flightmode.operations.app.install_scripts import install_packages
+from flightmode.operations.app.install_scripts import get_locked_uv, install_packages, install_tools
 from flightmode.operations.app.machines import Machines
 from flightmode.operations.app.user_shell import wrap_command
 from flightmode.project.build_plan import plan_build
@@ -63,6 +64,26 @@ def test_a_python_stays_while_a_kept_release_names_it(tmp_path: Path) -> None:
 )
 def test_no_installer_may_renew_the_lock(tool: str, words: str) -> None:
     assert f"{words}\n" in install_packages("/app", plan_build(make_project(read_sample(tool))))
+
+
+def test_root_takes_only_the_locked_uv_and_never_runs_it(tmp_path: Path) -> None:
+    machine, locked = Scratch(tmp_path), get_locked_uv()
+    plan = plan_build(make_project({"requirements.txt": "", ".python-version": "3.14"}))
+    script = install_tools(PRODUCTION, plan, None)
+    assert "--require-hashes" in script
+    assert all(each in script for each in locked.wheels.values())
+    for each in (machine.root, tmp_path / "run"):
+        each.mkdir()
+    machine.program("app/uv", "#!/bin/sh\ntouch $MACHINE/ran\n")
+    machine.program("bin/systemd-run", '#!/bin/sh\necho "$@" >> $MACHINE/calls\n')
+    digest = hashlib.sha256((machine.root / "uv").read_bytes()).hexdigest()
+    (machine.root / "uv.installed").write_text(f"{locked.version} {digest}  -\n")
+    assert machine.sh(f"set -e\n{script}").status == 0
+    assert "DynamicUser=yes" in (tmp_path / "calls").read_text()
+    assert not (tmp_path / "ran").exists()
+    machine.program("app/uv", "another")
+    machine.program("bin/nice", "#!/bin/sh\necho installs; exit 1")
+    assert machine.sh(f"set -e\n{script}").out == "installs\n"
 
 
 def record_uv_calls(root: Path, files: dict[str, str], *, has_old_hash: bool = False) -> list[str]:
