@@ -12,6 +12,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+from flightmode.provision.desired import Role
 from flightmode.provision.facts import RELEASES
 from flightmode.provision.release.binaries import Kind
 from flightmode.provision.release.install import unpack_command
@@ -50,7 +51,7 @@ def _install(image: Path, layer: Path) -> None:
         mount = 'mount -t overlay overlay -o "$0" "$1" && shift && exec "$@"'
         command = chroot(root, "sh", "-c", unpack_command(release.name))
         argv = ("unshare", "--mount", "sh", "-c", mount, options, str(root), *command)
-        run(*argv, stdin=release.archive_for(kind))
+        run(*argv, stdin=release.archive_for(kind, Role.DATABASE))
         home = Path(RELEASES).relative_to("/") / release.name
         (layer / home).parent.mkdir(parents=True)
         shutil.move(upper / home, layer / home)

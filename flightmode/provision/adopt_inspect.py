@@ -9,7 +9,7 @@ from flightmode.errors import DataUnreadable, NotAdoptable, StepFailed
 from flightmode.postgres.system.environment import environment_in
 from flightmode.provision.apply import Say, carry_out
 from flightmode.provision.apt_install import install_command
-from flightmode.provision.desired import TOML
+from flightmode.provision.desired import TOML, Role
 from flightmode.provision.plan import Plan, Step
 from flightmode.provision.release.wheels import build
 from flightmode.remote.port import Remote
@@ -40,7 +40,7 @@ async def look_from_afar(host: str, data_dir: str, login: Login, say: Say) -> di
         await is_nobody_s(host, link)
         packages = Step("install python3-venv", install_command(["python3", "python3-venv"]))
         bring = Step(f"install {release.name}", release=True)
-        plan = Plan(host, (), (packages, bring))
+        plan = Plan(host, (), (packages, bring), role=Role.DATABASE)
         await carry_out([plan], {host: link}, release, say)
         done = await link.run(f"{PROGRAM} adoptable {shlex.quote(data_dir)} --json")
         told = json.loads(done.out) if done.status == 0 else {}

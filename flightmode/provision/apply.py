@@ -139,9 +139,13 @@ class _Together:
             await event.wait()
 
 
-def getting_release(plans: Sequence[Plan], remotes: Mapping[str, Remote]) -> dict[str, Remote]:
-    """Return the hosts whose plans install a release."""
-    return {each.name: remotes[each.name] for each in plans if any(s.release for s in each.steps)}
+async def prepare_for_plans(
+    plans: Sequence[Plan], remotes: Mapping[str, Remote], release: Release, say: Say
+) -> None:
+    """Get the release ready for the hosts whose plans install it.  Raises like `prepare`."""
+    receivers = [each.name for each in plans if any(step.release for step in each.steps)]
+    roles = {each.name: each.role for each in plans if each.role is not None}
+    await prepare(release, remotes, roles, receivers, say)
 
 
 async def carry_out(
@@ -152,7 +156,7 @@ async def carry_out(
     If a host fails, the others finish their current step, unless that step waits for other hosts.
     No step begins before the release is ready for every host that is to get it.
     """
-    await prepare(release, getting_release(plans, remotes), say)
+    await prepare_for_plans(plans, remotes, release, say)
     together = _Together([each.name for each in plans])
     done = await asyncio.gather(
         *(_one_host(each, remotes[each.name], release, say, together) for each in plans),
@@ -183,7 +187,7 @@ async def _one_host(
         begun = Progress(plan.name, number, of, step.title, ended=False, debian=step.debian)
         telling = asyncio.get_running_loop().call_later(TOLD_AFTER_S, say, begun)
         try:
-            doing = _one_step(plan.name, step, remote, release, partial(_tell, say, begun))
+            doing = _one_step(plan, step, remote, release, partial(_tell, say, begun))
             said = await (_unless(failed, doing) if step.meets else doing)
         except BaseException:
             failed.set()
@@ -215,7 +219,7 @@ async def _unless(failed: asyncio.Event, doing: Coroutine[None, None, T]) -> T |
 
 
 async def _one_step(
-    name: str, step: Step, remote: Remote, release: Release, tell: Callable[[str], None]
+    plan: Plan, step: Step, remote: Remote, release: Release, tell: Callable[[str], None]
 ) -> str:
     """Run the step and return its output. `tell` gets each report of what the step waits for.
 
@@ -229,7 +233,7 @@ async def _one_step(
     if step.files:
         command = await drafted(step.files, remote)
     if step.release:
-        command, stdin = await _unpacking(name, remote, release)
+        command, stdin = await _unpacking(plan, remote, release)
         within_s += COMES_WITHIN_S
     within_s = LASTS_WITHIN_S if step.lasts else within_s
     until_s = time.monotonic() + within_s
@@ -240,7 +244,8 @@ async def _one_step(
     if done.status != 0:
         said = (done.err.strip() or done.out.strip())[-(_TOLD_TAIL if step.tells else _TAIL) :]
         raise StepFailed(
-            f"{name}: {step.title}: status {done.status}: {said}; run the command again to continue"
+            f"{plan.name}: {step.title}: status {done.status}: {said}; "
+            "run the command again to continue"
         )
     return done.out
 
@@ -260,7 +265,9 @@ def _draft(file: File) -> str:
     return f"{file.path}.flightmode-draft"
 
 
-async def _unpacking(name: str, remote: Remote, release: Release) -> tuple[str, bytes]:
+async def _unpacking(plan: Plan, remote: Remote, release: Release) -> tuple[str, bytes]:
     """The wheels that fit this host's Python and processor.  Raises HostUnfit, StepFailed."""
-    kind = (await look_at(name, remote)).kind
-    return unpack_command(release.name), await asyncio.to_thread(release.archive_for, kind)
+    assert plan.role is not None
+    kind = (await look_at(plan.name, remote)).kind
+    archive = await asyncio.to_thread(release.archive_for, kind, plan.role)
+    return unpack_command(release.name), archive

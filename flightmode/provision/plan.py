@@ -125,6 +125,7 @@ def plan(
         wanted.name,
         (),
         tuple(steps),
+        role=wanted.role,
         has_database=facts.serves is not None,
         firewall=host_firewall.blame(facts.front),
         loses_entry=facts.entry.is_installed and not wanted.has_entry,

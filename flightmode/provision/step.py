@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from enum import StrEnum
 
-from flightmode.provision.desired import File
+from flightmode.provision.desired import File, Role
 
 LOSES_ENTRY = "remove the web entry, and the proxy of a node, in the end"
 
@@ -72,6 +72,8 @@ class Plan:
     """`operations/rollout/application.py` does this.  An upgrade leaves it undone."""
     firewall: str = ""
     """Words about a firewall there that is not ours, for an error.  Empty if it has none."""
+    role: Role | None = None
+    """Decides whose binaries the host may get.  A plan that installs a release must have it."""
 
     @property
     def titles(self) -> list[str]:

@@ -66,6 +66,7 @@ def test_one_host_compiles_once_for_an_operator_without_rust(tmp_path: Path) -> 
         assert "parts are compiled" in said
         assert said.rindex("compile Flightmode for") < said.index("etcd-server")
         (builder,) = with_compiler(me)
+        assert builder in ("ams", "fra")
         me.hosts.ssh(builder, f"test ! -e {BUILDS}")
         me.until_whole()
         status = me.asks("status")

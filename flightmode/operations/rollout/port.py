@@ -117,7 +117,8 @@ class _OverTheNetwork:
     ) -> None:
         release = await asyncio.to_thread(build)
         async with remotes_of(here, hosts) as remotes:
-            await prepare(release, remotes, report)
+            roles = {each.name: each.role for each in hosts}
+            await prepare(release, remotes, roles, roles, report)
 
     async def provision(
         self,

@@ -37,12 +37,11 @@ from flightmode.operations.local.progress import Report
 from flightmode.operations.rollout.application import AppUpdate
 from flightmode.operations.rollout.drained import bring_back, drained
 from flightmode.operations.rollout.remove_entries import Removed, remove_entries
-from flightmode.provision.apply import carry_out, getting_release
+from flightmode.provision.apply import carry_out, prepare_for_plans
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import Wanted
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import Plan
-from flightmode.provision.release.prepare import prepare
 from flightmode.provision.release.wheels import Release
 from flightmode.provision.rollout import host_order
 from flightmode.remote.port import Remote
@@ -108,7 +107,7 @@ class Rolling:
             hosts = [self.wanted(name) for name in order]
             async with remotes_of(self._here, hosts) as remotes:
                 plans = await self._planner(hosts, remotes)
-                await prepare(self._release, getting_release(plans, remotes), self._report)
+                await prepare_for_plans(plans, remotes, self._release, self._report)
         for name in order:
             steps += await self._turn(name, primary_last=primary_last)
         here, wait_s, leaving = self._here, self._wait_s, [*self._leaving.values()]

@@ -3,12 +3,17 @@
 The host may serve clients meanwhile.  So cargo runs in a systemd unit with the lowest priority and
 a memory limit, and the kernel kills it first if memory runs out.  The unit outlives a lost SSH
 connection, and the next run finds it.
+
+Crates run their own code while they are compiled.  So cargo runs as a user that ends with the unit,
+and can write only to its own two directories.  Root reads the result after that.
+It follows no link there.
 """
 
 import asyncio
 import base64
 import re
 import shlex
+import tarfile
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -19,6 +24,7 @@ from flightmode.provision.release.binaries import EXTENSION, FENCE, Binaries, Ki
 from flightmode.provision.release.cargo import cargo_argv, output_of
 from flightmode.provision.release.wheels import Release
 from flightmode.provision.systems import NAMED, SYSTEMS, System
+from flightmode.provision.throwaway_user import render_systemd_run
 from flightmode.remote.port import Remote
 
 BUILDS = "/var/cache/flightmode-build"
@@ -31,6 +37,9 @@ _POLL_S = 1.0
 _APT_WITHIN_S = 1800.0
 _BUILD_WITHIN_S = 3 * 3600
 _TAIL = 1500
+_INSIDE = "/tmp/build"
+"""Where the unit sees its build's directory.  Only root can enter `BUILDS`."""
+_ENDED = "cargo's status: "
 
 LOOK = """. /etc/os-release
 echo "version $VERSION_ID"
@@ -121,9 +130,12 @@ async def compile_there(
     status, log = await _wait(builder, remote, home, unit, tell)
     if status != "0":
         raise StepFailed(_failure(builder, status, log, home))
-    fetch = f"tar -cz -C {home}/{output_of(release.profile)} {EXTENSION} {FENCE} >{home}/result"
+    fetch = f"tar -cz -C {home}/target {EXTENSION} {FENCE} >{home}/result"
     encoded = await _run(builder, remote, f"{fetch} && base64 {home}/result")
-    binaries = Binaries.unpacked(base64.b64decode(encoded))
+    try:
+        binaries = Binaries.unpacked(base64.b64decode(encoded))
+    except (KeyError, ValueError, tarfile.TarError):
+        raise StepFailed(f"{builder.name}'s build did not leave two plain files") from None
     if not binaries.fit(builder.kind):
         raise StepFailed(f"{builder.name} compiled programs that do not fit {builder.kind}")
     return binaries
@@ -141,8 +153,9 @@ def _build_script(system: System, profile: str, jobs: int) -> str:
     return f"""export CARGO_HOME="$PWD/cargo" PYO3_NO_PYTHON=1 PYO3_BUILD_EXTENSION_MODULE=1
 export CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=100 CARGO_TERM_COLOR=never
 export RUSTC=/usr/bin/rustc{system.rust_suffix}
-/usr/bin/{cargo}{system.rust_suffix} {shlex.join(arguments)} --jobs {jobs} >log 2>&1
-echo $? >status
+/usr/bin/{cargo}{system.rust_suffix} {shlex.join(arguments)} --jobs {jobs} &&
+    cp {output_of(profile)}/{EXTENSION} {output_of(profile)}/{FENCE} target/
+printf "\\n{_ENDED}%s\\n" $?
 """
 
 
@@ -156,30 +169,39 @@ def _start_command(builder: Builder, home: str, unit: str) -> str:
         "OOMPolicy=continue",
         f"MemoryMax={builder.memory_mb}M",
         f"RuntimeMaxSec={_BUILD_WITHIN_S}",
-        f"WorkingDirectory={home}",
+        f"BindPaths={home}:{_INSIDE}",
+        f"WorkingDirectory={_INSIDE}",
     )
-    options = " ".join(f"--property={each}" for each in properties)
+    # The user of an earlier attempt may have had another number.
     return f"""set -e
-if systemctl is-active --quiet {unit}; then exec cat >/dev/null; fi
-mkdir -p {home}
+if {_render_is_running(unit)}; then exec cat >/dev/null; fi
+umask 022
+install -d -m 700 {BUILDS}
+mkdir -p {home}/target {home}/cargo
 cd {home}
 tar -x --warning=no-timestamp
-rm -f status log
-systemd-run --quiet --collect --unit={unit} {options} /bin/sh build.sh"""
+rm -rf log target/{EXTENSION} target/{FENCE}
+chmod -R a+rwX target cargo
+{render_systemd_run(f"{home}/log", *properties)} --unit={unit} /bin/sh build.sh"""
+
+
+def _render_is_running(unit: str) -> str:
+    """A unit that is deactivating still has processes, which could change the result."""
+    return f"systemctl is-active {unit} | grep -qxE 'active|(de)?activating'"
 
 
 async def _wait(
     builder: Builder, remote: Remote, home: str, unit: str, tell: Callable[[str], None]
 ) -> tuple[str, str]:
     """Wait until the unit has ended.  Return cargo's exit status, if any, and its last output."""
-    ask = f"""if systemctl is-active --quiet {unit}; then echo running
-else echo "$(cat {home}/status 2>/dev/null)"; fi
+    ask = f"""if {_render_is_running(unit)}; then echo running; else echo ended; fi
 tail -c 20000 {home}/log 2>/dev/null || true"""
     began_s, due_s = time.monotonic(), 0.0
     while True:
-        status, _, log = (await _run(builder, remote, ask)).partition("\n")
-        if status != "running":
-            return status, log
+        state, _, log = (await _run(builder, remote, ask)).partition("\n")
+        if state != "running":
+            ended = re.search(rf"\n{_ENDED}(\d+)\n", log)
+            return (ended[1], log[: ended.start()]) if ended else ("", log)
         passed_s = time.monotonic() - began_s
         if passed_s >= due_s:
             due_s = passed_s + REPORT_EVERY_S

@@ -12,10 +12,12 @@ import threading
 import zipfile
 from dataclasses import dataclass, field
 from importlib.metadata import distribution
+from itertools import product
 from pathlib import Path
 
 import flightmode
 from flightmode.errors import RequestWrong, StepFailed, typed
+from flightmode.provision.desired import Role
 from flightmode.provision.release import cache
 from flightmode.provision.release.binaries import FENCE, Binaries, Kind, tar, untar
 from flightmode.provision.release.cargo import chosen_profile
@@ -26,6 +28,8 @@ from flightmode.provision.systems import SYSTEMS
 
 READY = "FLIGHTMODE_WHEEL"
 """The variable that names a wheel whose binaries the hosts get, so that none has to compile."""
+OPERATOR = Role.DATABASE
+"""What the operator's machine compiles counts as a database node's: every host may run it."""
 _IN_WHEEL = "flightmode/_native.abi3.so"
 
 
@@ -37,8 +41,9 @@ class Release:
     """Version and content: two releases of one name are the same."""
     source: Source = field(default_factory=lambda: Source("", {}, {}), repr=False)
     profile: str = "release"
-    _binaries: list[Binaries] = field(default_factory=list, repr=False)
-    _packed: dict[Kind, bytes] = field(default_factory=dict, repr=False)
+    _binaries: list[tuple[Role, Binaries]] = field(default_factory=list, repr=False)
+    """Each with the role of the machine that compiled it."""
+    _packed: dict[tuple[Kind, Role], bytes] = field(default_factory=dict, repr=False)
     _lock: threading.Lock = field(default_factory=threading.Lock, repr=False)
 
     @property
@@ -46,22 +51,24 @@ class Release:
         """Identifies what cargo compiles.  A change of Python code does not change it."""
         return f"{digest(self.source.rust)}-{self.profile}"
 
-    def binaries_for(self, kind: Kind) -> Binaries | None:
-        """Return binaries that fit such a host, or None if they have to be compiled first."""
-        for each in self._binaries:
-            if each.fit(kind):
+    def binaries_for(self, kind: Kind, role: Role) -> Binaries | None:
+        """Return binaries that such a host can and may run, or None if none are compiled yet."""
+        for compiler, each in self._binaries:
+            if may_compile(compiler, role) and each.fit(kind):
                 return each
-        for version in SYSTEMS:
-            stored = cache.load(self._entry(version, kind.machine))
+        for compiler, version in product(Role, SYSTEMS):
+            if not may_compile(compiler, role):
+                continue
+            stored = cache.load(self._entry(compiler, version, kind.machine))
             if stored is not None and (found := Binaries.unpacked(stored)).fit(kind):
-                self._binaries.append(found)
+                self._binaries.append((compiler, found))
                 return found
         return None
 
-    def keep(self, binaries: Binaries, kind: Kind) -> None:
-        """Remember binaries that were compiled for such a host, also for later runs."""
-        self._binaries.append(binaries)
-        cache.store(self._entry(kind.version, kind.machine), binaries.packed())
+    def keep(self, binaries: Binaries, kind: Kind, compiler: Role) -> None:
+        """Remember binaries for such a host, and who compiled them, also for later runs."""
+        self._binaries.append((compiler, binaries))
+        cache.store(self._entry(compiler, kind.version, kind.machine), binaries.packed())
 
     def dependencies_for(self, kind: Kind) -> Files:
         """Return the locked wheels of the dependencies, from the cache or the index.
@@ -77,19 +84,28 @@ class Release:
             cache.store(name, tar(wheels))
         return wheels
 
-    def archive_for(self, kind: Kind) -> bytes:
+    def archive_for(self, kind: Kind, role: Role) -> bytes:
         """Return a tar archive of all wheels for such a host.  Raises StepFailed."""
         with self._lock:
-            if kind not in self._packed:
-                binaries = self.binaries_for(kind)
+            if (kind, role) not in self._packed:
+                binaries = self.binaries_for(kind, role)
                 if binaries is None:
                     raise StepFailed(f"the proxy and the fence are not compiled for {kind} yet")
                 own = _wheel(self.source, binaries, kind.machine)
-                self._packed[kind] = tar({**self.dependencies_for(kind), **own})
-            return self._packed[kind]
+                self._packed[kind, role] = tar({**self.dependencies_for(kind), **own})
+            return self._packed[kind, role]
 
-    def _entry(self, version: str, machine: str) -> str:
-        return f"binaries-{self.build_id}-{_on(version, machine)}"
+    def _entry(self, compiler: Role, version: str, machine: str) -> str:
+        """An older Flightmode's entries name no compiler, so they are never used."""
+        return f"binaries-{self.build_id}-{_on(version, machine)}-by-{compiler}"
+
+
+def may_compile(compiler: Role, receiver: Role) -> bool:
+    """Whether a host may run what another one has compiled.
+
+    It runs as root there.  So a witness or an application's machine serves only its own role.
+    """
+    return compiler in (Role.DATABASE, receiver)
 
 
 def _on(version: str, machine: str) -> str:
@@ -115,7 +131,8 @@ def release_of(source: Source) -> Release:
     profile = chosen_profile()
     content = {**source.package, **source.about}
     content["binaries"] = binaries[0].packed() if binaries else profile.encode()
-    return Release(f"{source.version}-{digest(content)}", source, profile, binaries)
+    own = [(OPERATOR, each) for each in binaries]
+    return Release(f"{source.version}-{digest(content)}", source, profile, own)
 
 
 def _ready(wheel: Path, source: Source) -> Binaries:

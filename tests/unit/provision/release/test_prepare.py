@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from collections.abc import Iterable, Mapping
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -10,23 +11,26 @@ import pytest
 
 from flightmode.errors import HostUnfit, HostUnreachable, StepFailed
 from flightmode.model.progress import Progress
-from flightmode.provision.apply import carry_out
+from flightmode.provision.apply import carry_out, prepare_for_plans
+from flightmode.provision.desired import Role
 from flightmode.provision.plan import Plan, Step
 from flightmode.provision.release.cargo import compile_here
 from flightmode.provision.release.host_build import BUILDS, JOB_MB, LOOK, Builder, look_at
-from flightmode.provision.release.prepare import best_of, prepare
+from flightmode.provision.release.prepare import Say, choose_builder, prepare
 from flightmode.provision.release.source import RUST
-from flightmode.provision.release.wheels import release_of
+from flightmode.provision.release.wheels import Release, release_of
 from flightmode.remote.port import Ran
-from tests.unit.provision.release.parts import ARM, INTEL, binaries, source
+from tests.unit.provision.release.parts import ARM, INTEL, TRIXIE, binaries, source
 
 PROGRAMS = {
     "apt-get": 'echo "$*" >> "$HERE/apt"',
     "dpkg": "true",
-    "systemctl": '[ -e "$HERE/active" ]',
+    "systemctl": '[ -e "$HERE/active" ] && echo deactivating',
     "systemd-run": """touch "$HERE/active"
+printf '%s\\n' "$@" > "$HERE/unit"
 while [ "$1" != /bin/sh ]; do shift; done
-(sed "s|/usr/bin/cargo|cargo|" "$2" | sh; rm "$HERE/active") </dev/null >/dev/null 2>&1 &""",
+(sed "s|/usr/bin/cargo|cargo|" "$2" | sh >>log 2>&1; rm "$HERE/active") \\
+    </dev/null >/dev/null 2>&1 &""",
     "cargo": """echo "$*" >> "$HERE/cargo"
 cat Cargo.toml >/dev/null || exit 1
 printf '    Building [===>    ] 7/120: ring\\r'
@@ -34,6 +38,11 @@ timeout 60 sh -c 'while [ -e "$HERE/hold" ]; do sleep 0.02; done'
 if [ -e "$HERE/error" ]; then cat "$HERE/error" >&2; exit 101; fi
 mkdir -p target/release && cp "$HERE"/made/* target/release""",
 }
+
+
+@pytest.fixture(autouse=True)
+def poll_often(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("flightmode.provision.release.host_build._POLL_S", 0.05)
 
 
 class Host:
@@ -76,6 +85,18 @@ class Host:
         """There is no connection."""
 
 
+ROLES = {"wit": Role.WITNESS, "web": Role.APP}
+"""Hosts of other names are database nodes."""
+
+
+def name_roles(names: Iterable[str]) -> dict[str, Role]:
+    return {name: ROLES.get(name, Role.DATABASE) for name in names}
+
+
+async def prepare_all(release: Release, hosts: Mapping[str, Host], say: Say) -> None:
+    await prepare(release, hosts, name_roles(hosts), hosts, say)
+
+
 async def test_one_host_of_each_processor_compiles_and_the_next_run_reuses_it(
     tmp_path: Path,
 ) -> None:
@@ -87,13 +108,15 @@ async def test_one_host_of_each_processor_compiles_and_the_next_run_reuses_it(
     }
     for _ in range(2):
         release = release_of(source())
-        await prepare(release, hosts, lambda _: None)
+        await prepare_all(release, hosts, lambda _: None)
         assert [len(host.calls("cargo")) for host in hosts.values()] == [0, 1, 0, 1]
-        assert release.binaries_for(ARM) == binaries(183)
+        assert release.binaries_for(ARM, Role.DATABASE) == binaries(183)
     assert hosts["ams"].calls("cargo")[0].endswith("--jobs 2")
     assert "--no-remove cargo-web rustc-web gcc" in hosts["ams"].calls("apt")[-1]
     assert "--no-remove cargo rustc gcc" in hosts["arm"].calls("apt")[-1]
     assert not (tmp_path / "ams" / "builds").exists()
+    assert "--locked" in hosts["ams"].calls("cargo")[0]
+    assert "--property=DynamicUser=yes" in hosts["ams"].calls("unit")
 
 
 @pytest.mark.parametrize(
@@ -110,11 +133,16 @@ async def test_a_failed_build_says_why_and_no_step_begins(
     (tmp_path / "ams" / "error").write_text(error)
     steps = (Step("first", "echo first"), Step("install", release=True))
     with pytest.raises(StepFailed, match=f"ams could not compile Flightmode: .*{why}") as failed:
-        await carry_out([Plan(n, (), steps) for n in hosts], hosts, release_of(source()), print)
+        await carry_out(
+            [Plan(n, (), steps, role=Role.DATABASE) for n in hosts],
+            hosts,
+            release_of(source()),
+            print,
+        )
     assert failed.value.message.endswith(f"there:\n{error}")
-    assert hosts["fra"].ran == [LOOK]
+    assert set(hosts["fra"].ran) == {LOOK}
     assert "echo first" not in hosts["ams"].ran
-    assert release_of(source()).binaries_for(INTEL) is None
+    assert release_of(source()).binaries_for(INTEL, Role.DATABASE) is None
 
 
 async def test_a_build_goes_on_without_the_connection_and_the_next_run_joins_it(
@@ -132,8 +160,8 @@ async def test_a_build_goes_on_without_the_connection_and_the_next_run_joins_it(
             hold.unlink()
 
     with pytest.raises(HostUnreachable):
-        await prepare(release_of(source()), {"ams": host}, loses_the_link)
-    await prepare(release_of(source()), {"ams": host}, lets_it_end)
+        await prepare_all(release_of(source()), {"ams": host}, loses_the_link)
+    await prepare_all(release_of(source()), {"ams": host}, lets_it_end)
     assert not hold.exists()
     assert len(host.calls("cargo")) == 1
 
@@ -161,7 +189,7 @@ async def test_a_checkout_with_cargo_compiles_here_and_a_failure_is_not_passed_o
     if fails:
         (here.here / "error").write_text("error: mismatched types")
     with pytest.raises(StepFailed, match="mismatched types") if fails else nullcontext():
-        await prepare(release_of(mine), {"ams": host}, print)
+        await prepare_all(release_of(mine), {"ams": host}, print)
     assert len(here.calls("cargo")) == 1
     assert host.ran == [LOOK]
 
@@ -186,8 +214,8 @@ async def test_binaries_that_do_not_fit_are_not_kept(tmp_path: Path) -> None:
     host = Host(tmp_path / "ams")
     (host.here / "made" / "lib_native.so").write_bytes(b"")
     with pytest.raises(StepFailed, match="do not fit Debian 12 on x86_64"):
-        await prepare(release_of(source()), {"ams": host}, print)
-    assert release_of(source()).binaries_for(INTEL) is None
+        await prepare_all(release_of(source()), {"ams": host}, print)
+    assert release_of(source()).binaries_for(INTEL, Role.DATABASE) is None
 
 
 @pytest.mark.parametrize(("machine", "debian"), [("riscv64", "13"), ("x86_64", "22.04")])
@@ -196,18 +224,62 @@ async def test_an_unsupported_host_is_refused(tmp_path: Path, machine: str, debi
         await look_at("ams", Host(tmp_path, machine, debian))
 
 
+def choose(*hosts: Builder, role: Role = Role.DATABASE) -> Builder:
+    return choose_builder(hosts, name_roles(each.name for each in hosts), INTEL, role)
+
+
 def test_the_host_with_the_most_memory_compiles_and_the_primary_only_if_it_must() -> None:
     primary = Builder("ams", INTEL, 4, 8000, 0, 9000, is_primary=True)
     standby = Builder("fra", INTEL, 4, 4000, 0, 9000)
-    witness = Builder("wit", INTEL, 1, JOB_MB - 1, 0, 9000)
-    with_swap, full = replace(witness, swap_mb=1024), replace(standby, disk_mb=100)
-    assert best_of([primary, with_swap, standby]) == standby
-    assert best_of([primary, with_swap]) == with_swap
-    assert best_of([witness, full, primary]) == primary
-    assert best_of([standby, replace(witness, compiles=True)]).name == "wit"
+    small = Builder("lon", INTEL, 1, JOB_MB - 1, 0, 9000)
+    with_swap, full = replace(small, swap_mb=1024), replace(standby, disk_mb=100)
+    assert choose(primary, with_swap, standby) == standby
+    assert choose(primary, with_swap) == with_swap
+    assert choose(small, full, primary) == primary
+    assert choose(standby, replace(small, compiles=True)).name == "lon"
+    assert choose(primary, replace(standby, kind=ARM), replace(standby, kind=TRIXIE)) == primary
     assert [each.jobs for each in (primary, with_swap)] == [4, 1]
-    with pytest.raises(HostUnfit, match=r"wit has \d+ MB of free memory.*\n  fra has 100 MB free"):
-        best_of([witness, full])
+    with pytest.raises(HostUnfit, match=r"lon has \d+ MB of free memory.*\n  fra has 100 MB free"):
+        choose(small, full)
+
+
+def test_the_witness_and_an_application_s_machine_compile_only_for_their_own_role() -> None:
+    node = Builder("ams", INTEL, 1, JOB_MB, 0, 9000)
+    full = replace(node, disk_mb=0)
+    wit, web = (Builder(name, INTEL, 8, 8000, 0, 9000) for name in ROLES)
+    assert [choose(node, wit, web, role=role) for role in Role] == [node] * 3
+    assert [choose(full, wit, web, role=role) for role in ROLES.values()] == [wit, web]
+    with pytest.raises(HostUnfit, match="ams has 0 MB free"):
+        choose(full, replace(wit, compiles=True), web)
+
+
+async def test_a_node_compiles_for_itself_although_a_witness_with_an_older_glibc_must_too(
+    tmp_path: Path,
+) -> None:
+    hosts = {"wit": Host(tmp_path / "wit"), "ams": Host(tmp_path / "ams", debian="13")}
+    newer, release = binaries(needs="GLIBC_2.39"), release_of(source())
+    (tmp_path / "ams/made/lib_native.so").write_bytes(newer.extension)
+    (tmp_path / "ams/made/flightmode-fence").write_bytes(newer.fence)
+    await prepare_all(release, hosts, print)
+    assert release.binaries_for(TRIXIE, Role.DATABASE) == newer
+    assert release.binaries_for(INTEL, Role.WITNESS) == binaries()
+    assert release.binaries_for(INTEL, Role.DATABASE) is None
+
+
+async def test_a_node_that_has_the_release_compiles_for_a_new_witness(tmp_path: Path) -> None:
+    hosts = {name: Host(tmp_path / name) for name in ("wit", "ams")}
+    plans = [Plan("wit", (), (Step("install", release=True),), role=Role.WITNESS)]
+    plans += [Plan("ams", (), (), role=Role.DATABASE)]
+    await prepare_for_plans(plans, hosts, release_of(source()), print)
+    assert [len(host.calls("cargo")) for host in hosts.values()] == [0, 1]
+
+
+async def test_a_link_in_place_of_a_result_is_not_followed(tmp_path: Path) -> None:
+    host = Host(tmp_path / "ams")
+    (host.here / "bin/cp").write_text('#!/bin/sh\nln -s "$HERE"/made/* "$3"\n')
+    (host.here / "bin/cp").chmod(0o755)
+    with pytest.raises(StepFailed, match="did not leave two plain files"):
+        await prepare_all(release_of(source()), {"ams": host}, print)
 
 
 async def test_ubuntu_compiles_with_its_newer_rust_for_hosts_with_a_newer_glibc(
@@ -216,6 +288,6 @@ async def test_ubuntu_compiles_with_its_newer_rust_for_hosts_with_a_newer_glibc(
     hosts = {name: Host(tmp_path / name, debian=name) for name in ("13", "26.04", "24.04")}
     programs = tmp_path / "24.04" / "bin"
     (programs / "cargo").rename(programs / "cargo-1.85")
-    await prepare(release_of(source()), hosts, lambda _: None)
+    await prepare_all(release_of(source()), hosts, lambda _: None)
     assert [len(host.calls("cargo")) for host in hosts.values()] == [0, 0, 1]
     assert "--no-remove cargo-1.85 rustc-1.85 gcc" in hosts["24.04"].calls("apt")[-1]

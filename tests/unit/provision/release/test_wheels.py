@@ -12,6 +12,8 @@ import pytest
 from flightmode import _native
 from flightmode.daemon.fence import find_fence
 from flightmode.errors import RequestWrong, StepFailed
+from flightmode.provision.desired import Role
+from flightmode.provision.release import cache
 from flightmode.provision.release.binaries import Binaries, untar
 from flightmode.provision.release.cargo import PROFILE
 from flightmode.provision.release.source import read_source
@@ -50,7 +52,10 @@ def own_wheel(directory: Path, archive: bytes) -> Path:
 def test_pip_installs_the_wheel_and_hosts_get_the_same_from_that_install(tmp_path: Path) -> None:
     kind = INTEL if os.uname().machine == "x86_64" else ARM
     mine = source("print('up')", compiled=binaries(62 if kind == INTEL else 183))
-    wheel, site = own_wheel(tmp_path, release_of(mine).archive_for(kind)), tmp_path / "site"
+    wheel, site = (
+        own_wheel(tmp_path, release_of(mine).archive_for(kind, Role.DATABASE)),
+        tmp_path / "site",
+    )
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-index", "--target", str(site)]
     subprocess.run([*pip, str(wheel)], check=True)
     wheel.unlink()
@@ -62,22 +67,26 @@ def test_pip_installs_the_wheel_and_hosts_get_the_same_from_that_install(tmp_pat
 @pytest.mark.parametrize("installed", [None, binaries(183)], ids=["none", "another processor's"])
 def test_no_wheel_is_packed_without_binaries_that_fit(installed: Binaries | None) -> None:
     with pytest.raises(StepFailed, match="not compiled for Debian 12 on x86_64"):
-        release_of(source(compiled=installed)).archive_for(INTEL)
+        release_of(source(compiled=installed)).archive_for(INTEL, Role.DATABASE)
 
 
 def test_binaries_are_reused_until_the_rust_sources_or_the_profile_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     first = release_of(source())
-    first.keep(binaries(), INTEL)
+    first.keep(binaries(), INTEL, Role.DATABASE)
     assert release_of(source()).name == first.name
     later = release_of(source(code="edited"))
     assert later.name != first.name
-    assert later.binaries_for(INTEL) == later.binaries_for(TRIXIE) == binaries()
-    assert later.binaries_for(ARM) is None
-    assert release_of(source(rust="edited")).binaries_for(INTEL) is None
+    assert (
+        later.binaries_for(INTEL, Role.DATABASE)
+        == later.binaries_for(TRIXIE, Role.DATABASE)
+        == binaries()
+    )
+    assert later.binaries_for(ARM, Role.DATABASE) is None
+    assert release_of(source(rust="edited")).binaries_for(INTEL, Role.DATABASE) is None
     monkeypatch.setenv(PROFILE, "dev")
-    assert release_of(source()).binaries_for(INTEL) is None
+    assert release_of(source()).binaries_for(INTEL, Role.DATABASE) is None
     assert release_of(source()).name != first.name
     monkeypatch.setenv(PROFILE, "fast")
     with pytest.raises(RequestWrong, match="set it to `release` or `dev`"):
@@ -87,9 +96,11 @@ def test_binaries_are_reused_until_the_rust_sources_or_the_profile_change(
 def test_a_named_wheel_supplies_the_binaries_if_it_has_the_same_rust_sources(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    wheel = own_wheel(tmp_path, release_of(source(compiled=binaries(183))).archive_for(ARM))
+    wheel = own_wheel(
+        tmp_path, release_of(source(compiled=binaries(183))).archive_for(ARM, Role.DATABASE)
+    )
     monkeypatch.setenv(READY, str(wheel))
-    assert release_of(source(code="edited")).binaries_for(ARM) == binaries(183)
+    assert release_of(source(code="edited")).binaries_for(ARM, Role.DATABASE) == binaries(183)
     with pytest.raises(RequestWrong, match="was built from other Rust sources"):
         release_of(source(rust="edited"))
     wheel.write_bytes(wheel.read_bytes().replace(b"_native.abi3", b"_others.abi3"))
@@ -107,3 +118,23 @@ def test_a_checkout_gives_its_commit_and_its_sources_but_not_its_binaries() -> N
     assert {"Cargo.lock", "rust/fence/src/main.rs"} <= found.rust.keys()
     assert "flightmode/runbook/FM680.md" in found.package
     assert [name for name in found.package if name.endswith((".so", ".pyc"))] == []
+
+
+@pytest.mark.parametrize("compiler", Role)
+def test_only_a_database_node_s_binaries_serve_other_roles(compiler: Role) -> None:
+    first = release_of(source())
+    first.keep(binaries(), INTEL, compiler)
+    first.archive_for(INTEL, compiler)
+    for release in (first, release_of(source())):
+        assert release.binaries_for(INTEL, compiler)
+        served = {role for role in Role if release.binaries_for(INTEL, role)}
+        assert served == ({*Role} if compiler is Role.DATABASE else {compiler})
+    for role in {*Role} - served:
+        with pytest.raises(StepFailed, match="not compiled"):
+            first.archive_for(INTEL, role)
+
+
+def test_cached_binaries_that_name_no_compiler_are_not_used() -> None:
+    release = release_of(source())
+    cache.store(f"binaries-{release.build_id}-debian12-x86_64", binaries().packed())
+    assert not any(release.binaries_for(INTEL, role) for role in Role)
