@@ -1,6 +1,6 @@
 """The steps and plans of `provision`, as values."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from flightmode.provision.desired import File, Role
@@ -72,7 +72,7 @@ class Plan:
     """`operations/rollout/application.py` does this.  An upgrade leaves it undone."""
     firewall: str = ""
     """Words about a firewall there that is not ours, for an error.  Empty if it has none."""
-    role: Role | None = None
+    role: Role | None = field(default=None, compare=False)
     """Decides whose binaries the host may get.  A plan that installs a release must have it."""
 
     @property

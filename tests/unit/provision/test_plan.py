@@ -94,6 +94,7 @@ def titles(name: str, facts: Facts) -> list[str]:
 @pytest.mark.parametrize("name", ["ams", "wit", "web"])
 def test_a_host_that_has_everything_needs_nothing(name: str) -> None:
     assert planned(name, done(want(name))) == Plan(name, (), (), has_database=name == "ams")
+    assert planned(name, done(want(name))).role is want(name).role
 
 
 @pytest.mark.parametrize("name", ["ams", "wit", "web"])
