@@ -126,7 +126,7 @@ class Rereading:
     def backups(self) -> PgBackRest:
         """Build the repository's client.  Raises like `archive_config`.
 
-        It has its own pgbackrest.conf, because the steward may have read an older flightmode.toml.
+        It has its own locks, apart from the steward's.
         """
         found = archive_config(self._read(), self._node)
         return PgBackRest(replace(found, home=found.home.with_name(f"{found.home.name}.refill")))

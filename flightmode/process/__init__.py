@@ -26,6 +26,8 @@ class User:
     gid: int
     reads: tuple[Path, ...] = ()
     """The secret files that it may open all the same."""
+    groups: tuple[int, ...] = ()
+    """Its groups besides `gid`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +114,7 @@ async def _spawn(
         start_new_session=True,
         user=None if drops is None else drops.uid,
         group=None if drops is None else drops.gid,
-        extra_groups=None if drops is None else [],
+        extra_groups=None if drops is None else drops.groups,
         preexec_fn=confine,
     )
 

@@ -3,9 +3,12 @@
 import errno
 import os
 from pathlib import PosixPath
-from typing import IO, Any
+from typing import IO, Any, Final
 
 from flightmode.model.node_users import CLOSED
+
+_ALSO_CLOSED: Final = ("/etc/flightmode", "/proc")
+"""Root could read etcd's key too, and pgBackRest has the storage's key in its environment."""
 
 
 class GuardedPath(PosixPath):
@@ -18,7 +21,9 @@ class GuardedPath(PosixPath):
         """Check the file once it is open, because the link may change at any moment."""
         file: IO[Any] = super().open(*arguments, **options)
         opened = os.readlink(f"/proc/self/fd/{file.fileno()}")
-        if opened.startswith(tuple(f"{os.path.realpath(each)}/" for each in CLOSED)):
+        if opened.startswith(
+            tuple(f"{os.path.realpath(each)}/" for each in (*CLOSED, *_ALSO_CLOSED))
+        ):
             file.close()
             raise PermissionError(errno.EACCES, "It is a link to a secret of the node", str(self))
         return file

@@ -203,7 +203,7 @@ def list_users(wanted: Wanted) -> tuple[str, ...]:
     return (NODE_GROUP, PROXY_USER) if wanted.proxy_user == PROXY_USER else (NODE_GROUP,)
 
 
-def plan_closing(wanted: Wanted, facts: Facts) -> list[Step]:
+def plan_closing(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
     """Plan the last step on a running node.  It checks that nobody would be locked out."""
     paths = [each for each in list_deferred(wanted, facts) if each in CLOSED]
     if not paths:
@@ -212,13 +212,31 @@ def plan_closing(wanted: Wanted, facts: Facts) -> list[Step]:
     needy += [PROXY] if wanted.has_proxy and wanted.proxy_user != PROXY_USER else []
     conf = quote(f"{wanted.data_dir}/flightmode.conf")
     waits = f"while grep -qsF {ETC}/tls/ {conf}; do sleep 0.2; done"
+    backup = quote(str(locations_of(config, wanted.name).backup_dir))
     command = f"""gid=$(getent group {NODE_GROUP} | cut -d: -f3)
 for unit in {" ".join(needy)}; do
     pid=$(systemctl show --property=MainPID --value "$unit")
     [ "$pid" = 0 ] || grep -qE "^Groups:.*[[:space:]]$gid( |$)" "/proc/$pid/status" ||
         {{ echo "$unit still runs without the group {NODE_GROUP}" >&2; exit 1; }}
 done
+{render_own_proxy_check(wanted.postgres_user)}
 timeout 60 sh -c {quote(waits)} ||
     {{ echo "PostgreSQL still uses the node's own certificate" >&2; exit 1; }}
+for old in {backup} {backup}.refill; do [ -L "$old" ] || rm -f "$old/pgbackrest.conf"; done
 install -d -m 0750 -o root -g {NODE_GROUP} {" ".join(paths)}"""
     return [Step(CLOSING, command, in_turn=True)]
+
+
+def render_own_proxy_check(user: str) -> str:
+    """Render commands that fail if a proxy that the operator has started lacks the group `$gid`."""
+    told = (
+        f"a proxy that you have started lacks the group {NODE_GROUP}, and would lose its files: "
+        "start it as docs/how-to/proxy-on-a-node.md says, and repeat this command"
+    )
+    return f"""for each in $(grep -lszx proxy /proc/[0-9]*/cmdline); do
+    at=${{each%/cmdline}}
+    [ "$(stat -c %U "$at" 2>/dev/null)" = {quote(user)} ] &&
+        grep -qszE '(^|/)flightmode$' "$each" && ! grep -qsF /{PROXY} "$at/cgroup" &&
+        grep -s ^Groups: "$at/status" | grep -qvw "$gid" &&
+        {{ echo "process ${{at#/proc/}}:" {quote(told)} >&2; exit 1; }}
+done"""

@@ -119,7 +119,7 @@ def plan(
         *_units(config, wanted, facts, release),
         *app_steps(wanted, facts),
         *(_fence(config, wanted, facts, release) if fence_too else ()),
-        *node_users.plan_closing(wanted, facts),
+        *node_users.plan_closing(config, wanted, facts),
     ]
     return Plan(
         wanted.name,

@@ -74,7 +74,9 @@ and share PostgreSQL's user, so `ProtectProc=` and `RemoveIPC=` are not among th
 _OPENS_SECRETS = f"""SupplementaryGroups={NODE_GROUP}
 CapabilityBoundingSet={SHIELD}
 AmbientCapabilities={SHIELD}
+Environment=HOME=/nonexistent
 """
+"""PostgreSQL can write in its user's home.  A hook's `curl` would obey a `.curlrc` there."""
 
 
 def opening(path: Path) -> str:

@@ -295,16 +295,19 @@ def _checksum(path: Path) -> str:
 
 
 def _prepare_home(config: ArchiveConfig) -> None:
-    """Make the locks' directory, and delete the file in which older releases kept the secrets."""
+    """Make the locks' directory, and delete the files in which older releases kept the secrets.
+
+    Root follows no link here: PostgreSQL's user could get any directory by one.
+    """
     for room in (config.home, config.home / "lock"):
+        if room.is_symlink():
+            break
         room.mkdir(mode=0o700, parents=True, exist_ok=True)
-        _own(config, room)
-    (config.home / "pgbackrest.conf").unlink(missing_ok=True)
-
-
-def _own(config: ArchiveConfig, path: Path) -> None:
-    if os.geteuid() == 0:
-        os.chown(path, config.uid, config.gid)
+        if os.geteuid() == 0:
+            os.chown(room, config.uid, config.gid, follow_symlinks=False)
+    for room in (config.home, config.home.with_suffix(".refill")):
+        if not room.is_symlink():
+            (room / "pgbackrest.conf").unlink(missing_ok=True)
 
 
 def contents_of(told: list[dict[str, Any]]) -> Contents:

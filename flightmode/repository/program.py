@@ -16,7 +16,6 @@ from flightmode.errors import (
     ProgramMissing,
     StoredDiffers,
 )
-from flightmode.model.node_users import CLOSED
 from flightmode.process.node_group import find_node_group
 from flightmode.repository.settings import PROGRAM, SSH_KEY, ArchiveConfig, build_variables
 from flightmode.repository.versions import check_version
@@ -104,10 +103,13 @@ async def run(
 
 
 def _choose_user(config: ArchiveConfig) -> process.User:
-    """Root gives pgBackRest the node's group, so that PostgreSQL can't read its environment."""
+    """Root gives pgBackRest the node's group, so that PostgreSQL can't read its environment.
+
+    It keeps PostgreSQL's group too, which opens the directory of `backup.ca_file`.
+    """
     files = (config.secrets_dir / SSH_KEY, config.place.ca_file)
-    gid = find_node_group() if str(config.secrets_dir) in CLOSED else None
-    return process.User(config.uid, gid or config.gid, tuple(filter(None, files)))
+    gid = find_node_group() or config.gid
+    return process.User(config.uid, gid, tuple(filter(None, files)), (config.gid,))
 
 
 def _check_ca_file(config: ArchiveConfig) -> None:

@@ -1,6 +1,6 @@
 """Renders pgBackRest's settings.  Pure.
 
-Secrets go into that file (0600) and never into arguments, which every user of the machine can read.
+Secrets go into the environment and never into arguments, which every user of the machine can read.
 Source: pgBackRest's configuration reference.  Only options of Debian 12's version 2.45 are used.
 """
 

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from flightmode import process
+from flightmode.postgres.system import files
 from flightmode.process import guarded_path, node_group
 from flightmode.process.guarded_path import GuardedPath
 from flightmode.process.landlock import has_landlock
@@ -49,3 +50,12 @@ def test_a_link_in_the_data_directory_opens_no_secret(key: Path) -> None:
     for link in (data / "link", (data / "own").with_name("link"), *data.glob("l*")):
         with pytest.raises(PermissionError, match="a secret of the node"):
             link.read_bytes()
+
+
+def test_a_copy_follows_no_link_to_a_secret_or_an_environment(key: Path) -> None:
+    data = key.parents[1] / "data"
+    (data / "environment").symlink_to("/proc/self/environ")
+    for name in ("link", "environment"):
+        with pytest.raises(PermissionError, match="a secret of the node"):
+            files.copy(data / name, data / "copy")
+    assert not (data / "copy").exists()

@@ -1,7 +1,6 @@
 """Runs pg_waldump over a range of WAL, a few segments at a time."""
 
 import asyncio
-import shutil
 import struct
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -37,7 +36,7 @@ class Hole:
 def copy_segment(config: PostgresConfig, source: Path, into: Path, begin: Lsn) -> bool:
     """Copy a file of pg_wal.  False: it is gone, or PostgreSQL uses it for other WAL."""
     try:
-        shutil.copyfile(source, into)
+        files.copy(source, into)
     except FileNotFoundError:
         return False
     with into.open("rb") as file:

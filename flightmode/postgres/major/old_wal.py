@@ -49,7 +49,8 @@ class OldWal:
         """
         room = self.path / "cut"
         files.fresh_directory(self._config, room)
-        copy = Path(shutil.copy(self.path / name, room))
+        copy = room / name
+        files.copy(self.path / name, copy)
         size = copy.stat().st_size
         os.truncate(copy, keep_bytes)
         os.truncate(copy, size)

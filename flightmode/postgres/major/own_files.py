@@ -1,7 +1,6 @@
 """Gives the new directory the old one's configuration, and whatever else a user keeps there."""
 
 import json
-import shutil
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
@@ -45,7 +44,7 @@ def _copy(config: PostgresConfig, source: Path, target: Path) -> None:
         for each in source.iterdir():
             _copy(config, each, target / each.name)
     elif source.is_file():
-        shutil.copy(source, target)
+        files.copy(source, target)
     else:
         return
     files.own(config, target)

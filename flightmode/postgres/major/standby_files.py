@@ -23,6 +23,7 @@ from flightmode.postgres.settings import REWIND, PostgresConfig
 from flightmode.postgres.sql.connection import fetch
 from flightmode.postgres.system import files
 from flightmode.postgres.system.threads import in_thread
+from flightmode.process.guarded_path import GuardedPath
 
 PACK: Final = "flightmode.upgrade.tar.gz"
 """It lies in the new data directory, where the role `flightmode_rewind` can read it."""
@@ -69,8 +70,18 @@ def pack(config: PostgresConfig, new: Path, control: dict[str, str]) -> None:
         first.size = len(text)
         tar.addfile(first, io.BytesIO(text))
         for path in sent:
-            tar.add(path, str(path.relative_to(new)), recursive=False)
+            _add_to_pack(tar, path, str(path.relative_to(new)))
     files.own(config, new / PACK)
+
+
+def _add_to_pack(tar: tarfile.TarFile, path: Path, name: str) -> None:
+    """`tar.add` would follow a link to a secret of the node."""
+    member = tar.gettarinfo(path, name)
+    if member is not None and member.isfile():
+        with GuardedPath(path).open("rb") as file:
+            tar.addfile(member, file)
+    elif member is not None:
+        tar.addfile(member)
 
 
 async def download(config: PostgresConfig, member: str, into: Path) -> None:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from flightmode.errors import DataModes, typed
 from flightmode.postgres.settings import PostgresConfig
+from flightmode.process.guarded_path import GuardedPath
 
 _SPARE = "flightmode.spare"
 """A file that reserves disk space.  It is deleted when a settings file needs the space."""
@@ -85,9 +86,16 @@ def sync_directory(path: Path) -> None:
 
 
 def own(config: PostgresConfig, path: Path) -> None:
-    """Give the file to PostgreSQL's user, if this process is root."""
+    """Give the file to PostgreSQL's user, if this process is root.  It follows no link."""
     if os.geteuid() == 0:
-        os.chown(path, config.uid, config.gid)
+        os.chown(path, config.uid, config.gid, follow_symlinks=False)
+
+
+def copy(source: Path, target: Path) -> None:
+    """Copy a file of PostgreSQL with its mode.  `shutil` would follow a link to a secret."""
+    with GuardedPath(source).open("rb") as given, target.open("wb") as made:
+        os.fchmod(made.fileno(), os.fstat(given.fileno()).st_mode & 0o777)
+        shutil.copyfileobj(given, made, 1 << 20)
 
 
 def check_private(config: PostgresConfig, data_dir: Path) -> None:

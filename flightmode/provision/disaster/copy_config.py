@@ -106,8 +106,7 @@ def copy_toml(production: Config, name: str, hosts: Sequence[str]) -> str:
 def restore_toml(production: Config, copy: Config, room: Path) -> str:
     """Render the settings of the restore alone.  No service of the copy ever reads them.
 
-    The restore finds the backups by production's name.  Its secrets, and the pgbackrest.conf that
-    repeats them, stay in `room`.
+    The restore finds the backups by production's name.  Its secrets stay in `room`.
     """
     hosts = [each.host for each in copy.nodes.values()]
     backup = production.backup.model_dump(mode="json", exclude_defaults=True)

@@ -18,6 +18,7 @@ from flightmode.config.derive import bootstrap_of
 from flightmode.config.storage import Kind
 from flightmode.model.member import NodeKind
 from flightmode.model.named_file import NamedFile
+from flightmode.model.node_users import NODE_GROUP
 from flightmode.postgres.settings import quoted
 from flightmode.provision.desired import ETC, FENCE, STATE, UNITS, Wanted
 from flightmode.provision.disaster.copy_config import SILENCED, STORAGE_CA, restore_toml
@@ -135,7 +136,9 @@ def _restore(
     script = f"""cp -p {ETC}/secrets/* {ROOM}/secrets/
 [ ! -f {by_hand} ] || cat {by_hand} >> {ROOM}/{STORAGE_CA}
 install -d -o {user} -m 0700 {ROOM}/state
-chown -R {user} {ROOM}/secrets
+chown {user} {ROOM}/secrets/*
+chgrp {NODE_GROUP} {ROOM}/secrets
+chmod 0750 {ROOM}/secrets
 export FLIGHTMODE_CONFIG={ROOM}/flightmode.toml
 {restore_step(copy, name, backup).command}
 printf '%s\\n' {shlex.quote(silenced)} >> {auto}

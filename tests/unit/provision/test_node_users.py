@@ -120,6 +120,7 @@ def test_an_upgrade_closes_the_secrets_after_everything_else(toml: Path) -> None
     assert (takeover.title, closing.title) == (TAKEOVER, CLOSING)
     assert "relay_takeover" in takeover.command
     assert "systemctl restart" not in takeover.command
+    assert "backup.refill" in closing.command
 
 
 def test_a_host_that_keeps_an_older_release_keeps_its_users(toml: Path) -> None:

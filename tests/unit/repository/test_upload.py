@@ -16,8 +16,8 @@ from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
 from flightmode.model.archive import Branch, Lineage
 from flightmode.model.timeline import History
 from flightmode.repository import bucket, commands, lineage_file
-from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.program import error_of, run
+from flightmode.repository.pgbackrest import PgBackRest, _prepare_home
+from flightmode.repository.program import _choose_user, error_of, run
 from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, SSH_KEY, ArchiveConfig
 from flightmode.repository.sftp import asyncssh  # type: ignore[attr-defined]
 from flightmode.repository.upload import upload
@@ -146,3 +146,28 @@ async def test_a_damaged_page_stops_no_restore_and_no_expiry(
     asked = commands.restore(config, config.home, "F"), commands.expire_wal(config, 1)
     found = [await run(config, each, within_s=9) for each in (*asked, commands.info(config))]
     assert found == ["n", "n", ""]
+
+
+def test_old_keys_are_deleted_and_a_link_gives_nothing_away(
+    config: ArchiveConfig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config = replace(config, home=tmp_path / "backup")
+    old = [tmp_path / name / "pgbackrest.conf" for name in ("backup", "backup.refill")]
+    for path in old:
+        path.parent.mkdir(exist_ok=True)
+        path.write_text("marker")
+    (config.home / "lock").symlink_to(tmp_path)
+    given = list[Path]()
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(os, "chown", lambda path, *_, **__: given.append(path))
+    _prepare_home(config)
+    assert given == [config.home]
+    assert not any(path.exists() for path in old)
+
+
+def test_pgbackrest_keeps_the_group_that_opens_named_files(
+    config: ArchiveConfig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("flightmode.repository.program.find_node_group", lambda: 4321)
+    user = _choose_user(config)
+    assert (user.gid, user.groups) == (4321, (config.gid,))
