@@ -29,6 +29,7 @@ from flightmode.pki.validity import APPS, besides
 from flightmode.provision.app_environment import secrets_in
 from flightmode.provision.named_files import read_named_files
 from flightmode.provision.node_secrets import share_secrets
+from flightmode.provision.units import PROXY_HOME
 
 _TOML = "flightmode.toml"
 
@@ -129,12 +130,23 @@ def _save_named_files(made: ClusterDir, here: ClusterDir, node: str) -> None:
     home = made.path.absolute().parent
     for each in read_named_files(here.config, here.path.absolute(), node):
         target = home / each.written
-        if each.content is not None and target.resolve().is_relative_to(home.resolve()):
+        content = _read_proxy_copy(Path(each.source), here.path.absolute().parent) or each.content
+        if content is not None and target.resolve().is_relative_to(home.resolve()):
             # A copy of this node's own key would later pass for that of every machine.
             is_the_node_s = Path(each.source).parent == here.locations(node).tls_dir
             if not is_the_node_s:
                 make_directory(target.parent)
-                write_private(target, each.content)
+                write_private(target, content)
+
+
+def _read_proxy_copy(source: Path, etc: Path) -> bytes | None:
+    """A proxy with a user of its own has its files of secrets/ elsewhere.  The newer one counts."""
+    if not source.is_relative_to(etc / "secrets"):
+        return None
+    copy = etc / Path(PROXY_HOME).name / source.relative_to(etc)
+    if not copy.exists() or (source.exists() and source.stat().st_mtime > copy.stat().st_mtime):
+        return None
+    return copy.read_bytes()
 
 
 def _speak_as_the_node(tls_dir: Path, operator: Path) -> None:

@@ -1,5 +1,6 @@
 """Tests `flightmode regain`, which restores access after the cluster's directory is lost."""
 
+import os
 import shutil
 import ssl
 from pathlib import Path
@@ -8,7 +9,7 @@ import pytest
 
 from flightmode.errors import AlreadyThere, FileMissing, RequestWrong
 from flightmode.operations.credentials.certificates import issue
-from flightmode.operations.credentials.regain import regain
+from flightmode.operations.credentials.regain import _read_proxy_copy, regain
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.local.pending_changes import authority_before, nothing_is_unfinished
 from flightmode.pki import (
@@ -136,3 +137,14 @@ def test_nothing_is_written_over_and_a_half_node_is_no_source(node: Path, tmp_pa
     with pytest.raises(FileMissing, match="rewind"):
         regain(here, "ams", tmp_path / "found")
     assert not (tmp_path / "found").exists()
+
+
+def test_the_key_of_a_proxy_with_its_own_user_is_found(tmp_path: Path) -> None:
+    old, own = tmp_path / "secrets/proxy.key", tmp_path / "pooler/secrets/proxy.key"
+    for path in (old, own):
+        path.parent.mkdir(parents=True)
+    own.write_bytes(b"marker")
+    assert _read_proxy_copy(old, tmp_path) == b"marker"
+    old.write_bytes(b"from before the upgrade")
+    os.utime(old, (0, 0))
+    assert _read_proxy_copy(old, tmp_path) == b"marker"
