@@ -8,12 +8,11 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Final
 
-import psycopg
-
 from flightmode.agent.clock import Clock
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.lab.commands import run
 from flightmode.errors import RehearsalFailed
+from flightmode.postgres.sql.login import connect_as_client
 
 ROWS: Final = 50_000
 _BACKED_UP_S: Final = 100.0
@@ -78,5 +77,5 @@ async def flightmode(cluster: DemoCluster, *words: str) -> Any:
 async def sql(cluster: DemoCluster, node: str, query: str) -> None:
     """Run a statement as the application's user."""
     where = cluster.conninfo(node)
-    async with await psycopg.AsyncConnection.connect(where, autocommit=True) as link:
+    async with await connect_as_client(where) as link:
         await link.execute(query.encode())

@@ -124,7 +124,7 @@ class NamesOverruled(NodeProblem):
 
     code = "FM631"
     hint = (
-        "runuser -u postgres -- psql -h /run/flightmode/postgres "
+        "runuser -u postgres -- psql -h /run/flightmode/postgres -d options=-csearch_path= "
         "-c 'ALTER SYSTEM RESET synchronous_standby_names' -c 'SELECT pg_reload_conf()'"
     )
 
@@ -161,7 +161,10 @@ class CommitsLowered(NodeWarning):
     """`synchronous_commit` is lowered: commits can be acknowledged before a standby has them."""
 
     code = "FM641"
-    hint = "runuser -u postgres -- psql -h /run/flightmode/postgres -c '\\drds'"
+    hint = (
+        "runuser -u postgres -- psql -h /run/flightmode/postgres -d options=-csearch_path= "
+        "-c '\\drds'"
+    )
 
 
 class SettingStrays(NodeWarning):

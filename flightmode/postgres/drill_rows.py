@@ -16,7 +16,7 @@ from flightmode.postgres.origins import Origins
 from flightmode.postgres.own_database import create_own_database, open_own_database
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import Connection, fetch
-from flightmode.postgres.sql.encoding import linked
+from flightmode.postgres.sql.login import connect
 
 _ANSWER_S: Final = 60.0
 """Longer than the proxy holds a client by default."""
@@ -103,7 +103,7 @@ class DrillRows:
         words = {"dbname": DATABASE, "application_name": "flightmode-drill", **self._login}
         try:
             async with asyncio.timeout(_ANSWER_S):
-                link = await linked(prepare_threshold=None, **words)
+                link = await connect(prepare_threshold=None, **words)
         except TimeoutError:
             raise ServerSilent(f"the proxy did not answer within {_ANSWER_S:g} s") from None
         except psycopg.Error as error:

@@ -29,7 +29,7 @@ from flightmode.model.jobs import (
 from flightmode.postgres.own_database import create_own_database, open_own_database
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql.connection import Connection, fetch
-from flightmode.postgres.sql.encoding import linked
+from flightmode.postgres.sql.login import connect
 
 _ANSWER_S: Final = 20.0
 _NOW: Final = "extract(epoch FROM clock_timestamp())::float8"
@@ -239,7 +239,7 @@ async def connect_through_proxy(database_url: str) -> Connection:
     words = {"dbname": DATABASE, "application_name": "flightmode-jobs", "prepare_threshold": None}
     try:
         async with asyncio.timeout(_ANSWER_S):
-            return await linked(database_url, **words)
+            return await connect(database_url, **words)
     except TimeoutError:
         raise ServerSilent(f"the proxy did not answer within {_ANSWER_S:g} s") from None
     except psycopg.OperationalError as error:

@@ -167,7 +167,7 @@ class Origins:
         if node == self._config.name:
             async with local(self._config) as link:
                 return await self._room(link)
-        async with remote(self._config, node, MONITOR, options="-csearch_path=pg_catalog") as link:
+        async with remote(self._config, node, MONITOR) as link:
             return await self._room(link)
 
     async def _room(self, link: Connection) -> Room:

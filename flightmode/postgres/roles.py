@@ -27,6 +27,7 @@ from flightmode.postgres.sql.connection import (
     bring_about,
     fetch,
 )
+from flightmode.postgres.sql.role_password import force_change
 from flightmode.postgres.system.password_files import OWN, password
 
 _log = structlog.get_logger("postgres.roles")
@@ -77,7 +78,7 @@ async def make_roles(connection: Connection, config: PostgresConfig) -> None:
     from an adopted server keeps its password, because its clients use it.  So does one whose
     password was changed with ALTER ROLE, until the password file changes.
     """
-    # `app` can lock its own row.  That must not roll back the passwords that the standbys need.
+    # A failure at `app` must not roll back the passwords that the standbys need.
     for names in ([*OWN], [APPLICATION]):
         await fetch(connection, queries.LOCK_ROLES, within_s=_ACT_S)
         await _make_roles(connection, config, names)
@@ -113,7 +114,7 @@ async def _set(
         sql.SQL(attributes),
         sql.Literal(made.decode()),
     )
-    await fetch(connection, statement, within_s=_ACT_S)
+    await fetch(connection, statement if new else force_change(role, statement), within_s=_ACT_S)
     if new:
         remark = sql.SQL("COMMENT ON ROLE {} IS {}")
         comment = remark.format(sql.Identifier(role), sql.Literal(REMARK))

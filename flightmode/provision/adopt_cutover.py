@@ -209,7 +209,7 @@ now_s() {{ cut -d. -f1 /proc/uptime; }}
 fails() {{ echo "$1" > {_ROOM}/said; exit 1; }}
 serves() {{
     [ "$(head -n 1 "$data/{HBA}" 2>/dev/null)" = "{OPEN}" ] &&
-        [ "$(ours 'SELECT pg_is_in_recovery()')" = f ]
+        [ "$(ours 'SELECT pg_catalog.pg_is_in_recovery()')" = f ]
 }}
 forth() {{
     ! is_ours || return 0

@@ -8,6 +8,7 @@ from psycopg import sql
 
 from flightmode.postgres.roles import REMARK
 from flightmode.postgres.sql import scram_verifier
+from flightmode.postgres.sql.role_password import force_change
 
 INSTALLED: Final = "SELECT coalesce(json_agg(extname), '[]') FROM pg_extension"
 OFFERED: Final = """
@@ -77,8 +78,9 @@ def create_role(role: str, password: str) -> str:
 
 def set_password(role: str, password: str) -> str:
     """Only the SCRAM verifier is sent, so that no error message can show the password."""
-    statement = sql.SQL("ALTER ROLE {} PASSWORD {};")
-    return statement.format(sql.Identifier(role), scram_verifier.of(password)).as_string()
+    statement = sql.SQL("ALTER ROLE {} PASSWORD {}")
+    change = statement.format(sql.Identifier(role), scram_verifier.of(password))
+    return f"{force_change(role, change).as_string()};"
 
 
 def set_createdb(role: str, *, may: bool) -> str:

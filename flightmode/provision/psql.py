@@ -10,6 +10,7 @@ from flightmode.config import Config, locations_of
 from flightmode.config.databases import secret_of
 from flightmode.postgres.settings import SUPERUSER
 from flightmode.postgres.sql.connection import options_for
+from flightmode.postgres.sql.login import FOR_OPERATOR
 from flightmode.provision.desired import ETC
 
 
@@ -37,8 +38,7 @@ def shell(config: Config, node: str, database: str, role: str, arguments: Sequen
     """
     variables = _where(config, node, database, role) | {"LC_ALL": "C.UTF-8"}
     if role == SUPERUSER:
-        options = "-c search_path= -c standard_conforming_strings=on"
-        return _run("psql", variables | {"PGOPTIONS": options}, arguments)
+        return _run("psql", variables | {"PGOPTIONS": FOR_OPERATOR}, arguments)
     command = _run("psql", variables, arguments)
     path = shlex.quote(f"{ETC}/secrets/{secret_of(role)}")
     missing = shlex.quote(f"{node} has no password for {role} yet: run `flightmode provision`")
@@ -54,7 +54,7 @@ def dump(config: Config, node: str, database: str, encoding: str) -> str:
     Without `encoding`, pg_dump would use a `client_encoding` that the database has stored.
     """
     major = config.cluster.postgres_major
-    spelling = "-c lc_monetary=C -c standard_conforming_strings=on -c quote_all_identifiers=off"
+    spelling = "-c lc_monetary=C -c quote_all_identifiers=off"
     variables = _where(config, node, database, SUPERUSER) | {
         "PGOPTIONS": f"{options_for(major)} {spelling}",
         "PGAPPNAME": "flightmode export",

@@ -24,7 +24,7 @@ from tests.integration.postgres_server import Machine, Node, need
 
 ROWS = 200
 """The rows of one batch."""
-_BATCHES = "SELECT batch, count(*) FROM orders GROUP BY 1 ORDER BY 1"
+_BATCHES = "SELECT batch, count(*) FROM public.orders GROUP BY 1 ORDER BY 1"
 
 
 @dataclass

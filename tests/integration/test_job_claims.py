@@ -16,7 +16,7 @@ from flightmode.model.drill_rows import DATABASE as DRILLS
 from flightmode.model.jobs import DATABASE, KEPT_RUNS, Job, RunnerSettings, Start, State
 from flightmode.postgres import drill_rows
 from flightmode.postgres.jobs import Claims, JobsDatabase
-from flightmode.postgres.sql.encoding import linked
+from flightmode.postgres.sql.login import connect
 from flightmode.postgres.worker_leases import WorkerLeases
 from flightmode.provision.app_units import RUN_SCRIPT
 from flightmode.steward.jobs import upkeep
@@ -57,7 +57,7 @@ async def test_the_superuser_stays_out_of_a_database_that_another_role_made_firs
             ("postgres", f"CREATE DATABASE {name}"),
             (name, "CREATE SCHEMA flightmode"),
         ):
-            async with await linked(node.client(), dbname=database) as link:
+            async with await connect(node.client(), dbname=database) as link:
                 await link.execute(statement.encode())
         for owner in ("app", "postgres"):
             await node.sql(f"ALTER DATABASE {name} OWNER TO {owner}")

@@ -49,7 +49,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(900
 
 DAY = 86400.0
 PLAN = Plan(7 * DAY, DAY, 1)
-NOTES = "SELECT word FROM notes ORDER BY id"
+NOTES = "SELECT word FROM public.notes ORDER BY id"
 
 
 class Board:

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 SEEN = """
 SELECT current_setting('server_version_num')::int / 10000, current_setting('archive_mode'),
-  current_setting('listen_addresses') = '', (SELECT count(*) FROM rows)"""
+  current_setting('listen_addresses') = '', (SELECT count(*) FROM public.rows)"""
 
 
 async def test_the_copy_serves_the_new_version_and_leaves_nothing() -> None:

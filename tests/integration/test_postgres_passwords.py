@@ -6,7 +6,6 @@ import signal
 import psycopg
 import pytest
 
-from flightmode.errors import ServerUnwilling
 from flightmode.pki import write_private
 from flightmode.pki.passwords import new_secret
 from flightmode.postgres.roles import make_roles
@@ -78,12 +77,10 @@ async def test_the_application_cannot_hold_up_a_change_of_passwords(machine: Mac
         await asyncio.gather(change(), change(), change())
         assert await node.sql(_VERIFIER, MONITOR) != before
 
-        # It can lock its own row, which holds up only its own password.
+        # It can lock its own row, but then loses its session.
         write_private(node.config.secrets_dir / "app", new_secret())
-        await app.execute("ROLLBACK; BEGIN; ALTER ROLE app PASSWORD 'mine'")
-        before = await node.sql(_VERIFIER, MONITOR)
-        async with local(node.config) as link:
-            await link.execute("SET lock_timeout = '50ms'")
-            with pytest.raises(ServerUnwilling, match="lock timeout"):
-                await make_roles(link, node.config)
-        assert await node.sql(_VERIFIER, MONITOR) != before
+        await app.execute("ROLLBACK; BEGIN; SAVEPOINT a; ALTER ROLE app PASSWORD 'mine'; RELEASE a")
+        await change()
+        with pytest.raises(psycopg.OperationalError):
+            await app.execute("COMMIT")
+    await (await psycopg.AsyncConnection.connect(node.client())).close()

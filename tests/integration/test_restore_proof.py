@@ -193,12 +193,12 @@ async def _is_usable(bench: Bench) -> bool:
 async def test_a_database_is_whole_a_moment_before_its_drop(bench: Bench) -> None:
     await bench.primary.sql("CREATE DATABASE shop")
     await back_up(bench)
-    await ask(bench.primary.config, "shop", "CREATE TABLE items AS SELECT 7 AS id")
+    await ask(bench.primary.config, "shop", "CREATE TABLE public.items AS SELECT 7 AS id")
     moment_s = await bench.write(1)
     await bench.primary.sql("DROP DATABASE shop")
     await bench.store()
     assert await bench.batches(moment_s) == [1]
-    assert await ask(bench.copy, "shop", "TABLE items") == [(7,)]
+    assert await ask(bench.copy, "shop", "TABLE public.items") == [(7,)]
 
 
 @pytest.mark.parametrize("bench", ["15", "18"], indirect=True)

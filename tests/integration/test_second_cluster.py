@@ -33,7 +33,7 @@ from tests.integration.postgres_server import Machine, Node, need
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]
 
-_NOTES = "SELECT word FROM notes ORDER BY id"
+_NOTES = "SELECT word FROM public.notes ORDER BY id"
 
 
 class Site:

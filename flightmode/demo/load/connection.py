@@ -19,6 +19,8 @@ from psycopg.conninfo import make_conninfo
 from psycopg.errors import Diagnostic
 from psycopg.pq import TransactionStatus
 
+from flightmode.postgres.sql.login import connect_as_client
+
 
 class Link:
     """A connection to one node, in autocommit mode; several statements may go in one round."""
@@ -34,9 +36,8 @@ class Link:
     async def open(cls, node: str, conninfo: str, *, deadline_s: float) -> Self:
         """Connect within `deadline_s`; raises psycopg.OperationalError or TimeoutError."""
         async with asyncio.timeout(deadline_s):
-            connection = await AsyncConnection.connect(
+            connection = await connect_as_client(
                 make_conninfo(conninfo, application_name="flightmode-ledger"),
-                autocommit=True,
                 cursor_factory=AsyncClientCursor,
             )
         return cls(node, connection)

@@ -14,9 +14,9 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.postgres.settings import member_of
 
 COMMIT: Final = r"""BEGIN;
-CREATE SCHEMA IF NOT EXISTS flightmode_disaster;
-CREATE TABLE IF NOT EXISTS flightmode_disaster.commits (at timestamptz);
-INSERT INTO flightmode_disaster.commits VALUES (now());
+DROP SCHEMA IF EXISTS flightmode_disaster CASCADE;
+CREATE SCHEMA flightmode_disaster;
+CREATE TABLE flightmode_disaster.commits AS SELECT now() AS at;
 SELECT pg_current_wal_insert_lsn() AS written \gset
 COMMIT;
 SELECT json_build_object(
@@ -25,6 +25,7 @@ SELECT json_build_object(
     'databases', (SELECT json_object_agg(datname, pg_database_size(oid) ORDER BY datname)
                   FROM pg_database WHERE NOT datistemplate));
 """
+"""It makes its own table.  One that exists may be another role's, with a trigger."""
 
 
 @dataclass(frozen=True, slots=True)

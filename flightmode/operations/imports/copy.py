@@ -128,8 +128,8 @@ async def _copy(steps: Steps, plan: Plan, record: Record) -> tuple[Contents, flo
     """Fill the import's database, and prove that it equals the snapshot.  Raises CopyDiffers."""
     target, theirs, request = steps.target, plan.theirs, plan.request
     await target.create(record, theirs, locales.choose_locale(theirs, plan.ours))
-    await _check_text_rules(steps, plan, record)
     schemas = await target.create_extensions(record, theirs, plan.ours, request.extensions)
+    await _check_text_rules(steps, plan, record)
     await steps.carry_over(record, theirs, of_answers=True)
     archive = Archive(target.config.bin_dir, steps.dump_dir)
 

@@ -13,6 +13,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
 from flightmode.operations.rollout.databases import Databases
 from flightmode.operations.rollout.rolling import Rolling
+from flightmode.postgres.sql.login import PINNED
 from flightmode.provision.apply import plan_all
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.rollout.postgres_order import (
@@ -115,7 +116,7 @@ async def _directions(here: ClusterDir, rolling: Rolling, primary: str) -> dict[
     host, config = rolling.wanted(primary), here.config
     port = str(config.nodes[primary].postgres_port)
     asked = ["runuser", "-u", config.postgres.user, "--", "psql", "-h", host.socket_dir, "-p", port]
-    command = shlex.join([*asked, "-XqAt", "-F", " ", "-f", "-"])
+    command = shlex.join([*asked, "-d", f"options='{PINNED}'", "-XqAt", "-F", " ", "-f", "-"])
     async with remotes_of(here, [host]) as remotes:
         answer = await remotes[primary].run(command, stdin=DIRECTIONS.encode())
     if answer.status != 0:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from flightmode.errors import PostgresCommandFailed
+from flightmode.postgres.sql.login import PINNED
 from flightmode.postgres.system.run import run_now
 
 _SOCKET_LINE: Final = 4
@@ -42,7 +43,17 @@ def asked(programs: Path, data_dir: Path) -> Past | None:
     port, socket = lines[_SOCKET_LINE - 1], lines[_SOCKET_LINE]
     owner = pwd.getpwuid(data_dir.stat().st_uid).pw_name
     drops = ["runuser", "-u", owner, "--"] if os.geteuid() == 0 else []
-    where = ["-w", "-U", "postgres", "-d", "template1", "-h", socket, "-p", port]
+    where = [
+        "-w",
+        "-U",
+        "postgres",
+        "-d",
+        f"dbname=template1 options='{PINNED}'",
+        "-h",
+        socket,
+        "-p",
+        port,
+    ]
     try:
         answer = run_now([*drops, str(programs / "psql"), "-XqAt", *where, "-c", _ASKED])
     except PostgresCommandFailed:

@@ -37,7 +37,7 @@ from flightmode.postgres.settings import (
 )
 from flightmode.postgres.sql import queries
 from flightmode.postgres.sql.connection import Connection, fetch
-from flightmode.postgres.sql.encoding import linked
+from flightmode.postgres.sql.login import connect
 from flightmode.postgres.system import commands, files, postmaster
 from flightmode.postgres.system.run import run
 from flightmode.postgres.system.threads import in_thread
@@ -142,7 +142,7 @@ async def remote(
     """Connect to another node's server, with the options in `more`.  Raises SourceNotReady."""
     where = conninfo(config, member, role, dbname=SUPERUSER, **more)
     try:
-        async with await linked(where) as source:
+        async with await connect(where) as source:
             yield source
     except (psycopg.OperationalError, PostgresError) as error:
         raise SourceNotReady(f"can't query {member}: {error}") from None

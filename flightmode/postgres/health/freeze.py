@@ -32,7 +32,7 @@ _VACUUM: Final = "VACUUM (TRUNCATE off, INDEX_CLEANUP off, PROCESS_TOAST off)"
 """Truncation and ANALYZE need a transaction ID.  Freezing needs no index, and a TOAST table has
 an age of its own."""
 _SCRIPT: Final = rf"""
-SET vacuum_cost_delay = 0; SET lock_timeout = '60s';
+SET client_encoding = SQL_ASCII; SET vacuum_cost_delay = 0; SET lock_timeout = '60s';
 SET vacuum_freeze_table_age = 0; SET vacuum_multixact_freeze_table_age = 0;
 SET vacuum_freeze_min_age = 1000000; SET vacuum_multixact_freeze_min_age = 1000000;
 SELECT '{_VACUUM} ' || oid::regclass {_OLD_TABLES} AND relpersistence <> 't'

@@ -10,14 +10,13 @@ from psycopg import sql
 from flightmode.errors import ImportRefused, SourceUnreachable
 from flightmode.postgres.imports.source import Source
 from flightmode.postgres.sql.connection import Connection
+from flightmode.postgres.sql.login import connect_as_client
 from flightmode.postgres.sql.session import Session
 
 
 async def connect(conninfo: str, **more: Any) -> Connection:
     """Connect in autocommit mode.  Raises psycopg.Error."""
-    return await psycopg.AsyncConnection.connect(
-        conninfo, autocommit=True, prepare_threshold=None, client_encoding="UTF8", **more
-    )
+    return await connect_as_client(conninfo, prepare_threshold=None, client_encoding="UTF8", **more)
 
 
 async def rows(link: Connection, query: LiteralString, *parts: Any) -> list[tuple[Any, ...]]:

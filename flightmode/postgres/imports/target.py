@@ -184,7 +184,7 @@ class Target:
             )
 
     async def create(self, record: Record, theirs: Theirs, locale: Locale) -> None:
-        """Create the import's role and its empty database."""
+        """Create the import's role, and an empty database that only a superuser can enter."""
         name, owner = Identifier(record.name), Identifier(record.owner)
         async with self.superuser() as link:
             async with link.transaction():
@@ -196,15 +196,18 @@ class Target:
                 await _save(link, record)
             await rows(
                 link,
-                "CREATE DATABASE {} OWNER {} TEMPLATE template0 ENCODING {} {}",
-                *(name, owner, theirs.encoding, locale.build_options()),
+                "CREATE DATABASE {} CONNECTION LIMIT 0 TEMPLATE template0 ENCODING {} {}",
+                *(name, theirs.encoding, locale.build_options()),
             )
         await self.admit(record)
 
     async def create_extensions(
         self, record: Record, theirs: Theirs, ours: Ours, declared: Sequence[str]
     ) -> list[str]:
-        """Create the source's extensions and the declared ones.  Return the copy's schemas."""
+        """Create the source's extensions and the declared ones.  Return the copy's schemas.
+
+        Only then does the owner get the database: an extension's script could call its functions.
+        """
         owner = Identifier(record.owner)
         schemas = {each.name: each.schema for each in theirs.extensions}
         async with self.superuser(record.name) as link:
@@ -219,6 +222,8 @@ class Target:
                 await rows(
                     link, "GRANT SELECT, INSERT, UPDATE ON {} TO {}", Identifier(*each), owner
                 )
+            await rows(link, "ALTER DATABASE {} OWNER TO {}", Identifier(record.name), owner)
+            await rows(link, "ALTER DATABASE {} CONNECTION LIMIT -1", Identifier(record.name))
             return await column(link, "SELECT nspname FROM pg_namespace")
 
     async def carry_over(self, record: Record, wanted: Mapping[str, str]) -> dict[str, str | None]:

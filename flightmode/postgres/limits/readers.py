@@ -14,10 +14,11 @@ from typing import Final
 from psycopg import sql
 
 from flightmode.errors import ServerUnwilling
-from flightmode.postgres.limits.session import POLITE, ask, connect_by_bytes
+from flightmode.postgres.limits.session import POLITE, ask
 from flightmode.postgres.settings import MONITOR, READERS, PostgresConfig
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.sql.connection import Connection
+from flightmode.postgres.sql.login import connect_by_bytes
 from flightmode.postgres.sql.queries import LOCK_ROLES, UNLOCK_ROLES
 from flightmode.postgres.system.password_files import OWN, password
 

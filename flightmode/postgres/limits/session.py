@@ -1,18 +1,13 @@
 """A short session that gives up instead of waiting for a lock."""
 
-import asyncio
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any, Final, LiteralString, cast
 
-from psycopg import AsyncConnection, pq
-from psycopg.conninfo import make_conninfo
-
-from flightmode.errors import ServerUnwilling
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.connection import Connection, fetch, open_local, options_of
-from flightmode.postgres.sql.encoding import forgiving
+from flightmode.postgres.sql.login import connect_by_bytes
 
 _ANSWER_S: Final = 30.0
 _CONNECT_S: Final = 10
@@ -42,29 +37,6 @@ async def session(config: PostgresConfig, database: str | None = None) -> AsyncI
         yield link
     finally:
         await link.close()
-
-
-async def connect_by_bytes(
-    config: PostgresConfig, database: bytes, user: str, options: str, password: str | None = None
-) -> Connection:
-    """Connect through libpq itself, because psycopg accepts only names in UTF-8."""
-    where = make_conninfo(
-        host=str(config.socket_dir),
-        port=config.port,
-        user=user,
-        password=password,
-        application_name="flightmode",
-        options=options,
-        connect_timeout=_CONNECT_S,
-    )
-    name = database.replace(b"\\", b"\\\\").replace(b"'", b"\\'")
-    wire = await asyncio.to_thread(pq.PGconn.connect, b"%s dbname='%s'" % (where.encode(), name))
-    if wire.status != pq.ConnStatus.OK:
-        raise ServerUnwilling(wire.error_message.decode(errors="replace").strip())
-    wire.nonblocking = 1
-    link: Connection = AsyncConnection(wire)
-    await link.set_autocommit(True)
-    return forgiving(link)
 
 
 async def ask(link: Connection, query: LiteralString | bytes) -> list[tuple[Any, ...]]:

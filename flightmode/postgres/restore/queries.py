@@ -8,8 +8,9 @@ from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
-from flightmode.postgres.sql.connection import Connection, local
-from flightmode.postgres.sql.encoding import encoding_of, linked
+from flightmode.postgres.sql.connection import Connection, disable_triggers, local
+from flightmode.postgres.sql.encoding import encoding_of
+from flightmode.postgres.sql.login import connect
 from flightmode.postgres.sql.session import Session, literal, unspellable
 
 _CONNECT_S: Final = 60.0
@@ -33,7 +34,7 @@ async def enter(config: PostgresConfig, database: str) -> Connection:
     where = make_conninfo(
         host=str(config.socket_dir), port=config.port, user=SUPERUSER, dbname=database
     )
-    return await linked(where)
+    return await connect(where, options=disable_triggers(config.pg_major))
 
 
 @asynccontextmanager
@@ -80,7 +81,7 @@ def relation_oid(name: str) -> str:
 async def ask(
     config: PostgresConfig, database: str, query: LiteralString | sql.Composed, *values: object
 ) -> list[tuple[Any, ...]]:
-    """Run a query.  Raises RequestWrong if the database's encoding lacks a character of a name."""
+    """Query the catalogs.  Raises RequestWrong if the database's encoding lacks a character."""
     async with await enter(config, database) as link:
         text = query if isinstance(query, str) else query.as_string()
         try:

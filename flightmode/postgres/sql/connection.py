@@ -18,18 +18,17 @@ from psycopg import AsyncConnection, sql
 
 from flightmode.errors import ServerSilent, ServerUnwilling
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
-from flightmode.postgres.sql.encoding import linked
+from flightmode.postgres.sql.login import PINNED, connect
 from flightmode.postgres.sql.login_sqlstate import NO_DATABASE, passes, sqlstate_of
 from flightmode.postgres.system.threads import until_over
 
 Connection = AsyncConnection[tuple[Any, ...]]
 
 _OPTIONS: Final = (
-    "-c search_path=pg_catalog -c statement_timeout=0 -c lock_timeout=0 "
+    f"{PINNED} -c statement_timeout=0 -c lock_timeout=0 "
     "-c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0 "
     "-c default_transaction_read_only=off -c synchronous_commit=local "
     "-c default_transaction_isolation=read\\ committed -c TimeZone=UTC -c DateStyle=ISO "
-    "-c role=none "
     "-c log_statement=none -c log_duration=off -c log_min_duration_statement=-1 "
     "-c log_min_duration_sample=-1 -c log_transaction_sample_rate=0 "
     "-c log_min_error_statement=panic "
@@ -86,7 +85,12 @@ def options_of(config: PostgresConfig) -> str:
 
 def options_for(pg_major: int) -> str:
     """Like `options_of`, for a server of this version."""
-    return f"{_OPTIONS} {_BEFORE_17 if pg_major < 17 else _SINCE_17}"
+    return f"{_OPTIONS} {disable_triggers(pg_major)}"
+
+
+def disable_triggers(pg_major: int) -> str:
+    """Return the options that keep event triggers from a superuser's session."""
+    return _BEFORE_17 if pg_major < 17 else _SINCE_17
 
 
 def is_at_home(connection: Connection) -> bool:
@@ -95,7 +99,7 @@ def is_at_home(connection: Connection) -> bool:
 
 
 async def _open(config: PostgresConfig, within_s: float, database: str) -> Connection:
-    connecting = linked(
+    connecting = connect(
         host=str(config.socket_dir),
         port=config.port,
         user=SUPERUSER,

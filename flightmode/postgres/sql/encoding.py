@@ -41,15 +41,6 @@ def _json(encoding: str, document: str | bytes) -> Any:
     return json.loads(document if isinstance(document, str) else _text(encoding, document))
 
 
-async def linked(where: str = "", **words: Any) -> AsyncConnection[tuple[Any, ...]]:
-    """Open a connection in autocommit mode.  Arguments and exceptions are those of psycopg.
-
-    It uses its database's encoding.  With any other, PostgreSQL would convert, and would fail a
-    whole query for one name that it can't convert.
-    """
-    return forgiving(await AsyncConnection.connect(where, autocommit=True, **words))
-
-
 def forgiving(connection: AsyncConnection[tuple[Any, ...]]) -> AsyncConnection[tuple[Any, ...]]:
     """Make the connection decode any text, and return it."""
     for name in TEXT_TYPES:

@@ -25,13 +25,15 @@ async def databases(config: PostgresConfig, *, templates: bool = False) -> list[
     return [os.fsdecode(name) for (name,) in rows]
 
 
-def entering(config: PostgresConfig, database: str, *, as_ours: bool = False) -> str:
-    """Return the `--dbname` argument with which psql or pg_dump connects as the superuser.
+def entering(
+    config: PostgresConfig, database: str, *, as_ours: bool = False, user: str = SUPERUSER
+) -> str:
+    """Return the `--dbname` argument with which psql or pg_dump connects over the socket.
 
     It works for any name.  `as_ours` disables the user's settings and event triggers,
     as on our own connections.
     """
-    words = {"host": str(config.socket_dir), "port": str(config.port), "user": SUPERUSER}
+    words = {"host": str(config.socket_dir), "port": str(config.port), "user": user}
     words["dbname"] = database
     if as_ours:
         # First aid never signals a session with such a name.

@@ -13,14 +13,15 @@ from typing import Any, Final, LiteralString, cast
 import psycopg
 
 from flightmode.errors import PostgresError, ServerUnwilling
-from flightmode.postgres.limits.session import connect_by_bytes, session
+from flightmode.postgres.limits.session import session
 from flightmode.postgres.settings import STAND_IN, SUPERUSER, PostgresConfig
-from flightmode.postgres.sql.connection import Connection, fetch
+from flightmode.postgres.sql.connection import Connection, disable_triggers, fetch
+from flightmode.postgres.sql.login import connect_by_bytes
 from flightmode.postgres.sql.session import Session, literal, reason
 
 REMARK: Final = "a temporary role of Flightmode"
 _OPTIONS: Final = (
-    "-c role=none -c statement_timeout=0 -c synchronous_commit=on "
+    " -c role=none -c statement_timeout=0 -c synchronous_commit=on "
     "-c client_connection_check_interval=1s -c client_encoding="
 )
 _WAITS: Final = "SET lock_timeout = 0; SET statement_timeout = 0"
@@ -38,7 +39,9 @@ SELECT format('GRANT %s ON DATABASE %I TO {0}', what, current_database())
 FROM unnest(ARRAY['CONNECT', 'TEMP']) AS what
 WHERE NOT has_database_privilege('{0}', current_database(), what)
 """
-_ONE_AT_A_TIME: Final = f"SELECT pg_advisory_lock(hashtextextended('{STAND_IN}', 0))"
+_ONE_AT_A_TIME: Final = "BEGIN; LOCK pg_config IN SHARE UPDATE EXCLUSIVE MODE"
+"""Any role could hold an advisory lock.  Only a superuser can take this one.  It blocks no reader,
+and no vacuum needs a view.  The transaction has no snapshot, so REINDEX does not wait for it."""
 _OWNER: Final = "SELECT rolname, quote_ident(rolname), rolsuper FROM pg_roles WHERE oid = {}"
 
 
@@ -110,7 +113,9 @@ async def log_in_for(
     async with _reserve_role(config, database) as role:
         ((name, quoted, is_superuser),) = await role.superuser.ask(_OWNER.format(owner))
         if is_superuser:
-            own = await _log_in(config, role.superuser, SUPERUSER, "-c search_path=pg_catalog ")
+            own = await _log_in(
+                config, role.superuser, SUPERUSER, disable_triggers(config.pg_major)
+            )
         else:
             await role.create()
             await role.superuser.ask(f"GRANT {quoted} TO {STAND_IN}")

@@ -21,7 +21,7 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.slot_copies import PENDING
 from flightmode.postgres.settings import REWIND, SUPERUSER, PostgresConfig, conninfo
 from flightmode.postgres.sql.connection import fetch
-from flightmode.postgres.sql.encoding import linked
+from flightmode.postgres.sql.login import connect
 from flightmode.postgres.system import files
 from flightmode.postgres.system.threads import in_thread
 from flightmode.postgres.wal.logical_slots import Known, segment_of
@@ -73,7 +73,7 @@ async def bring(config: PostgresConfig, member: str) -> None:
     try:
         async with (
             asyncio.timeout(_WITHIN_S),
-            await linked(where) as source,
+            await connect(where) as source,
         ):
             ((most, size, segments),) = await fetch(source, _LIMITS, within_s=_WITHIN_S)
             copies = [each for each in await _copies(source) if not each.name.startswith(PENDING)]

@@ -31,7 +31,7 @@ from flightmode.model.slot_copies import (
 )
 from flightmode.postgres.settings import MONITOR, SUPERUSER, PostgresConfig, conninfo, name_of
 from flightmode.postgres.sql.connection import fetch, local
-from flightmode.postgres.sql.encoding import linked
+from flightmode.postgres.sql.login import connect
 from flightmode.postgres.system import files
 from flightmode.postgres.system.threads import in_thread
 
@@ -179,7 +179,7 @@ class LogicalSlots:
         and the catalog_xmin that it keeps for us (None if it keeps none)."""
         where = conninfo(self._config, leader, MONITOR, dbname=SUPERUSER)
         try:
-            async with await linked(where) as link:
+            async with await connect(where) as link:
                 keeps = await fetch(link, _KEEPS, (name_of(self._config.name),), within_s=_ANSWER_S)
                 return await _slots(link), keeps[0][0] if keeps else None
         except psycopg.OperationalError as error:

@@ -1,6 +1,7 @@
 """`flightmode url`, `psql`, `passwords change`, and creating databases, on a fake cluster."""
 
 import json
+import re
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -104,6 +105,8 @@ class Cluster(World):
                 line = self.users.splitlines()[0]
                 known = line if self.knows_also else line.partition(" also ")[0]
                 return Ran(0, "accepted" if f'"{given}"' in known else "refused", "")
+            if wrapped := re.search(r"ALTER ROLE \S+ PASSWORD '+[^']+", given):
+                given = re.sub("'+", "'", wrapped[0])
             if given.startswith(("CREATE DATABASE", "ALTER ROLE")):
                 self.note(f"{name}: {given.split(' PASSWORD')[0].split(' OWNER')[0]}")
                 if name != self.writes:

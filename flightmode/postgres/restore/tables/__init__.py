@@ -30,12 +30,23 @@ __all__ = ["Hook", "Plan", "Table", "Tables"]
 
 _DATABASES: Final = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate"
 _FOUND: Final = """
-SELECT n.nspname, c.relname, pg_catalog.pg_get_userbyid(c.relowner) FROM pg_catalog.pg_class AS c
-JOIN pg_catalog.pg_namespace AS n ON n.oid OPERATOR(pg_catalog.=) c.relnamespace
-WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(%s::pg_catalog.text)
-  AND c.relkind OPERATOR(pg_catalog.=) ANY ('{r,p}')
+WITH usual (path) AS (
+  SELECT option_value, 1 + (setrole <> 0)::int * 2 + (setdatabase <> 0)::int
+  FROM pg_db_role_setting, pg_options_to_table(setconfig), pg_database AS d
+  WHERE option_name = 'search_path' AND datname = current_database()
+    AND setdatabase IN (0, d.oid) AND setrole IN (0, to_regrole(session_user))
+  UNION ALL SELECT setting, -1.0 / seqno FROM pg_file_settings WHERE lower(name) = 'search_path'
+  UNION ALL SELECT boot_val, -2 FROM pg_settings WHERE name = 'search_path'
+  ORDER BY 2 DESC LIMIT 1
+), named AS MATERIALIZED (
+  SELECT CASE WHEN set_config('search_path', path, true) IS NOT NULL THEN to_regclass(%s) END AS oid
+  FROM usual)
+SELECT nspname, relname, pg_get_userbyid(relowner) FROM named
+JOIN pg_class AS c USING (oid) JOIN pg_namespace AS n ON n.oid = relnamespace
+WHERE relkind IN ('r', 'p')
 """
-"""The name is looked up in the database's own `search_path`, where any role may have operators."""
+"""Looks the name up in the database's own `search_path`.  The query's own names are resolved before
+that path is set."""
 
 
 class Tables:

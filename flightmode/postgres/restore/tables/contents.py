@@ -103,8 +103,7 @@ async def read_contents(
 ) -> list[Entry]:
     """Return all objects of the database as it was, in an order in which they can be created."""
     archive, script = room / "schema.dump", room / "schema.sql"
-    options = " options='-c role=none -c standard_conforming_strings=on'"
-    dump = (entering(restored, old.database) + options, "-Fc", "--schema-only", "--no-sync")
+    dump = (entering(restored, old.database, as_ours=True), "-Fc", "--schema-only", "--no-sync")
     encoding = f"--encoding={await old.value('SHOW server_encoding')}"
     pg_dump, pg_restore = (str(restored.bin_dir / each) for each in ("pg_dump", "pg_restore"))
     await run(restored, (pg_dump, *dump, "--no-subscriptions", encoding, f"--file={archive}"))

@@ -1,0 +1,71 @@
+"""Checks the tables and B-trees of a rehearsal's copy with amcheck.  It changes the copy.
+
+Comparing an index with its table runs the index's expressions.  So the table's owner logs in for
+such an index, and the superuser's pg_amcheck leaves it out.
+"""
+
+from itertools import groupby
+from typing import Final
+
+from flightmode.errors import PostgresCommandFailed, ServerUnwilling
+from flightmode.postgres.limits.session import session
+from flightmode.postgres.settings import PostgresConfig
+from flightmode.postgres.sql.code_owners import EXPOSED, RESOLVED
+from flightmode.postgres.sql.raw_names import databases, entering
+from flightmode.postgres.sql.temporary_role import log_in_for, run_statement
+from flightmode.postgres.system.run import run
+
+INSTALL: Final = """
+DO $$ BEGIN
+  IF to_regnamespace('flightmode_amcheck') IS NOT NULL THEN
+    EXECUTE format('ALTER SCHEMA flightmode_amcheck RENAME TO %I', gen_random_uuid());
+  END IF;
+END $$;
+CREATE SCHEMA flightmode_amcheck; CREATE EXTENSION IF NOT EXISTS amcheck SCHEMA flightmode_amcheck;
+ALTER EXTENSION amcheck SET SCHEMA flightmode_amcheck;
+GRANT USAGE ON SCHEMA flightmode_amcheck TO PUBLIC;
+GRANT EXECUTE ON FUNCTION flightmode_amcheck.bt_index_check(regclass, boolean) TO PUBLIC
+"""
+"""In any other schema, a user's function with closer argument types would be called instead."""
+_PREPARE: Final = """
+SET lock_timeout = 0; SET statement_timeout = 0;
+UPDATE pg_database SET datconnlimit = -1 WHERE datname = current_database() AND datconnlimit >= 0
+"""
+_COMPUTED: Final = f"""{EXPOSED}
+SELECT {RESOLVED.format("relowner")}::bigint, indexrelid::bigint, indexrelid::regclass::text,
+  indrelid NOT IN (TABLE exposed)
+FROM pg_index JOIN pg_class AS c ON c.oid = indexrelid JOIN pg_am AS am ON am.oid = relam
+WHERE amname = 'btree' AND relkind = 'i' AND relpersistence <> 't' AND indisvalid AND indisready
+  AND num_nonnulls(indexprs, indpred) > 0 ORDER BY 1, 2
+"""
+"""If a superuser's table calls another role's code, only the order of its index is checked."""
+_CHECK: Final = "SELECT flightmode_amcheck.bt_index_check('{}'::pg_catalog.regclass, {})"
+_HIDE: Final = "UPDATE pg_index SET indisvalid = false WHERE num_nonnulls(indexprs, indpred) > 0"
+
+
+async def check_relations(config: PostgresConfig) -> None:
+    """Check every database.  Raises PostgresCommandFailed, which says what is damaged."""
+    for database in await databases(config, templates=True):
+        try:
+            await _check_computed(config, database)
+        except ServerUnwilling as refusal:
+            raise PostgresCommandFailed(f"amcheck in {database!r}: {refusal.message}") from None
+    # pg_amcheck uses these options in each database.  A user's timeout would end its checks.
+    ours = entering(config, "template1", as_ours=True).removeprefix("--dbname=")
+    program = str(config.bin_dir / "pg_amcheck")
+    await run(config, (program, f"--maintenance-db={ours}", "--all", "--heapallindexed"))
+
+
+async def _check_computed(config: PostgresConfig, database: str) -> None:
+    """Check the indexes with an expression or a predicate, and then hide them from pg_amcheck."""
+    async with session(config, database) as superuser:
+        await run_statement(superuser, f"{_PREPARE}; {INSTALL}")
+        indexes = await run_statement(superuser, _COMPUTED)
+        for owner, owned in groupby(indexes, lambda row: row[0]):
+            async with log_in_for(config, database, owner) as link:
+                for _, index, name, may_compute in owned:
+                    try:
+                        await run_statement(link, _CHECK.format(index, may_compute))
+                    except ServerUnwilling as refusal:
+                        raise ServerUnwilling(f"the index {name}: {refusal.message}") from None
+        await run_statement(superuser, _HIDE)
