@@ -23,11 +23,14 @@ REFUSED = {
     f"{OTHER}SELECT $$;\n{SCRUB};\n": "unterminated dollar-quoted",
     f"{OTHER}\\if false\n{SCRUB};\n": "endif",
     f"-- {SCRUB};\n": "changed nothing",
+    "COPY people TO PROGRAM 'true'": "pg_execute_server_program",
+    "GRANT pg_execute_server_program TO CURRENT_USER": "(?i)superuser",
     f"BEGIN;\n{SCRUB};\nPREPARE TRANSACTION 'later';\n": "not committed",
 }
 ACCEPTED = (
     f"{SCRUB} -- no semicolon",
     f"\N{BYTE ORDER MARK}BEGIN;\r\nSAVEPOINT a;\r\n{SCRUB};\r\nCOMMIT;\r\n",
+    f"SET session_replication_role = replica; {SCRUB};\n\\c - postgres\nCHECKPOINT;",
     f"\\c template1\n\\c dbname=postgres\n{SCRUB};",
 )
 

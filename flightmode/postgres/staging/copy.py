@@ -28,7 +28,7 @@ from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig, ident
 from flightmode.postgres.sql.connection import fetch, local
 from flightmode.postgres.sql.raw_names import databases
-from flightmode.postgres.staging import credentials, directory, roles, scrub, settings
+from flightmode.postgres.staging import credentials, directory, roles, scrub, settings, stand_in
 from flightmode.postgres.system import files
 from flightmode.postgres.system.os_user import staging_user
 from flightmode.postgres.system.port_check import check_port_free
@@ -158,6 +158,7 @@ class Staging:
         theirs = await databases(config)
         async with local(config, within_s=_ANSWER_S) as link:
             closed = [oid for (oid,) in await fetch(link, _OPEN_ALL, within_s=None)]
+            losers = await roles.demote(link)
         for database in await databases(config, templates=True):
             await credentials.remove_from(config, database)
         lost |= await credentials.remove_shared(config)
@@ -170,7 +171,7 @@ class Staging:
         async with local(config, within_s=_ANSWER_S) as link:
             await fetch(link, _CLOSE, (closed,), within_s=None)
             told = "these roles lost their membership in a superuser, or their access to files"
-            notes += _note(told, await roles.demote(link))
+            notes += _note(told, sorted({*losers, *await roles.demote(link)}))
             logins = await roles.let_in(link, password, (*wishes.roles, *also))
             await fetch(link, credentials.OLD_SHARED_ROWS, within_s=None)
             ((size,),) = await fetch(link, _SIZE, within_s=None)
@@ -209,7 +210,7 @@ class Staging:
             directory.hand_over(self.home, config.uid, config.gid)
         values, users = {**kept, **settings.closed(self.home, config.port)}, ident(config)
         with directory.acting_as(config.uid, config.gid):
-            self._configure(values, (), users)
+            self._configure(values, (stand_in.RULE,), users)
             files.write(config, self.home / "log", "")
 
     async def _scrub(self, statements: str, database: str) -> list[str]:
@@ -223,6 +224,7 @@ class Staging:
                 views += await scrub.erase_traces(config, each)
             elif await scrub.drop_if_it_has_data(config, each):
                 dropped.append(each)
+        await stand_in.retire(config)
         left_out = "the --scrub file has no \\c to these databases, so their data was left out"
         return _note("these materialized views are empty", views) + _note(left_out, dropped)
 

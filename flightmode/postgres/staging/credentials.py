@@ -75,6 +75,8 @@ _NO_EMPTY: Final = "DELETE FROM pg_db_role_setting WHERE cardinality(setconfig) 
 async def in_database(config: PostgresConfig, database: str, script: str) -> str:
     """Run a psql script, shielded from the user's settings.  Raises PostgresCommandFailed."""
     psql = (str(config.bin_dir / "psql"), "-XqAt", "-vON_ERROR_STOP=1", "-f-")
+    # A conversion to the owner's client_encoding could change a text that the server has quoted.
+    script = f"SET client_encoding = SQL_ASCII; {script}"
     return await run(config, (*psql, entering(config, database, as_ours=True)), given=script)
 
 

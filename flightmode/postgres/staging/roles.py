@@ -24,9 +24,8 @@ END $$;
 """
 """Revokes, in one database, the functions that act as the server's system user."""
 
-_MIGHTY: Final = """(
-SELECT oid FROM pg_authid WHERE rolsuper OR rolname IN
-  ('pg_execute_server_program', 'pg_read_server_files', 'pg_write_server_files'))"""
+FILE_ROLES: Final = "('pg_execute_server_program', 'pg_read_server_files', 'pg_write_server_files')"
+_MIGHTY: Final = f"(SELECT oid FROM pg_authid WHERE rolsuper OR rolname IN {FILE_ROLES})"
 _LOSERS: Final = f"""
 SELECT DISTINCT rolname FROM pg_auth_members AS m JOIN pg_authid AS a ON a.oid = m.member
 WHERE roleid IN {_MIGHTY} AND NOT rolsuper ORDER BY 1

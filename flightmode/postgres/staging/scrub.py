@@ -15,12 +15,12 @@ from psycopg import sql
 from flightmode import process
 from flightmode.errors import PostgresCommandFailed, RequestWrong
 from flightmode.model import drill_rows, jobs
-from flightmode.postgres.settings import SUPERUSER, PostgresConfig
+from flightmode.postgres.settings import STAND_IN, PostgresConfig
 from flightmode.postgres.sql.connection import HOME, fetch, local
-from flightmode.postgres.sql.raw_names import entering
+from flightmode.postgres.sql.raw_names import databases, entering
 from flightmode.postgres.staging.credentials import in_database
+from flightmode.postgres.staging.stand_in import PRISTINE, empower
 
-PRISTINE: Final = "template0"
 _HELP: Final = "flightmode staging up --help"
 _APPLICATION: Final = "scrub"
 _OPTIONS: Final = (
@@ -52,7 +52,7 @@ UPDATE pg_database SET datname = %s, datistemplate = false WHERE namesend(datnam
 """
 """Renames a database before its DROP, because its own name may not be valid text."""
 
-_ERASE: Final = """
+_REFRESH: Final = """
 SET session_replication_role = replica;
 SET row_security = on;
 DO $$ DECLARE stale pg_catalog.regclass[]; before int; one pg_catalog.regclass; BEGIN
@@ -77,14 +77,20 @@ DO $$ DECLARE stale pg_catalog.regclass[]; before int; one pg_catalog.regclass; 
 END $$;
 SELECT oid::pg_catalog.regclass FROM pg_catalog.pg_class
 WHERE relkind OPERATOR(pg_catalog.=) 'm' AND NOT relispopulated;
-DELETE FROM pg_catalog.pg_statistic;
-UPDATE pg_catalog.pg_statistic_ext_data
-SET stxdndistinct = NULL, stxddependencies = NULL, stxdmcv = NULL, stxdexpr = NULL;
-VACUUM FULL;
-ANALYZE;
 """
-"""ANALYZE alone keeps the old statistics of a table that is empty now.  The functions of a view may
-need the database's `search_path`, so every name here has its schema."""
+"""The functions of a view may need the database's `search_path`, so each name has its schema."""
+_ERASE_CATALOGS: Final = r"""
+DELETE FROM pg_statistic;
+UPDATE pg_statistic_ext_data
+SET stxdndistinct = NULL, stxddependencies = NULL, stxdmcv = NULL, stxdexpr = NULL;
+SELECT 'VACUUM (FULL, ANALYZE) ' || string_agg(oid::regclass::text, ', ') FROM pg_class
+WHERE oid < 16384 AND relkind = 'r' \gexec
+"""
+"""ANALYZE alone keeps the old statistics of a table that is empty now."""
+_ERASE_TABLES: Final = """
+SET client_min_messages = error; SET row_security = on; VACUUM FULL; ANALYZE;
+"""
+"""Both warn of each catalog that the role does not own."""
 
 
 def chosen(names: Sequence[str], wanted: str | None) -> str:
@@ -121,13 +127,15 @@ def fault_of(ended: process.Ended, last_word: str, wrote: int, uncommitted: int)
 
 
 async def run_file(config: PostgresConfig, database: str, statements: str) -> None:
-    """Run the scrub file with psql, as the superuser.  Raises RequestWrong.
+    """Run the scrub file with psql, as the role of `stand_in`.  Raises RequestWrong.
 
     Nothing else may write to the server meanwhile, not even autovacuum.
     """
     last_word = secrets.token_hex(16)
     # The semicolon ends a last statement that has none.
     script = statements.removeprefix("\N{BYTE ORDER MARK}") + f"\n;\n\\echo {last_word}\n"
+    every = await databases(config, templates=True)
+    await empower(config, [each for each in every if each != PRISTINE])
     first = await _next_xid(config)
     ended = await _psql(config, database, script)
     last = await _next_xid(config)
@@ -155,9 +163,12 @@ async def _psql(config: PostgresConfig, database: str, script: str) -> process.E
         # A `\c` with a connection string uses the defaults, which would lead to production.
         "PGHOST": str(config.socket_dir),
         "PGPORT": str(config.port),
-        "PGUSER": SUPERUSER,
+        "PGUSER": STAND_IN,
     }
-    argv, user = (*psql, entering(config, database)), process.User(config.uid, config.gid)
+    argv, user = (
+        (*psql, entering(config, database, user=STAND_IN)),
+        process.User(config.uid, config.gid),
+    )
     return await process.run(argv, environment, user=user, given=os.fsencode(script))
 
 
@@ -172,7 +183,16 @@ async def erase_traces(config: PostgresConfig, database: str) -> list[str]:
 
     Returns the materialized views that are empty now.  Raises PostgresCommandFailed.
     """
-    ended = await _psql(config, database, _ERASE)
+    # The file may have made roles and tables, and VACUUM skips a table that is not the role's.
+    await empower(config, [database])
+    views = await _erase(config, database, _REFRESH)
+    await in_database(config, database, _ERASE_CATALOGS)
+    await _erase(config, database, _ERASE_TABLES)
+    return views
+
+
+async def _erase(config: PostgresConfig, database: str, script: str) -> list[str]:
+    ended = await _psql(config, database, script)
     if ended.status != 0:
         said = _PLACE.sub("", ended.complaint).strip()[-2000:]
         raise PostgresCommandFailed(f"the old values in {database!r} can't be erased: {said}")

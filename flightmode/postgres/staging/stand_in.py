@@ -1,0 +1,62 @@
+"""The role that takes the superuser's place while a staging copy is scrubbed.
+
+A scrub fires the application's triggers, and runs the functions of its checks and indexes.  So this
+role may change all rows and ordinary roles of the copy, but can reach neither programs nor files.
+"""
+
+from typing import Final
+
+from flightmode.postgres.settings import STAND_IN, PostgresConfig
+from flightmode.postgres.staging.credentials import in_database
+from flightmode.postgres.staging.roles import FILE_ROLES, NO_FILE_FUNCTIONS
+
+PRISTINE: Final = "template0"
+RULE: Final = f"local all {STAND_IN} peer map=flightmode"
+_ALONE: Final = f"DELETE FROM pg_auth_members WHERE '{STAND_IN}'::regrole IN (member, roleid);"
+_CREATE: Final = rf"""
+SELECT 'CREATE ROLE {STAND_IN}' WHERE to_regrole('{STAND_IN}') IS NULL \gexec
+{_ALONE}
+ALTER ROLE {STAND_IN} LOGIN INHERIT BYPASSRLS CREATEROLE CREATEDB;
+ALTER ROLE {STAND_IN} SET lo_compat_privileges = on;
+GRANT SET ON PARAMETER session_replication_role, lc_messages TO {STAND_IN};
+GRANT pg_read_all_data, pg_write_all_data TO {STAND_IN};
+UPDATE pg_authid SET rolsuper = true WHERE rolname IN {FILE_ROLES};
+DO $$ DECLARE one regrole; BEGIN
+  FOR one IN SELECT oid FROM pg_roles
+    WHERE oid >= 16384 AND NOT rolsuper AND position('flightmode_' IN namesend(rolname)) <> 1
+  LOOP EXECUTE format('GRANT %s TO {STAND_IN} WITH ADMIN OPTION', one); END LOOP;
+END $$;
+"""
+"""Before PostgreSQL 16, CREATEROLE may join any role that is no superuser.  So the roles that reach
+files count as superusers meanwhile."""
+_HAND_OVER: Final = f"""
+DO $$ DECLARE one regclass; BEGIN
+  EXECUTE format('GRANT ALL ON DATABASE %I TO {STAND_IN}', current_database());
+  IF to_regnamespace('public') IS NOT NULL THEN GRANT CREATE ON SCHEMA public TO {STAND_IN}; END IF;
+  FOR one IN SELECT oid FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'm')
+    AND relpersistence <> 't' AND NOT pg_has_role('{STAND_IN}', relowner, 'USAGE')
+  LOOP EXECUTE format('ALTER TABLE %s OWNER TO {STAND_IN}', one); END LOOP;
+END $$;
+"""
+"""REFRESH, VACUUM and ANALYZE always run a table's expressions as its owner.  So in a scrubbed copy
+no superuser owns a table."""
+_RETIRE: Final = f"""
+UPDATE pg_authid SET rolsuper = false WHERE rolname IN {FILE_ROLES};
+{_ALONE}
+ALTER ROLE {STAND_IN} NOLOGIN NOCREATEROLE NOCREATEDB; GRANT pg_read_all_data TO {STAND_IN};
+"""
+
+
+async def empower(config: PostgresConfig, databases: list[str]) -> None:
+    """Let the role work in these databases.  May be repeated.  Raises PostgresCommandFailed.
+
+    No ordinary role may be a member of a superuser by now: see `roles.demote`.
+    """
+    await in_database(config, PRISTINE, _CREATE)
+    for database in databases:
+        await in_database(config, database, NO_FILE_FUNCTIONS + _HAND_OVER)
+
+
+async def retire(config: PostgresConfig) -> None:
+    """Leave the role only what the owner of a materialized view needs.  Raises like `empower`."""
+    await in_database(config, PRISTINE, _RETIRE)
