@@ -8,6 +8,7 @@ from psycopg import sql
 
 from flightmode.errors import ServerUnwilling
 from flightmode.postgres.limits.session import session
+from flightmode.postgres.major.extensions import build_update
 from flightmode.postgres.major.search_indexes import OWNER, WHY_EXPOSED, list_exposed
 from flightmode.postgres.major.survey import PATIENT
 from flightmode.postgres.origins import Origins
@@ -90,7 +91,7 @@ async def update_extensions(config: PostgresConfig) -> list[str]:
         async with _patient(config, database) as link:
             for name, where in await fetch(link, _OUTDATED, within_s=_ANSWER_S):
                 update = sql.SQL("ALTER EXTENSION {} UPDATE").format(sql.Identifier(name))
-                if why := await _tried(link, update.as_bytes(link)):
+                if why := await _tried(link, build_update(name).as_bytes(link)):
                     failed.append(f"{update.as_string()} failed in the database {where}: {why}")
     return failed
 
@@ -102,7 +103,7 @@ async def _tried(link: Connection, statement: bytes) -> str:
     except ServerUnwilling as refusal:
         if link.broken:
             raise
-        return refusal.message
+        return refusal.message.partition("\nCONTEXT:")[0]
     return ""
 
 

@@ -135,6 +135,11 @@ class Directories:
         await in_thread(consumers.drop, old)
         end, size = Lsn.parse(notes.checkpoint), int(control["Bytes per WAL segment"])
         upgraded = Upgraded(time.time(), old.pg_major, new.pg_major, timeline, int(end), size)
+        # Clients could add code until the server stopped.
+        async with upgrade.serve_old() as served:
+            code = await survey.find_users_code(served)
+        if names := [name for each in code.values() for name in each]:
+            raise UpgradeFailed(f"pg_upgrade could run code of {names[0]} as the superuser")
         await upgrade.link()
         # Before the pack: a standby may be promoted without any WAL of the new version.
         async with upgrade.serve_new() as served:

@@ -41,6 +41,8 @@ class Facts:
     wal_level: tuple[str, ...] = ()
     column_type: tuple[str, ...] = ()
     superuser_table: tuple[str, ...] = ()
+    domain_check: tuple[str, ...] = ()
+    constant_call: tuple[str, ...] = ()
     search_constraint: tuple[str, ...] = ()
     marked_index: tuple[str, ...] = ()
     extension: tuple[str, ...] = ()
@@ -96,6 +98,15 @@ _TEXTS: Final = {
     "superuser_table": (
         "the upgrade could run another role's code as the superuser who owns these tables",
         "give each to the owner of the code that its indexes call, with ALTER TABLE ... OWNER TO",
+    ),
+    "domain_check": (
+        "pg_upgrade could run the functions in these domains' checks as the superuser",
+        "drop each check with ALTER DOMAIN, and add it again after the upgrade",
+    ),
+    "constant_call": (
+        "pg_upgrade could run a function of these expressions as the superuser",
+        "replace a call that has no column as an argument with its result. If an SQL function "
+        "calls another of yours, give it ALTER FUNCTION ... SET search_path",
     ),
     "search_constraint": (
         "constraints rest on text search, whose results PostgreSQL {major} may change",

@@ -7,7 +7,7 @@ import os
 import shlex
 import shutil
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -19,13 +19,14 @@ from flightmode.postgres import settings
 from flightmode.postgres.datadir import controldata, sync
 from flightmode.postgres.major.workspace import Notes, Workspace
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig
+from flightmode.postgres.sql.login import FOR_OPERATOR
 from flightmode.postgres.system import commands, files, postmaster
 from flightmode.postgres.system.run import run
 from flightmode.postgres.system.threads import in_thread
 
 _SESSIONS: Final = (
     "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 "
-    "-c idle_session_timeout=0 -c role=none"
+    f"-c idle_session_timeout=0 {FOR_OPERATOR} -c role=none"
 )
 """Overrides what a user has set for a database or a role."""
 _OLD_SERVER: Final = "-c synchronous_standby_names= -c wal_keep_size=1000000 -c shared_buffers=2048"
@@ -79,21 +80,32 @@ class PgUpgrade:
         old = f"--old-options={_OLD_SERVER} {without_users_code(self._old.pg_major)}"
         await self._run("--no-sync", f"--jobs={jobs}", old)
 
-    @asynccontextmanager
-    async def serve_new(self) -> AsyncIterator[PostgresConfig]:
+    def serve_new(self) -> AbstractAsyncContextManager[PostgresConfig]:
         """Run the upgraded directory as pg_upgrade does, for changes of its catalogs.
 
         Raises PostgresCommandFailed.
         """
-        new, home = replace(self._new, socket_dir=self._sockets), self._space.home
-        await in_thread(files.fresh_directory, new, self._sockets)
-        control = ("env", f"--chdir={home}", str(new.bin_dir / "pg_ctl"), f"-D{new.data_dir}")
-        private = f"-p {new.port} -c listen_addresses= -k {shlex.quote(str(self._sockets))}"
-        options = f"-b {private} -c fsync=off {without_users_code(new.pg_major)}"
+        return self._serve(self._new, "new_server.log", "-c fsync=off")
+
+    def serve_old(self) -> AbstractAsyncContextManager[PostgresConfig]:
+        """Run the stopped old directory as pg_upgrade does, for a look.  Raises the same."""
+        return self._serve(self._old, "old_server.log", _OLD_SERVER)
+
+    @asynccontextmanager
+    async def _serve(
+        self, of: PostgresConfig, log: str, more: str
+    ) -> AsyncIterator[PostgresConfig]:
+        server, home = replace(of, socket_dir=self._sockets), self._space.home
+        await in_thread(files.fresh_directory, server, self._sockets)
+        control = ("env", f"--chdir={home}", str(of.bin_dir / "pg_ctl"), f"-D{of.data_dir}")
+        private = f"-p {of.port} -c listen_addresses= -k {shlex.quote(str(self._sockets))}"
+        options = f"-b {private} {more} {without_users_code(of.pg_major)}"
         try:
-            await run(new, (*control, "start", "-w", "-lnew_server.log", "-o", options))
-            yield new
-            await run(new, (*control, "stop", "-w", "-mfast"))
+            await run(server, (*control, "start", "-w", f"-l{log}", "-o", options))
+            try:
+                yield server
+            finally:
+                await run(server, (*control, "stop", "-w", "-mfast"))
         finally:
             await in_thread(end_strays, self._old, self._space)
 

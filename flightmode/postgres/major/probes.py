@@ -13,6 +13,7 @@ from flightmode.postgres.limits.session import session
 from flightmode.postgres.major.probe_verdict import Answer, Kind, Probe
 from flightmode.postgres.major.search_indexes import OWNER
 from flightmode.postgres.major.stored_words import LETTER_SUMS, TSVECTORS, WORD_COUNTS
+from flightmode.postgres.restore import amcheck
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.sql import raw_names
 from flightmode.postgres.sql.code_owners import select_code
@@ -163,12 +164,6 @@ WITH expression(relation, name, text) AS (
 """pg_upgrade creates these without a search_path, and PostgreSQL plans their expressions then.
 A plan of the table itself would fail for any of its indexes."""
 
-_AMCHECK: Final = """
-CREATE SCHEMA flightmode_amcheck; CREATE EXTENSION IF NOT EXISTS amcheck SCHEMA flightmode_amcheck;
-ALTER EXTENSION amcheck SET SCHEMA flightmode_amcheck;
-GRANT USAGE ON SCHEMA flightmode_amcheck TO PUBLIC;
-GRANT EXECUTE ON FUNCTION flightmode_amcheck.bt_index_check(regclass, boolean) TO PUBLIC
-"""
 _OF_INDEXES: Final = f"""
 WITH probe(kind, relation, name, statements) AS (
   SELECT 'index', indrelid, indexrelid::regclass::text, ARRAY[format(
@@ -201,7 +196,7 @@ async def plan_index_checks(new: PostgresConfig) -> list[Probe]:
     for database in await raw_names.databases(new):
         if probes := await _plan(new, database, _OF_INDEXES):
             async with session(new, database) as link:
-                await run_statement(link, _AMCHECK)
+                await run_statement(link, amcheck.INSTALL)
         found += probes
     return found
 

@@ -11,6 +11,7 @@ from flightmode.model.origins import NAMES
 from flightmode.postgres.conf import dry_run
 from flightmode.postgres.datadir import exchange
 from flightmode.postgres.limits.session import session
+from flightmode.postgres.major.loaded_code import find_constant_calls, find_domains
 from flightmode.postgres.major.obstacles import Facts
 from flightmode.postgres.major.search_indexes import find_constraints, list_marked
 from flightmode.postgres.major.workspace import Notes
@@ -104,16 +105,16 @@ async def facts_of(old: PostgresConfig, new: PostgresConfig) -> Facts:
         slots = dict(await fetch(link, _SLOTS, within_s=_ANSWER_S))
         libraries = {*await _names(link, _PRELOADED), *filter(None, slots.values())}
     extensions, columns, size = set[str](), list[str](), 0
-    constraints, of_superusers = list[str](), list[str]()
+    constraints = list[str]()
     for database in await raw_names.databases(old, templates=True):
         async with session(old, database) as link:
             await fetch(link, PATIENT, within_s=_ANSWER_S)
             extensions.update(await _names(link, _EXTENSIONS))
             libraries.update(await _names(link, _LIBRARIES))
             columns += await _names(link, _COLUMNS)
-            of_superusers += await _names(link, SUPERUSER_TABLES)
             constraints += await find_constraints(link, new.pg_major)
             size += (await fetch(link, _CATALOG_BYTES, within_s=_ANSWER_S))[0][0]
+    found |= await find_users_code(old)
     where = await run(new, (str(new.bin_dir / "pg_config"), "--sharedir", "--pkglibdir"))
     share, lib = map(Path, where.splitlines())
     members = (old.name, *(peer.name for peer in old.peers))
@@ -128,7 +129,6 @@ async def facts_of(old: PostgresConfig, new: PostgresConfig) -> Facts:
         physical_slot=tuple(name for name, plugin in slots.items() if not (plugin or name in ours)),
         wal_level=tuple(name for name, plugin in slots.items() if plugin and not is_logical),
         column_type=tuple(columns),
-        superuser_table=tuple(of_superusers),
         search_constraint=tuple(constraints),
         marked_index=tuple(await list_marked(old)),
         extension=tuple(
@@ -138,6 +138,18 @@ async def facts_of(old: PostgresConfig, new: PostgresConfig) -> Facts:
         setting=await _rejected_settings(new),
         **found,
     )
+
+
+async def find_users_code(old: PostgresConfig) -> dict[str, tuple[str, ...]]:
+    """Return the fields of `Facts` that name code which a superuser would run."""
+    tables, domains, calls = list[str](), list[str](), list[str]()
+    for database in await raw_names.databases(old, templates=True):
+        async with session(old, database) as link:
+            await fetch(link, PATIENT, within_s=_ANSWER_S)
+            tables += await _names(link, SUPERUSER_TABLES)
+            domains += await find_domains(link)
+            calls += await find_constant_calls(link)
+    return {"superuser_table": (*tables,), "domain_check": (*domains,), "constant_call": (*calls,)}
 
 
 async def _names(link: Connection, query: LiteralString) -> tuple[str, ...]:

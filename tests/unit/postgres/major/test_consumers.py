@@ -28,16 +28,16 @@ NOTED = Notes(
 
 
 class Links(Exception):
-    """Ends the step where pg_upgrade would begin."""
+    """Ends the step where the old server would start for pg_upgrade."""
 
 
 @pytest.fixture(autouse=True)
 def _no_pg_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def link(_: PgUpgrade) -> None:
+    def serve_old(_: PgUpgrade) -> None:
         raise Links
 
     monkeypatch.setattr("psutil.process_iter", tuple)
-    monkeypatch.setattr(PgUpgrade, "link", link)
+    monkeypatch.setattr(PgUpgrade, "serve_old", serve_old)
 
 
 def stopped_primary(home: Path, notes: Notes, last_record: str) -> Directories:
