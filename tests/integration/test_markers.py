@@ -1,0 +1,260 @@
+"""No command and no duty runs a database owner's code in a privileged session."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import psycopg
+import pytest
+
+from flightmode.errors import UpgradeFailed
+from flightmode.model.server import Role
+from flightmode.postgres.changes.today import read_catalogs
+from flightmode.postgres.datadir.create import remote
+from flightmode.postgres.exports.facts import FACTS
+from flightmode.postgres.health import freeze, index_fixes
+from flightmode.postgres.health.activity import Sessions
+from flightmode.postgres.health.commit_count import commits_and_clients
+from flightmode.postgres.health.page_checksums import PageChecksums
+from flightmode.postgres.health.readiness import Readying
+from flightmode.postgres.health.statements import slowest_statements
+from flightmode.postgres.imports.target import Target
+from flightmode.postgres.limits import server as server_limits
+from flightmode.postgres.limits.database import Database as DatabaseLimits
+from flightmode.postgres.limits.session import ask, session
+from flightmode.postgres.major import catalogs, survey
+from flightmode.postgres.origins import Origins
+from flightmode.postgres.restore.server import Scratch
+from flightmode.postgres.restore.tables import Tables
+from flightmode.postgres.settings import MONITOR, REWIND, STAND_IN, Peer, PostgresConfig
+from flightmode.postgres.sql.raw_names import entering
+from flightmode.postgres.sql.temporary_role import log_in_for
+from flightmode.postgres.staging import scrub
+from flightmode.postgres.staging.credentials import in_database, remove_from
+from flightmode.postgres.system.run import run
+from flightmode.postgres.undo.connect import Database
+from flightmode.provision import database_sql
+from tests.integration import major_steps
+from tests.integration.markers import LOADED, OBJECTS, MarkerLog, plant
+from tests.integration.postgres_server import SMALL, Machine, Node, need
+from tests.integration.test_undo_rows import Case
+
+pytestmark = pytest.mark.integration
+
+ALONE = (*SMALL, ("autovacuum", "off"))
+
+
+async def start_planted(machine: Machine, objects: str = OBJECTS + LOADED) -> Node:
+    node = await machine.primary(parameters=ALONE)
+    await plant(node.config, "postgres", objects)
+    return node
+
+
+@asynccontextmanager
+async def copy_of(node: Node) -> AsyncIterator[Scratch]:
+    """Yield a running copy, as a restore makes it."""
+    own = node.config
+    await node.stop()
+    copy = Scratch(own, own.data_dir.with_name("copy"))
+    await copy.make_room()
+    try:
+        await run(own, ("cp", "-aT", str(own.data_dir), str(copy.data_dir)))
+        await node.start(Role.PRIMARY)
+        await copy.start()
+        yield copy
+    finally:
+        await copy.remove()
+
+
+async def run_duties(config: PostgresConfig) -> None:
+    await Readying(config).readiness(())
+    await server_limits.measure(config)
+    await DatabaseLimits(config, 5, "postgres").measure()
+    await read_catalogs(config, pytest.fail)
+    await Origins(config).create_functions("postgres")
+    await index_fixes.note_outdated(config)
+    await commits_and_clients(config)
+    await slowest_statements(config)
+    await Target(config).objects_in("postgres")
+    await PageChecksums(config).name_of("base/5/1259")
+    sessions = Sessions(config)
+    await sessions.look()
+    await sessions.close()
+
+
+async def test_the_duties_run_no_marker(machine: Machine) -> None:
+    node = await start_planted(machine)
+    config, log = node.config, MarkerLog(node.log)
+    await node.server.prepare(())
+    await node.observe()
+    await run_duties(config)
+    table = await Tables(config, config, config.socket_dir).find("orders", None)
+    assert table.written == '"public"."orders"'
+    peer = replace(config, name="fra", peers=(Peer("ams", config.host, config.port),))
+    for role in (MONITOR, REWIND):
+        async with remote(peer, "ams", role) as link:
+            assert await ask(link, "SELECT pg_is_in_recovery()") == [(False,)]
+    assert log.check() <= {"index", "predicate", "statistics", "key", "constant key"}
+
+    with pytest.raises(psycopg.Error):
+        await node.sql("RESET ROLE; SET ROLE NONE; SELECT lower('A'::text)")
+    with pytest.raises(AssertionError, match="lower"):
+        log.check()
+
+
+@pytest.mark.slow
+async def test_a_rehearsal_and_a_restored_table_run_markers_as_their_owner(
+    machine: Machine,
+) -> None:
+    node = await machine.primary(parameters=ALONE)
+    await node.sql("CREATE EXTENSION amcheck SCHEMA public")
+    closer = """CREATE FUNCTION public.bt_index_check(index oid, heapallindexed bool) RETURNS bool
+      RETURN public.mark('amcheck');"""
+    await plant(node.config, "postgres", OBJECTS + LOADED + closer)
+    async with copy_of(node) as copy:
+        here, there = MarkerLog(node.log), MarkerLog(copy.room / "log")
+        tables = Tables(node.config, copy.config, copy.room)
+        async with session(node.config) as link:
+            await ask(link, "DROP TABLE public.orders, public.typed")
+        found = [await tables.find(each, None) for each in ("orders", "typed")]
+        await tables.apply(await tables.plan("postgres", found, ()))
+        await copy.look_through()
+        assert {"check", "domain"} <= here.check()
+        assert "index" in there.check()
+
+
+@pytest.mark.slow
+async def test_undo_export_first_aid_and_scrub_run_markers_as_their_owner(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = await start_planted(machine)
+    config, case = node.config, Case(Database(node.config, "postgres"))
+    mistake = await case.mistake("SET ROLE app; DELETE FROM typed; SET ROLE NONE")
+    log = MarkerLog(node.log)
+    await case.undo(mistake)
+    await in_database(config, "postgres", FACTS)
+    dump = (str(config.bin_dir / "pg_dump"), entering(config, "postgres", as_ours=True))
+    await run(config, (*dump, "--file=/dev/null", "--no-sync"))
+    monkeypatch.setattr(freeze, "_OLD", 0)
+    monkeypatch.setattr(freeze, "_SCRIPT", freeze._SCRIPT.replace("oldness >= ", "oldness >= -"))
+    await freeze.freeze_oldest(config)
+    for name in ("hstore", "pg_buffercache"):
+        extension = database_sql.Extension(relocatable=True, trusted=name == "hstore")
+        await in_database(config, "postgres", database_sql.create_extension(name, extension))
+    assert "domain" in log.check()
+
+    await in_database(config, "postgres", "ALTER DATABASE template0 ALLOW_CONNECTIONS true")
+    await remove_from(config, "postgres")
+    await scrub.run_file(config, "postgres", "UPDATE orders SET n = 7; UPDATE ruled SET id = 1")
+    assert await scrub.erase_traces(config, "postgres") == []
+    assert {"trigger", "materialized", "statistics"} <= log.check()
+
+
+OLD_EXTENSIONS = """
+CREATE EXTENSION cube SCHEMA public VERSION '1.2';
+CREATE EXTENSION earthdistance SCHEMA public; CREATE EXTENSION citext SCHEMA public VERSION '1.4';
+CREATE EXTENSION pg_buffercache SCHEMA public VERSION '1.2'
+"""
+OWN_MEMBER = """
+CREATE EXTENSION ltree SCHEMA public VERSION '1.1'; ALTER EXTENSION ltree ADD FUNCTION public.fire;
+"""
+
+
+@pytest.mark.slow
+async def test_a_major_upgrade_runs_no_marker_as_the_superuser() -> None:
+    need("18")
+    async with Machine("15") as machine:
+        node = await machine.primary(parameters=ALONE)
+        await node.sql(OLD_EXTENSIONS)
+        await plant(node.config, "postgres", OBJECTS + OWN_MEMBER)
+        await major_steps.rehearse(node, 18, [])
+        await major_steps.of(node).prepare(18)
+        await node.stop()
+        await major_steps.of(node).upgrade()
+        log = MarkerLog(node.log)
+        await major_steps.start_closed(node, 18)
+        await major_steps.of(node).finish()
+        assert "index" in log.check()
+        (warning,) = (await major_steps.of(node).look()).warnings
+        assert '"ltree" UPDATE failed' in warning
+        assert "could run your function fire()" in warning
+        async with session(node.config) as link:
+            moved = "SELECT DISTINCT extnamespace::regnamespace::text FROM pg_extension ORDER BY 1"
+            assert await ask(link, moved) == [("pg_catalog",), ("public",)]
+        assert len(await catalogs.update_extensions(node.config)) == 1
+
+
+@pytest.mark.slow
+async def test_code_that_appears_after_the_plan_stops_pg_upgrade() -> None:
+    need("18")
+    async with Machine("15") as machine:
+        node = await start_planted(machine, "")
+        await major_steps.of(node).prepare(18)
+        async with session(node.config) as link:
+            await ask(link, f"SET ROLE app; {LOADED}".encode())
+        found = [each.name for each in await major_steps.of(node).obstacles(18)]
+        assert found == ["domain_check", "constant_call"]
+        await node.stop()
+        with pytest.raises(UpgradeFailed, match=r"could run code of postgres\.public\.small"):
+            await major_steps.of(node).upgrade()
+
+
+CALLS = {
+    "plain": ("slow(id)", False),
+    "nested": ("slow(abs(coalesce(id, 0)) + 1)", False),
+    "wrapper": ("wrap(id)", False),
+    "shielded": ("shield(id)", False),
+    "constant": ("id + slow(1)", True),
+    "decided": ("slow(CASE WHEN true THEN 1 ELSE id END)", True),
+    "nulled": ("slow(id + NULL)", True),
+    "ignored": ("slow(wrap(id))", True),
+    "inlined": ("hide(id)", True),
+    "atomic": ("atom(id)", True),
+    "defaulted": ("usual(id)", True),
+}
+FUNCTIONS = """
+GRANT CREATE ON SCHEMA public TO app; SET ROLE app; SET search_path = public;
+CREATE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+CREATE FUNCTION wrap(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 1';
+CREATE FUNCTION hide(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT public.slow(1)';
+CREATE FUNCTION atom(int) RETURNS int IMMUTABLE RETURN slow(1);
+CREATE FUNCTION shield(int) RETURNS int IMMUTABLE SET search_path = public RETURN slow(1);
+CREATE FUNCTION usual(int, int = slow(1)) RETURNS int IMMUTABLE LANGUAGE plpgsql
+  AS 'BEGIN RETURN 1; END';
+CREATE DOMAIN positive AS int CHECK (VALUE > 0); CREATE DOMAIN odd AS int CHECK (slow(VALUE) = 1);
+"""
+
+
+async def test_only_what_pg_upgrade_could_run_is_refused(machine: Machine) -> None:
+    node = await machine.primary()
+    columns = (f"{name} int GENERATED ALWAYS AS ({e}) STORED" for name, (e, _) in CALLS.items())
+    async with session(node.config) as link:
+        await ask(link, f"{FUNCTIONS} CREATE TABLE t (id int, {', '.join(columns)})".encode())
+    found = await survey.find_users_code(node.config)
+    refused = {each.rpartition(".")[2].strip('"') for each in found["constant_call"]}
+    assert refused == {name for name, (_, runs) in CALLS.items() if runs}
+    assert found["domain_check"] == ("postgres.public.odd",)
+
+
+@pytest.mark.slow
+async def test_the_application_holds_up_neither_the_stand_in_nor_its_password(
+    machine: Machine,
+) -> None:
+    node = await machine.primary()
+    async with await psycopg.AsyncConnection.connect(node.client(), autocommit=True) as app:
+        await app.execute(f"SELECT pg_advisory_lock(hashtextextended('{STAND_IN}', 0))".encode())
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            await app.execute("BEGIN; LOCK pg_config IN SHARE MODE")
+        ((owner,),) = await node.sql("SELECT 'app'::regrole::oid")
+
+        async def work() -> None:
+            async with log_in_for(node.config, "postgres", owner) as link:
+                await ask(link, "SELECT pg_sleep(0.02)")
+
+        await asyncio.gather(work(), work())
+        await app.execute("ROLLBACK; BEGIN; ALTER ROLE app PASSWORD 'mine'")
+        await in_database(node.config, "postgres", database_sql.set_password("app", "new"))
+        with pytest.raises(psycopg.OperationalError):
+            await app.execute("COMMIT")
+    await (await psycopg.AsyncConnection.connect(node.client(), password="new")).close()
