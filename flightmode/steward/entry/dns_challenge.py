@@ -17,6 +17,7 @@ from flightmode.steward.loop import Clocks
 
 WITHIN_S: Final = 300.0
 _PAUSE_S: Final = 2.0
+_PREFIX: Final = "_acme-challenge."
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +45,7 @@ class DnsChallenge:
                 )
         try:
             for domain in dict.fromkeys(map(strip_wildcard, self.domains)):
-                await self.provider.read(f"_acme-challenge.{domain}", "TXT")
+                await self.provider.read(f"{_PREFIX}{domain}", "TXT")
         except DnsError as failure:
             return f"the authority's TXT record can't be written: {failure.message}"
         return ""
@@ -68,8 +69,9 @@ class DnsChallenge:
     async def remove(self, records: Sequence[ChallengeRecord]) -> None:
         """Remove the records.  Raises DnsError."""
         for each in records:
-            # Nothing can be done in a zone that flightmode.toml no longer lists.
-            if zone_in(self.zones, each.name) is None:
+            # Nothing can be done in a zone that flightmode.toml no longer lists.  And the witness
+            # can write this list in etcd, but must not get at other records, such as SPF.
+            if zone_in(self.zones, each.name) is None or not each.name.startswith(_PREFIX):
                 continue
             before = await self.provider.read(each.name, "TXT")
             if each.value in before.values:

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.entry.renewal import HOUR_S, Issued, subject_of
 from flightmode.errors import DnsError, DnsRefused
-from flightmode.model.entry import DnsLedger, OpenOrder, RecordSet, Site, Subject
+from flightmode.model.entry import ChallengeRecord, DnsLedger, OpenOrder, RecordSet, Site, Subject
 from flightmode.steward.entry.certificate import KeepCertificate
 from flightmode.steward.entry.dns_challenge import DnsChallenge
 from flightmode.steward.loop import Clocks
@@ -74,6 +74,13 @@ async def test_both_values_are_published_first_and_only_they_are_removed(
     record = await bed.world.record()
     assert (record.domains, record.challenges) == (SUBJECT.domains, ())
     assert bed.zone.texts == {NAME: (FOREIGN,)}
+
+
+async def test_a_record_in_etcd_can_remove_only_a_challenge() -> None:
+    bed = Bed()
+    bed.zone.texts[ZONE] = ("v=spf1 -all",)
+    await bed.dns.remove((ChallengeRecord(ZONE, "v=spf1 -all"), ChallengeRecord(NAME, FOREIGN)))
+    assert {name for name, values in bed.zone.texts.items() if values} == {ZONE}
 
 
 async def test_nothing_is_validated_while_a_server_lacks_the_record() -> None:
