@@ -1,6 +1,6 @@
 """Keeps the application from link-local addresses, and off Flightmode's ports.  Pure.
 
-A provider serves a machine's secrets at a link-local address.  And whoever holds one of our ports
+A provider serves a machine's secrets at a link-local address.  And a process on one of our ports
 gets the passwords and requests that are meant for us.
 """
 

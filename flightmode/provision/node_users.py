@@ -17,7 +17,7 @@ from flightmode.config.proxy import SOCKET_DIR
 from flightmode.model import workers
 from flightmode.model.named_file import FileReader, NamedFile
 from flightmode.model.node_users import CLOSED, NODE_GROUP, POSTGRES_TLS, PROXY_USER, SHIELD
-from flightmode.pki.files import CLIENTS
+from flightmode.pki.files import APPS, CLIENTS
 from flightmode.pki.passwords import BOTH
 from flightmode.provision import takeover_relay
 from flightmode.provision.desired import (
@@ -78,7 +78,7 @@ def _may_have_own_user(config: Config, bundle: Bundle) -> bool:
     """A file or a directory that the operator keeps on the host may be open only to PostgreSQL."""
 
     def is_ours(file: NamedFile) -> bool:
-        shown = (f"{ETC}/tls/{name}" for name in ("node.crt", "node.key", *_PUBLIC_TLS))
+        shown = (f"{ETC}/tls/{name}" for name in ("node.crt", "node.key", APPS, *_PUBLIC_TLS))
         return is_always_copied(file) or locate_on_host(file) in shown
 
     named = [each for each in bundle.named if each.reader is FileReader.PROXY]
@@ -97,6 +97,7 @@ def _separate_proxy(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
     own, unit = Owned(0o600, f"{PROXY_USER}:{PROXY_USER}"), f"{UNITS}/{PROXY}"
     tls = _list_server_files(bundle)
     tls |= {name: text for name, text in bundle.parts.items() if name.startswith("client.")}
+    tls |= {APPS: text} if (text := bundle.files.get(f"tls/{APPS}")) else {}
     secrets = {
         path: bundle.files.get(path.removeprefix(f"{PROXY_HOME}/"))
         for path in _list_proxy_secrets(config)

@@ -13,6 +13,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from flightmode.api.server.auth import Access, Kind
 from flightmode.api.server.https import common_name
+from flightmode.daemon.proxy import check_here
 from flightmode.errors import BundleMissing
 from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
 from flightmode.operations.local.cluster_dir import place
@@ -28,6 +29,7 @@ from flightmode.provision.plan import TAKEOVER, Plan, plan
 from flightmode.provision.rollout.host_order import in_two, proxy_apart
 from flightmode.provision.takeover_relay import relay_takeover
 from flightmode.provision.units import PROXY_HOME
+from flightmode.proxy.settings import Places
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import NOW_S, RELEASE, done
 from tests.wait import until_blocking
@@ -109,8 +111,19 @@ def test_their_certificates_follow_the_node_s(toml: Path) -> None:
         describe_node(toml)
     (home / "away").rename(home / "ca/ca.key")
     assert list_contents(describe_node(toml), OF_POSTGRES)["node.crt"] != first["node.crt"]
-    for room in (OF_POSTGRES, f"{PROXY_HOME}/tls"):
-        assert set(list_contents(trusting(describe_node(toml)), room)) == {"ca.crt"}
+    host = trusting(describe_node(toml))
+    assert set(list_contents(host, OF_POSTGRES)) == {"ca.crt"}
+    assert set(list_contents(host, f"{PROXY_HOME}/tls")) == {"ca.crt", "apps.crt"}
+
+
+def test_the_proxy_can_start_with_its_own_files(toml: Path, tmp_path: Path) -> None:
+    for name, content in list_contents(describe_node(toml), PROXY_HOME).items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        write_private(tmp_path / name, content)
+    here = place(toml)
+    tls, stem = here.tls(tmp_path / "tls", "ams")
+    assert stem == "client"
+    assert check_here(here.config, Places(tls, stem, tmp_path / "secrets", tmp_path / "run"))
 
 
 def test_an_upgrade_closes_the_secrets_after_everything_else(toml: Path) -> None:
