@@ -8,7 +8,7 @@ from dataclasses import replace
 import psycopg
 import pytest
 
-from flightmode.errors import UpgradeFailed
+from flightmode.errors import PostgresCommandFailed, UpgradeFailed
 from flightmode.model.server import Role
 from flightmode.postgres.changes.today import read_catalogs
 from flightmode.postgres.datadir.create import remote
@@ -25,6 +25,7 @@ from flightmode.postgres.limits.database import Database as DatabaseLimits
 from flightmode.postgres.limits.session import ask, session
 from flightmode.postgres.major import catalogs, survey
 from flightmode.postgres.origins import Origins
+from flightmode.postgres.restore.amcheck import check_relations
 from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.restore.tables import Tables
 from flightmode.postgres.settings import MONITOR, REWIND, STAND_IN, Peer, PostgresConfig
@@ -149,6 +150,22 @@ async def test_undo_export_first_aid_and_scrub_run_markers_as_their_owner(
     await scrub.run_file(config, "postgres", "UPDATE orders SET n = 7; UPDATE ruled SET id = 1")
     assert await scrub.erase_traces(config, "postgres") == []
     assert {"trigger", "materialized", "statistics"} <= log.check()
+
+
+STALE = """
+GRANT CREATE ON SCHEMA public TO app; SET ROLE app; SET search_path = public;
+CREATE FUNCTION shift(int) RETURNS int IMMUTABLE RETURN $1;
+CREATE TABLE t AS SELECT generate_series(1, 99) AS id; CREATE INDEX stale ON t (shift(id));
+CREATE OR REPLACE FUNCTION shift(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
+  AS $$ BEGIN ASSERT session_user <> 'postgres'; RETURN -$1; END $$
+"""
+
+
+async def test_the_owners_login_finds_an_index_that_lacks_rows(machine: Machine) -> None:
+    node = await machine.primary(parameters=ALONE)
+    await node.sql(STALE)
+    with pytest.raises(PostgresCommandFailed, match=r"public\.stale: .* lacks matching index"):
+        await check_relations(node.config)
 
 
 OLD_EXTENSIONS = """
