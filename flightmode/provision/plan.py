@@ -11,7 +11,6 @@ from flightmode.config.derive import parameters_of
 from flightmode.model import cache, nginx
 from flightmode.model.app import STAGING
 from flightmode.model.app import USER as APP_USER
-from flightmode.model.entry_settings import DIRECTORY
 from flightmode.model.entry_settings import USER as ENTRY_USER
 from flightmode.provision import (
     cache_plan,
@@ -44,7 +43,6 @@ from flightmode.provision.desired import (
     Owned,
     Role,
     Wanted,
-    outdated,
 )
 from flightmode.provision.entry_units import CONTROLLER, DEBIAN_HAPROXY
 from flightmode.provision.facts import CLOCKS, CURRENT, Above, Facts
@@ -54,6 +52,7 @@ from flightmode.provision.named_files_plan import add_copies, list_missing
 from flightmode.provision.parameter_check import changes, judged, judging
 from flightmode.provision.postgres_check import uncertain_needs
 from flightmode.provision.postgres_packages import NO_DEFAULT_CLUSTER, install_step
+from flightmode.provision.removed_files import list_former_readers, list_removed_files
 from flightmode.provision.restart_commands import (
     restart_agent,
     take_over_or_restart_proxy,
@@ -111,7 +110,7 @@ def plan(
         *_kernel(wanted, facts),
         *_release(facts, release),
         *late,
-        *_unwanted(wanted, facts),
+        *_unwanted(wanted, facts, release),
         *_jobs_leave(wanted, facts),
         *staging_site_plan.plan_removal(wanted, facts),
         *cache_plan.removal(wanted, facts),
@@ -272,9 +271,9 @@ def _needs_release(step: Step, facts: Facts, release: str) -> bool:
     return facts.release not in ("", release) and any(each.path in paths for each in step.files)
 
 
-def _unwanted(wanted: Wanted, facts: Facts) -> list[Step]:
+def _unwanted(wanted: Wanted, facts: Facts, release: str) -> list[Step]:
     """Remove files only after the release is installed: an older `check` asks for them."""
-    there = [e for e in dict.fromkeys((*wanted.unwanted, *outdated(wanted))) if e in facts.held]
+    there = list_removed_files(wanted, facts, release)
     return [Step(f"remove {_listed(there)}", join(["rm", "-f", *there]))] if there else []
 
 
@@ -457,11 +456,9 @@ def _restarted(wanted: Wanted, facts: Facts, changed: set[str], release: str) ->
     if not facts.firewall:
         # The rules were flushed from outside, but the unit still shows as active.
         names.add(FIREWALL)
-    gone = {os.path.dirname(path) for path in outdated(wanted) if path in facts.held}
-    if facts.entry.lacks_rules or DIRECTORY in gone:
+    if facts.entry.lacks_rules:
         names.add(CONTROLLER)
-    if f"{ETC}/secrets" in gone:
-        names.add(STEWARD)
+    names |= list_former_readers(wanted, facts, release)
     names |= {
         name
         for name in (AGENT, STEWARD, PROXY, CONTROLLER)

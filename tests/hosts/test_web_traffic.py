@@ -99,7 +99,7 @@ def the_authority_takes_over(site: Shop, customers: Customers) -> str:
     assert "nothing to do" in site.me.does("provision").out
     # Without backups and people, the verdict is NO-GO.
     checked = site.types("flightmode preflight", exits=None)
-    assert checked.out.count(f"reached {site.knot.address} after") == len(NODES)
+    assert checked.out.count(f"reached {site.knot.address} after") == 2, "the database nodes"
     assert site.knot.lookup(DOMAIN, "MX")[0] == (f"10 mail.{site.knot.zone}.",)
     return undisturbed(customers, began_s, "from the own certificate to ACME")
 

@@ -11,9 +11,10 @@ from flightmode.daemon.check import passwords
 from flightmode.operations.local.cluster_dir import place
 from flightmode.pki import SECRETS, write_private
 from flightmode.provision.bundle import bundle_of
-from flightmode.provision.desired import ETC
+from flightmode.provision.desired import AGENT, ETC
 from flightmode.provision.facts import Held, script
 from flightmode.provision.parts import wanted
+from flightmode.provision.removed_files import list_former_readers, list_removed_files
 from tests.unit.commands import flightmode
 from tests.unit.provision.test_plan import RELEASE, done, planned, titles, want
 
@@ -110,6 +111,23 @@ def test_a_host_loses_what_an_older_release_gave_it(node: str, name: str) -> Non
     assert path in script(host)
     facts = replace(done(host), held={**done(host).held, path: Held(0o600, "x:x", "1")})
     assert planned(node, facts).steps[0].command == f"rm -f {path}"
+
+
+def test_a_witness_that_keeps_an_older_release_keeps_what_its_duties_need() -> None:
+    """`certs renew` installs no release.  The witness would hold the duty `dns` in vain."""
+    host = replace(want("wit"), unwanted=())
+    names = ("secrets/api-token", "secrets/dns", "secrets/floating", "floating-hook")
+    held = {f"{ETC}/{name}": Held(0o600, "x:x", "1") for name in names}
+    old = replace(done(host), held={**done(host).held, **held}, predates_access=True)
+    assert list_removed_files(host, old, old.release) == []
+    assert list_former_readers(host, old, old.release) == set()
+    assert set(list_removed_files(host, old, "newer")) == set(held)
+
+
+def test_the_api_forgets_a_token_that_was_removed() -> None:
+    host, path = want("ams"), f"{ETC}/secrets/api-token"
+    facts = replace(done(host), held={**done(host).held, path: Held(0o600, "x:x", "1")})
+    assert f"restart {AGENT}" in titles("ams", facts)
 
 
 def test_check_asks_a_witness_only_for_its_own_and_warns_of_others(toml: Path) -> None:
