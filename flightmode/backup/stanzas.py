@@ -42,17 +42,28 @@ def with_upgrades(ancestry: Ancestry, upgrades: Sequence[Upgraded]) -> Ancestry:
     return ancestry
 
 
-def ended_by_upgrade(ancestry: Ancestry) -> dict[str, Upgraded]:
-    """Return the stanzas that this very cluster wrote before its upgrades, the newest first.
+def list_ended(ancestry: Ancestry) -> dict[str, Birth]:
+    """Return this very cluster's earlier stanzas, the newest first, with the birth that ended each.
 
     The search ends where the cluster was made from backups: earlier stanzas are another's.
     """
     found = {}
     for parent, birth in reversed(list(pairwise(ancestry))):
-        if birth.upgrade is None:
+        if birth.upgrade is None and birth.sealed_passphrase is None:
             break
-        found[parent.stanza] = birth.upgrade
+        found[parent.stanza] = birth
     return found
+
+
+def ended_by_upgrade(ancestry: Ancestry) -> dict[str, Upgraded]:
+    """Return those of `list_ended` that a major upgrade has ended."""
+    return {name: x.upgrade for name, x in list_ended(ancestry).items() if x.upgrade is not None}
+
+
+def find_renewed(clusters: Collection[StoredCluster]) -> dict[str, StoredCluster]:
+    """Return the clusters that began with a new passphrase, by the stanza that each continues."""
+    renewed = (each for each in clusters if each.birth.sealed_passphrase is not None)
+    return {each.ancestry[-2].stanza: each for each in renewed}
 
 
 def birth_in(name: str, stanza: str) -> Birth | None:
@@ -90,6 +101,9 @@ def clear_choice(
         text = f"the storage has no backup of this cluster{when}: check its name and [backup] path"
         raise MomentUnreachable(text, hint="flightmode check")
     ended = {stanza for each in fitting for stanza in ended_by_upgrade(each.ancestry)}
+    # A node that still has the old passphrase may have become the leader, and stored more.
+    last_s = {name: _last_write(each) for name, each in find_renewed(fitting).items()}
+    ended |= {x.birth.stanza for x in fitting if _last_write(x) <= last_s.get(x.birth.stanza, -1)}
     *others, latest = sorted((x for x in fitting if x.birth.stanza not in ended), key=_last_write)
     # An idle cluster stores nothing but its planned backups.
     quiet_s = max(_QUIET_S, 2 * backup_every_s)
@@ -129,6 +143,8 @@ def described(cluster: StoredCluster, zone: tzinfo) -> str:
     if birth.upgrade is not None:
         parent = cluster.ancestry[-2].stanza
         lines.append(f"by the upgrade of {parent} to PostgreSQL {birth.upgrade.new_major}")
+    if birth.sealed_passphrase is not None:
+        lines.append(f"when {cluster.ancestry[-2].stanza} got a new passphrase")
     lines.append("it has no backup" if last_s is None else f"last write {told(last_s, zone)}")
     return "\n    ".join([f"  {birth.stanza}", *lines])
 

@@ -4,7 +4,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from flightmode.backup.due import Plan
-from flightmode.backup.stanzas import ended_by_upgrade
+from flightmode.backup.stanzas import list_ended
 from flightmode.config import locations_of
 from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.model.archive import ARCHIVE_DUTY, BACKUP_DUTY, REHEARSAL_DUTY
@@ -46,7 +46,8 @@ def backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]
             Duty(retain_wal.NAME, Where.EVERYWHERE, 60.0, release.work),
             Duty(old_version.NAME, Where.EVERYWHERE, 60.0, partial(old_version.discard, old_wal)),
         )
-    archive = PgBackRest(archive_config(config, node))
+    storage = archive_config(config, node)
+    archive = PgBackRest(storage)
     section, room = config.backup, locations_of(config, node).restored_dir
     plan = Plan(section.full_every_days * 86400, section.every_hours * 3600, section.keep_full)
     reader = SegmentReader(own, room.with_name(f"{room.name}.wal"))
@@ -69,10 +70,10 @@ def backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]
     every_s = config.backup.rehearse_every_days * 86400
     scratch = Scratch(own, room.with_name(f"{room.name}.rehearsal"))
     highest = partial(highest_timeline.publish, config.cluster.name, store)
-    ancestry = partial(ancestry_file.read, own.data_dir, config.cluster.name)
+    ancestry = partial(ancestry_file.read_own, storage)
 
     def list_old_versions() -> list[PgBackRest]:
-        return [archive.reading(each, scratch.data_dir) for each in ended_by_upgrade(ancestry())]
+        return [archive.reading(each, scratch.data_dir) for each in list_ended(ancestry())]
 
     rehearse = rehearsal.Rehearse(archive, scratch, every_s, list_old_versions)
     old = old_version.OldVersion(old_wal, archive, archive.ended, ancestry, plan)

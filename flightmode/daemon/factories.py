@@ -24,8 +24,9 @@ from flightmode.postgres.settings import Peer, PostgresConfig
 from flightmode.postgres.system.bin_dir import bin_dir_of, find_bin_dir
 from flightmode.postgres.system.os_user import system_user
 from flightmode.process.guarded_path import GuardedPath
+from flightmode.repository.ancestry_file import read_renewed
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.repository.settings import ArchiveConfig, needed_secrets
+from flightmode.repository.settings import PASSPHRASE, ArchiveConfig, needed_secrets
 from flightmode.store.etcd import EtcdStore
 
 if TYPE_CHECKING:
@@ -149,10 +150,11 @@ def archive_config(config: "Config", node: str) -> ArchiveConfig:
     if kind is None:
         raise NoBackups("flightmode.toml does not say where backups are kept: [backup] kind")
     places, server = locations_of(config, node), postgres_config(config, node)
+    secrets = {name: read_secret(places.secrets_dir, name) for name in needed_secrets(kind)}
     return ArchiveConfig(
         stanza=config.cluster.name,
         place=config.backup,
-        secrets={name: read_secret(places.secrets_dir, name) for name in needed_secrets(kind)},
+        secrets=secrets,
         secrets_dir=places.secrets_dir,
         home=places.backup_dir,
         data_dir=server.data_dir,
@@ -161,6 +163,7 @@ def archive_config(config: "Config", node: str) -> ArchiveConfig:
         uid=server.uid,
         gid=server.gid,
         pg_major=server.pg_major,
+        renewed=read_renewed(places.secrets_dir, secrets[PASSPHRASE]),
     )
 
 

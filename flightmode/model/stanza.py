@@ -34,6 +34,10 @@ class Birth:
     """The moment that the operator asked for.  None: the newest."""
     upgrade: Upgraded | None = None
     """Set if it is its parent after a major upgrade."""
+    sealed_passphrase: str | None = None
+    """Set if it is its parent with a new passphrase: the old one, encrypted with the new one."""
+    is_pending: bool = False
+    """The stanza is being filled for a new passphrase, and the cluster still uses the parent's."""
 
 
 Ancestry = tuple[Birth, ...]

@@ -40,7 +40,7 @@ from flightmode.provision.logins import files_of_logins
 from flightmode.provision.named_files import read_named_files
 from flightmode.provision.node_secrets import OF_THE_ENTRY
 from flightmode.provision.staging_password import describe_staging_site
-from flightmode.repository.settings import PASSPHRASE, all_secrets
+from flightmode.repository.settings import PASSPHRASE, RENEWALS, all_secrets
 from flightmode.repository.status_bucket import key_in
 
 APP_SECRET = "app"
@@ -125,7 +125,8 @@ def _of_backups(config: Config, secrets: Path) -> dict[str, bytes]:
         return {}
     make_secrets(secrets, (PASSPHRASE,))
     found = {}
-    for name in all_secrets(config.backup.kind):
+    renewals = (RENEWALS,) if (secrets / RENEWALS).exists() else ()
+    for name in (*renewals, *all_secrets(config.backup.kind)):
         if not (secrets / name).exists():
             text = f"{secrets / name} is missing: the key for the backup storage"
             raise BundleMissing(text, hint=f"sensible-editor {secrets / name}")

@@ -12,7 +12,11 @@ from flightmode.config.storage import Kind
 from flightmode.pki import keys_of
 from flightmode.provision.desired import AGENT, AGENT_S, AUTHORITY, OWN_USER, Role, Wanted
 from flightmode.provision.facts import Facts
-from flightmode.repository.settings import PASSPHRASE, PROGRAM
+from flightmode.repository import ancestry_file
+from flightmode.repository.passphrases import find_older_passphrases
+from flightmode.repository.settings import PASSPHRASE, PROGRAM, RENEWALS
+
+_ENDS = ("", "\n")
 
 
 def impossible(config: Config, wanted: Wanted, facts: Facts) -> Iterator[str]:
@@ -93,10 +97,15 @@ def _refuse_other_passphrase(wanted: Wanted, facts: Facts) -> Iterator[str]:
     """Keep the only passphrase that opens the backups.
 
     A copy of the cluster's directory that lacks it makes a new one, and would install that.
+    A renewed passphrase may replace those that it leads to.
     """
+    renewals = (e.content for e in wanted.files if e.path.endswith(f"/secrets/{RENEWALS}"))
+    births = ancestry_file.load(next(renewals, b"").decode(errors="replace")) or ()
     for file in (each for each in wanted.files if each.path.endswith(f"/secrets/{PASSPHRASE}")):
         held = facts.held.get(file.path)
-        same = (hashlib.sha256(each).hexdigest() for each in (file.content, file.content.strip()))
+        ours = file.content.decode().strip()
+        known = (ours, *find_older_passphrases(births, ours))
+        same = (hashlib.sha256(f"{x}{end}".encode()).hexdigest() for x in known for end in _ENDS)
         if held is not None and held.digest not in same:
             yield (
                 f"has another passphrase for the backups than secrets/{PASSPHRASE} here, and only "

@@ -14,6 +14,8 @@ from cattrs import BaseValidationError, Converter
 from flightmode.backup.stanzas import with_upgrades
 from flightmode.errors import ArchiveError, typed
 from flightmode.model.stanza import UPGRADES, Ancestry, Birth, Upgraded
+from flightmode.repository.passphrases import cut_at_passphrase
+from flightmode.repository.settings import RENEWALS, ArchiveConfig
 
 NAME: Final = "flightmode.ancestry"
 _CONVERTER: Final = Converter()
@@ -37,6 +39,30 @@ def read(data_dir: Path, cluster: str) -> Ancestry:
     A copy that was adopted under another name still has the file, but not that stanza.
     """
     return with_upgrades(_born(data_dir, cluster), upgrades(data_dir))
+
+
+def read_own(config: ArchiveConfig) -> Ancestry:
+    """Like `read`, with the stanzas that new passphrases have begun.  Raises ArchiveError.
+
+    Those are not in the data directory, because a restore in place would bring an older one back.
+    """
+    born, renewed = _born(config.data_dir, config.stanza), config.renewed
+    continues = [x.stanza for x in born] == [x.stanza for x in renewed[: len(born)]]
+    return with_upgrades(renewed if continues else born, upgrades(config.data_dir))
+
+
+def read_renewed(secrets_dir: Path, passphrase: str) -> Ancestry:
+    """Return `ArchiveConfig.renewed`.  Raises ArchiveError."""
+    path = secrets_dir / RENEWALS
+    try:
+        found = load(path.read_text(errors="replace"))
+    except FileNotFoundError:
+        return ()
+    except OSError as failure:
+        raise ArchiveError(f"can't read {path}: {failure.strerror}") from None
+    if found is None:
+        raise _damaged(path)
+    return cut_at_passphrase(found, passphrase)
 
 
 def upgrades(data_dir: Path) -> tuple[Upgraded, ...]:

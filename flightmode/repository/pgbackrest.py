@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from flightmode.config.storage import Kind
-from flightmode.errors import ArchiveError, ArchiveRefused
+from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
 from flightmode.model.archive import (
     Backup,
     BackupKind,
@@ -28,8 +28,9 @@ from flightmode.model.stanza import Ancestry
 from flightmode.model.timeline import file_name
 from flightmode.repository import ancestry_file, commands, lineage_file
 from flightmode.repository.bucket_trial import BucketTrial
+from flightmode.repository.passphrases import find_older_passphrases
 from flightmode.repository.program import error_of, run
-from flightmode.repository.settings import ArchiveConfig
+from flightmode.repository.settings import PASSPHRASE, ArchiveConfig, with_passphrase
 from flightmode.repository.upload import upload
 
 _ANSWER_S: Final = 60.0
@@ -71,14 +72,14 @@ class PgBackRest:
         return other
 
     def ended(self, stanza: str) -> "EndedStanza":
-        """Return a client for a stanza that this cluster wrote before a major upgrade."""
+        """Return a client for a stanza that this cluster wrote before its present one."""
         other = EndedStanza(self._given, self._answer_s)
         other._read_only = replace(self._given, stanza=stanza)
         return other
 
     def _ancestry(self) -> Ancestry:
         """Read it for each command: a steward starts before the data directory exists."""
-        return ancestry_file.read(self._given.data_dir, self._given.stanza)
+        return ancestry_file.read_own(self._given)
 
     @property
     def _config(self) -> ArchiveConfig:
@@ -176,6 +177,34 @@ class PgBackRest:
         self.prepared, self._checked = True, config.stanza
 
     async def contents(self) -> Contents:
+        """A client of another stanza finds its passphrase here, for all later commands."""
+        try:
+            return await self._read_contents()
+        except ArchiveError as failure:
+            may_be_older = self._read_only and not isinstance(failure, ArchiveUnreachable)
+            if not may_be_older or (found := await self._try_older_passphrases()) is None:
+                raise
+        return found
+
+    async def _try_older_passphrases(self) -> Contents | None:
+        """Try those that are sealed in the storage, and keep the one that works."""
+        given, before, births = self._given, self._config, [*self._given.renewed]
+        for stanza in await self.stanzas():
+            births += await self.reading(stanza, before.data_dir).recorded_ancestry() or ()
+        for older in find_older_passphrases(births, given.secrets[PASSPHRASE]):
+            config = with_passphrase(before, older)
+            other = PgBackRest(config, self._answer_s).reading(before.stanza, before.data_dir)
+            try:
+                found = await other._read_contents()
+            except ArchiveUnreachable:
+                raise
+            except ArchiveError:
+                continue
+            self._read_only = config
+            return found
+        return None
+
+    async def _read_contents(self) -> Contents:
         # Not strict: pgBackRest quotes unreadable files, including their control characters.
         told = json.loads(await self._ask(commands.info(self._config)), strict=False)
         ancestry = () if self._read_only else self._ancestry()

@@ -5,11 +5,12 @@ Source: pgBackRest's configuration reference.  Only options of Debian 12's versi
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from flightmode.config.storage import Kind
+from flightmode.model.stanza import Ancestry
 
 if TYPE_CHECKING:
     from flightmode.config.backup import Backup
@@ -20,6 +21,8 @@ KEY_ID: Final = "backup-key-id"
 KEY: Final = "backup-key"
 PASSPHRASE: Final = "backup-passphrase"
 SSH_KEY: Final = "backup-ssh-key"
+RENEWALS: Final = "backup-ancestry"
+"""The file with the cluster's ancestry at the last renewal of the passphrase."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +43,13 @@ class ArchiveConfig:
     uid: int
     gid: int
     pg_major: int = 15
+    renewed: Ancestry = ()
+    """The ancestry up to the stanza that began with the present passphrase, if that was renewed."""
+
+
+def with_passphrase(config: ArchiveConfig, passphrase: str) -> ArchiveConfig:
+    """Return the settings with another passphrase."""
+    return replace(config, secrets={**config.secrets, PASSPHRASE: passphrase})
 
 
 def needed_secrets(kind: Kind) -> tuple[str, ...]:

@@ -26,7 +26,7 @@ class Stanzas:
 
     def own(self) -> Ancestry:
         """Return the ancestry of this node's data."""
-        return ancestry_file.read(self.data_dir, self.name)
+        return ancestry_file.read_own(self._config)
 
     def reader(self, stanza: str) -> Archive:
         """Open a stanza for a restore.  Nothing can be written through it."""
@@ -48,14 +48,16 @@ class Stanzas:
     async def clusters(self) -> list[StoredCluster]:
         """Look at every stanza.  One that can't be read is an error: it may be the right one."""
         births = await self.births()
-        return [await self._cluster(each, exact=len(births) > 1) for each in births]
+        ancestries = [await self.ancestry(each) for each in births]
+        begun = (each for each in ancestries if not each[-1].is_pending)
+        return [await self._cluster(each, exact=len(births) > 1) for each in begun]
 
-    async def _cluster(self, birth: Birth, *, exact: bool) -> StoredCluster:
+    async def _cluster(self, ancestry: Ancestry, *, exact: bool) -> StoredCluster:
         """Without `exact`, the last write is the last backup: listing all WAL takes long."""
-        archive = self._reader(birth.stanza)
+        archive = self._reader(ancestry[-1].stanza)
         contents = await archive.contents()
         writes = [each.ended_wall_s for each in contents.complete]
         if writes and exact:
             writes += [each.wall_s for each in (await archive.segments()).values()]
         last_s = max(writes, default=None)
-        return StoredCluster(await self.ancestry(birth), last_s, contents.system_identifier)
+        return StoredCluster(ancestry, last_s, contents.system_identifier)

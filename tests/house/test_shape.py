@@ -17,6 +17,7 @@ from flightmode.cli.verbs import VERBS
 ROOT = Path(__file__).parents[2]
 ENTRY_POINTS = (
     "flightmode.daemon.import_worker",
+    "flightmode.daemon.passphrase_worker",
     "flightmode.acme.client",
     "flightmode.cli.main",
     "flightmode.cli.steward",

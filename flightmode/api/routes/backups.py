@@ -82,6 +82,9 @@ class BirthStatus(Answer):
         default=None,
         description="If a major upgrade made it from the previous one: the old version.",
     )
+    has_new_passphrase: bool = Field(
+        default=False, description="Whether it is the previous one, with a new passphrase."
+    )
 
 
 class DutyStatus(Answer):
@@ -199,6 +202,7 @@ async def backups_of(store: Store, cluster: str, wall_s: float) -> Backups:
                 stanza=each.stanza,
                 wall_s=each.wall_s or None,
                 upgraded_from=None if each.upgrade is None else each.upgrade.old_major,
+                has_new_passphrase=each.sealed_passphrase is not None,
             )
             for each in (() if kept is None else kept.ancestry)
         ),

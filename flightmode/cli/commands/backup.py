@@ -138,6 +138,13 @@ def _ancestors(ancestry: list[dict[str, Any]]) -> list[str]:
         return []
     *earlier, own = ancestry
     names = ", ".join(each["stanza"] for each in earlier)
+    if own.get("has_new_passphrase"):
+        return [
+            f"the backups got a new passphrase at {when(own['wall_s'])}, and are stored as "
+            f"{own['stanza']}",
+            f"`flightmode restore --at` reads earlier moments from the backups of {names}, until "
+            "those expire",
+        ]
     if (old := own.get("upgraded_from")) is not None:
         return [
             f"this cluster was upgraded from PostgreSQL {old} at {when(own['wall_s'])}, and stores "

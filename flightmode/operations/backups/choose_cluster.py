@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from flightmode.backup.stanzas import (
     clear_choice,
     ended_by_upgrade,
+    find_renewed,
+    list_ended,
     lost_children,
     stanza_at,
     unclear,
@@ -54,9 +56,14 @@ class Choosing:
                 f"`flightmode provision --from-backup {options}`"
             )
             raise BeforeUpgrade(text, hint=f"flightmode restore --at {written(wall_s)}")
+        why = (
+            "--in-place can't go back before the backups got a new passphrase"
+            if stanza in list_ended(own)
+            else "--in-place can only go back within this cluster's own backups, and that moment "
+            "is in those of another"
+        )
         text = (
-            "--in-place can only go back within this cluster's own backups, and that moment is in "
-            "those of another. Restore it beside the cluster, or make a new cluster on bare "
+            f"{why}. Restore it beside the cluster, or make a new cluster on bare "
             f"machines: `flightmode provision --from-backup {options}`"
         )
         raise RequestWrong(text, hint=f"flightmode restore {options}")
@@ -76,7 +83,8 @@ class Choosing:
     async def for_known_cluster(self, system_identifier: str, wall_s: float | None) -> str:
         """Return the stanza of the cluster that etcd still knows.  Raises RequestWrong."""
         clusters = await self.stanzas.clusters()
-        for each in clusters:
+        # A stanza from before a new passphrase has the same identifier, and lacks the later data.
+        for each in (x for x in clusters if x.birth.stanza not in find_renewed(clusters)):
             if each.system_identifier == system_identifier and self._holds(each, wall_s):
                 return each.birth.stanza
         text = (

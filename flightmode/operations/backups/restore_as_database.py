@@ -15,7 +15,7 @@ from flightmode.backup.stanzas import born_from
 from flightmode.backup.times import told
 from flightmode.errors import BeforeUpgrade, DataInTheWay, StoreError, typed
 from flightmode.model.cluster import ClusterState
-from flightmode.model.stanza import Ancestry
+from flightmode.model.stanza import Ancestry, Birth
 from flightmode.operations.backups.choose_cluster import Choosing
 from flightmode.operations.backups.parse_time import my_zone
 from flightmode.operations.backups.restore import Restoring
@@ -92,6 +92,10 @@ async def as_database(
             await scratch.become_database()
             return NewDatabase(source, source, restored.wall_s, leader=known.leader)
         parent = ancestry_file.read(scratch.data_dir, stanzas.name)
+        recorded = await stanzas.ancestry(Birth(source))
+        if any(each.sealed_passphrase for each in recorded):
+            # The data knows nothing of the stanzas that new passphrases have begun.
+            parent = recorded
         ancestry = born_from(parent, time.time(), restored.wall_s, wall_s)
         await scratch.become_database(partial(_make_new, ancestry))
         return NewDatabase(source, ancestry[-1].stanza, restored.wall_s, lost)

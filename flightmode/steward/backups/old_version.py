@@ -17,7 +17,7 @@ from flightmode.backup.due import Plan
 from flightmode.backup.lineage import advanced, with_live
 from flightmode.backup.read_back import list_unreadable, mark_unreadable
 from flightmode.backup.retention import replaces_old_version
-from flightmode.backup.stanzas import ended_by_upgrade
+from flightmode.backup.stanzas import ended_by_upgrade, list_ended
 from flightmode.errors import StoredDiffers
 from flightmode.model.archive import (
     ARCHIVE_DUTY,
@@ -26,7 +26,7 @@ from flightmode.model.archive import (
     RehearsalReport,
     WalReport,
 )
-from flightmode.model.stanza import Ancestry, Upgraded
+from flightmode.model.stanza import Ancestry, Birth, Upgraded
 from flightmode.postgres.major.old_wal import OldWal, end_of
 from flightmode.repository.catalog import read_catalog
 from flightmode.repository.port import Archive
@@ -52,7 +52,7 @@ async def discard(wal: OldWal, _: DutyContext) -> None:
 
 
 class OldVersion:
-    """Idle except after a major upgrade.  Its methods raise ArchiveError and OSError."""
+    """Idle except after a major upgrade or a new passphrase.  Raises ArchiveError and OSError."""
 
     def __init__(
         self,
@@ -77,8 +77,8 @@ class OldVersion:
             await self.complete()
         if context.leads and not 0 <= context.wall_s - self._looked_s < _EXPIRY_EVERY_S:
             self._looked_s = context.wall_s
-            for stanza, upgrade in ended_by_upgrade(self._ancestry()).items():
-                await self._expire(context, stanza, upgrade)
+            for stanza, successor in list_ended(self._ancestry()).items():
+                await self._expire(context, stanza, successor)
 
     async def complete(self) -> None:
         """Store the old version's last WAL, record where it ends, and delete it here."""
@@ -118,8 +118,9 @@ class OldVersion:
                 _log.error("WAL from before the upgrade can't be stored", why=failure.message)
         await old.record(with_live(lineage, live))
 
-    async def _expire(self, context: DutyContext, stanza: str, upgrade: Upgraded) -> None:
-        age_s = context.wall_s - upgrade.wall_s
+    async def _expire(self, context: DutyContext, stanza: str, successor: Birth) -> None:
+        """Delete a stanza that a major upgrade or a new passphrase has ended, once it is old."""
+        age_s = context.wall_s - (successor.upgrade or successor).wall_s
         stored = await context.reports.report(WalReport, ARCHIVE_DUTY)
         if stored is None or stored.lineage is None:
             return
@@ -131,7 +132,7 @@ class OldVersion:
             return
         old = self._ended(stanza)
         lineage = await old.lineage()
-        if lineage is None or not lineage.live.closed:
+        if lineage is None or not (lineage.live.closed or successor.sealed_passphrase):
             # It is deleted already, or nothing shows that no cluster writes to it.
             return
         # What expires is gone for good, so look at the new version's WAL again.

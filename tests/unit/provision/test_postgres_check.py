@@ -9,6 +9,7 @@ from flightmode.config import Config, parse
 from flightmode.config.storage import Kind
 from flightmode.errors import HostUnfit
 from flightmode.machine.updates import security_updates
+from flightmode.model.stanza import Birth
 from flightmode.provision import apply
 from flightmode.provision.clock_check import Ahead, Clock
 from flightmode.provision.database_sql import INSTALLED
@@ -21,6 +22,8 @@ from flightmode.provision.postgres_packages import Needs, needs_of, trial_comman
 from flightmode.provision.release.wheels import Release
 from flightmode.provision.step import Plan
 from flightmode.remote.port import Ran
+from flightmode.repository import ancestry_file
+from flightmode.repository.passphrases import seal_passphrase
 from tests.unit.provision.test_plan import BARE, BUNDLE, RELEASE, TEXT, done, planned, want
 
 BACKUP = '[backup]\nkind = "s3"\nbucket = "backups"\nendpoint = "s3.example"\n'
@@ -171,6 +174,19 @@ def test_the_passphrase_of_the_backups_is_never_replaced() -> None:
     assert "has another passphrase for the backups" in problem
     assert not list(impossible(new, want_passphrase(b"old\n"), facts))
     assert not list(impossible(new, want_passphrase(b"new\n"), done(want("ams"))))
+
+
+def test_a_renewed_passphrase_replaces_only_the_one_that_it_leads_to() -> None:
+    birth = Birth("main--2", 1.0, sealed_passphrase=seal_passphrase("old", "new"))
+    ancestry = {"secrets/backup-ancestry": ancestry_file.dump((Birth("main"), birth)).encode()}
+    backed_up, path = config(more=BACKUP), "secrets/backup-passphrase"
+    old, new, other = (
+        wanted(backed_up, "ams", Bundle({**BUNDLE.files, **ancestry, path: words}))
+        for words in (b"old\n", b"new\n", b"other\n")
+    )
+    assert not list(impossible(backed_up, new, done(old)))
+    assert list(impossible(backed_up, new, done(other)))
+    assert list(impossible(backed_up, old, done(new)))
 
 
 def test_only_a_newer_major_version_brings_sftp_to_debian_12() -> None:

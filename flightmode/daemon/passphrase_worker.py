@@ -1,0 +1,49 @@
+"""`python -m flightmode.daemon.passphrase_worker TOML NODE`: a node's part of a new passphrase.
+
+`flightmode secrets renew` starts it over SSH.  It reads one request as JSON, and prints one answer.
+"""
+
+import asyncio
+import json
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+from flightmode.daemon.factories import archive_config, postgres_config
+from flightmode.daemon.libpq_variables import drop_libpq_variables
+from flightmode.errors import FlightmodeError
+from flightmode.operations.backups.new_passphrase import NewPassphrase
+from flightmode.operations.local.cluster_dir import place
+from flightmode.postgres.wal.retention import Archiving
+from flightmode.repository import ancestry_file
+from flightmode.signals import reset_signals
+
+
+async def answer_request(renewal: NewPassphrase, request: dict[str, Any]) -> str:
+    """Take one step.  Any other request only shows that this release knows the steps."""
+    if request["step"] == "prepare":
+        ancestry = await renewal.prepare(request["passphrase"], request["began_wall_s"])
+        return ancestry_file.dump(ancestry)
+    if request["step"] == "finish":
+        await renewal.finish(request["stanza"])
+    return ""
+
+
+def main(path: str, node: str) -> None:
+    """Carry out one request."""
+    drop_libpq_variables()
+    request = json.load(sys.stdin)
+    try:
+        config = place(Path(path)).config
+        os.chdir("/")
+        server = Archiving(postgres_config(config, node))
+        renewal = NewPassphrase(archive_config(config, node), server, request["wait_s"])
+        sys.stdout.write(asyncio.run(answer_request(renewal, request)))
+    except FlightmodeError as error:
+        sys.exit(error.message.replace("\n", " "))
+
+
+if __name__ == "__main__":
+    reset_signals()
+    main(*sys.argv[1:])

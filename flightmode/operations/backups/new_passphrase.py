@@ -1,0 +1,153 @@
+"""Moves the backups to a stanza with a new passphrase.  It runs on the primary's machine.
+
+The new stanza gets a full backup and its WAL while the steward still writes to the old one.  Only
+then do the nodes change over.  So at every moment, one of the two restores the present.
+"""
+
+import asyncio
+import time
+from dataclasses import dataclass, replace
+from typing import Final
+
+from flightmode.backup.gaps import causes_of
+from flightmode.backup.restorable import on_timeline, usable_from
+from flightmode.backup.stanzas import born_from
+from flightmode.errors import ArchiveError, ArchiveUnreachable, RequestWrong
+from flightmode.model.archive import Backup, BackupKind, Cause, StoredFile, expected
+from flightmode.model.stanza import Ancestry
+from flightmode.postgres.wal.retention import Archiving, Written
+from flightmode.repository import ancestry_file
+from flightmode.repository.passphrases import open_seal, seal_passphrase
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.settings import PASSPHRASE, ArchiveConfig, with_passphrase
+
+_POLL_S: Final = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class NewPassphrase:
+    """Both steps may be repeated.  They raise RequestWrong, ArchiveError and PostgresError."""
+
+    config: ArchiveConfig
+    """What this node's files say now."""
+    server: Archiving
+    stored_s: float
+    """How long it waits until the steward has stored a segment."""
+
+    async def prepare(self, passphrase: str, began_wall_s: float) -> Ancestry:
+        """Fill the new stanza, and return the ancestry with which the nodes change over to it."""
+        own, present = ancestry_file.read_own(self.config), self.config.secrets[PASSPHRASE]
+        if passphrase == present:
+            raise RequestWrong("this node has the new passphrase, but the directory has not")
+        birth = replace(
+            born_from(own, began_wall_s, 0.0, None)[-1],
+            restored_wall_s=None,
+            sealed_passphrase=seal_passphrase(present, passphrase),
+        )
+        pending = (*own, replace(birth, is_pending=True))
+        new = PgBackRest(replace(with_passphrase(self.config, passphrase), renewed=pending))
+        old = PgBackRest(self.config)
+        await self._written()
+        await new.prepare()
+        backup = await self._find_backup(old, new) or await self._take_backup(new)
+        await asyncio.sleep(max(usable_from(backup) - time.time(), 0.0))
+        # The old stanza serves the moments before this one.  The commit that follows proves them.
+        wall_s = max(time.time(), birth.wall_s)
+        await self._complete_wal(old, new, backup)
+        return (*own, replace(birth, wall_s=wall_s))
+
+    async def finish(self, stanza: str) -> None:
+        """Copy the last WAL, and check that the steward and only the new passphrase use it."""
+        own, new = ancestry_file.read_own(self.config), PgBackRest(self.config)
+        before = open_seal(own[-1], self.config.secrets[PASSPHRASE])
+        if own[-1].stanza != stanza or before is None:
+            raise ArchiveError(f"this node stores its backups as {own[-1].stanza}, not as {stanza}")
+        old = new.reading(own[-2].stanza, self.config.data_dir)
+        if not (await old.contents()).complete:
+            raise ArchiveError(f"the older backups, in {own[-2].stanza}, are missing")
+        if (backup := await self._find_backup(old, new)) is None:
+            raise ArchiveError(f"{stanza} has no usable backup yet", hint="flightmode backup now")
+        last = await self._complete_wal(old, new, backup)
+        if last in await _list_stored(old, [last]):
+            raise ArchiveError("the steward still stores WAL with the old passphrase")
+        try:
+            await PgBackRest(with_passphrase(self.config, before)).contents()
+        except ArchiveUnreachable:
+            raise
+        except ArchiveError:
+            return
+        raise ArchiveError(f"the old passphrase opens {stanza}")
+
+    async def _find_backup(self, old: PgBackRest, new: PgBackRest) -> Backup | None:
+        """Return the oldest backup of `new` after which the two stanzas lack no WAL."""
+        written = await self._written()
+        for backup in on_timeline(written.history, (await new.contents()).complete):
+            names = _list_segments(written, backup)
+            stored = await _list_stored(old, names) | await _list_stored(new, names)
+            # The newest segments may still be on their way.
+            has = [each in stored for each in names]
+            if not backup.damaged and any(has) and has == sorted(has, reverse=True):
+                return backup
+        return None
+
+    async def _take_backup(self, new: PgBackRest) -> Backup:
+        await self.server.checkpoint()
+        await new.back_up(BackupKind.FULL)
+        backup = (await new.contents()).complete[-1]
+        if backup.damaged:
+            raise ArchiveError("the new backup has damaged pages", hint="flightmode status")
+        return backup
+
+    async def _complete_wal(self, old: PgBackRest, new: PgBackRest, backup: Backup) -> str:
+        """Finish a segment, wait until `new` has all WAL from `backup` to it, and return it."""
+        last = await self.server.finish_segment()
+        written, until_s = await self._written(), time.monotonic() + self.stored_s
+        if not on_timeline(written.history, (backup,)):
+            raise ArchiveError("the primary has left the history of the new backup")
+        lineage, size = await old.lineage(), written.segment_bytes
+        causes = {} if lineage is None else causes_of(lineage.live.gaps, size)
+        if any(x is Cause.FOREIGN and at >= backup.start // size for at, x in causes.items()):
+            raise ArchiveError("the storage has WAL of another cluster", hint="flightmode status")
+        names = _list_segments(written, backup)
+        while True:
+            stored = await _list_stored(new, names)
+            if not (names := [each for each in names if each not in stored]):
+                return last
+            offered = await _list_stored(old, names)
+            for name in (each for each in names if each in offered):
+                await self._copy(old, new, name, offered[name])
+                until_s = time.monotonic() + self.stored_s
+            if time.monotonic() > until_s:
+                text = f"the segment {names[0]} was not stored within {self.stored_s:g} s"
+                raise ArchiveUnreachable(text, hint="flightmode logs --steward")
+            await asyncio.sleep(_POLL_S)
+
+    async def _copy(self, old: PgBackRest, new: PgBackRest, name: str, file: StoredFile) -> None:
+        """pg_wal may have dropped the segment by now, so it comes from the storage."""
+        path = self.config.home / name
+        try:
+            await old.fetch(name, path, file.checksum)
+            await new.push(path)
+        finally:
+            await asyncio.to_thread(path.unlink, missing_ok=True)
+
+    async def _written(self) -> Written:
+        written = await self.server.written()
+        if written is None:
+            raise RequestWrong("this node is no longer the primary", hint="flightmode status")
+        return written
+
+
+def _list_segments(written: Written, backup: Backup) -> list[str]:
+    """Return the names of the finished segments that lead from a backup to the present."""
+    size = written.segment_bytes
+    segments = expected(written.history, backup.start // size, written.position // size, size)
+    return [each.name(size) for each in segments]
+
+
+async def _list_stored(archive: PgBackRest, names: list[str]) -> dict[str, StoredFile]:
+    """List only the folders of these segments, because a month of WAL takes long to list."""
+    found: dict[str, StoredFile] = {}
+    for folder in sorted({each[:16] for each in names}):
+        found |= await archive.segments(folder)
+    return found

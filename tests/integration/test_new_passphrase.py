@@ -1,0 +1,158 @@
+"""The backups get a new passphrase, with a real pgBackRest and the steward's real duties."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from functools import partial
+
+import pytest
+
+from flightmode.daemon.passphrase_worker import answer_request
+from flightmode.errors import ArchiveError, RequestWrong
+from flightmode.model.archive import BackupReport, WalReport
+from flightmode.operations.backups.choose_cluster import Choosing
+from flightmode.operations.backups.new_passphrase import NewPassphrase
+from flightmode.operations.backups.restore import Restoring
+from flightmode.operations.backups.restore_as_database import as_database
+from flightmode.operations.local.progress import ignore
+from flightmode.postgres.major.old_wal import OldWal
+from flightmode.postgres.restore.server import Scratch
+from flightmode.postgres.wal.retention import Archiving
+from flightmode.postgres.wal.waldump import SegmentReader
+from flightmode.repository import ancestry_file
+from flightmode.repository.pgbackrest import PgBackRest
+from flightmode.repository.settings import PASSPHRASE, RENEWALS, ArchiveConfig
+from flightmode.repository.stanzas import Stanzas
+from flightmode.steward.backups.archive_wal import KeepArchive
+from flightmode.steward.backups.base_backup import BackUp
+from flightmode.steward.backups.old_version import OldVersion
+from tests.integration.restore_bench import Bench, batches_in, bench_of
+from tests.integration.test_major_backups import DAY, PLAN, Board
+from tests.wait import until
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(900)]
+
+
+def configure(bench: Bench, passphrase: str) -> ArchiveConfig:
+    """Return what a process reads from the node's files."""
+    renewed = ancestry_file.read_renewed(bench.config.secrets_dir, passphrase)
+    return replace(bench.config, secrets={PASSPHRASE: passphrase}, renewed=renewed)
+
+
+@asynccontextmanager
+async def run_steward(bench: Bench, config: ArchiveConfig, board: Board) -> AsyncIterator[None]:
+    own, archive = bench.primary.config, PgBackRest(config)
+    reader = SegmentReader(own, own.data_dir.with_name("read"))
+    keep = KeepArchive(Archiving(own), archive, reader, every_s=5.0)
+    back_up = BackUp(Archiving(own), archive, PLAN)
+    stop = asyncio.Event()
+
+    async def work() -> None:
+        while not stop.is_set():
+            await keep.work(board.context())
+            await back_up.work(board.context())
+            with suppress(TimeoutError):
+                await asyncio.wait_for(stop.wait(), 0.5)
+
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(work())
+        yield
+        stop.set()
+
+
+async def prepare(bench: Bench, present: str, new: str, began_wall_s: float) -> str:
+    """Fill the new stanza, give the node its ancestry, and return the stanza's name."""
+    renewal = NewPassphrase(configure(bench, present), Archiving(bench.primary.config), 60.0)
+    request = {"step": "prepare", "passphrase": new, "began_wall_s": began_wall_s}
+    (bench.config.secrets_dir / RENEWALS).write_text(await answer_request(renewal, request))
+    return configure(bench, new).renewed[-1].stanza
+
+
+async def finish(bench: Bench, passphrase: str, stanza: str) -> None:
+    renewal = NewPassphrase(configure(bench, passphrase), Archiving(bench.primary.config), 60.0)
+    await answer_request(renewal, {"step": "finish", "stanza": stanza})
+
+
+def choose(bench: Bench, config: ArchiveConfig) -> Choosing:
+    return Choosing(Stanzas(config, bench.restoring.scratch.data_dir), ignore)
+
+
+async def restore(bench: Bench, config: ArchiveConfig, wall_s: float | None) -> list[int]:
+    elsewhere = choose(bench, config).elsewhere
+    await replace(bench.restoring, archive=PgBackRest(config), elsewhere=elsewhere).bring_up(wall_s)
+    return await batches_in(bench.copy)
+
+
+def without_node(bench: Bench, passphrase: str) -> ArchiveConfig:
+    """Return the settings of a bare machine, whose operator has only that passphrase."""
+    room = bench.config.data_dir.parent
+    secrets = {PASSPHRASE: passphrase}
+    return replace(bench.config, secrets=secrets, data_dir=room / "bare", home=room / "bare-home")
+
+
+async def test_every_moment_stays_restorable_through_two_renewals() -> None:
+    board = Board()
+    async with bench_of() as bench:
+        async with run_steward(bench, bench.config, board):
+            await until(
+                lambda: getattr(board.found.get(WalReport), "newest_wall_s", 0), "backup", 300
+            )
+            first = await bench.write(1)
+            began_wall_s = time.time()
+            second = await prepare(bench, "open", "second", began_wall_s)
+            assert await prepare(bench, "open", "second", began_wall_s) == second
+            between = await bench.write(2)
+            assert configure(bench, "open").renewed == (), "the file alone changes nothing"
+            lost = choose(bench, without_node(bench, "open"))
+            assert await lost.for_new_cluster(None) == ("main", ()), "a pending stanza is hidden"
+            with pytest.raises(ArchiveError, match="stores its backups as main"):
+                await finish(bench, "open", second)
+            await Archiving(bench.primary.config).finish_segment()
+        async with run_steward(bench, configure(bench, "second"), board):
+            await finish(bench, "second", second)
+            later = await bench.write(3)
+            third = await prepare(bench, "second", "third", time.time())
+        config = configure(bench, "third")
+        async with run_steward(bench, config, board):
+            await bench.write(4)
+            await finish(bench, "third", third)
+        stored, kept = board.found[WalReport], board.found[BackupReport]
+        assert (stored.gaps, stored.emptied_wall_s, stored.problem) == ((), None, None)
+        assert (len(kept.backups), kept.ancestry[-1].stanza) == (1, third)
+        found = [await restore(bench, config, each) for each in (first, between, later, None)]
+        assert found == [[1], [1, 2], [1, 2, 3], [1, 2, 3, 4]]
+        await check_choices(bench, third, first, stored.system_identifier)
+        await check_expiry(bench, config, board)
+
+
+async def check_choices(bench: Bench, newest: str, first: float, identifier: str) -> None:
+    """After the loss of all machines, the newest passphrase is enough, and no other one is."""
+    for old in ("open", "second"):
+        with pytest.raises(ArchiveError):
+            await choose(bench, without_node(bench, old)).for_new_cluster(None)
+    bare = without_node(bench, "third")
+    assert await choose(bench, bare).for_new_cluster(None) == (newest, ())
+    assert await choose(bench, bare).for_known_cluster(identifier, None) == newest
+    assert await restore(bench, bare, first) == [1]
+    with pytest.raises(RequestWrong, match="before the backups got a new passphrase"):
+        choose(bench, configure(bench, "third")).check_in_place(first)
+    await bench.restoring.scratch.remove()
+    own = replace(bench.primary.config, data_dir=bare.data_dir)
+    scratch = Scratch(own, bench.restoring.scratch.room)
+    doing = Restoring(PgBackRest(bare), bench.restoring.server, scratch, ignore)
+    made = await as_database(doing, choose(bench, bare), None, None)
+    renewed = configure(bench, "third").renewed
+    ancestry = ancestry_file.read_own(replace(bare, renewed=renewed))
+    assert (made.source, ancestry[:-1], ancestry[-1].stanza) == (newest, renewed, made.stanza)
+
+
+async def check_expiry(bench: Bench, config: ArchiveConfig, board: Board) -> None:
+    archive, ancestry = PgBackRest(config), partial(ancestry_file.read_own, config)
+    old = OldVersion(OldWal(bench.primary.config), archive, archive.ended, ancestry, PLAN)
+    await old.work(board.context(6 * DAY))
+    assert len(await archive.stanzas()) == 3
+    await old.work(board.context(8 * DAY))
+    assert await archive.stanzas() == [config.renewed[-1].stanza]
+    assert await restore(bench, config, None) == [1, 2, 3, 4]

@@ -1,0 +1,67 @@
+"""A new passphrase begins a stanza, and opens the older ones."""
+
+import json
+from dataclasses import asdict, replace
+from pathlib import Path
+
+import pytest
+
+from flightmode.backup.stanzas import clear_choice, ended_by_upgrade, list_ended
+from flightmode.config.backup import Backup
+from flightmode.errors import ArchiveError
+from flightmode.model.stanza import UPGRADES, Ancestry, Birth, StoredCluster, Upgraded
+from flightmode.repository import ancestry_file
+from flightmode.repository.passphrases import find_older_passphrases, seal_passphrase
+from flightmode.repository.settings import RENEWALS, ArchiveConfig
+
+FIRST = Birth("main")
+SECOND = Birth("main--2", 200.0, sealed_passphrase=seal_passphrase("one", "two"))
+THIRD = Birth("main--3", 300.0, sealed_passphrase=seal_passphrase("two", "three"))
+ALL = (FIRST, SECOND, THIRD)
+
+
+def read_own(home: Path, passphrase: str) -> Ancestry:
+    (home / RENEWALS).write_text(ancestry_file.dump(ALL))
+    config = ArchiveConfig("main", Backup(), {}, home, home, home, home, 1, 0, 0)
+    renewed = ancestry_file.read_renewed(home, passphrase)
+    return ancestry_file.read_own(replace(config, renewed=renewed))
+
+
+def test_a_passphrase_opens_the_older_ones_and_no_newer_one() -> None:
+    assert find_older_passphrases(ALL, "three") == ["two", "one"]
+    assert find_older_passphrases(ALL, "two") == ["one"]
+    assert find_older_passphrases(ALL, "one") == []
+
+
+def test_a_node_writes_to_the_stanza_of_its_passphrase(tmp_path: Path) -> None:
+    assert [read_own(tmp_path, x) for x in ("one", "two", "three")] == [ALL[:1], ALL[:2], ALL]
+
+
+def test_a_cluster_made_from_backups_never_writes_to_its_parent_s_stanza(tmp_path: Path) -> None:
+    for parent in (ALL[:1], ALL):
+        own = (*parent, Birth("main--4", 400.0, restored_wall_s=100.0))
+        (tmp_path / ancestry_file.NAME).write_text(ancestry_file.dump(own))
+        assert (read_own(tmp_path, "three"), list_ended(own)) == (own, {})
+
+
+def test_a_major_upgrade_follows_the_renewals(tmp_path: Path) -> None:
+    upgrade = Upgraded(500.0, 15, 18, 1, 1, 1 << 24)
+    (tmp_path / UPGRADES).write_text(json.dumps([asdict(upgrade)]))
+    own = read_own(tmp_path, "three")
+    assert (own[:-1], ended_by_upgrade(own)) == (ALL, {"main--3": upgrade})
+    assert [*list_ended(own)] == ["main--3", "main--2", "main"]
+
+
+def test_a_damaged_file_is_an_error_and_an_older_record_opens(tmp_path: Path) -> None:
+    (tmp_path / RENEWALS).write_text("[{")
+    with pytest.raises(ArchiveError, match="damaged"):
+        ancestry_file.read_renewed(tmp_path, "two")
+    older = '[{"stanza": "main", "wall_s": 0.0, "restored_wall_s": null, "upgrade": null}]'
+    assert ancestry_file.load(older) == (FIRST,)
+
+
+def test_a_restore_takes_the_new_stanza_unless_the_old_one_has_later_writes() -> None:
+    old, new = StoredCluster(ALL[:1], 210.0), StoredCluster(ALL[:2], 220.0)
+    assert clear_choice((old, new), None, 1.0) is new
+    assert clear_choice((old, new), 199.0, 1.0) is old
+    assert clear_choice((replace(old, last_write_wall_s=230.0), new), None, 1.0) is None
