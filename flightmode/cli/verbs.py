@@ -23,7 +23,7 @@ from flightmode.operations.local.config_file import DEFAULT_CONFIG
 _STARTED: Final = "Started by systemd"
 HOLD_DRILLS: Final = (
     *("provision", "upgrade", "config", "certs", "passwords", "node", "move", "destroy"),
-    *("deploy", "rollback", "restore", "undo", "import", "export"),
+    *("deploy", "rollback", "restore", "undo", "import", "export", "secrets"),
 )
 """The verbs that work on the cluster in steps, between which a drill's guard would see nothing."""
 
@@ -167,6 +167,7 @@ _PLACES: Final = (
     ("Build", "config", "apply_and_renew:config"),
     ("Build", "certs", "apply_and_renew:certs"),
     ("Build", "passwords", "apply_and_renew:passwords"),
+    ("Build", "secrets", "secrets:secrets"),
     ("Build", "node", "node:node"),
     ("Build", "move", "move:move"),
     ("Build", "status-page", "status_page:status_page"),

@@ -58,6 +58,7 @@ from flightmode.errors.databases import (
     DatabaseNotMade,
     DirectoryOutdated,
     ExtensionMissing,
+    OldSecretWorks,
     PasswordChangeOpen,
     PasswordNotChanged,
 )
@@ -366,6 +367,7 @@ __all__ = [
     "NotFollowing",
     "NotNeeded",
     "NotifyError",
+    "OldSecretWorks",
     "OrderFailed",
     "PagesDamaged",
     "PasswordChangeOpen",

@@ -43,3 +43,12 @@ class PasswordChangeOpen(ProvisionError):
     code = "FM814"
     exit_status = 1
     hint = "flightmode passwords finish"
+
+
+class OldSecretWorks(ProvisionError):
+    """After `secrets renew`, an old secret still works, or it could not be tried."""
+
+    code = "FM845"
+    exit_status = 75
+    retry = True
+    hint = "flightmode secrets renew"

@@ -22,7 +22,8 @@ from flightmode.model.cache import (
 )
 from flightmode.model.member import NodeKind
 from flightmode.pki import Authority, applications, make_secrets, read_secret, write_public
-from flightmode.pki.files import APPS
+from flightmode.pki.files import APPS, private_text
+from flightmode.pki.passwords import BOTH
 
 COMMON_NAME: Final = "flightmode/cache"
 """No machine or person can have a name with a slash, so the nodes' API knows no such caller."""
@@ -31,8 +32,19 @@ COMMON_NAME: Final = "flightmode/cache"
 def password(home: Path, account: str) -> str:
     """Derive an account's password, which reveals no other.  Raises FileUnsafe, FileMissing."""
     make_secrets(home / "secrets", (SECRET,))
-    key = read_secret(home / "secrets", SECRET).encode()
-    return hmac.new(key, account.encode(), "sha256").hexdigest()[:48]
+    return derive_password(read_secret(home / "secrets", SECRET), account)
+
+
+def derive_password(secret: str, account: str) -> str:
+    """Derive an account's password from one value of the cache's secret."""
+    return hmac.new(secret.encode(), account.encode(), "sha256").hexdigest()[:48]
+
+
+def list_accepted_secrets(home: Path) -> list[str]:
+    """Return the values whose passwords the servers accept.  During a renewal there are more."""
+    current, path = read_secret(home / "secrets", SECRET), home / "secrets" / (SECRET + BOTH)
+    several = private_text(path).split() if path.exists() else []
+    return several if current in several else [current]
 
 
 def cache_url(config: Config, home: Path) -> str:
@@ -77,6 +89,8 @@ def _issue(home: Path, machine: str) -> None:
 def files_of_cache(config: Config, home: Path, machine: str) -> dict[str, bytes]:
     """Return that machine's TLS files by path, and its passwords by account.
 
+    During a renewal, `ACCOUNT.both` has all passwords that the account accepts.
+
     Raises BundleMissing, FileMissing, FileUnsafe.
     """
     if machine not in cache_machines(config):
@@ -88,11 +102,15 @@ def files_of_cache(config: Config, home: Path, machine: str) -> dict[str, bytes]
         _issue(home, machine)
     accounts = [WATCHER] if node is None else [WATCHER, STEERER]
     accounts += [APP, NODE] if node is not None and node.kind is NodeKind.DATABASE else []
+    passwords = {account: password(home, account) for account in accounts}
+    if len(accepted := list_accepted_secrets(home)) > 1:
+        for account in accounts:
+            passwords[account + BOTH] = " ".join(derive_password(x, account) for x in accepted)
     return {
         # The cluster's CA lets the stewards in, with their nodes' certificates.
         "tls/ca.crt": (tls / APPS).read_bytes() + (tls / "ca.crt").read_bytes(),
         "tls/peer.pem": (tls / "client.crt").read_bytes() + (tls / "client.key").read_bytes(),
-        **{account: password(home, account).encode() for account in accounts},
+        **{key: text.encode() for key, text in passwords.items()},
     }
 
 
@@ -103,4 +121,6 @@ def cache_secrets(config: Config, home: Path, kind: NodeKind) -> dict[str, bytes
     found = {WATCHER_SECRET: password(home, WATCHER)}
     if kind is NodeKind.DATABASE:
         found[SECRET] = read_secret(home / "secrets", SECRET)
+        if (both := home / "secrets" / (SECRET + BOTH)).exists():
+            found[both.name] = private_text(both)
     return {f"secrets/{name}": f"{text}\n".encode() for name, text in found.items()}

@@ -19,6 +19,7 @@ from flightmode.model.cache import (
     Cache,
     CacheNode,
 )
+from flightmode.pki.passwords import BOTH
 
 PROXY_CONF: Final = "proxy.cfg"
 PROXY_STATE: Final = "proxy.state"
@@ -40,8 +41,11 @@ _RIGHTS: Final = {
 _ASKS: Final = "+sentinel|get-master-addr-by-name +sentinel|master +sentinel|replicas"
 
 
-def _user(account: str, password: str, rights: str) -> str:
-    return f"user {account} on #{hashlib.sha256(password.encode()).hexdigest()} {rights}"
+def _user(name: str, passwords: Mapping[str, str], account: str, rights: str) -> str:
+    """Render a user who accepts the passwords of `account`.  During a renewal there are two."""
+    accepted = passwords.get(account + BOTH, passwords[account]).split()
+    hashes = " ".join(f"#{hashlib.sha256(each.encode()).hexdigest()}" for each in accepted)
+    return f"user {name} on {hashes} {rights}"
 
 
 def _listening(host: str, port: int) -> str:
@@ -67,14 +71,14 @@ def server_conf(table: CacheTable, host: str, passwords: Mapping[str, str]) -> s
 
     The server itself evicts nothing, because it would drop queues (`cache/eviction.py`).
     """
-    users = "\n".join(_user(name, passwords[name], rights) for name, rights in _RIGHTS.items())
+    users = "\n".join(_user(name, passwords, name, rights) for name, rights in _RIGHTS.items())
     for_queues = _RIGHTS[APP].replace("-flushall", "-flushall -flushdb")
     return f"""{_listening(host, table.server_port)}
 replica-announce-ip {host}
 masteruser {NODE}
 masterauth {passwords[NODE]}
 {users}
-{_user(QUEUE, passwords[APP], for_queues)}
+{_user(QUEUE, passwords, APP, for_queues)}
 maxmemory {table.memory_mb}mb
 {NO_EVICTION}
 maxmemory-clients {replica_buffer_mb(table.memory_mb or 0)}mb
@@ -93,8 +97,8 @@ def sentinel_conf(table: CacheTable, host: str, passwords: Mapping[str, str]) ->
     """
     return f"""{_listening(host, table.sentinel_port)}
 dir {STATE_DIR}
-{_user("default", passwords[STEERER], "~* &* +@all")}
-{_user(WATCHER, passwords[WATCHER], _ASKS)}
+{_user("default", passwords, STEERER, "~* &* +@all")}
+{_user(WATCHER, passwords, WATCHER, _ASKS)}
 sentinel announce-ip {host}
 sentinel sentinel-pass {passwords[STEERER]}
 sentinel auth-user {GROUP} {STEERER}

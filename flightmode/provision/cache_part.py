@@ -51,7 +51,8 @@ def with_cache(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
 
 
 def _of_a_node(config: Config, cache: Cache, host: str, passwords: dict[str, str]) -> list[File]:
-    ours = tuple(sorted(each for each in passwords.items() if each[0] != names.APP))
+    used = (names.NODE, names.STEERER, names.WATCHER)
+    ours = tuple(sorted(each for each in passwords.items() if each[0] in used))
     settings = CacheSettings(host, f"/usr/bin/{config.cache.server}-server", cache, ours)
     sentinel = cache_conf.sentinel_conf(config.cache, host, passwords)
     rules = cache_units.rules(config).encode()

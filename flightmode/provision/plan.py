@@ -12,6 +12,7 @@ from flightmode.model import cache, nginx
 from flightmode.model.app import STAGING
 from flightmode.model.app import USER as APP_USER
 from flightmode.model.entry_settings import USER as ENTRY_USER
+from flightmode.pki.passwords import HEARTBEAT_KEY
 from flightmode.provision import (
     cache_plan,
     host_firewall,
@@ -63,6 +64,8 @@ from flightmode.provision.step import Step as Step
 from flightmode.repository.settings import PROGRAM
 
 TAKEOVER = f"{PROXY}: hand the clients over to a new process"
+FENCE_RESTART = "restart PostgreSQL under a new fence"
+_FENCE_S_KEY = f"{ETC}/secrets/{HEARTBEAT_KEY}"
 CLOSE_S = 0.1
 """The start of a process is known to a hundredth of a second."""
 
@@ -420,7 +423,9 @@ def proxy_takeover(writes: str = "") -> Step:
 
 
 def _fence(config: Config, wanted: Wanted, facts: Facts, release: str) -> list[Step]:
-    if wanted.role is not Role.DATABASE or facts.fence in ("", release):
+    """A fence reads the heartbeat key only when it starts."""
+    is_current = facts.fence == release and not _is_older(FENCE, _FENCE_S_KEY, facts)
+    if wanted.role is not Role.DATABASE or not facts.fence or is_current:
         return []
     return [fence_restart(config, wanted)]
 
@@ -431,7 +436,7 @@ def fence_restart(config: Config, wanted: Wanted) -> Step:
     asked = ["runuser", "-u", user, "--", "psql", "-h", wanted.socket_dir, "-p", str(port)]
     wait = f"until {join([*asked, '-qAtc', 'SELECT 1'])} >/dev/null 2>&1; do sleep 0.2; done"
     command = f"systemctl restart {FENCE} && timeout 120 sh -c {quote(wait)}"
-    return Step("restart PostgreSQL under a new fence", command)
+    return Step(FENCE_RESTART, command)
 
 
 def _start(name: str) -> str:

@@ -19,9 +19,10 @@ from flightmode.pki.password_changes import CHANGES
 from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.postgres.system.password_files import OWN
-from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, SSH_KEY
+from flightmode.repository.settings import KEY, KEY_ID, PASSPHRASE, RENEWALS, SSH_KEY
 
-NOT_SECRET: Final = (ADMISSIONS, CHANGES, CA_SECRET)
+RENEWAL_RECORD: Final = "ca/renewal.json"
+NOT_SECRET: Final = (ADMISSIONS, CHANGES, CA_SECRET, RENEWALS)
 """These files lie among the secrets, and open nothing."""
 
 
@@ -156,7 +157,7 @@ ALL_SECRETS: Final = (
         "the cache's secret",
         _DATABASES,
         "all accounts of the cache. Application machines get only `CACHE_URL` and `QUEUE_URL`",
-        names=(cache.SECRET,),
+        names=(cache.SECRET, f"{cache.SECRET}{BOTH}"),
     ),
     Secret(
         "the password of the cache's watcher",
@@ -219,6 +220,12 @@ ALL_SECRETS: Final = (
         by_hand=f"Make a new check at that service, save its URL, {_PROVISION}",
     ),
     APP_SECRETS,
+    Secret(
+        "the record of an unfinished renewal",
+        _YOU,
+        "what the old secrets still open, the cache and the backups. It is deleted at the end",
+        paths=(RENEWAL_RECORD,),
+    ),
 )
 
 

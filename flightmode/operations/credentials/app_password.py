@@ -108,7 +108,11 @@ class PasswordChange:
         await self._roll("making every proxy refuse the old password")
         await self._proxies_answer(current, ACCEPTED, "the new password")
         if both is not None:
-            await self._proxies_answer(both[0], REFUSED, "the old password")
+            await self.check_refused(both[0])
+
+    async def check_refused(self, old: str) -> None:
+        """Raise PasswordNotChanged unless every proxy refuses this password."""
+        await self._proxies_answer(old, REFUSED, "the old password")
 
     async def _switch(self, new: str) -> None:
         await self._write(self._name, f"{new}\n")

@@ -26,6 +26,7 @@ from flightmode.operations.rollout.apply_config import files_only, reload_all
 from flightmode.operations.rollout.port import NETWORK, Access
 from flightmode.operations.rollout.trust_new_ca import learn_to_trust, tell_what_is_left
 from flightmode.pki import BEFORE, RENEWAL, Authority, applications
+from flightmode.pki.files import APPS, write_public
 from flightmode.pki.validity import is_over
 from flightmode.provision.apply import plan_all
 from flightmode.provision.cache_bundle import issue_cache
@@ -154,9 +155,10 @@ def issue(here: ClusterDir) -> None:
     home = here.path.absolute().parent
     if not (home / "ca" / "ca.key").exists():
         raise BundleMissing(f"{home}/ca/ca.key is missing: certificates can't be issued without it")
-    authority = Authority.load(home / "ca")
+    authority, apps = Authority.load(home / "ca"), applications.authority_of_apps(home)
     for name, node in here.config.nodes.items():
         authority.issue_node(name, [node.host]).save(home / "nodes" / name / "tls", "node")
+        write_public(home / "nodes" / name / "tls" / APPS, apps.trusted)
     for name in here.config.provision.apps:
         applications.issue_app(home, name)
     issue_entries(here.config, home)

@@ -81,6 +81,7 @@ class Access(Protocol):
         wait_s: float,
         report: Report,
         with_app: bool = False,
+        primary_last: bool = False,
     ) -> int:
         """Update one machine at a time, except those in `lost`, and return the number of steps.
 
@@ -150,6 +151,7 @@ class _OverTheNetwork:
         wait_s: float,
         report: Report,
         with_app: bool = False,
+        primary_last: bool = False,
     ) -> int:
         rolling = Rolling(
             here,
@@ -161,7 +163,7 @@ class _OverTheNetwork:
             lost=lost,
             with_app=not (goes_on or lost),
         )
-        return await rolling.all(primary_last=False)
+        return await rolling.all(primary_last=primary_last)
 
 
 NETWORK: Final[Access] = _OverTheNetwork()

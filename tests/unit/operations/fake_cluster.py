@@ -177,6 +177,7 @@ class World:
         wait_s: float,
         report: Report,
         with_app: bool = False,
+        primary_last: bool = False,
     ) -> int:
         rolling = Rolling(
             here, planner, NOTHING_NEW, wait_s=wait_s, report=report, goes_on=goes_on, lost=lost

@@ -14,6 +14,8 @@ from flightmode.provision.desired import Wanted
 
 _NODES = ("--database", "ams=10.0.0.1", "--database", "fra=10.0.0.2", "--witness", "wit=10.0.0.3")
 _MORE = """
+[api]
+token = true
 [provision.apps.web]
 host = "10.0.0.4"
 [backup]

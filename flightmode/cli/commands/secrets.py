@@ -1,0 +1,93 @@
+"""`flightmode secrets renew`: new values for all secrets, after a laptop was lost."""
+
+import asyncio
+from dataclasses import asdict
+from typing import Annotated
+
+import typer
+
+from flightmode.cli.exit_status import DONE_IN_PART
+from flightmode.cli.options import AsJson, ConfigPath, DuringFlight
+from flightmode.cli.progress import reporter
+from flightmode.cli.show import as_json, err, out
+from flightmode.operations.checks.flight_guard import nobody_flies
+from flightmode.operations.credentials.renew_secrets import (
+    NotRenewed,
+    Renewal,
+    list_foreign_secrets,
+)
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.operations.local.progress import Caution
+from flightmode.operations.rollout.port import NETWORK
+
+_FINISH = "Refuse the old passwords, also for clients that Flightmode does not run."
+_SSH_FIRST = "If your SSH key was lost too, replace it first: it would read every new secret."
+
+secrets = typer.Typer(name="secrets", help="Change all secrets.", no_args_is_help=True)
+
+
+@secrets.callback()
+def _secrets() -> None:
+    """Change all secrets of the running cluster."""
+
+
+@secrets.command()
+def renew(
+    config: ConfigPath = DEFAULT_CONFIG,
+    plan: Annotated[
+        bool, typer.Option("--plan", help="Only show what would be done. Changes nothing.")
+    ] = False,
+    finish: Annotated[bool, typer.Option("--finish", help=_FINISH)] = False,
+    wait_s: Annotated[
+        float, typer.Option("--wait", help="Seconds to wait until the cluster is healthy again.")
+    ] = 300.0,
+    json: AsJson = False,
+    during_flight: DuringFlight = False,
+) -> None:
+    """Replace every secret that Flightmode has made, for example after your laptop was stolen.
+
+    These are the CAs and certificates, all passwords, the API's token, the heartbeat key and the
+    backups' passphrase. Older backups stay restorable. No client of the database gets an error.
+    The primary moves once, and the cache restarts. At the end, the command checks that the old
+    secrets are refused, and lists those that you must renew at your providers. It exits with 3 if
+    an old secret still works. If it is interrupted, run it again.
+    """
+    here, report = place(config), reporter(json=json, words=err)
+    renewal = Renewal(here, NETWORK, wait_s, report, clients_are_ready=finish)
+    steps = [each.title for each in renewal.list_steps()]
+    if plan:
+        left = renewal.list_not_renewed()
+    else:
+        if not renewal.is_resumed:
+            asyncio.run(nobody_flies(here, during_flight=during_flight))
+            report(Caution(_SSH_FIRST))
+        left = asyncio.run(renewal.run())
+    if json:
+        yours = [{"secret": x.title, "how": x.by_hand} for x in list_foreign_secrets(here)]
+        as_json({"steps": steps, "not_renewed": [asdict(x) for x in left], "by_hand": yours})
+    elif plan:
+        for number, title in enumerate((*steps, "check that the old secrets are refused"), 1):
+            out.print(f"{number}. {title}")
+        _show_rest(here, left)
+    else:
+        _show_outcome(here, left)
+    if left and not plan:
+        raise typer.Exit(DONE_IN_PART)
+
+
+def _show_outcome(here: ClusterDir, left: list[NotRenewed]) -> None:
+    but = ", except as said below" if left else ""
+    out.print(f"Flightmode's own secrets are new, and the old ones are refused{but}.")
+    out.print("Replace every copy of this directory: the older ones no longer work.")
+    if here.config.backup.kind is not None:
+        path = here.path.parent / "secrets" / "backup-passphrase"
+        out.print(f"Keep a copy of {path} away from your machines. It opens all backups.")
+    _show_rest(here, left)
+
+
+def _show_rest(here: ClusterDir, left: list[NotRenewed]) -> None:
+    out.print("\nOnly you can renew these:")
+    for secret in list_foreign_secrets(here):
+        out.print(f"  - {secret.title}. {secret.by_hand}.")
+    for each in left:
+        out.print(f"\n{each.text}.\nNext: {each.hint}")

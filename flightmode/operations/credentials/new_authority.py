@@ -1,0 +1,34 @@
+"""Puts new CAs into a cluster's directory, and leaves it as `flightmode regain` would.
+
+`flightmode certs renew` then brings them to the machines.
+"""
+
+import time
+from typing import Final
+
+from flightmode.operations.credentials.certificates import issue
+from flightmode.operations.credentials.renewal_record import RenewalRecord
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.pki import BEFORE, Authority, write_private, write_public
+
+_NAME_LETTERS: Final = 16
+"""A common name has at most 64 characters."""
+
+
+def create_authorities(here: ClusterDir, record: RenewalRecord) -> None:
+    """Replace each CA of the record once.  May be repeated until a machine has been changed."""
+    if not record.authorities:
+        return
+    home = here.path.absolute().parent
+    # Some verifiers find the issuer by its name, so each CA needs another one.
+    stamp = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(record.began_wall_s))
+    for folder, old in sorted(record.authorities.items()):
+        if (home / folder / "ca.crt").read_text() == old:
+            write_public(home / folder / BEFORE, old)
+            name = f"{here.config.cluster.name[:_NAME_LETTERS]} {stamp} {folder}"
+            Authority.create(name).save(home / folder)
+    issue(here)
+    # No machine trusts the new CA yet.
+    certificate, key = record.operator
+    write_private(home / "operator" / "client.key", key)
+    write_public(home / "operator" / "client.crt", certificate)

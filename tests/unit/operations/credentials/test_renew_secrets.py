@@ -1,0 +1,159 @@
+"""`flightmode secrets renew`: everything changes, and no machine locks another out meanwhile."""
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from flightmode.cli.commands import secrets as command
+from flightmode.errors import HostUnreachable, OldSecretWorks, PasswordChangeOpen, RequestWrong
+from flightmode.operations.credentials.renew_secrets import NotRenewed, Renewal
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.progress import ignore
+from flightmode.pki import write_private
+from flightmode.provision.secret_list import RENEWAL_RECORD, find_secret
+from tests.unit.commands import flightmode
+from tests.unit.operations.credentials.full_directory import make_full_directory
+from tests.unit.operations.credentials.renewal_world import RenewalWorld
+from tests.unit.operations.fake_cluster import Cut
+
+Start = Callable[..., tuple[Path, RenewalWorld]]
+
+
+@pytest.fixture
+def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Start:
+    def start(more: str = "") -> tuple[Path, RenewalWorld]:
+        toml, world = make_full_directory(tmp_path / "cluster", more), RenewalWorld()
+        world.install(place(toml), monkeypatch)
+        return toml, world
+
+    return start
+
+
+async def renew(toml: Path, world: RenewalWorld, *, finish: bool = False) -> list[NotRenewed]:
+    return await Renewal(place(toml), world, 1.0, ignore, clients_are_ready=finish).run()
+
+
+def read_all(toml: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in toml.parent.rglob("*") if path.is_file()}
+
+
+def list_own_secrets(toml: Path, world: RenewalWorld) -> set[bytes]:
+    """Return our secrets, our private keys, the CAs' certificates, and the cache's passwords."""
+    found = {
+        content.strip()
+        for path, content in read_all(toml).items()
+        if path.suffix in (".key", ".crt")
+        or ((kind := find_secret(path.name)) and not kind.by_hand)
+    }
+    settings = json.loads(world.written["ams"]["/etc/flightmode/cache/settings.json"])
+    return found | {password.encode() for _, password in settings["passwords"]}
+
+
+def assert_all_gone(old: set[bytes], toml: Path, world: RenewalWorld) -> None:
+    on_machines = (each for files in world.written.values() for each in files.values())
+    everything = b"".join((*read_all(toml).values(), *on_machines))
+    assert [each for each in old if each in everything] == []
+
+
+async def test_no_old_secret_is_left_in_the_directory_or_on_a_machine(start: Start) -> None:
+    toml, world = start()
+    old = list_own_secrets(toml, world)
+    assert await renew(toml, world) == []
+    assert_all_gone(old, toml, world)
+    assert world.switchovers == 1
+    assert world.told[-1] == "finish"
+    tried = {(each["host"], each["protocol"]) for each in world.probes}
+    assert len(tried) == 9, "every protocol on every node"
+
+
+@pytest.mark.slow
+async def test_it_continues_after_an_interruption_at_any_turn(start: Start) -> None:
+    toml, world = start()
+    old, cuts = list_own_secrets(toml, world), 0
+    # A repeated step takes its first turns again, so each run is cut one event later.
+    while True:
+        done = Renewal(place(toml), world, 1.0, ignore).record.done
+        for events in range(1, 99):
+            last = len(world.told) + events
+
+            def cut(_: str, last: int = last) -> None:
+                if len(world.told) == last:
+                    raise Cut
+
+            world.when = cut
+            try:
+                assert await renew(toml, world) == []
+            except Cut:
+                cuts += 1
+                if Renewal(place(toml), world, 1.0, ignore).record.done != done:
+                    break
+            else:
+                assert cuts > 30
+                assert_all_gone(old, toml, world)
+                return
+
+
+@pytest.mark.slow
+def test_clients_that_we_do_not_run_keep_their_passwords_until_the_operator_says_so(
+    start: Start, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def do_nothing(*_: object, **__: object) -> None: ...
+
+    toml, world = start("[app]\n")
+    monkeypatch.setattr(command, "NETWORK", world)
+    monkeypatch.setattr(command, "nobody_flies", do_nothing)
+    monkeypatch.setattr("flightmode.operations.checks.drill_hold.send_hold", lambda *_: None)
+    old, password = list_own_secrets(toml, world), world.read_secret("web", "app")
+    ran = flightmode(capsys, "secrets", "renew", "--config", toml)
+    assert (ran.status, "secrets renew --finish" in ran.out) == (3, True)
+    assert password in world.read_secret("web", "app.both")
+    assert flightmode(capsys, "secrets", "renew", "--finish", "--config", toml).status == 0
+    assert_all_gone(old, toml, world)
+
+
+@pytest.mark.slow
+async def test_a_failure_of_the_backups_or_of_the_check_is_no_success(start: Start) -> None:
+    toml, world = start()
+    old, passphrase = list_own_secrets(toml, world), world.read_secret("ams", "backup-passphrase")
+    world.worker_fails = "prepare"
+    (left,) = await renew(toml, world)
+    assert "did not answer" in left.text
+    assert (toml.parent / "secrets" / "backup-passphrase").read_text().strip() == passphrase
+    world.worker_fails, refusing = "", world.answers["cache"]
+    world.answers["cache"] = ("+OK", "+OK")
+    with pytest.raises(OldSecretWorks, match="cache's server on fra still accepts the old"):
+        await renew(toml, world)
+    world.answers["cache"] = refusing
+    assert await renew(toml, world) == []
+    assert_all_gone(old, toml, world)
+
+
+async def test_nothing_changes_unless_the_whole_cluster_is_ready(start: Start) -> None:
+    toml, world = start()
+    before, world.away = read_all(toml), {"web"}
+    with pytest.raises(HostUnreachable):
+        await renew(toml, world)
+    world.away, world.alive = set(), {"ams", "wit"}
+    with pytest.raises(RequestWrong, match="not healthy"):
+        await renew(toml, world)
+    assert read_all(toml) == before
+    world.alive.add("fra")
+    write_private(toml.parent / "secrets/app.both", f"old\n{world.read_secret('ams', 'app')}\n")
+    with pytest.raises(PasswordChangeOpen):
+        await renew(toml, world)
+    assert not (toml.parent / RENEWAL_RECORD).exists()
+
+
+def test_the_plan_changes_nothing_and_says_what_is_left_to_the_operator(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    toml = make_full_directory(tmp_path / "cluster", "[app]\n")
+    before = read_all(toml)
+    ran = flightmode(capsys, "secrets", "renew", "--plan", "--config", toml)
+    assert (ran.status, read_all(toml)) == (0, before)
+    for words in ("new passphrase", "SSH key", "backup storage", "alert addresses", "--finish"):
+        assert words in " ".join(ran.out.split())
+    assert "DNS" not in ran.out
+    assert "refuse the old passwords" not in ran.out
