@@ -1,4 +1,4 @@
-"""The list of all secrets: who holds each, what it opens, and how it is renewed.  Pure.
+"""The list of all secrets, with the holders, the purpose and the renewal of each.  Pure.
 
 The witness's files, the masking of a bundle, `secrets renew` and the table in SECURITY.md follow
 from it.  tests/house/test_secrets.py fails if the code uses a secret that is not here.
@@ -27,7 +27,7 @@ NOT_SECRET: Final = (ADMISSIONS, CHANGES, CA_SECRET, RENEWALS)
 
 
 class Holder(StrEnum):
-    """Who has a secret."""
+    """A person or a machine that has a secret."""
 
     OPERATOR = "you"
     DATABASE = "database nodes"
