@@ -86,7 +86,7 @@ class ClusterDir:
     def tls(self, given: Path | None, node: str | None) -> tuple[Path, str]:
         """Return the directory and the file stem of the operator's certificate.
 
-        It looks in `given`, or else in the directory from flightmode.toml and then in `operator/`,
+        It looks in `given`, or else in the directory from flightmode.toml and in `operator/`,
         which `init` creates.  Raises FileMissing if such a directory exists but is not accessible.
         """
         said = {self.locations(name).tls_dir for name in self.config.nodes}

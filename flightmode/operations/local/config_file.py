@@ -47,10 +47,15 @@ def known(name: str, nodes: Mapping[str, object]) -> str:
 def certificate_in(given: Path | None, said: Path, toml: Path) -> tuple[Path, str]:
     """Return the directory and the file stem of the operator's certificate.
 
-    It looks in `given`, or else in the directory from flightmode.toml and then in `operator/`,
-    which `init` creates.  Raises FileMissing if such a directory exists but is not accessible.
+    It looks in `given`, or else in the directory from flightmode.toml and in `operator/`, which
+    `init` creates.  Raises FileMissing if such a directory exists but is not accessible.
     """
-    places = [given] if given is not None else [said, toml.parent / "operator"]
+    own = toml.parent / "operator"
+    places = [given] if given is not None else [said, own]
+    # A cluster's directory may lie on the witness, whose own certificate orders nothing.
+    is_of_machine = not said.absolute().is_relative_to(toml.absolute().parent)
+    if given is None and is_of_machine and os.path.exists(own / "client.crt"):
+        return own, "client"
     for directory in places:
         for stem in ("client", "node"):
             if os.path.exists(directory / f"{stem}.crt"):  # Also False if access is denied.
