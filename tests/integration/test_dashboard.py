@@ -110,12 +110,13 @@ async def test_a_healthy_cluster_is_green_and_has_its_month(opened: Open) -> Non
     assert await greens(page) > 0
 
 
-async def test_every_node_shows_the_primarys_queries_without_their_values(opened: Open) -> None:
+async def test_database_nodes_show_the_primarys_queries_without_values(opened: Open) -> None:
     live = opened.bed.live
     await live.sql((await live.whole()).state.leader, "DO $$BEGIN PERFORM pg_sleep(2); END$$")
     for name in NODES:
         table = (await live.asks(name, "/dashboard/queries")).json["parts"]["queries"]
-        assert ("ledger" in table, "DO ?" in table, "pg_sleep" in table) == (True, True, False)
+        shows = name != "wit"
+        assert ("ledger" in table, "DO ?" in table, "pg_sleep" in table) == (shows, shows, False)
 
 
 async def test_the_open_page_follows_a_failover_and_tells_its_story(opened: Open) -> None:

@@ -2,7 +2,9 @@
 
 from flightmode.api.dashboard.means import Means
 from flightmode.api.dashboard.render import aside, render
+from flightmode.api.routes.status import ClusterStatus
 from flightmode.errors import FlightmodeError, ServerUnwilling
+from flightmode.model.member import NodeKind
 from flightmode.model.statements import PATH, Statements
 from flightmode.store import codec
 
@@ -15,6 +17,10 @@ async def of_this_node(means: Means) -> Statements:
     return await means.outside.statements()
 
 
+def _is_witness(status: ClusterStatus) -> bool:
+    return any(each.name == status.node and each.kind == NodeKind.WITNESS for each in status.nodes)
+
+
 async def table(means: Means) -> str:
     """Render the table, or the reason why there is none."""
     status, found, problem = means.status(), None, "there is no primary"
@@ -22,6 +28,8 @@ async def table(means: Means) -> str:
     try:
         if status is not None and primary == status.node:
             found = await of_this_node(means)
+        elif status is not None and _is_witness(status):
+            problem = "the witness may not read them. Open this page on a database node"
         elif primary is not None:
             found = codec.from_data(Statements, await means.ask(primary, PATH))
     except FlightmodeError as failure:

@@ -111,3 +111,9 @@ async def test_the_queries_come_from_the_primary() -> None:
         assert figure in table
     primary.others.counted = Statements(is_counted=False)
     assert "shared_preload_libraries" in (await node.parts("queries"))["queries"]
+
+
+async def test_the_witness_says_where_the_queries_are() -> None:
+    node = Node("wit")
+    node.others.nodes["ams"] = Node("ams")
+    assert "Open this page on a database node" in (await node.parts("queries"))["queries"]
