@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from shlex import join, quote
 
 from flightmode.config import Config
-from flightmode.config.api import list_access_settings
 from flightmode.config.derive import parameters_of
 from flightmode.model import cache, nginx
 from flightmode.model.app import STAGING
@@ -25,7 +24,7 @@ from flightmode.provision import (
 )
 from flightmode.provision.adopt_cutover import changing_over, guarding
 from flightmode.provision.adopt_obstacles import taken_over
-from flightmode.provision.app_plan import app_steps, app_work, list_newer_settings, with_idle_files
+from flightmode.provision.app_plan import app_steps, app_work, with_idle_files
 from flightmode.provision.apt_install import install_command
 from flightmode.provision.desired import (
     AGENT,
@@ -61,6 +60,7 @@ from flightmode.provision.restart_commands import (
 )
 from flightmode.provision.step import Plan as Plan
 from flightmode.provision.step import Step as Step
+from flightmode.provision.unknown_settings import list_unknown_settings
 from flightmode.repository.settings import PROGRAM
 
 TAKEOVER = f"{PROXY}: hand the clients over to a new process"
@@ -84,7 +84,7 @@ def plan(
     `fence_too`: also replace a fence of another release, which restarts PostgreSQL.
     """
     unfit = reasons_against(config, wanted, facts, now_s)
-    unfit += _list_unknown_settings(config, facts, release)
+    unfit += list_unknown_settings(config, facts, release)
     unfit += tuple(cache_plan.reasons_against(config, wanted, facts, release))
     if facts.predates_node_group and facts.release == release:
         wanted, lacks = node_users.keep_shared_user(wanted, facts)
@@ -133,27 +133,6 @@ def plan(
         loses_entry=facts.entry.is_installed and not wanted.has_entry,
         app=app_work(wanted, facts, differs=any(_differs(e, facts) for e in wanted.app_files)),
     )
-
-
-def _list_unknown_settings(config: Config, facts: Facts, release: str) -> tuple[str, ...]:
-    """List the settings that the host's release would refuse, if it keeps that release."""
-    unfit: tuple[str, ...] = ()
-    if config.entry.domains and facts.entry.release_predates and facts.release == release != "":
-        unfit += ("runs a release that knows no [entry]: run `flightmode provision` instead",)
-    if config.app.command and facts.app.flightmode_predates and facts.release == release != "":
-        unfit += ("runs a release that knows no [app]: run `flightmode provision` instead",)
-    if config.proxy.names_replay() and facts.predates_replay and facts.release == release:
-        unfit += ("runs a release that knows no proxy.replay: run `flightmode upgrade` instead",)
-    names_extensions = "extensions" in config.postgres.model_fields_set
-    if names_extensions and facts.predates_extensions and facts.release == release:
-        unfit += ("runs a release that knows no postgres.extensions: run `flightmode upgrade`",)
-    guards = list_access_settings(config)
-    if guards and facts.predates_access and facts.release == release:
-        unfit += (f"runs a release that knows no {', '.join(guards)}: run `flightmode upgrade`",)
-    newer = list_newer_settings(config)
-    if newer and facts.app.predates_staging_site and facts.release == release != "":
-        unfit += (f"runs a release that knows no {', '.join(newer)}: run `flightmode upgrade`",)
-    return unfit
 
 
 def _home(wanted: Wanted, facts: Facts) -> list[Step]:
