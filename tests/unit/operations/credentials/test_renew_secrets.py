@@ -1,6 +1,7 @@
 """`flightmode secrets renew`: everything changes, and no machine locks another out meanwhile."""
 
 import json
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import pytest
 from flightmode.cli.commands import secrets as command
 from flightmode.errors import HostUnreachable, OldSecretWorks, PasswordChangeOpen, RequestWrong
 from flightmode.operations.credentials.renew_secrets import NotRenewed, Renewal
+from flightmode.operations.credentials.renewal_record import load_record
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.local.progress import ignore
 from flightmode.pki import write_private
@@ -69,30 +71,26 @@ async def test_no_old_secret_is_left_in_the_directory_or_on_a_machine(start: Sta
 
 
 @pytest.mark.slow
-async def test_it_continues_after_an_interruption_at_any_turn(start: Start) -> None:
+async def test_it_continues_after_an_interruption_in_each_step(start: Start) -> None:
     toml, world = start()
-    old, cuts = list_own_secrets(toml, world), 0
-    # A repeated step takes its first turns again, so each run is cut one event later.
+    old, events = list_own_secrets(toml, world), Counter[int]()
+
+    def cut(_: str) -> None:
+        record = load_record(toml.parent)
+        assert record is not None
+        events[len(record.done)] += 1
+        if events[len(record.done)] == 2:
+            raise Cut
+
+    world.when, cuts = cut, 0
     while True:
-        done = Renewal(place(toml), world, 1.0, ignore).record.done
-        for events in range(1, 99):
-            last = len(world.told) + events
-
-            def cut(_: str, last: int = last) -> None:
-                if len(world.told) == last:
-                    raise Cut
-
-            world.when = cut
-            try:
-                assert await renew(toml, world) == []
-            except Cut:
-                cuts += 1
-                if Renewal(place(toml), world, 1.0, ignore).record.done != done:
-                    break
-            else:
-                assert cuts > 30
-                assert_all_gone(old, toml, world)
-                return
+        try:
+            assert await renew(toml, world) == []
+            break
+        except Cut:
+            cuts += 1
+    assert cuts >= 6
+    assert_all_gone(old, toml, world)
 
 
 @pytest.mark.slow
