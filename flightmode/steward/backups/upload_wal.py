@@ -111,6 +111,8 @@ class Uploader:
         """The stored segments before this one are known to have the content of ours."""
         self._backups_wall_s = 0.0
         """`Round.backups_wall_s` of the last audit."""
+        self._recorded_full: str | None = None
+        """The newest full backup when this steward last stored the lineage."""
 
     async def upload_new(self, now: Round) -> bool:
         """Upload the segments that were finished since.  Return False if an audit is needed."""
@@ -215,9 +217,17 @@ class Uploader:
         return replace(catalog, lineage=replace(catalog.lineage, branches=tuple(branches)))
 
     async def _recorded(self, catalog: Catalog) -> Catalog:
-        """Store the lineage if it has changed, and the .history files that are missing."""
-        if not self.is_provisional and outline(catalog.lineage) != outline(catalog.recorded):
+        """Store the lineage if it has changed, and the .history files that are missing.
+
+        After a failover, a restore needs the lineage.  So it is stored again after each full
+        backup, or its object lock would end before that of the backup.
+        """
+        full = max((each.full for each in catalog.contents.complete), default=None)
+        is_old = catalog.lineage.highest > 1 and full != self._recorded_full
+        has_changed = outline(catalog.lineage) != outline(catalog.recorded)
+        if not self.is_provisional and (has_changed or is_old):
             await self._archive.record(catalog.lineage)
+            self._recorded_full = full
         files = dict(catalog.files)
         for name in gaps.history_files(catalog.lineage.live.history):
             if name not in files and (self._server.wal / name).exists():

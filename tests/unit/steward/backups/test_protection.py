@@ -3,13 +3,15 @@
 import pytest
 
 from flightmode.errors import ArchiveUnreachable
+from flightmode.model.lsn import Lsn
 from flightmode.model.protection import PROTECTION_DUTY, Protection
+from flightmode.model.timeline import History, Switch
 from flightmode.preflight.flight import Check
 from flightmode.preflight.flight_theft import check_theft
 from flightmode.steward.backups.protection import TryProtection
 from flightmode.steward.duty import Duty, Where
 from tests.unit.daemon.test_check_backup_key import SAFE
-from tests.unit.steward.test_duties import DAY, Stage, looks, stage
+from tests.unit.steward.test_duties import DAY, SIZE, Stage, looks, stage
 
 __all__ = ["stage"]
 
@@ -74,3 +76,16 @@ def test_an_older_release_s_answer_is_unknown_and_no_backup_has_no_line() -> Non
     (line,) = check_theft({"newest_wall_s": 1.0})
     assert (line.go, line.advice, "unknown" in line.evidence) == (True, True, True)
     assert check_theft({"newest_wall_s": None}) == ()
+
+
+async def test_the_lineage_is_stored_again_after_a_full_backup_which_renews_its_lock(
+    stage: Stage,
+) -> None:
+    stage.server.history = History(2, (Switch(1, Lsn(stage.server.number * SIZE)),))
+    await stage.stored(2, apart_s=3601)
+    before = stage.repository.lineages[2]
+    await stage.stored(apart_s=3601)
+    assert stage.repository.lineages[2] is before
+    await stage.backs_up()
+    await stage.stored(apart_s=3601)
+    assert stage.repository.lineages[2] is not before
