@@ -7,7 +7,7 @@ The answer is only "no" if a trial has seen all that one of them needs.
 from typing import Final
 
 from flightmode.model.duration import duration
-from flightmode.model.protection import Destroyable, Protection, ProtectionReport
+from flightmode.model.protection import NOTICE_DAYS, Destroyable, Protection, ProtectionReport
 
 TRIAL_EVERY_S: Final = 86400.0
 _FRESH_S: Final = 2 * TRIAL_EVERY_S
@@ -48,7 +48,9 @@ def _judge_refusal(found: Protection, wall_s: float) -> Verdict:
     """Judge a bucket that has kept the test file.  That alone says nothing about older files."""
     lock, settings = found.backup_lock, found.open_settings
     is_locked = lock is not None and lock.until_wall_s > wall_s
-    if found.deletes_unlocked_versions is False and settings == ():
+    lacks_rights = found.deletes_unlocked_versions is False and settings == ()
+    other_way = _name_other_way(found)
+    if lacks_rights and not other_way:
         return Destroyable.NO, "it may neither delete old versions nor change the bucket's settings"
     is_binding = lock is not None and (lock.is_compliance or _obeys_governance(found, wall_s))
     if lock is not None and is_locked and is_binding and found.locks_new_files:
@@ -56,6 +58,8 @@ def _judge_refusal(found: Protection, wall_s: float) -> Verdict:
         return Destroyable.NO, f"object lock keeps the newest full backup for another {left}"
     if found.deletes_unlocked_versions and lock is not None and not is_locked:
         return Destroyable.YES, "it can delete old versions, and the newest full backup has no lock"
+    if lacks_rights:
+        return Destroyable.UNKNOWN, f"it may not delete old versions, but {other_way}"
     if found.locks_new_files and lock is None:
         return Destroyable.UNKNOWN, "new files get a lock, but none was seen on a full backup"
     if settings:
@@ -63,8 +67,25 @@ def _judge_refusal(found: Protection, wall_s: float) -> Verdict:
     return Destroyable.UNKNOWN, "the test file is protected, but the backups were not seen to be"
 
 
+def _name_other_way(found: Protection) -> str:
+    """Say how a key could lose old versions with the plain right to delete files, or nothing."""
+    if found.offers_purge:
+        return "without object lock, this storage lets it delete a file with all its versions"
+    if found.expires_versions_soon is None:
+        return "it can't read for how long the bucket's lifecycle rules keep them"
+    if found.expires_versions_soon:
+        return f"a lifecycle rule keeps them for less than {NOTICE_DAYS} days"
+    return ""
+
+
 def _obeys_governance(found: Protection, wall_s: float) -> bool:
-    """Whether the key has failed to bypass a governance lock, and can't give itself that right."""
+    """Whether the key has failed to bypass a governance lock, and can't give itself that right.
+
+    A key that may delete no version fails in any case.  It might still lift the lock, and leave
+    the rest to a lifecycle rule.
+    """
+    if not found.deletes_unlocked_versions:
+        return False
     tried, settings = found.test_file_lock, found.open_settings
     has_failed = tried is not None and not tried.is_compliance and tried.until_wall_s > wall_s
     return has_failed and settings is not None and "policy" not in settings

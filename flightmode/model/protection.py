@@ -6,6 +6,8 @@ from typing import Final
 
 PROTECTION_DUTY: Final = "protection"
 """The duty that publishes a `ProtectionReport`."""
+NOTICE_DAYS: Final = 7
+"""How long old versions must stay, so that a person can notice a theft and copy them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +33,10 @@ class Protection:
     deletes_unlocked_versions: bool | None = None
     open_settings: tuple[str, ...] | None = None
     """The bucket's settings that the storage did not forbid the key to change."""
+    expires_versions_soon: bool | None = None
+    """Whether a lifecycle rule deletes old versions within `NOTICE_DAYS`."""
+    offers_purge: bool = False
+    """Whether the storage has a call of its own that deletes a file with all its versions."""
     locks_new_files: bool = False
     """Whether the bucket was seen to have a default retention."""
     test_file_lock: ObjectLock | None = None

@@ -13,7 +13,7 @@ from datetime import datetime
 from typing import Final
 from urllib.parse import quote
 
-from flightmode.model.protection import ObjectLock, Protection
+from flightmode.model.protection import NOTICE_DAYS, ObjectLock, Protection
 from flightmode.repository import bucket
 from flightmode.repository.bucket import Answer
 from flightmode.repository.settings import ArchiveConfig
@@ -28,6 +28,8 @@ _FORBIDDEN: Final = ("AccessDenied",)
 _LOCKED: Final = (*_FORBIDDEN, "InvalidRequest", "ObjectLocked")
 """Providers refuse a locked version with one of these.  A wrong signature has other codes."""
 _NO_LOCK: Final = ("NoSuchObjectLockConfiguration", "ObjectLockConfigurationNotFoundError")
+_PURGING: Final = ("minio", "rustfs")
+"""With `x-minio-force-delete`, these servers delete all versions, unless object lock is on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,18 +51,24 @@ class BucketTrial:
             return Protection()
         if _read_element(versioning, "Status") != "Enabled":
             return Protection(keeps_versions=False)
+        if _read_element(versioning, "Prefix"):
+            # MinIO can exclude folders from versioning, so the test file would prove nothing.
+            return Protection()
         deletes = self._delete_new_version()
         if deletes is not False:
             return Protection(keeps_versions=True, deletes_new_versions=deletes)
         # No lock protects a file that does not exist, so only the key's rights can forbid this.
         unlocked = self._ask("DELETE", f"{self.file}-absent", "versionId=null")
         default = self._ask("GET", "", "object-lock=")
+        is_purging = versioning.headers.get("server", "").lower().startswith(_PURGING)
         manifest = f"backup/{self.config.stanza}/{full}/backup.manifest"
         return Protection(
             keeps_versions=True,
             deletes_new_versions=False,
             deletes_unlocked_versions=_was_allowed(unlocked, _FORBIDDEN),
             open_settings=tuple(each for each in _SETTINGS if not self._is_forbidden(each)),
+            expires_versions_soon=_expires_soon(self._ask("GET", "", "lifecycle=")),
+            offers_purge=is_purging and _read_element(default, "ObjectLockEnabled") != "Enabled",
             locks_new_files=default.status == 200 and b"<DefaultRetention>" in default.body,
             test_file_lock=self._read_lock(self.file),
             backup_lock=None if full is None else self._read_lock(manifest),
@@ -120,6 +128,21 @@ class BucketTrial:
             sent |= {"content-md5": b64encode(digest).decode(), "content-type": "text/plain"}
         signer = bucket.of_backups(self.config)
         return bucket.ask(signer, method, path, query, sent, self.within_s, body)
+
+
+def _expires_soon(lifecycle: Answer) -> bool | None:
+    """Whether a rule deletes old versions early.  A rule for any folder counts."""
+    if _read_element(lifecycle, "Code") == "NoSuchLifecycleConfiguration":
+        return False
+    if lifecycle.status != 200 or b"LifecycleConfiguration" not in lifecycle.body:
+        return None
+    for rule in lifecycle.body.split(b"</Rule>"):
+        expiry = re.search(rb"(?s)<NoncurrentVersionExpiration>.*?</NoncurrentVersionExp", rule)
+        if expiry is not None and b"<Status>Disabled<" not in rule:
+            days = re.search(rb"<NoncurrentDays>\s*(\d+)", expiry[0])
+            if days is None or int(days[1]) < NOTICE_DAYS:
+                return True
+    return False
 
 
 def _was_allowed(answer: Answer, refusals: tuple[str, ...]) -> bool | None:

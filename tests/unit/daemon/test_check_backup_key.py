@@ -11,6 +11,7 @@ SAFE = Protection(
     deletes_new_versions=False,
     deletes_unlocked_versions=False,
     open_settings=(),
+    expires_versions_soon=False,
 )
 
 

@@ -32,6 +32,13 @@ def describe_lock(mode: str | None, left_s: float) -> Answer:
     return Answer(200, f"<Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate>".encode())
 
 
+def expire_versions(days: int, status: str = "Enabled") -> dict[str, Answer]:
+    expiry = f"<NoncurrentDays>{days}</NoncurrentDays>"
+    rule = f"<NoncurrentVersionExpiration>{expiry}</NoncurrentVersionExpiration>"
+    body = f"<LifecycleConfiguration><Rule>{rule}<Status>{status}</Status></Rule>"
+    return {"GET lifecycle": Answer(200, body.encode())}
+
+
 @dataclass
 class Provider:
     """A bucket and a key's rights.  `odd` replaces the answers to requests that begin so."""
@@ -71,8 +78,11 @@ class Provider:
             is_backup = name == "fm/backup/main/F/backup.manifest"
             lock = (self.backup_mode, self.backup_left_s) if is_backup else (self.mode, 9e5)
             return describe_lock(*lock)
+        if query == "lifecycle=":
+            return refuse(404, "NoSuchLifecycleConfiguration")
         if query == "object-lock=":
-            return Answer(200, b"<DefaultRetention>") if self.mode else Answer(404)
+            locking = b"<ObjectLockEnabled>Enabled</ObjectLockEnabled><DefaultRetention>"
+            return Answer(200, locking) if self.mode else Answer(404)
         return Answer(200, f"<VersioningConfiguration><Status>{self.status}</Status>".encode())
 
     def _delete(self, name: str, bypasses: bool) -> Answer:
@@ -87,12 +97,24 @@ class Provider:
 ALL = "delete bypass versioning lifecycle policy"
 LACKING = refuse(501, "NotImplemented")
 COMPLIANCE, GOVERNANCE = "COMPLIANCE", "GOVERNANCE"
+ENABLED = b"<VersioningConfiguration><Status>Enabled</Status>"
+MINIO = {"GET versioning": Answer(200, ENABLED, {"server": "MinIO"})}
+EXCLUDING = Answer(200, ENABLED + b"<ExcludedPrefixes><Prefix>fm/backup/</Prefix>")
 
 
 @pytest.mark.parametrize(
     ("provider", "answer"),
     [
         (Provider(), "no"),
+        (Provider(odd=expire_versions(7)), "no"),
+        (Provider(odd=expire_versions(1)), "unknown"),
+        (Provider(odd=expire_versions(1, "Disabled")), "no"),
+        (Provider(mode=COMPLIANCE, backup_mode=COMPLIANCE, odd=expire_versions(1)), "no"),
+        (Provider(odd={"GET lifecycle": refuse(403, "AccessDenied")}), "unknown"),
+        (Provider(odd=MINIO), "unknown"),
+        (Provider(mode=COMPLIANCE, odd=MINIO), "no"),
+        (Provider(odd={"GET versioning": EXCLUDING}), "unknown"),
+        (Provider("bypass lifecycle", mode=GOVERNANCE, backup_mode=GOVERNANCE), "unknown"),
         (Provider(status=""), "yes"),
         (Provider(status="Suspended"), "yes"),
         (Provider("delete"), "yes"),
