@@ -41,6 +41,7 @@ from flightmode.model.member import Node, NodeKind
 from flightmode.pki import check_certificate, read_secret
 from flightmode.pki.files import write_public
 from flightmode.postgres.port import Postgres
+from flightmode.process.guarded_path import GuardedPath
 from flightmode.store.etcd_placement import EtcdPlacement
 from flightmode.store.etcd_upkeep import EtcdUpkeep
 
@@ -210,7 +211,7 @@ def machine_id(state_dir: Path, known: Path = _MACHINE_ID) -> str:
     found = known.read_text().strip() if known.exists() else ""
     if found not in ("", "uninitialized"):
         return found
-    kept = state_dir / "machine-id"
+    kept = GuardedPath(state_dir, "machine-id")
     if not kept.exists():
         state_dir.mkdir(parents=True, exist_ok=True)
         write_public(kept, uuid.uuid4().hex)

@@ -31,6 +31,7 @@ from flightmode.pki.passwords import HEARTBEAT_KEY
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.preflight.flight import Token
 from flightmode.preflight.flight_facts import Expected
+from flightmode.process.guarded_path import GuardedPath
 from flightmode.steward.alerts import outside_heartbeat, weekly_report
 from flightmode.steward.alerts.deliver import Delivery
 from flightmode.steward.alerts.evaluate import Alerting
@@ -61,7 +62,7 @@ def alert_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]:
     places = locations_of(config, node)
     urls = {name: api_url(config, name) for name in config.nodes}
     client = ApiStatusClient(node, urls, hasty_context(places.tls_dir))
-    copy = places.state_dir / "steward" / COPY
+    copy = GuardedPath(places.state_dir, "steward") / COPY
     delivery = delivery_of(config, places.secrets_dir)
     delivery.links = links_of(config, node, places.secrets_dir)
     late_s = None if config.backup.kind is None else _LATE_S + 3 * config.backup.archive_every_s

@@ -55,6 +55,7 @@ from flightmode.pki.admissions import Admission, read_admissions
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.preflight.evidence import Expected
+from flightmode.process.guarded_path import GuardedPath
 from flightmode.recorder.reader import Reader
 from flightmode.signals import reset_signals
 from flightmode.store.entry_records import EntryRecords
@@ -94,7 +95,7 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         store = open_store(config, node)
         access = access_of(config, _read_token(places.secrets_dir), places.secrets_dir)
         name = config.cluster.name
-        beside = Beside(places.state_dir / "steward")
+        beside = Beside(GuardedPath(places.state_dir, "steward"))
         processes = Processes(mirror.now_s, tuple(config.provision.apps))
         expected = expected_of(config, provisioned_wall_s())
         site, records = site_of(config), EntryRecords(store, name)

@@ -24,6 +24,8 @@ from flightmode.pki.passwords import API_TOKEN
 from flightmode.postgres.conf import dry_run as trial
 from flightmode.postgres.system.bin_dir import find_bin_dir
 from flightmode.postgres.system.os_user import system_user
+from flightmode.process.file_rights import limit_command
+from flightmode.process.guarded_path import GuardedPath
 from flightmode.process.landlock import has_landlock
 from flightmode.process.node_group import find_node_group
 from flightmode.provision.node_secrets import withheld_from
@@ -132,7 +134,8 @@ def parameters(place: ClusterDir, node: str) -> Iterator[Finding]:
         asked = question(config, str(place.locations(node).data_dir))
         asked["program"] = str(bin_dir / "postgres")
         user = (owner.pw_uid, owner.pw_gid) if os.geteuid() == 0 else None
-        found = trial.complaints(asked, user=user)
+        with limit_command(owner.pw_uid, owner.pw_gid):
+            found = trial.complaints(asked, user=user, path_type=GuardedPath)
     except ConfigInvalid:
         # Other checks already report the missing programs or user.
         return

@@ -9,6 +9,7 @@ from flightmode.config.derive import api_url
 from flightmode.daemon.drill_schedule import schedule_of
 from flightmode.fault.client import own_faults
 from flightmode.pki.tls_contexts import hasty_context
+from flightmode.process.guarded_path import GuardedPath
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.drill_copy import DrillCopy
 from flightmode.steward.drills import Conductor
@@ -26,7 +27,7 @@ def drill_duty(config: "Config", node: str, store: Store) -> Duty:
     tls, clock = hasty_context(locations_of(config, node).tls_dir), SystemClock()
     client = ApiStatusClient(node, {node: api_url(config, node)}, tls)
     records, clocks = DrillRecords(store, config.cluster.name), Clocks(clock.now_s, clock.wall_s)
-    keep = DrillCopy(locations_of(config, node).state_dir / "steward").keep
+    keep = DrillCopy(GuardedPath(locations_of(config, node).state_dir, "steward")).keep
     conductor = partial(
         Conductor, node, records, client.ask, own_faults(), clocks, before_fault=keep
     )

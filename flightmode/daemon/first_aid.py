@@ -11,6 +11,7 @@ from flightmode.daemon.factories import postgres_config
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.postgres.health.activity import Sessions
 from flightmode.postgres.health.freeze import freeze_oldest
+from flightmode.process.guarded_path import GuardedPath
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.duty import Duty, Where
 from flightmode.steward.first_aid import EVERY_S, NAME, FirstAid, Means
@@ -33,5 +34,5 @@ def first_aid_duty(config: "Config", node: str, store: Store) -> Duty:
 
     freeze = partial(freeze_oldest, server)
     means = Means(Sessions(server), freeze, nodes, flight, SystemClock().wall_s)
-    one = FirstAid(node, config.alerts.first_aid, places.state_dir / "steward", means)
+    one = FirstAid(node, config.alerts.first_aid, GuardedPath(places.state_dir, "steward"), means)
     return Duty(NAME, Where.EVERYWHERE, EVERY_S, one.work, alone=one.alone)

@@ -10,6 +10,7 @@ from flightmode.model.jobs import JOBS_DUTY
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.postgres.jobs import JobsDatabase
 from flightmode.postgres.settings import APPLICATION
+from flightmode.process.guarded_path import GuardedPath
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.duty import Duty, Where
 from flightmode.steward.jobs import EVERY_S, WatchJobs
@@ -38,7 +39,7 @@ def job_duty(config: "Config", node: str, store: Store) -> Duty:
         client = ApiStatusClient(node, {node: api_url(config, node)}, hasty_context(places.tls_dir))
         return find_release(await client.ask("/status"))
 
-    room = places.state_dir / "steward"
+    room = GuardedPath(places.state_dir, "steward")
     watch = WatchJobs(jobs_of(config), database, drained, room, has_release)
     return Duty(JOBS_DUTY, Where.LEADER, EVERY_S, watch.work)
 

@@ -18,6 +18,7 @@ from flightmode.model.record_news import OWN_KEY
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.postgres.health.commit_count import commits_and_clients
 from flightmode.postgres.health.log_errors import LogErrors
+from flightmode.process.guarded_path import GuardedPath
 from flightmode.recorder.writer import Writer
 from flightmode.steward.loop import Clocks
 from flightmode.steward.record.collector import Collector, Database, Sources
@@ -51,7 +52,7 @@ async def _record(config: "Config", node: str, store: Store, clocks: Clocks) -> 
     nodes = HttpsNodes(urls, hasty_context(places.tls_dir))
     try:
         peers, events = [n for n in urls if n != node], StoreEvents(store, config.cluster.name)
-        book = partial(_book, places.state_dir / "steward" / COPY)
+        book = partial(_book, GuardedPath(places.state_dir, "steward") / COPY)
         sources = Sources(nodes, peers, events, book, database)
         collector = Collector(node, sources, Writer(places.state_dir / FILE), clocks)
         collector.add(_boot(node, clocks))

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager
 from functools import partial
 
 from flightmode.agent.clock import SystemClock
@@ -27,13 +27,21 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
 from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.staging.copy import Ready, Staging
+from flightmode.postgres.system.os_user import system_user
 from flightmode.postgres.wal.retention import Archiving
+from flightmode.process.file_rights import limit_command
 from flightmode.provision.units import PROGRAM
 from flightmode.proxy.staging_settings import USERS, pool_users, settings_beside, users_text
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.stanzas import Stanzas
 from flightmode.steward.staging import Book
 from flightmode.store.etcd import EtcdStore
+
+
+def limit_to_postgres(here: ClusterDir) -> AbstractContextManager[None]:
+    """Let root's command change only what PostgreSQL's user can.  Raises ConfigInvalid."""
+    user = system_user(here.config.postgres.user)
+    return limit_command(user.pw_uid, user.pw_gid)
 
 
 def restoring_on(here: ClusterDir, name: str, report: Report) -> Restoring:

@@ -6,6 +6,7 @@ from pathlib import PosixPath
 from typing import IO, Any, Final
 
 from flightmode.model.node_users import CLOSED
+from flightmode.process.file_rights import limit_reading
 
 _ALSO_CLOSED: Final = ("/etc/flightmode", "/proc")
 """Root could read etcd's key too, and pgBackRest has the storage's key in its environment."""
@@ -15,11 +16,13 @@ class GuardedPath(PosixPath):
     """It opens no secret of the node.  Every path that is derived from it is guarded too.
 
     Otherwise a link in the data directory could make the agent copy a key into a settings file.
+    In root's commands it opens only what PostgreSQL's user can open.
     """
 
     def open(self, *arguments: Any, **options: Any) -> IO[Any]:  # type: ignore[override]
         """Check the file once it is open, because the link may change at any moment."""
-        file: IO[Any] = super().open(*arguments, **options)
+        with limit_reading():
+            file: IO[Any] = super().open(*arguments, **options)
         opened = os.readlink(f"/proc/self/fd/{file.fileno()}")
         if opened.startswith(
             tuple(f"{os.path.realpath(each)}/" for each in (*CLOSED, *_ALSO_CLOSED))

@@ -314,7 +314,7 @@ for at; do
     echo "free $(df -PB1M "$at" | awk 'NR==2 {{ print $4 }}') $at"
     probe=$(mktemp "$at/.flightmode-fsync.XXXXXX")
     began=$(date +%s%N)
-    dd if=/dev/zero of="$probe" bs=8k count=100 oflag=dsync conv=notrunc 2>/dev/null
+    dd if=/dev/zero of="$probe" bs=8k count=100 oflag=dsync,nofollow conv=notrunc 2>/dev/null
     ended=$(date +%s%N)
     rm -f "$probe"
     echo "fsync $(( (ended - began) / 100 ))"

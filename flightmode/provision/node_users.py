@@ -145,13 +145,15 @@ def moves_proxy(wanted: Wanted, facts: Facts) -> bool:
 def render_proxy_move(config: Config, wanted: Wanted) -> str:
     """Render the commands that give the clients and the workers' leases to the proxy's new user.
 
+    They delete the old list of passwords, which PostgreSQL's user can read.
     The way back to PostgreSQL's user follows only an edit of flightmode.toml, and is a restart.
     """
     user = quote(wanted.proxy_user)
     leases = f"[ ! -d {workers.LEASES} ] || chown -hR {user}:{user} {workers.LEASES}"
     if wanted.proxy_user != PROXY_USER:
         return f"{leases}; systemctl restart {PROXY}"
-    old = locations_of(config, wanted.name).run_dir / _SOCKET
+    run_dir = locations_of(config, wanted.name).run_dir
+    old = run_dir / _SOCKET
     new = f"{PROXY_RUN_DIR}/{_SOCKET}"
     relay = ["systemd-run", "--quiet", "--collect", f"--unit={_RELAY_UNIT}", "/usr/bin/python3"]
     relay += ["-I", "-c", inspect.getsource(takeover_relay), str(old), new]
@@ -159,6 +161,7 @@ def render_proxy_move(config: Config, wanted: Wanted) -> str:
 install -d -m 0711 -o {user} -g {user} {PROXY_RUN_DIR} && rm -f {new} && {join(relay)} &&
     timeout 30 sh -c 'until [ -S {new} ]; do sleep 0.1; done' || exit 1
 {{ {take_over_proxy()}; }} || exit 1
+rm -f {quote(str(run_dir / "proxy-users"))} || exit 1
 {leases}"""
 
 

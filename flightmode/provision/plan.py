@@ -48,6 +48,7 @@ from flightmode.provision.entry_units import CONTROLLER, DEBIAN_HAPROXY
 from flightmode.provision.facts import CLOCKS, CURRENT, Above, Facts
 from flightmode.provision.host_checks import POSTGRESQL, has_own_home, reasons_against, unmasked
 from flightmode.provision.locales import USUAL_LOCALE
+from flightmode.provision.make_directory import render_make_directory
 from flightmode.provision.named_files_plan import add_copies, list_missing
 from flightmode.provision.parameter_check import changes, judged, judging
 from flightmode.provision.postgres_check import uncertain_needs
@@ -144,13 +145,8 @@ def _home(wanted: Wanted, facts: Facts) -> list[Step]:
         return [Step(f"let {user} create files in {above}", add)]
     if not has_own_home(wanted) or facts.above_data is not Above.BARE:
         return []
-    return [Step(f"set up the directory {above}", _made(above, Owned(0o755, f"{user}:{user}")))]
-
-
-def _made(path: str, owned: Owned) -> str:
-    """A shell command that creates a directory, or sets its owner and mode if it exists."""
-    user, _, group = owned.owner.partition(":")
-    return join(["install", "-d", "-m", f"{owned.mode:04o}", "-o", user, "-g", group, path])
+    make = render_make_directory(above, Owned(0o755, f"{user}:{user}"))
+    return [Step(f"set up the directory {above}", make)]
 
 
 def _masks(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
@@ -223,7 +219,7 @@ def _directories(wanted: Wanted, facts: Facts) -> list[Step]:
         if path in deferred:
             continue
         if held is None or (held.mode, held.owner) != (owned.mode, owned.owner):
-            steps.append(Step(f"set up the directory {path}", _made(path, owned)))
+            steps.append(Step(f"set up the directory {path}", render_make_directory(path, owned)))
     return steps
 
 

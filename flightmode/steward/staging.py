@@ -19,6 +19,7 @@ import structlog
 from flightmode.errors import RequestOpen
 from flightmode.model.staging import Staged
 from flightmode.pki.files import write_private
+from flightmode.process.guarded_path import GuardedPath
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
 
@@ -52,7 +53,7 @@ class Book:
 
     def __init__(self, room: Path, owner: tuple[int, int]) -> None:
         """`owner`: the user and group that PostgreSQL and the steward run as."""
-        self._record = room.with_name(f"{room.name}.json")
+        self._record = GuardedPath(room).with_name(f"{room.name}.json")
         self._lock = room.with_name(f"{room.name}.lock")
         self._owner = owner
 

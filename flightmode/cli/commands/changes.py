@@ -16,7 +16,7 @@ from flightmode.cli.show import as_json, err, out
 from flightmode.cli.signals import run_cancellable
 from flightmode.cli.terminal import wraps
 from flightmode.daemon.factories import postgres_config
-from flightmode.daemon.restore import reading_on, this_machine
+from flightmode.daemon.restore import limit_to_postgres, reading_on, this_machine
 from flightmode.errors import ChangesIncomplete
 from flightmode.model.printable import printable
 from flightmode.model.transaction import Change, Loss, Transaction
@@ -62,7 +62,9 @@ def changes(
     async def ask() -> Answer:
         return await (await Wal.open(postgres_config(here.config, me), restoring)).answer(question)
 
-    tell(run_cancellable(ask()), question, json=json)
+    with limit_to_postgres(here):
+        answer = run_cancellable(ask())
+    tell(answer, question, json=json)
 
 
 def tell(answer: Answer, question: Question, *, json: bool) -> None:

@@ -16,7 +16,13 @@ from flightmode.cli.restored_tables import show_tables, tables_json
 from flightmode.cli.show import as_json, err, out
 from flightmode.cli.signals import run_cancellable
 from flightmode.cli.times import moment_of
-from flightmode.daemon.restore import choosing_on, fill_node, restoring_on, this_machine
+from flightmode.daemon.restore import (
+    choosing_on,
+    fill_node,
+    limit_to_postgres,
+    restoring_on,
+    this_machine,
+)
 from flightmode.daemon.restore_in_place import go_back
 from flightmode.errors import typed
 from flightmode.operations.backups.backup import check_configured
@@ -86,22 +92,23 @@ def restore(
     here = place(config)
     check_configured(here)
     me = this_machine(here, node, "restore")
-    doing = restoring_on(here, me, reporter(json=json, words=err))
-    if remove:
-        run_cancellable(doing.scratch.remove())
-        return
-    wall_s = moment_of(at, here)
-    choosing = choosing_on(here, me, doing.scratch, doing.report, backups_of)
-    if first:
-        _show_database(run_cancellable(fill_node(here, me, doing, choosing, wall_s)), json=json)
-        return
-    if in_place:
-        wall_s = whole_at(wall_s, table)
-        choosing.check_in_place(wall_s)
-        _go_back(here, me, replace(doing, elsewhere=None), wall_s, yes=yes, json=json)
-        return
-    doing = replace(doing, elsewhere=choosing.elsewhere)
-    _beside(doing, Wanted(wall_s, tuple(table or ()), database, into), json=json)
+    with limit_to_postgres(here):
+        doing = restoring_on(here, me, reporter(json=json, words=err))
+        if remove:
+            run_cancellable(doing.scratch.remove())
+            return
+        wall_s = moment_of(at, here)
+        choosing = choosing_on(here, me, doing.scratch, doing.report, backups_of)
+        if first:
+            _show_database(run_cancellable(fill_node(here, me, doing, choosing, wall_s)), json=json)
+            return
+        if in_place:
+            wall_s = whole_at(wall_s, table)
+            choosing.check_in_place(wall_s)
+            _go_back(here, me, replace(doing, elsewhere=None), wall_s, yes=yes, json=json)
+            return
+        doing = replace(doing, elsewhere=choosing.elsewhere)
+        _beside(doing, Wanted(wall_s, tuple(table or ()), database, into), json=json)
 
 
 def _beside(doing: Restoring, wanted: Wanted, *, json: bool) -> None:

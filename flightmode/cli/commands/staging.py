@@ -1,6 +1,7 @@
 """`flightmode staging`: a copy of production for trying things out."""
 
 import asyncio
+from contextlib import AbstractContextManager, nullcontext
 from typing import Annotated, Any
 
 import typer
@@ -10,13 +11,13 @@ from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json, err, out, size, when
 from flightmode.cli.signals import run_cancellable
 from flightmode.cli.times import moment_of
-from flightmode.daemon.restore import copies_on
+from flightmode.daemon.restore import copies_on, limit_to_postgres
 from flightmode.errors import FlightmodeError
 from flightmode.operations.backups import staging as copies
 from flightmode.operations.backups.backup import check_configured
 from flightmode.operations.backups.parse_time import ahead
 from flightmode.operations.backups.staging import Order, scrubbing
-from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
 from flightmode.postgres.staging.copy import Wishes
 
 staging = typer.Typer(
@@ -111,7 +112,8 @@ def up(
     report = reporter(json=json, words=err)
     report(f"{on} is making the copy")
     making = copies.up(here, on, order, copies_on(here, report), copies.typed(order))
-    found = run_cancellable(making)
+    with _limit_rights(here, on):
+        found = run_cancellable(making)
     if json:
         as_json(found)
     else:
@@ -179,8 +181,15 @@ def _told(copy: dict[str, Any], user: str) -> str:
 def down(on: On, config: ConfigPath = DEFAULT_CONFIG, json: AsJson = False) -> None:
     """Delete the copy on that node now."""
     here = place(config)
-    gone = asyncio.run(copies.down(here, on, copies_on(here, reporter(json=json, words=err))))
+    with _limit_rights(here, on):
+        gone = asyncio.run(copies.down(here, on, copies_on(here, reporter(json=json, words=err))))
     if json:
         as_json({"deleted": gone})
     else:
         out.print("the copy is deleted" if gone else f"there is no copy on {on}")
+
+
+def _limit_rights(here: ClusterDir, on: str) -> AbstractContextManager[None]:
+    """For another machine, the command that runs there does this."""
+    copies.check_machine(here, on)
+    return limit_to_postgres(here) if copies.is_here(here, on) else nullcontext()

@@ -14,7 +14,7 @@ from flightmode.cli.show import as_json, err, out
 from flightmode.cli.signals import run_cancellable
 from flightmode.cli.undo_report import show_outcome, show_plan, undo_json
 from flightmode.daemon.factories import postgres_config
-from flightmode.daemon.restore import restoring_on, this_machine
+from flightmode.daemon.restore import limit_to_postgres, restoring_on, this_machine
 from flightmode.errors import NotConfirmed
 from flightmode.model.transaction import TransactionId
 from flightmode.model.undo import chosen_states
@@ -56,7 +56,6 @@ def undo(
     wanted, here = TransactionId.parse(transaction), place(config)
     check_configured(here)
     me = this_machine(here, node, "undo")
-    restoring = restoring_on(here, me, reporter(json=json, words=err))
 
     async def decide(plan: Undo) -> bool:
         asks = plan.has_work and not (yes or dry_run)
@@ -67,8 +66,10 @@ def undo(
         return not dry_run
 
     chosen = chosen_states(merge=merge, overwrite=overwrite)
-    undoing = Undoing(postgres_config(here.config, me), restoring, chosen, decide)
-    done = run_cancellable(undoing.undo(wanted))
+    with limit_to_postgres(here):
+        restoring = restoring_on(here, me, reporter(json=json, words=err))
+        undoing = Undoing(postgres_config(here.config, me), restoring, chosen, decide)
+        done = run_cancellable(undoing.undo(wanted))
     if json:
         as_json(undo_json(done))
     else:

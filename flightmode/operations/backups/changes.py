@@ -29,6 +29,7 @@ from flightmode.postgres.changes.today import read_catalogs
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.postgres.system import files
 from flightmode.postgres.wal.retention import Written
+from flightmode.process.guarded_path import GuardedPath
 from flightmode.repository import ancestry_file
 
 _LEAD_S: Final = 60.0
@@ -157,9 +158,9 @@ class Wal:
         with tempfile.TemporaryDirectory(
             ".changes", dir=parent, ignore_cleanup_errors=True
         ) as name:
-            files.own(self._config, Path(name))
+            files.own(self._config, GuardedPath(name))
             scan = Scan(
-                self._config, Path(name), self._size, catalogs, self._provide, take, progress
+                self._config, GuardedPath(name), self._size, catalogs, self._provide, take, progress
             )
             await scan.read(first, end)
         return scan.holes

@@ -124,9 +124,9 @@ def _scripts(here: ClusterDir, name: str, from_s: float, to_s: float) -> Iterato
     yield "versions.txt", _VERSIONS
     if node is not None:
         # Whole files, because a line may refer to an earlier one.
-        yield "journal.jsonl", _rotated(f"{state}/journal.jsonl", first, last)
+        yield "journal.jsonl", _as_owner(state, _rotated(f"{state}/journal.jsonl", first, last))
     if node is not None and node.kind is NodeKind.DATABASE:
-        rotated = _rotated(f"{state}/{POSTGRES_LOG}", first, last)
+        rotated = _as_owner(state, _rotated(f"{state}/{POSTGRES_LOG}", first, last))
         yield POSTGRES_LOG, f"{rotated} | {_between(first, last)}"
     if _shares_this_machine(here, name):
         for path in sorted(state_dir.parent.glob("*.log")):
@@ -136,6 +136,13 @@ def _scripts(here: ClusterDir, name: str, from_s: float, to_s: float) -> Iterato
     units = " ".join(f"-u 'flightmode-{each}.service'" for each in _SERVICES)
     yield "services.log", f"{journalctl} {units}"
     yield "kernel.log", f"{journalctl} -p warning _TRANSPORT=kernel"
+
+
+def _as_owner(directory: str, script: str) -> str:
+    """Make root run the script as the directory's owner, who may have put links there."""
+    owner = f"$(stat -Lc '--reuid=%u --regid=%g' {directory})"
+    drop = f'[ "$(id -u)" != 0 ] || set -- setpriv {owner} --clear-groups --'
+    return f'(set --; {drop}; cd / && "$@" sh -c {shlex.quote(script)})'
 
 
 def _rotated(path: str, first: int, last: int) -> str:

@@ -73,7 +73,7 @@ def complaints(
     Raises Silent, OSError.
     """
     with tempfile.TemporaryDirectory(prefix="judged.", dir=under) as room:
-        trial = _Trial(asked, Path(room), user, confine, path_type)
+        trial = _Trial(asked, path_type(room), user, confine, path_type)
         auto = path_type(asked["data_dir"]) / AUTO
         if altered and auto.exists():
             trial.lay(AUTO, auto.read_bytes())

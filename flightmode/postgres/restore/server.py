@@ -44,6 +44,7 @@ from flightmode.postgres.system.bin_dir import bin_dir_of, find_bin_dir
 from flightmode.postgres.system.run import run
 from flightmode.postgres.wal.retention import Archiving, Written
 from flightmode.postgres.wal.waldump import SegmentReader
+from flightmode.process.guarded_path import GuardedPath
 
 T = TypeVar("T")
 
@@ -70,7 +71,8 @@ class Scratch:
     def __init__(self, config: PostgresConfig, room: Path, least_free: float = _LEAST_FREE) -> None:
         """`config` is that of this node's own server, whose programs and system user are reused."""
         self._own, self._least_free = config, least_free
-        self.room = room
+        room = GuardedPath(room)
+        self.room: Path = room
         self.data_dir = room / "data"
         self.own_major = config.pg_major
         self.spool = room / "wal"
@@ -105,7 +107,8 @@ class Scratch:
         Raises RequestOpen.
         """
         lock = self.room.with_name(f"{self.room.name}.lock")
-        number = os.open(lock, os.O_RDWR | os.O_CREAT, 0o600)
+        # Only for reading, because an older release has left a file that belongs to root.
+        number = os.open(lock, os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600)
         try:
             fcntl.flock(number, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

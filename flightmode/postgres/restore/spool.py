@@ -53,7 +53,7 @@ class Spool:
         """Make a named pipe, and open both its ends, so that neither side waits for the other."""
         os.mkfifo(self._room / name, 0o600)
         files.own(self._config, self._room / name)
-        number = os.open(self._room / name, os.O_RDWR | os.O_NONBLOCK)
+        number = os.open(self._room / name, os.O_RDWR | os.O_NONBLOCK | os.O_NOFOLLOW)
         stack.callback(os.close, number)
         return number
 

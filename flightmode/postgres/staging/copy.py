@@ -33,6 +33,7 @@ from flightmode.postgres.system import files
 from flightmode.postgres.system.os_user import staging_user
 from flightmode.postgres.system.port_check import check_port_free
 from flightmode.postgres.system.run import run
+from flightmode.process.file_rights import limit_thread
 
 T = TypeVar("T")
 
@@ -95,7 +96,7 @@ class Staging:
     def _as_owner(self, work: Callable[[], T]) -> T:
         """Work on the files of the copy with the rights of its user, who may have made links."""
         config = self._config
-        with directory.acting_as(config.uid, config.gid):
+        with limit_thread(config.uid, config.gid):
             return work()
 
     async def check_before(self, ports: Sequence[int], wishes: Wishes) -> None:
@@ -207,9 +208,9 @@ class Staging:
                 raise MomentUnreachable(text, hint="flightmode backup now")
         directory.keep_only_data(config.data_dir)
         if config.uid != self._own.uid:
-            directory.hand_over(self.home, config.uid, config.gid)
+            directory.hand_over(self.home, self._own.uid, config.uid, config.gid)
         values, users = {**kept, **settings.closed(self.home, config.port)}, ident(config)
-        with directory.acting_as(config.uid, config.gid):
+        with limit_thread(config.uid, config.gid):
             self._configure(values, (stand_in.RULE,), users)
             files.write(config, self.home / "log", "")
 
@@ -262,7 +263,7 @@ def remove(room: Path) -> None:
         return
     home = room / HOME
     if is_ours(home):
-        directory.empty(home)
+        directory.empty_as_owner(home)
     if home.exists():
         home.rmdir()
     # Version 0.1.0 kept the copy directly in `room`.

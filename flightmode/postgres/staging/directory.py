@@ -1,28 +1,12 @@
 """Changes the owner of a staging copy's directory, and empties it."""
 
-import ctypes
 import os
 import shutil
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import nullcontext
 from pathlib import Path
 
 from flightmode.postgres.system import postmaster
-
-
-@contextmanager
-def acting_as(uid: int, gid: int) -> Iterator[None]:
-    """Give this thread only that user's rights to files, so that a link leads root nowhere.
-
-    The block must not await.  See setfsuid(2).
-    """
-    libc = ctypes.CDLL(None)
-    group, user = libc.setfsgid(gid), libc.setfsuid(uid)
-    try:
-        yield
-    finally:
-        libc.setfsuid(user)
-        libc.setfsgid(group)
+from flightmode.process.file_rights import limit_thread
 
 
 def keep_only_data(data_dir: Path) -> None:
@@ -40,21 +24,44 @@ def forget_statements(data_dir: Path) -> None:
         _delete_all_in(data_dir / name)
 
 
-def hand_over(home: Path, uid: int, gid: int) -> None:
-    """Give everything below `home` to another user.  Needs root.
+def hand_over(home: Path, giver: int, uid: int, gid: int) -> None:
+    """Give everything below `home` from `giver` to another user.  Needs root.
 
     If this is interrupted, the owner of `home` can still delete all of it.  For that, the new
     owner's group gets every directory before the first owner changes.
     """
     # By descriptors, because a process of that user could replace a directory with a link.
-    for _, _, _, directory in os.fwalk(home, topdown=False):
-        os.chown(directory, -1, gid)
-        os.chmod(directory, 0o770)
-    for _, _, names, directory in os.fwalk(home):
-        os.chown(directory, uid, gid)
-        for name in names:
-            os.chown(name, uid, gid, dir_fd=directory, follow_symlinks=False)
-        os.chmod(directory, 0o700)
+    with limit_thread(0, 0):
+        for _, _, _, directory in os.fwalk(home, topdown=False):
+            _check_owner(home, directory, giver)
+            os.chown(directory, -1, gid)
+            os.chmod(directory, 0o770)
+        for _, _, names, directory in os.fwalk(home):
+            _check_owner(home, directory, giver)
+            os.chown(directory, uid, gid)
+            for name in names:
+                os.chown(name, uid, gid, dir_fd=directory, follow_symlinks=False)
+            os.chmod(directory, 0o700)
+
+
+def _check_owner(home: Path, directory: int, uid: int) -> None:
+    """A link above `home` could lead anywhere."""
+    if os.fstat(directory).st_uid != uid:
+        raise PermissionError(f"{home} leads to a directory of another user")
+
+
+def empty_as_owner(home: Path) -> None:
+    """Like `empty`, but root has only the rights of the directory's owner."""
+    above = os.open(home.parent, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)
+    try:
+        found = os.lstat(home.name, dir_fd=above)
+    except FileNotFoundError:
+        return
+    finally:
+        os.close(above)
+    limit = limit_thread(found.st_uid, found.st_gid, reads_all=True)
+    with limit if found.st_uid != 0 else nullcontext():
+        empty(home)
 
 
 def end_server(home: Path) -> None:

@@ -57,7 +57,8 @@ def closed(home: Path, port: int) -> dict[str, str]:
         "listen_addresses": "",
         "port": str(port),
         "unix_socket_directories": str(home),
-        "unix_socket_permissions": "0700",
+        # `home` has mode 0700.  Root's command can enter it, but writes only as PostgreSQL's user.
+        "unix_socket_permissions": "0777",
         "ssl": "off",
         "cluster_name": "staging",
         "archive_mode": "off",
@@ -83,6 +84,7 @@ def opened(home: Path, host: str, port: int) -> dict[str, str]:
     """Return the settings of a copy that accepts clients over TLS."""
     return closed(home, port) | {
         "listen_addresses": host,
+        "unix_socket_permissions": "0700",
         "ssl": "on",
         "ssl_cert_file": str(home / "server.crt"),
         "ssl_key_file": str(home / "server.key"),

@@ -93,7 +93,7 @@ def own(config: PostgresConfig, path: Path) -> None:
 
 def copy(source: Path, target: Path) -> None:
     """Copy a file of PostgreSQL with its mode.  `shutil` would follow a link to a secret."""
-    with GuardedPath(source).open("rb") as given, target.open("wb") as made:
+    with GuardedPath(source).open("rb") as given, GuardedPath(target).open("wb") as made:
         os.fchmod(made.fileno(), os.fstat(given.fileno()).st_mode & 0o777)
         shutil.copyfileobj(given, made, 1 << 20)
 

@@ -132,6 +132,7 @@ def test_an_upgrade_closes_the_secrets_after_everything_else(toml: Path) -> None
     takeover, closing = proxy_apart(in_two(steps)[1])[1].steps
     assert (takeover.title, closing.title) == (TAKEOVER, CLOSING)
     assert "relay_takeover" in takeover.command
+    assert "rm -f /run/flightmode/proxy-users" in takeover.command
     assert "systemctl restart" not in takeover.command
     assert "backup.refill" in closing.command
 
