@@ -500,7 +500,7 @@ def test_a_path_with_a_space_is_one_word_of_every_command() -> None:
     host = want("ams", spaced)
     steps = {step.title: step.command for step in planned("ams", BARE, spaced).steps}
     made = shlex.split(steps["set up the directory /var/lib/postgresql/two words"])
-    assert made[-1] == "/var/lib/postgresql/two words"
+    assert made[made.index("-P") + 1] == "/var/lib/postgresql/two words"
     (fence,) = (word for word in shlex.split(fence_restart(spaced, host).command) if "psql" in word)
     assert "/run/two words" in shlex.split(fence)
 
