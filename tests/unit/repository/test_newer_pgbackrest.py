@@ -12,10 +12,13 @@ from flightmode.config.backup import Backup
 from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
 from flightmode.repository import commands
 from flightmode.repository.program import error_of, run
-from flightmode.repository.settings import ArchiveConfig
+from flightmode.repository.settings import PASSPHRASE, ArchiveConfig
 
 HOME = Path("/srv/ams")
-CONFIG = ArchiveConfig("main", Backup(), {}, HOME, HOME, HOME, HOME, 5432, os.getuid(), os.getgid())
+SECRETS = {PASSPHRASE: "open"}
+CONFIG = ArchiveConfig(
+    "main", Backup(), SECRETS, HOME, HOME, HOME, HOME, 5432, os.getuid(), os.getgid()
+)
 
 
 def test_restores_into_two_directories_share_no_lock() -> None:
