@@ -170,9 +170,12 @@ class PgBackRest:
     async def prepare(self) -> None:
         self.prepared, self._checked = False, None
         config, ancestry = self._writable, self._ancestry()
+        argv = commands.lineage(config, "put", ancestry_file.NAME)
+        if ancestry[-1].is_pending:
+            # Without this record, a restore would stop at a stanza that its passphrase can't open.
+            await self._put(argv, ancestry_file.dump(ancestry))
         await self._run(commands.prepare(config), _PREPARE_S)
-        if len(ancestry) > 1:
-            argv = commands.lineage(config, "put", ancestry_file.NAME)
+        if len(ancestry) > 1 and not ancestry[-1].is_pending:
             await self._put(argv, ancestry_file.dump(ancestry))
         self.prepared, self._checked = True, config.stanza
 

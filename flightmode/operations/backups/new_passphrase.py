@@ -14,7 +14,7 @@ from flightmode.backup.restorable import on_timeline, usable_from
 from flightmode.backup.stanzas import born_from
 from flightmode.errors import ArchiveError, ArchiveUnreachable, RequestWrong
 from flightmode.model.archive import Backup, BackupKind, Cause, StoredFile, expected
-from flightmode.model.stanza import Ancestry
+from flightmode.model.stanza import Ancestry, Birth
 from flightmode.postgres.wal.retention import Archiving, Written
 from flightmode.repository import ancestry_file
 from flightmode.repository.passphrases import open_seal, seal_passphrase
@@ -58,25 +58,34 @@ class NewPassphrase:
 
     async def finish(self, stanza: str) -> None:
         """Copy the last WAL, and check that the steward and only the new passphrase use it."""
-        own, new = ancestry_file.read_own(self.config), PgBackRest(self.config)
-        before = open_seal(own[-1], self.config.secrets[PASSPHRASE])
-        if own[-1].stanza != stanza or before is None:
+        config = self.config
+        own, last = ancestry_file.read_own(config), (config.renewed or (Birth(""),))[-1]
+        before = open_seal(last, config.secrets[PASSPHRASE])
+        if last.stanza != stanza or before is None:
             raise ArchiveError(f"this node stores its backups as {own[-1].stanza}, not as {stanza}")
+        # Since an interruption, a major upgrade or a restore may have begun a further stanza.
+        if own[-1].stanza == stanza:
+            await self._close_old(own)
+        try:
+            await PgBackRest(with_passphrase(config, before)).contents()
+        except ArchiveUnreachable:
+            raise
+        except ArchiveError:
+            return
+        raise ArchiveError(f"the old passphrase opens {own[-1].stanza}")
+
+    async def _close_old(self, own: Ancestry) -> None:
+        """Copy the WAL that only the old stanza has, and check that it gets no more."""
+        new, place, stanza = PgBackRest(self.config), self.config.place, own[-1].stanza
         old = new.reading(own[-2].stanza, self.config.data_dir)
-        if not (await old.contents()).complete:
+        expires_wall_s = own[-1].wall_s + place.keep_full * place.full_every_days * 86400
+        if not (await old.contents()).complete and time.time() < expires_wall_s:
             raise ArchiveError(f"the older backups, in {own[-2].stanza}, are missing")
         if (backup := await self._find_backup(old, new)) is None:
             raise ArchiveError(f"{stanza} has no usable backup yet", hint="flightmode backup now")
         last = await self._complete_wal(old, new, backup)
         if last in await _list_stored(old, [last]):
             raise ArchiveError("the steward still stores WAL with the old passphrase")
-        try:
-            await PgBackRest(with_passphrase(self.config, before)).contents()
-        except ArchiveUnreachable:
-            raise
-        except ArchiveError:
-            return
-        raise ArchiveError(f"the old passphrase opens {stanza}")
 
     async def _find_backup(self, old: PgBackRest, new: PgBackRest) -> Backup | None:
         """Return the oldest backup of `new` after which the two stanzas lack no WAL."""

@@ -1,18 +1,22 @@
 """A new passphrase begins a stanza, and opens the older ones."""
 
 import json
+from collections.abc import Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
+from typing import cast
 
 import pytest
 
 from flightmode.backup.stanzas import clear_choice, ended_by_upgrade, list_ended
 from flightmode.config.backup import Backup
-from flightmode.errors import ArchiveError
+from flightmode.errors import ArchiveError, ArchiveRefused, ArchiveUnreachable
 from flightmode.model.stanza import UPGRADES, Ancestry, Birth, StoredCluster, Upgraded
-from flightmode.repository import ancestry_file
+from flightmode.operations.backups.new_passphrase import NewPassphrase
+from flightmode.postgres.wal.retention import Archiving
+from flightmode.repository import ancestry_file, pgbackrest
 from flightmode.repository.passphrases import find_older_passphrases, seal_passphrase
-from flightmode.repository.settings import RENEWALS, ArchiveConfig
+from flightmode.repository.settings import PASSPHRASE, RENEWALS, ArchiveConfig
 
 FIRST = Birth("main")
 SECOND = Birth("main--2", 200.0, sealed_passphrase=seal_passphrase("one", "two"))
@@ -65,3 +69,45 @@ def test_a_restore_takes_the_new_stanza_unless_the_old_one_has_later_writes() ->
     assert clear_choice((old, new), None, 1.0) is new
     assert clear_choice((old, new), 199.0, 1.0) is old
     assert clear_choice((replace(old, last_write_wall_s=230.0), new), None, 1.0) is None
+
+
+def configure(home: Path, renewed: Ancestry) -> ArchiveConfig:
+    config = ArchiveConfig("main", Backup(), {PASSPHRASE: "two"}, home, home, home, home, 1, 0, 0)
+    return replace(config, renewed=renewed)
+
+
+async def test_no_pending_stanza_exists_without_the_record_that_hides_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    done: list[str] = []
+
+    async def run(_config: ArchiveConfig, argv: Sequence[str], **_: object) -> str:
+        if "repo-put" in argv:
+            raise ArchiveUnreachable("the storage is away")
+        done.append(argv[-1])
+        return ""
+
+    monkeypatch.setattr(pgbackrest, "run", run)
+    config = configure(tmp_path, (FIRST, replace(SECOND, is_pending=True)))
+    with pytest.raises(ArchiveUnreachable):
+        await pgbackrest.PgBackRest(config).prepare()
+    assert done == []
+
+
+async def test_an_interrupted_renewal_can_end_after_a_major_upgrade(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    opens = {"one", "two"}
+
+    async def run(config: ArchiveConfig, *_: object, **__: object) -> str:
+        if config.secrets[PASSPHRASE] not in opens:
+            raise ArchiveRefused("the index of the backups can't be decrypted")
+        return "[]"
+
+    monkeypatch.setattr(pgbackrest, "run", run)
+    (tmp_path / UPGRADES).write_text(json.dumps([asdict(Upgraded(500.0, 15, 18, 1, 1, 1 << 24))]))
+    renewal = NewPassphrase(configure(tmp_path, ALL[:2]), cast(Archiving, None), 1.0)
+    with pytest.raises(ArchiveError, match="the old passphrase opens"):
+        await renewal.finish(SECOND.stanza)
+    opens.remove("one")
+    await renewal.finish(SECOND.stanza)
