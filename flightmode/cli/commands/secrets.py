@@ -64,20 +64,25 @@ def renew(
         left = asyncio.run(renewal.run())
     if json:
         yours = [{"secret": x.title, "how": x.by_hand} for x in list_foreign_secrets(here)]
-        as_json({"steps": steps, "not_renewed": [asdict(x) for x in left], "by_hand": yours})
+        told = {"steps": steps, "not_renewed": [asdict(x) for x in left], "by_hand": yours}
+        as_json({**told, "began_wall_s": renewal.record.began_wall_s})
     elif plan:
         for number, title in enumerate((*steps, "check that the old secrets are refused"), 1):
             out.print(f"{number}. {title}")
         _show_rest(here, left)
     else:
-        _show_outcome(here, left)
+        _show_outcome(renewal, left)
     if left and not plan:
         raise typer.Exit(DONE_IN_PART)
 
 
-def _show_outcome(here: ClusterDir, left: list[NotRenewed]) -> None:
-    but = ", except as said below" if left else ""
-    out.print(f"Flightmode's own secrets are new, and the old ones are refused{but}.")
+def _show_outcome(renewal: Renewal, left: list[NotRenewed]) -> None:
+    here, but = renewal.here, ", except as said below" if left else ""
+    if renewal.is_resumed:
+        out.print(f"Flightmode's own secrets from before {renewal.began} are refused{but}.")
+        out.print("If you have lost a later copy of this directory, finish this and renew again.")
+    else:
+        out.print(f"Flightmode's own secrets are new, and the old ones are refused{but}.")
     out.print("Replace every copy of this directory: the older ones no longer work.")
     if here.config.backup.kind is not None:
         path = here.path.parent / "secrets" / "backup-passphrase"

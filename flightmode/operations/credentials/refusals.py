@@ -131,11 +131,12 @@ class Refusals:
             for place, new in ((f"the API of {target}", api), (f"etcd on {target}", etcd)):
                 old = replace(new, identity="".join(self.record.operator))
                 yield Trial("certificate", place, old, new)
-        has_token = self.here.config.api.token and API_TOKEN in self.record.old
-        if has_token and node.kind is NodeKind.DATABASE:
+        if API_TOKEN in self.record.old:
             tokens = (self.record.old[API_TOKEN], self._read(API_TOKEN))
             old, new = (replace(api, identity="", request=_get(OWNER_S_PATH, x)) for x in tokens)
-            yield Trial("token", f"the API of {target}", old, new)
+            # A witness of an older release keeps the old token, and never gets the new one.
+            gets_new = self.here.config.api.token and node.kind is NodeKind.DATABASE
+            yield Trial("token", f"the API of {target}", old, new if gets_new else api)
         keys = (self.record.old[HEARTBEAT_KEY], self._read(HEARTBEAT_KEY))
         beat = Probe(Protocol.HEARTBEAT, node.host, node.heartbeat_port, "", within_s=_HANGS_UP_S)
         old, new = (replace(beat, request=_sign_beat(key)) for key in keys)

@@ -106,6 +106,11 @@ class Renewal:
             Authority.load(self._home / "ca")
         self.is_resumed, self.record = found is not None, found or begin_record(self._home)
 
+    @property
+    def began(self) -> str:
+        """When the first run of this renewal began, as text."""
+        return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(self.record.began_wall_s))
+
     def list_steps(self) -> list[RenewalStep]:
         """Return the steps that this run takes."""
         return [each for each in self._list_all_steps() if each.name not in self.record.done]
@@ -148,8 +153,8 @@ class Renewal:
         Raises OldSecretWorks, and what the steps raise.
         """
         if self.is_resumed:
-            day = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(self.record.began_wall_s))
-            self.report(Caution(f"This continues the renewal of {day}, and repeats no step of it."))
+            text = f"This continues the renewal of {self.began}, and repeats no step of it."
+            self.report(Caution(text))
         else:
             await self.check_ready()
             # That check has created the secrets that the directory lacked.

@@ -68,6 +68,8 @@ async def test_no_old_secret_is_left_in_the_directory_or_on_a_machine(start: Sta
     assert world.told[-1] == "finish"
     tried = {(each["host"], each["protocol"]) for each in world.probes}
     assert len(tried) == 9, "every protocol on every node"
+    with_token = {each["host"] for each in world.probes if "Bearer" in each["request"]}
+    assert len(with_token) == 3, "an older witness keeps the old token"
 
 
 @pytest.mark.slow
@@ -107,7 +109,8 @@ def test_clients_that_we_do_not_run_keep_their_passwords_until_the_operator_says
     ran = flightmode(capsys, "secrets", "renew", "--config", toml)
     assert (ran.status, "secrets renew --finish" in ran.out) == (3, True)
     assert password in world.read_secret("web", "app.both")
-    assert flightmode(capsys, "secrets", "renew", "--finish", "--config", toml).status == 0
+    ran = flightmode(capsys, "secrets", "renew", "--finish", "--config", toml)
+    assert (ran.status, "are new" in ran.out, "renew again" in ran.out) == (0, False, True)
     assert_all_gone(old, toml, world)
 
 
