@@ -33,6 +33,24 @@ SELECT json_build_object(
         FROM pg_database WHERE datname = ANY ({databases}::name[])))
 """
 _ASIDE: Final = "flightmode_new_extension"
+_NO_NEW_CODE: Final = """
+LOCK pg_proc, pg_operator, pg_type IN SHARE MODE;
+DO $$ DECLARE open xid[]; BEGIN
+    open := ARRAY(SELECT backend_xid FROM pg_stat_activity
+        WHERE datname = current_database() AND pid <> pg_backend_pid() AND backend_xid IS NOT NULL);
+    open := open || ARRAY(
+        SELECT transaction FROM pg_prepared_xacts WHERE database = current_database());
+    FOR try IN 1..100 LOOP
+        PERFORM FROM pg_locks WHERE transactionid = ANY (open) AND granted;
+        IF NOT FOUND THEN RETURN; END IF;
+        PERFORM pg_sleep(0.05);
+    END LOOP;
+    RAISE 'an open transaction could add code that its script would run as the superuser'
+        USING HINT = 'Try again when that transaction has ended.';
+END $$;
+"""
+"""The lock keeps new code out until the commit.  A writer of these catalogs gives its own lock back
+before it commits, so the transactions that have written anything must end first."""
 _NO_FOREIGN_CODE: Final = """
 DO $$ DECLARE found text; BEGIN
     SELECT format('%I.%I', nspname, name) INTO found FROM (
@@ -121,7 +139,7 @@ def create_extension(name: str, extension: Extension) -> str:
         "SELECT set_config('flightmode.schema', {}, true), "
         "set_config('flightmode.requires', to_json({}::text[])::text, true);"
     ).format(schema, [*extension.requires])
-    return f"BEGIN; {named.as_string()} {_NO_FOREIGN_CODE} {create} COMMIT;"
+    return f"BEGIN; {named.as_string()} {_NO_NEW_CODE} {_NO_FOREIGN_CODE} {create} COMMIT;"
 
 
 def _about(statement: LiteralString, *names: str) -> str:

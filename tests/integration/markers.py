@@ -29,7 +29,7 @@ CREATE TABLE public.orders (
   id serial PRIMARY KEY CHECK (public.mark('check')), n int DEFAULT public.marked('default', 1),
   mood public.mood DEFAULT 'calm',
   made int GENERATED ALWAYS AS (public.marked('generated', n)) STORED);
-CREATE INDEX ON public.orders (public.marked('index', n)) WHERE public.mark('predicate');
+CREATE INDEX ON public.orders (public.marked('index', n)) WHERE public.marked('predicate', n) > 0;
 CREATE STATISTICS public.counted ON (public.marked('statistics', n)) FROM public.orders;
 CREATE TRIGGER fire BEFORE INSERT OR UPDATE OR DELETE ON public.orders
   FOR EACH ROW EXECUTE FUNCTION public.fire();

@@ -40,6 +40,7 @@ from tests.integration import major_steps
 from tests.integration.markers import LOADED, OBJECTS, MarkerLog, plant
 from tests.integration.postgres_server import SMALL, Machine, Node, need
 from tests.integration.test_undo_rows import Case
+from tests.wait import until
 
 pytestmark = pytest.mark.integration
 
@@ -175,6 +176,8 @@ CREATE EXTENSION pg_buffercache SCHEMA public VERSION '1.2'
 """
 OWN_MEMBER = """
 CREATE EXTENSION ltree SCHEMA public VERSION '1.1'; ALTER EXTENSION ltree ADD FUNCTION public.fire;
+CREATE TABLE public.lines (id int REFERENCES public.orders CHECK (public.mark('excluded')));
+ALTER DATABASE postgres SET constraint_exclusion = on;
 """
 
 
@@ -222,7 +225,10 @@ CALLS = {
     "nested": ("slow(abs(coalesce(id, 0)) + 1)", False),
     "wrapper": ("wrap(id)", False),
     "shielded": ("shield(id)", False),
+    "listed": ("joined(ARRAY[1, id])", False),
+    "converted": ("joined(ARRAY[id]::int2[]::int[])", False),
     "constant": ("id + slow(1)", True),
+    "constants": ("id + joined(ARRAY[1, 2])", True),
     "decided": ("slow(CASE WHEN true THEN 1 ELSE id END)", True),
     "nulled": ("slow(id + NULL)", True),
     "ignored": ("slow(wrap(id))", True),
@@ -233,6 +239,7 @@ CALLS = {
 FUNCTIONS = """
 GRANT CREATE ON SCHEMA public TO app; SET ROLE app; SET search_path = public;
 CREATE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+CREATE FUNCTION joined(int[]) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
 CREATE FUNCTION wrap(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 1';
 CREATE FUNCTION hide(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT public.slow(1)';
 CREATE FUNCTION atom(int) RETURNS int IMMUTABLE RETURN slow(1);
@@ -240,6 +247,9 @@ CREATE FUNCTION shield(int) RETURNS int IMMUTABLE SET search_path = public RETUR
 CREATE FUNCTION usual(int, int = slow(1)) RETURNS int IMMUTABLE LANGUAGE plpgsql
   AS 'BEGIN RETURN 1; END';
 CREATE DOMAIN positive AS int CHECK (VALUE > 0); CREATE DOMAIN odd AS int CHECK (slow(VALUE) = 1);
+CREATE TABLE planned (id int); CREATE INDEX ordinary ON planned (slow(id)) WHERE slow(id) > 0;
+CREATE INDEX computed ON planned ((id + slow(1))); CREATE INDEX partly ON planned (id)
+  WHERE id > slow(1); CREATE STATISTICS counted ON (id + slow(1)) FROM planned;
 """
 
 
@@ -250,7 +260,8 @@ async def test_only_what_pg_upgrade_could_run_is_refused(machine: Machine) -> No
         await ask(link, f"{FUNCTIONS} CREATE TABLE t (id int, {', '.join(columns)})".encode())
     found = await survey.find_users_code(node.config)
     refused = {each.rpartition(".")[2].strip('"') for each in found["constant_call"]}
-    assert refused == {name for name, (_, runs) in CALLS.items() if runs}
+    planned = {"computed", "partly", "counted"}
+    assert refused == {name for name, (_, runs) in CALLS.items() if runs} | planned
     assert found["domain_check"] == ("postgres.public.odd",)
 
 
@@ -275,3 +286,23 @@ async def test_the_application_holds_up_neither_the_stand_in_nor_its_password(
         with pytest.raises(psycopg.OperationalError):
             await app.execute("COMMIT")
     await (await psycopg.AsyncConnection.connect(node.client(), password="new")).close()
+
+
+async def test_code_that_is_not_committed_yet_stops_an_extension(machine: Machine) -> None:
+    node = await machine.primary()
+    await node.sql("GRANT CREATE ON SCHEMA public TO app")
+    script = database_sql.create_extension("pg_buffercache", database_sql.Extension())
+    waits = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+    async with await psycopg.AsyncConnection.connect(node.client()) as app:
+        await app.execute("CREATE FUNCTION public.late() RETURNS int RETURN 1")
+        creating = asyncio.create_task(in_database(node.config, "postgres", script))
+
+        async def is_waiting() -> bool:
+            return creating.done() or bool(await node.sql(waits))
+
+        await until(is_waiting, "the script to wait for the transaction")
+        await app.commit()
+        with pytest.raises(PostgresCommandFailed, match=r"could run your public\.late"):
+            await creating
+        await app.execute("DROP FUNCTION public.late")
+    await in_database(node.config, "postgres", script)

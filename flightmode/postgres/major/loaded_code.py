@@ -1,9 +1,11 @@
 """Finds the application's code that pg_upgrade would run as the superuser.
 
 pg_upgrade creates the schema as the superuser.  PostgreSQL then simplifies the expressions of
-generated columns, of partition keys, and of partitions' checks.  It calls each immutable function
-whose arguments are constant, also inside of an SQL function that it inlines.  And it checks a
-domain for each value that it reads: in a constant, a partition's bound, or the statistics.
+generated columns, of partition keys, and of partitions' checks.  It does the same with those of
+indexes and statistics, when it plans the check of a foreign key or attaches an index.  It calls
+each immutable function whose arguments are constant, also inside of an SQL function that it
+inlines.  And it checks a domain for each value that it reads: in a constant, a partition's bound,
+or the statistics.
 """
 
 import re
@@ -28,6 +30,10 @@ SELECT current_database() || '.' || name, tree::text FROM (
   SELECT adrelid::regclass || '.' || quote_ident(attname), adbin FROM pg_attrdef
   JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE attgenerated <> ''
   UNION ALL SELECT partrelid::regclass::text, partexprs FROM pg_partitioned_table
+  UNION ALL SELECT indexrelid::regclass::text, indexprs FROM pg_index
+  UNION ALL SELECT indexrelid::regclass::text, indpred FROM pg_index
+  UNION ALL SELECT stxnamespace::regnamespace || '.' || quote_ident(stxname), stxexprs
+  FROM pg_statistic_ext
   UNION ALL SELECT conrelid::regclass || '.' || quote_ident(conname), conbin
   FROM pg_constraint JOIN pg_class AS c ON c.oid = conrelid WHERE relispartition
 ) AS expression (name, tree) WHERE tree::text ~ 'funcid \d{5}' ORDER BY 1
@@ -50,6 +56,7 @@ FROM theirs AS p WHERE provolatile = 'i' OR is_inlined OR proargdefaults IS NOT 
 _TOKEN: Final = re.compile(r"[{}]|(?:\\.|[^\s{}()\\])+", re.DOTALL)
 _CONVERSIONS: Final = frozenset(
     {"RELABELTYPE", "COERCEVIAIO", "COLLATEEXPR", "NAMEDARGEXPR", "COALESCEEXPR", "COERCETODOMAIN"}
+    | {"ARRAYCOERCEEXPR"}
 )
 """Such a node is no constant unless its first argument is one."""
 
@@ -107,6 +114,8 @@ def may_call(tree: str, functions: Mapping[str, Function]) -> bool:
                 for each in node.below
             )
             is_varying = any(varies) and has_no_null and not (called and called.is_inlined)
+        elif kind == "ARRAYEXPR":
+            is_varying = any(varies)
         else:
             is_varying = kind == "VAR" or (kind in _CONVERSIONS and any(varies[:1]))
         if is_varying:
@@ -124,4 +133,4 @@ async def find_constant_calls(link: Connection) -> list[str]:
     expressions = await run_statement(link, _EXPRESSIONS)
     rows = await run_statement(link, _FUNCTIONS) if expressions else []
     functions = {oid: Function(*facts) for oid, *facts in rows}
-    return [name for name, tree in expressions if may_call(tree, functions)]
+    return [*dict.fromkeys(name for name, tree in expressions if may_call(tree, functions))]
