@@ -25,12 +25,14 @@ REFUSED = {
     f"-- {SCRUB};\n": "changed nothing",
     "COPY people TO PROGRAM 'true'": "pg_execute_server_program",
     "GRANT pg_execute_server_program TO CURRENT_USER": "(?i)superuser",
+    "ALTER SYSTEM SET work_mem = 64": "at the end of the file, after",
     f"BEGIN;\n{SCRUB};\nPREPARE TRANSACTION 'later';\n": "not committed",
 }
 ACCEPTED = (
     f"{SCRUB} -- no semicolon",
     f"\N{BYTE ORDER MARK}BEGIN;\r\nSAVEPOINT a;\r\n{SCRUB};\r\nCOMMIT;\r\n",
     f"SET session_replication_role = replica; {SCRUB};\n\\c - postgres\nCHECKPOINT;",
+    f"{SCRUB}; ALTER ROLE app SET app.jwt_secret = 'x'; ALTER ROLE app set \"my.key\" TO 1",
     f"\\c template1\n\\c dbname=postgres\n{SCRUB};",
 )
 

@@ -19,7 +19,7 @@ from flightmode.postgres.settings import STAND_IN, PostgresConfig
 from flightmode.postgres.sql.connection import HOME, fetch, local
 from flightmode.postgres.sql.raw_names import databases, entering
 from flightmode.postgres.staging.credentials import in_database
-from flightmode.postgres.staging.stand_in import PRISTINE, empower
+from flightmode.postgres.staging.stand_in import PRISTINE, allow_settings, empower
 
 _HELP: Final = "flightmode staging up --help"
 _APPLICATION: Final = "scrub"
@@ -30,6 +30,12 @@ _OPTIONS: Final = (
 """Overrides what could hide rows or errors.  The database's own search_path stays."""
 _PLACE: Final = re.compile(r"^psql:<stdin>:(\d+): ", re.MULTILINE)
 _ERROR: Final = re.compile(r"^psql:.*?: (ERROR|FATAL|PANIC|error):", re.MULTILINE)
+_LACKS_RIGHTS: Final = re.compile(r"ERROR:  (permission denied|must be (owner|superuser))")
+_AS_SUPERUSER: Final = (
+    "The file does not run as the superuser. To skip triggers, write "
+    "`SET session_replication_role = replica`. Put other such statements at the end of the file, "
+    "after `\\c - postgres`"
+)
 
 _NEXT_XID: Final = "SELECT pg_current_xact_id()::text::bigint"
 _UNCOMMITTED: Final = """
@@ -115,6 +121,8 @@ def fault_of(ended: process.Ended, last_word: str, wrote: int, uncommitted: int)
     """
     if ended.status != 0 or _ERROR.search(ended.complaint):
         said = _PLACE.sub(r"line \1: ", ended.complaint).strip()
+        if _LACKS_RIGHTS.search(said):
+            said += f"\n{_AS_SUPERUSER}"
         return said[-2000:] or f"psql exited with {ended.status}"
     if last_word not in ended.output:
         return "it did not run to its end. Look for a \\q, or a COPY without its \\."
@@ -136,6 +144,7 @@ async def run_file(config: PostgresConfig, database: str, statements: str) -> No
     script = statements.removeprefix("\N{BYTE ORDER MARK}") + f"\n;\n\\echo {last_word}\n"
     every = await databases(config, templates=True)
     await empower(config, [each for each in every if each != PRISTINE])
+    await allow_settings(config, statements)
     first = await _next_xid(config)
     ended = await _psql(config, database, script)
     last = await _next_xid(config)

@@ -4,6 +4,7 @@ A scrub fires the application's triggers, and runs the functions of its checks a
 role may change all rows and ordinary roles of the copy, but can reach neither programs nor files.
 """
 
+import re
 from typing import Final
 
 from flightmode.postgres.settings import STAND_IN, PostgresConfig
@@ -45,6 +46,17 @@ UPDATE pg_authid SET rolsuper = false WHERE rolname IN {FILE_ROLES};
 {_ALONE}
 ALTER ROLE {STAND_IN} NOLOGIN NOCREATEROLE NOCREATEDB; GRANT pg_read_all_data TO {STAND_IN};
 """
+_CUSTOM_SETTING: Final = re.compile(r'\bSET\s+"?([a-z_]\w*(?:"?\."?[a-z_]\w*)+)', re.I | re.ASCII)
+
+
+async def allow_settings(config: PostgresConfig, statements: str) -> None:
+    """Let the role store each setting such as `app.jwt_secret` that the scrub file sets.
+
+    PostgreSQL wants a grant for each name that it doesn't know.  Raises like `empower`.
+    """
+    names = {each.replace('"', "") for each in _CUSTOM_SETTING.findall(statements)}
+    if grants := [f'GRANT SET ON PARAMETER "{name}" TO {STAND_IN};' for name in sorted(names)]:
+        await in_database(config, PRISTINE, "".join(grants))
 
 
 async def empower(config: PostgresConfig, databases: list[str]) -> None:
