@@ -216,7 +216,8 @@ async def test_a_standby_restores_a_moment_after_which_no_commit_is_stored(here:
     finally:
         steward.send_signal(signal.SIGCONT)
         await store.close()
-    said = await asyncio.to_thread(run, [*(await restoring).json["psql"], "-XAtc", "TABLE last"])
+    psql = (await restoring).json["psql"]
+    said = await asyncio.to_thread(run, [*psql, "-XAtc", "TABLE public.last"])
     await here.done("restore", "--node", whole.standby, "--remove")
     assert said.strip() == "7"
 
@@ -227,7 +228,7 @@ async def test_a_restored_copy_takes_nothing_from_the_cluster_that_goes_on(here:
     leader = (await here.whole()).state.leader
     ran = await restored(here, leader)
     psql = ran.json["psql"]
-    await run_beside([*psql, "-c", "CREATE TABLE written AS SELECT generate_series(1, 100000)"])
+    await run_beside([*psql, "-c", "CREATE TABLE public.t AS SELECT generate_series(1, 100000)"])
     await run_beside([*psql, "-c", "SELECT pg_switch_wal()"])
     began_s = time.time()
     assert (await here.types("switchover")).status == 0

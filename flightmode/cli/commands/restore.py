@@ -32,7 +32,7 @@ from flightmode.operations.backups.restore_as_database import NewDatabase
 from flightmode.operations.backups.restore_in_place import whole_at
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
 from flightmode.postgres.restore.outcome import Outcome
-from flightmode.postgres.restore.server import WITHOUT_PATH, Scratch
+from flightmode.postgres.restore.server import Scratch
 from flightmode.steward.backups.recover import Restored
 
 At = Annotated[
@@ -170,5 +170,5 @@ def _go_back(
 def _show(taken: Sequence[Outcome], scratch: Scratch) -> None:
     show_tables(taken)
     if not taken:
-        out.print(f"connect to it: {shlex.join(scratch.psql(WITHOUT_PATH))}")
+        out.print(f"connect to it: {shlex.join(scratch.psql())}")
         out.print("then delete it: flightmode restore --remove")
