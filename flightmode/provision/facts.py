@@ -416,10 +416,7 @@ def read(answer: str) -> Facts | None:
         extensions=tuple(" ".join(found.get("extensions", [])).split()),
         predates_extensions="unextended" in found,
         users=frozenset(found.get("user", [])),
-        held={
-            path: Held(int(mode, 8), owner, "" if digest == "-" else digest)
-            for mode, owner, digest, path in rows("held", 4)
-        },
+        held={path: _read_held(*words) for *words, path in rows("held", 4)},
         units={name: _unit(states.split()) for name, states in rows("unit", 2)},
         unread=frozenset(found.get("unread", [])),
         began_s={name: float(at_s) for at_s, name in rows("began", 2)},
@@ -447,6 +444,10 @@ def read(answer: str) -> Facts | None:
         lacks_universe="nouniverse" in found,
         reboots_by_itself=REBOOTS in found,
     )
+
+
+def _read_held(mode: str, owner: str, digest: str) -> Held:
+    return Held(int(mode, 8), owner, "" if digest == "-" else digest)
 
 
 def _cluster(major: str, name: str, start: str, active: str, data_dir: str) -> DebianCluster:

@@ -49,7 +49,7 @@ from flightmode.provision.facts import CLOCKS, CURRENT, Above, Facts
 from flightmode.provision.host_checks import POSTGRESQL, has_own_home, reasons_against, unmasked
 from flightmode.provision.locales import USUAL_LOCALE
 from flightmode.provision.make_directory import render_make_directory
-from flightmode.provision.named_files_plan import add_copies, list_missing
+from flightmode.provision.named_files_plan import Present, add_copies, list_missing
 from flightmode.provision.parameter_check import changes, judged, judging
 from flightmode.provision.postgres_check import uncertain_needs
 from flightmode.provision.postgres_packages import NO_DEFAULT_CLUSTER, install_step
@@ -84,17 +84,11 @@ def plan(
 
     `fence_too`: also replace a fence of another release, which restarts PostgreSQL.
     """
-    unfit = reasons_against(config, wanted, facts, now_s)
-    unfit += list_unknown_settings(config, facts, release)
-    unfit += tuple(cache_plan.reasons_against(config, wanted, facts, release))
+    unfit: tuple[str, ...] = ()
     if facts.predates_node_group and facts.release == release:
-        wanted, lacks = node_users.keep_shared_user(wanted, facts)
-        unfit += lacks
+        wanted, unfit = node_users.keep_shared_user(wanted, facts)
     present = frozenset(path for path, held in facts.held.items() if held.digest)
-    unfit += tuple(list_missing(wanted, present))
-    unfit += nat.reasons_against(wanted, config.proxy.port) if facts.behind_nat else ()
-    if not facts.release:  # A machine that serves must not block a run that helps the others.
-        unfit += tuple(memory.too_little(wanted, facts.memory_mb))
+    unfit = _list_obstacles(config, wanted, facts, release, now_s, present) + unfit
     if unfit:
         return Plan(wanted.name, unfit, ())
     wanted = cache_plan.keep_server_eviction(config, wanted, facts, release)
@@ -134,6 +128,19 @@ def plan(
         loses_entry=facts.entry.is_installed and not wanted.has_entry,
         app=app_work(wanted, facts, differs=any(_differs(e, facts) for e in wanted.app_files)),
     )
+
+
+def _list_obstacles(
+    config: Config, wanted: Wanted, facts: Facts, release: str, now_s: float, present: Present
+) -> tuple[str, ...]:
+    unfit = reasons_against(config, wanted, facts, now_s)
+    unfit += list_unknown_settings(config, facts, release)
+    unfit += tuple(cache_plan.reasons_against(config, wanted, facts, release))
+    unfit += tuple(list_missing(wanted, present))
+    unfit += nat.reasons_against(wanted, config.proxy.port) if facts.behind_nat else ()
+    if not facts.release:  # A machine that serves must not block a run that helps the others.
+        unfit += tuple(memory.too_little(wanted, facts.memory_mb))
+    return unfit
 
 
 def _home(wanted: Wanted, facts: Facts) -> list[Step]:
