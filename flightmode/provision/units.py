@@ -437,6 +437,7 @@ Type=simple
 User={literal(user)}
 {run_dir}{sockets}ExecStart={PROGRAM} proxy --take-over
 ExecReload=/bin/sh -c "{PROGRAM} proxy --take-over &"
+SyslogIdentifier=flightmode
 ExitType=cgroup
 NotifyAccess=all
 Restart=always
