@@ -78,6 +78,7 @@ class Machine:
             f"--network-namespace-path=/run/netns/{self.namespace}",
             *("--keep-unit", "--register=no", "--boot", "--resolv-conf=copy-host"),
             *("--link-journal=no", "--console=pipe", "--capability=CAP_NET_ADMIN,CAP_SYS_NICE"),
+            "--system-call-filter=landlock_create_ruleset landlock_add_rule landlock_restrict_self",
         ]
         with log:
             self.supervisor = subprocess.Popen(

@@ -40,6 +40,10 @@ def read_files(places: list[str]) -> Iterator[tuple[str, bytes]]:
                     yield path, file.read()
 
 
+def split_words(text: bytes) -> list[bytes]:
+    return re.split(rb"[\s\0=\"':@]", text)
+
+
 def ask(host: str, port: int, path: str, body: str | None, key: str, token: str = "") -> bool:
     """Whether the request succeeds with this key or token."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -67,12 +71,14 @@ def can_log_in(**where: Any) -> bool:
 def list_reached(asked: dict[str, Any]) -> list[str]:
     """`asked["digests"]` maps the SHA-256 of each secret to its name."""
     host, files = asked["host"], dict(read_files(asked["places"]))
-    words = {word for text in files.values() for word in re.split(rb"[\s\0=\"':@]", text)}
+    words = {word for text in files.values() for word in split_words(text)}
     digests = {hashlib.sha256(word).hexdigest(): word for word in words}
     known = {
         name: digests[each].decode() for each, name in asked["digests"].items() if each in digests
     }
-    pairs = {text: path for path, text in files.items() if path.endswith((".key", ".pem"))}
+    pairs = {
+        text: path for path, text in reversed(files.items()) if path.endswith((".key", ".pem"))
+    }
     keys = ["", *pairs.values()]
     callers = [(key, "") for key in keys] + [("", known.get("api-token", ""))]
     is_superuser = can_log_in(host="/run/flightmode/postgres", user="postgres")

@@ -42,7 +42,8 @@ def read_table() -> dict[str, set[str]]:
 def _describe_cluster(me: Founder) -> dict[str, object]:
     node = place(me.toml).config.nodes[me.primary]
     paths = (me.home / "secrets" / name for name in _SECRETS)
-    secrets = {path.name: path.read_bytes().strip() for path in paths if path.exists()}
+    words = {e.name: principal_probe.split_words(e.read_bytes()) for e in paths if e.exists()}
+    secrets = {name: max(each, key=len) for name, each in words.items()}
     return {
         "host": node.host,
         "api": node.api_port,
@@ -59,7 +60,7 @@ def _render_in_unit(unit: str, user: str, command: str) -> str:
     groups = f"$(awk '/^Groups:/ {{ $1 = \"\"; print }}' /proc/{pid}/status | xargs | tr ' ' ,)"
     who = f"setpriv --reuid={user} --regid={user} --groups={groups}"
     variables = f"$(tr '\\0' '\\n' < /proc/{pid}/environ | grep _URL= || true)"
-    return f"nsenter --target={pid} --mount {who} env {variables} {command}"
+    return f"nsenter --target={pid} --mount {who} env HOME=/nonexistent {variables} {command}"
 
 
 def _try_as_app(conninfo: str, probe: str) -> set[str]:

@@ -1,9 +1,10 @@
 """Each principal reaches what SECURITY.md says, in a new cluster and in an upgraded one.
 
 Both have backups, an application with a job and an entry on the database nodes, the cache, and a
-deputy.  Clients write through the proxy of a node.
+deputy.  Clients write through the proxy of a node.  The new cluster also renews its secrets.
 """
 
+import asyncio
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -22,6 +23,7 @@ from flightmode.pki import write_private
 from tests.hosts.machines import MACHINES, Founder, missing
 from tests.hosts.principals import check_sandboxes, read_table, try_cells
 from tests.hosts.released import environment_of
+from tests.hosts.secrets_renewal import Stolen, check_old_secrets, renew_secrets
 from tests.hosts.shop_lab import make_wheels_layer
 from tests.hosts.test_all_is_lost import STORAGE, backs_up, knows_storage, stored
 from tests.hosts.test_upgrade import PAUSE_S, under_load
@@ -33,7 +35,7 @@ from tests.wait import until_blocking
 pytestmark = [
     pytest.mark.hosts,
     pytest.mark.story,
-    pytest.mark.timeout(3000),
+    pytest.mark.timeout(4200),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
 
@@ -118,7 +120,7 @@ def check_parts(site: Shop) -> None:
     me.does("incident")
     for name in ENTRIES:
         console = 'psql "host=/run/flightmode/console port=6432 user=root dbname=flightmode"'
-        assert "ledger" in me.hosts.ssh(name, f"{console} -c 'SHOW POOLS'")
+        assert "flightmode_jobs" in me.hosts.ssh(name, f"{console} -c 'SHOW POOLS'")
 
 
 def check_principals(me: Founder, password: str, *, is_status_public: bool) -> None:
@@ -130,12 +132,24 @@ def check_principals(me: Founder, password: str, *, is_status_public: bool) -> N
     check_sandboxes(me)
 
 
+async def renew_under_load(me: Founder) -> None:
+    stolen: list[Stolen] = []
+    with me.tunnel("ams") as conninfo:
+        found = await under_load(
+            conninfo, "secrets renew", lambda: stolen.append(renew_secrets(me))
+        )
+    await asyncio.to_thread(check_old_secrets, me, *stolen)
+    found.undisturbed(PAUSE_S)
+
+
 async def test_in_a_new_cluster() -> None:
     with boot_lab() as (site, storage):
         password = describe_cluster(site, site.me, storage)
         open_shop(site.me)
         check_parts(site)
         check_principals(site.me, password, is_status_public=False)
+        await renew_under_load(site.me)
+        check_parts(site)
 
 
 async def upgrade_under_load(me: Founder) -> None:
