@@ -77,10 +77,10 @@ def pack(config: PostgresConfig, new: Path, control: dict[str, str]) -> None:
 def _add_to_pack(tar: tarfile.TarFile, path: Path, name: str) -> None:
     """`tar.add` would follow a link to a secret of the node."""
     member = tar.gettarinfo(path, name)
-    if member is not None and member.isfile():
+    if member.isfile():
         with GuardedPath(path).open("rb") as file:
             tar.addfile(member, file)
-    elif member is not None:
+    else:
         tar.addfile(member)
 
 
