@@ -76,6 +76,8 @@ def pack(config: PostgresConfig, new: Path, control: dict[str, str]) -> None:
 
 def _add_to_pack(tar: tarfile.TarFile, path: Path, name: str) -> None:
     """`tar.add` would follow a link to a secret of the node."""
+    if path.is_socket():
+        return
     member = tar.gettarinfo(path, name)
     if member.isfile():
         with GuardedPath(path).open("rb") as file:
