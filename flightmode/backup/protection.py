@@ -7,6 +7,7 @@ The answer is only "no" if a trial has seen all that one of them needs.
 from typing import Final
 
 from flightmode.model.duration import duration
+from flightmode.model.plural import counted
 from flightmode.model.protection import NOTICE_DAYS, Destroyable, Protection, ProtectionReport
 
 TRIAL_EVERY_S: Final = 86400.0
@@ -74,7 +75,7 @@ def _name_other_way(found: Protection) -> str:
     if found.expires_versions_soon is None:
         return "it can't read for how long the bucket's lifecycle rules keep them"
     if found.expires_versions_soon:
-        return f"a lifecycle rule keeps them for less than {NOTICE_DAYS} days"
+        return f"a lifecycle rule keeps them for less than {counted(NOTICE_DAYS, 'day')}"
     return ""
 
 

@@ -236,16 +236,11 @@ def _node(config: Config, name: str, bundle: Bundle) -> Wanted:
     readers = tuple(each for each in (AGENT, STEWARD, PROXY) if each in units)
     brought = _brought(bundle, Owned(0o600, f"{user}:{user}"), readers)
     unwanted = tuple(f"{ETC}/secrets/{each}" for each in withheld_from(me.kind))
+    rules = firewall(config, name, bundle.let_into_etcd).encode()
     files = [
         *unit_files({**units, STAND_IN: stand_in_unit(config, name, user)}),
         File(f"{ETCD_DROP_INS}/neighbours.conf", etcd_neighbours(config).encode(), PUBLIC),
-        File(
-            f"{ETC}/firewall.nft",
-            firewall(config, name, bundle.let_into_etcd).encode(),
-            PUBLIC,
-            (FIREWALL,),
-            judge="nft -c -f -",
-        ),
+        File(f"{ETC}/firewall.nft", rules, PUBLIC, (FIREWALL,), judge="nft -c -f -"),
         *(file for file in brought if file.path not in unwanted),
         *_copies_for_etcd(bundle),
     ]

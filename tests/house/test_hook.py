@@ -52,7 +52,8 @@ def repo(tmp_path: Path) -> Path:
     """A checkout with our `dev`, our hook script, a package of two layers, and no hook yet."""
     home = tmp_path / "a checkout"
     (home / ".ci").mkdir(parents=True)
-    shutil.copytree(ROOT / "requirements", home / "requirements")
+    programs = shutil.ignore_patterns("*.py", "__pycache__")
+    shutil.copytree(ROOT / "requirements", home / "requirements", ignore=programs)
     for name in ("dev", ".ci/pre-commit"):
         shutil.copy(ROOT / name, home / name)
     succeed(home, "git", "init")

@@ -31,6 +31,7 @@ IN_PART = pytest.raises(typer.Exit, check=lambda ended: ended.exit_code == 3)
 def test_undo(done: Undo, is_dry: bool, is_part: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("place", "check_configured", "this_machine", "restoring_on", "postgres_config"):
         monkeypatch.setattr(undo, name, Mock())
+    monkeypatch.setattr(undo, "limit_to_postgres", nullcontext)
     monkeypatch.setattr(undo, "Undoing", lambda *_: Mock(undo=AsyncMock(return_value=done)))
     with IN_PART if is_part else nullcontext():
         undo.undo(str(ID), dry_run=is_dry)
