@@ -45,6 +45,7 @@ from tests.wait import until
 pytestmark = pytest.mark.integration
 
 ALONE = (*SMALL, ("autovacuum", "off"))
+SUPERUSER_OID = 10
 
 
 async def start_planted(machine: Machine, objects: str = OBJECTS + LOADED) -> Node:
@@ -97,6 +98,9 @@ async def test_the_duties_run_no_marker(machine: Machine) -> None:
     for role in (MONITOR, REWIND):
         async with remote(peer, "ams", role) as link:
             assert await ask(link, "SELECT pg_is_in_recovery()") == [(False,)]
+    async with log_in_for(config, "postgres", SUPERUSER_OID) as link:
+        await ask(link, "RESET search_path")
+        assert await ask(link, "SELECT lower('A'::text), current_user") == [("a", "postgres")]
     assert log.check() <= {"index", "predicate", "statistics", "key", "constant key"}
 
     with pytest.raises(psycopg.Error):
@@ -179,6 +183,25 @@ CREATE EXTENSION ltree SCHEMA public VERSION '1.1'; ALTER EXTENSION ltree ADD FU
 CREATE TABLE public.lines (id int REFERENCES public.orders CHECK (public.mark('excluded')));
 ALTER DATABASE postgres SET constraint_exclusion = on;
 """
+LEFT_BEHIND = """
+CREATE SCHEMA shared; GRANT ALL ON SCHEMA shared TO app;
+GRANT CREATE ON DATABASE postgres TO app; SET ROLE app;
+CREATE EXTENSION citext SCHEMA shared VERSION '1.4';
+CREATE EXTENSION ltree SCHEMA shared VERSION '1.1';
+CREATE FUNCTION shared.mine() RETURNS int RETURN 1; ALTER EXTENSION ltree ADD FUNCTION shared.mine;
+SET ROLE NONE; REVOKE CREATE ON SCHEMA shared FROM app
+"""
+
+
+async def test_code_of_a_role_that_may_no_longer_create_stops_an_update(machine: Machine) -> None:
+    node = await machine.primary()
+    await node.sql(LEFT_BEHIND)
+    (failure,) = await catalogs.update_extensions(node.config)
+    assert '"ltree" UPDATE failed' in failure
+    assert "could run your function mine()" in failure
+    found = await node.sql("""SELECT extname, extversion IN ('1.1', '1.4') FROM pg_extension
+      WHERE extnamespace = 'shared'::regnamespace ORDER BY 1""")
+    assert found == [("citext", False), ("ltree", True)]
 
 
 @pytest.mark.slow

@@ -94,6 +94,28 @@ async def test_no_pending_stanza_exists_without_the_record_that_hides_it(
     assert done == []
 
 
+async def test_a_reader_of_an_older_stanza_keeps_the_passphrase_that_opens_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A restore lists the backups first, and then fetches one with the same client."""
+    tried: list[str] = []
+
+    async def run(config: ArchiveConfig, argv: Sequence[str], **_: object) -> str:
+        if "repo-ls" in argv:
+            return "{}"
+        tried.append(config.secrets[PASSPHRASE])
+        if tried[-1] != "one":
+            raise ArchiveRefused("the index of the backups can't be decrypted")
+        return "[]"
+
+    monkeypatch.setattr(pgbackrest, "run", run)
+    reader = pgbackrest.PgBackRest(configure(tmp_path, ALL[:2])).reading(FIRST.stanza, tmp_path)
+    await reader.contents()
+    assert tried == ["two", "one"]
+    await reader.contents()
+    assert tried[2:] == ["one"]
+
+
 async def test_an_interrupted_renewal_can_end_after_a_major_upgrade(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -92,13 +92,19 @@ def test_the_old_wal_ends_before_a_page_header(checkpoint: int, end: int) -> Non
     assert end_of(upgraded(0.0, checkpoint)) == end
 
 
-@pytest.mark.parametrize("lacks", [None, "age", "backups", "rehearsal", "wal", "end", "lead"])
+@pytest.mark.parametrize(
+    ("ended_by", "lacks"),
+    [
+        *(("upgrade", x) for x in (None, "age", "backups", "rehearsal", "wal", "end", "lead")),
+        *(("passphrase", x) for x in (None, "age")),
+    ],
+)
 async def test_the_old_backups_expire_only_when_new_ones_have_replaced_them(
-    stage: Stage, tmp_path: Path, lacks: str | None
+    stage: Stage, tmp_path: Path, ended_by: str, lacks: str | None
 ) -> None:
     lineage = (await stage.stored()).lineage
     assert lineage is not None
-    ended = Lineage((replace(lineage.live, closed=lacks != "end"),))
+    ended = Lineage((replace(lineage.live, closed=ended_by == "upgrade" and lacks != "end"),))
     before = MemoryRepository("old", copies=list(stage.repository.copies), lineages={1: ended})
     if lacks != "backups":
         await stage.backs_up()
@@ -114,7 +120,11 @@ async def test_the_old_backups_expire_only_when_new_ones_have_replaced_them(
     passed = "an old one" if lacks == "rehearsal" else stage.repository.copies[0].backup.label
     tried = RehearsalReport("fra", 0.0, 0.0, 0, passed=passed)
     await put(stage, keys.report("main", REHEARSAL_DUTY), tried)
-    ancestry = with_upgrades(MAIN, [upgraded(stage.world.now - 14 * DAY + (lacks == "age"))])
+    ended_s = stage.world.now - 14 * DAY + (lacks == "age")
+    first = Birth("main", ended_s - 100 * DAY)
+    ancestry = with_upgrades((first,), [upgraded(ended_s)])
+    if ended_by == "passphrase":
+        ancestry = (first, Birth("main--2", ended_s, sealed_passphrase="sealed"))
     stanzas = {"main": Ended(before, "old", tmp_path, float)}
     wal = OldWal(config_in(tmp_path))
     old = OldVersion(wal, stage.archive(), stanzas.__getitem__, lambda: ancestry, PLAN)
