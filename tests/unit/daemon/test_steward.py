@@ -125,9 +125,9 @@ def test_what_is_made_of_plain_settings_is_the_same(config: Config) -> None:
     assert _conf(told) == _conf(config)
 
 
-def _conf(config: Config) -> str:
-    """Return pgBackRest's configuration file for these settings."""
+def _conf(config: Config) -> dict[str, str]:
+    """Return pgBackRest's variables for these settings."""
     room = Path("/room")
     secrets = dict.fromkeys(of_archive.needed_secrets(Kind.S3), "x")
     where = (room, room, room, room, 5432, 1, 1)
-    return of_archive.conf(ArchiveConfig("shop", config.backup, secrets, *where))
+    return of_archive.build_variables(ArchiveConfig("shop", config.backup, secrets, *where))

@@ -25,6 +25,7 @@ from flightmode.operations.local.node_addresses import Glance
 from flightmode.operations.status import status_of
 from flightmode.pki import Authority, write_private
 from flightmode.provision import job_units
+from flightmode.provision.app_firewall import GUARD
 from flightmode.provision.facts import script
 from flightmode.provision.uninstall import removal
 from flightmode.steward.duty import DutyContext, Reports, Where
@@ -74,7 +75,7 @@ def test_only_the_application_s_machines_get_a_runner_and_no_run_restarts_with_i
     assert (settings.machine, settings.jobs) == ("web", (Job("mail", "30 4 * * *", "send"),))
     assert settings.watched == ("/etc/flightmode/app/environment", "/opt/flightmode/current")
     assert files["jobs.json"].restarts == (job_units.RUNNER,)
-    assert host.units[-2:] == (job_units.SOCKET_UNIT, job_units.RUNNER)
+    assert host.units[-3:] == (job_units.SOCKET_UNIT, job_units.RUNNER, GUARD)
     for unit in (job_units.RUNNER, job_units.SUPERVISOR):
         assert b"\nUser=flightmode-app\n" in files[unit].content
     assert job_units.RUNNER not in want("ams", CONFIG).units

@@ -17,7 +17,7 @@ async def test_a_success_with_a_warning(monkeypatch, sqlstate: str, counts: bool
     handlers = []
     link = SimpleNamespace(add_notice_handler=handlers.append)
     said = SimpleNamespace(severity_nonlocalized="WARNING", sqlstate=sqlstate, message_primary="x")
-    monkeypatch.setattr(drill_rows, "linked", AsyncMock(return_value=link))
+    monkeypatch.setattr(drill_rows, "connect", AsyncMock(return_value=link))
     monkeypatch.setattr(
         drill_rows, "fetch", AsyncMock(side_effect=lambda *_, **__: handlers[0](said))
     )

@@ -17,7 +17,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
 from flightmode.operations.rollout import application, provision, rolling
 from flightmode.operations.rollout.application import AppUpdate
-from flightmode.provision import app_commands, worker_part
+from flightmode.provision import app_commands, app_firewall, worker_part
 from flightmode.provision.desired import Wanted
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import Plan
@@ -36,7 +36,7 @@ NAMES = {
     app_commands.install_from(app_commands.BEFORE): "old",
     app_commands.RESTART: "restart",
     app_commands.END: "end",
-    app_commands.STOP_ALL + worker_part.REMOVAL: "stop",
+    app_commands.STOP_ALL + worker_part.REMOVAL + app_firewall.REMOVAL: "stop",
 }
 
 

@@ -32,7 +32,8 @@ async def test_the_hook_beside_the_secrets_is_called_unless_it_is_for_anycast(
         site = site_of(config)
         assert site is not None
         assert site.probed[-1] == "203.0.113.9"
-        duties = [e for e in entry_duties(config, site, "wit", store) if e.name == "floating"]
+        assert "floating" not in [e.name for e in entry_duties(config, site, "wit", store)]
+        duties = [e for e in entry_duties(config, site, "fra", store) if e.name == "floating"]
         assert len(duties) == (0 if anycast else 1)
     await duties[0].work(cast(Any, None))
     assert (tmp_path / "calls").read_text() == "assign 203.0.113.9 fra 10.0.0.2 token\n"
