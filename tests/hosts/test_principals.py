@@ -35,6 +35,7 @@ from tests.wait import until_blocking
 pytestmark = [
     pytest.mark.hosts,
     pytest.mark.story,
+    pytest.mark.long,
     pytest.mark.timeout(4200),
     pytest.mark.skipif(missing() is not None, reason=str(missing())),
 ]
