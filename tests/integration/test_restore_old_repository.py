@@ -13,6 +13,7 @@ import pytest
 from flightmode.model.server import Role
 from flightmode.postgres.restore.server import Scratch
 from flightmode.repository.program import run
+from flightmode.repository.settings import build_variables
 from tests.integration.postgres_server import Node
 from tests.integration.restore_bench import Bench, bench_of
 
@@ -20,7 +21,13 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(400
 
 
 async def released(bench: Bench, *words: str) -> None:
-    argv = ("pgbackrest", "--no-config", "--stanza=main", *words)
+    """That release had a file with the settings, which its `restore_command` named."""
+    config = bench.config
+    path, variables = config.home / "released.conf", build_variables(config).items()
+    names = ((n.removeprefix("PGBACKREST_").lower().replace("_", "-"), v) for n, v in variables)
+    path.write_text("[global]\n" + "".join(f"{name}={value}\n" for name, value in names))
+    os.chown(path, config.uid, config.gid)
+    argv = ("pgbackrest", f"--config={path}", "--stanza=main", *words)
     await run(bench.config, argv, within_s=None)
 
 

@@ -35,17 +35,20 @@ class Hole:
 
 def copy_segment(config: PostgresConfig, source: Path, into: Path, begin: Lsn) -> bool:
     """Copy a file of pg_wal.  False: it is gone, or PostgreSQL uses it for other WAL."""
+    # pg_waldump may open `into` at any moment, to read the end of a record.
+    draft = into.with_suffix(".draft")
     try:
-        files.copy(source, into)
+        files.copy(source, draft)
     except FileNotFoundError:
         return False
-    with into.open("rb") as file:
+    with draft.open("rb") as file:
         header = file.read(16).ljust(16, b"\0")
     # PostgreSQL renames a file before it writes it again.
     if struct.unpack_from("=Q", header, 8) != (begin,) or not source.exists():
-        into.unlink()
+        draft.unlink()
         return False
-    files.own(config, into)
+    files.own(config, draft)
+    draft.replace(into)
     return True
 
 
