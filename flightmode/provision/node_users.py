@@ -36,7 +36,7 @@ from flightmode.provision.facts import Facts
 from flightmode.provision.named_files_plan import is_always_copied, locate_on_host
 from flightmode.provision.restart_commands import take_over_proxy
 from flightmode.provision.step import Step
-from flightmode.provision.units import PROXY_HOME, PROXY_RUN_DIR, render_pooler_unit
+from flightmode.provision.units import PROGRAM, PROXY_HOME, PROXY_RUN_DIR, render_pooler_unit
 
 CLOSING: Final = "close the node's secrets to PostgreSQL"
 OF_POSTGRES: Final = f"{ETC}/{POSTGRES_TLS}"
@@ -216,6 +216,8 @@ def plan_closing(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
     needy += [PROXY] if wanted.has_proxy and wanted.proxy_user != PROXY_USER else []
     conf = quote(f"{wanted.data_dir}/flightmode.conf")
     waits = f"while grep -qsF {ETC}/tls/ {conf}; do sleep 0.2; done"
+    # A server that has not restarted gets the new paths only with a reload.
+    reload = join((PROGRAM, "reload", wanted.name))
     backup = quote(str(locations_of(config, wanted.name).backup_dir))
     command = f"""gid=$(getent group {NODE_GROUP} | cut -d: -f3)
 for unit in {" ".join(needy)}; do
@@ -224,6 +226,7 @@ for unit in {" ".join(needy)}; do
         {{ echo "$unit still runs without the group {NODE_GROUP}" >&2; exit 1; }}
 done
 {render_own_proxy_check(wanted.postgres_user)}
+! grep -qsF {ETC}/tls/ {conf} || {reload} >&2
 timeout 60 sh -c {quote(waits)} ||
     {{ echo "PostgreSQL still uses the node's own certificate" >&2; exit 1; }}
 for old in {backup} {backup}.refill; do [ -L "$old" ] || rm -f "$old/pgbackrest.conf"; done

@@ -1,5 +1,7 @@
 """Good and bad edits of flightmode.toml on a running cluster."""
 
+import os
+import shutil
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -7,7 +9,9 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
+from flightmode.config import locations_of
 from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.model.node_users import POSTGRES_TLS
 from tests.integration.live_cluster import SLOW_DETECTION, Live, Shared, needs_servers
 
 pytestmark = [
@@ -53,6 +57,21 @@ async def test_a_reload_reads_what_was_edited(here: Live) -> None:
     for node in ("ams", "fra"):
         await here.done("reload", node)
         assert await shown(here, node, "work_mem") != "7MB"
+
+
+async def test_a_reload_gives_postgres_its_own_certificate(here: Live) -> None:
+    """`provision` relies on this before it closes the node's own directory."""
+    await here.whole()
+    for node in ("ams", "fra"):
+        tls = locations_of(here.cluster.config, node).tls_dir
+        own = shutil.copytree(tls, tls.with_name(POSTGRES_TLS))
+        for path in (own, *own.iterdir()):
+            os.chown(path, tls.stat().st_uid, -1)
+        await here.done("reload", node)
+        assert await shown(here, node, "ssl_cert_file") == str(own / "node.crt")
+        conf = locations_of(here.cluster.config, node).data_dir / "flightmode.conf"
+        assert f"{tls}/" not in conf.read_text()
+    await here.whole()
 
 
 async def test_a_word_that_would_keep_everybody_out_is_refused(here: Live) -> None:

@@ -131,6 +131,7 @@ def test_an_upgrade_closes_the_secrets_after_everything_else(toml: Path) -> None
     assert not [each for each in steps.steps[:-1] if each.title.endswith(CLOSED)]
     takeover, closing = proxy_apart(in_two(steps)[1])[1].steps
     assert (takeover.title, closing.title) == (TAKEOVER, CLOSING)
+    assert closing.command.index("flightmode reload ams") < closing.command.index("install -d")
     assert "relay_takeover" in takeover.command
     assert "rm -f /run/flightmode/proxy-users" in takeover.command
     assert "systemctl restart" not in takeover.command
