@@ -200,7 +200,7 @@ class Proxy(Section):
         default="strict",
         description="What the proxy does for a transaction whose server is lost. `outcome`: it "
         "finds out whether the transaction has committed. `strict`: it also runs the transaction "
-        "again, if nobody else has written. `full`: it also does so on a busy server, and relies "
+        "again, unless it is a block that has written. `full`: it also replays those, and relies "
         "on each `LOCK` passing through a proxy. A user's setting overrides the database's.",
     )
     pool_size: int = Field(

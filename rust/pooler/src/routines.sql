@@ -83,7 +83,7 @@ WHERE NOT (is_users AND lanname IN ('sql', 'plpgsql'))
         '|set_config|pg_(try_)?advisory_xact_lock(_shared)?|pg_.*_size|pg_is_in_recovery)$'))
 UNION ALL SELECT 'o', name, '' FROM tables WHERE relkind = 'f'
 UNION ALL SELECT 'b', name, CASE WHEN prosqlbody IS NULL THEN prosrc
-        WHEN prosqlbody::text ~ ':funcid 2078 ' THEN 'set_config' ELSE '' END
+        WHEN prosqlbody::text ~ ':funcid 2078 ' THEN 'set_config client_min_messages' ELSE '' END
     FROM functions WHERE is_users AND lanname IN ('sql', 'plpgsql')
 UNION ALL SELECT 't', name, concat(CASE WHEN tree ~ ':hasForUpdate true|:commandType [245]'
             OR tree ~ 'ONCONFLICTEXPR :action 2' THEN 'lock ' END,

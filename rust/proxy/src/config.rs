@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use flightmode_pooler::replay::gap::Holdings;
+use flightmode_pooler::replay::reason::Reason;
 use flightmode_pooler::topology::Lsn;
 use serde::{Deserialize, Serialize};
 
@@ -51,7 +53,8 @@ pub enum Replay {
     Off,
     /// Find out whether it has committed.
     Outcome,
-    /// Also run it again. A block that has used a table goes on only if nobody else has written.
+    /// Also run it again, unless it is a block that has written. One that has read a table goes on
+    /// only if nobody else has written.
     Strict,
     /// Such a block goes on unless somebody else has left a trace on its rows, keys or tables.
     Full,
@@ -60,6 +63,14 @@ pub enum Replay {
 impl Replay {
     pub fn runs_again(self) -> bool {
         matches!(self, Self::Strict | Self::Full)
+    }
+
+    /// What a replay in this mode must ask about, or why it can't run.
+    pub fn judge_holdings(self, found: Holdings) -> Result<Holdings, Reason> {
+        match self {
+            Self::Full => Ok(found),
+            _ => found.distrust_marks(),
+        }
     }
 }
 

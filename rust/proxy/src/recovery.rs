@@ -21,7 +21,6 @@ use flightmode_pooler::replay::script::{Script, Sources, Uses};
 use flightmode_pooler::replay::{keeps_snapshot, opts_out, ISOLATION, SETTING};
 
 use crate::client_event::{Failed, Granted};
-use crate::config::Replay;
 use crate::prepared::set_all;
 use crate::recorder::Recorder;
 use crate::replay_state::Fate;
@@ -239,10 +238,10 @@ impl Task {
         if let Some(reason) = find_obstacle(&script, &routines, keeps_snapshot(level.as_bytes())) {
             return Ok(Err(reason));
         }
-        let holdings = match find_holdings(&script, &routines) {
-            // A table lock from a direct connection leaves no trace but its holder's writes.
-            Holdings::Tables if self.pool.replay.mode.get() != Replay::Full => Holdings::Keys,
-            found => found,
+        let mode = self.pool.replay.mode.get();
+        let holdings = match mode.judge_holdings(find_holdings(&script, &routines)) {
+            Ok(holdings) => holdings,
+            Err(reason) => return Ok(Err(reason)),
         };
         let bounds = bounds::find_bounds(server, unit).await?;
         if bounds.is_none() && holdings != Holdings::Nothing {

@@ -68,6 +68,9 @@ pub fn find_obstacle(script: &Script, routines: &Routines, keeps_snapshot: bool)
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holdings {
     Nothing,
+    /// Tables that they have read. Only a lock that takes an ID waits for those.
+    Reads,
+    /// Tables that they have written. `LOCK … IN SHARE MODE` waits too, and leaves no trace.
     Tables,
     /// Keys too (see `keys`).
     Keys,
@@ -90,12 +93,34 @@ pub fn find_holdings(script: &Script, routines: &Routines) -> Holdings {
             break;
         } else if holds_key(words, routines) {
             return Holdings::Keys;
-        } else if !words[0].is_any(&CONTROL) {
+        } else if words[0].is_any(&CONTROL) {
+            // It touches no table.
+        } else if may_write(words, routines) {
             most = Holdings::Tables;
+        } else {
+            most = most.max(Holdings::Reads);
         }
         ends[*at] -= 1;
     }
     most
+}
+
+impl Holdings {
+    /// What the replay must ask if it can't trust the marks of table locks, because a direct
+    /// connection sets none. `Keys` asks whether anybody else has taken an ID.
+    pub fn distrust_marks(self) -> Result<Self, Reason> {
+        match self {
+            Self::Nothing => Ok(Self::Nothing),
+            Self::Reads => Ok(Self::Keys),
+            Self::Tables | Self::Keys => Err(Reason::Strict),
+        }
+    }
+}
+
+fn may_write(words: &[Token], routines: &Routines) -> bool {
+    let hidden = routines.find_access(words);
+    let writes = |word: &Token| word.is_any(&["insert", "into"]);
+    hidden.stores || hidden.holds || takes_locks(words) || words.iter().any(writes)
 }
 
 fn raises_level(words: &[Token]) -> bool {

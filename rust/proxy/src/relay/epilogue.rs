@@ -2,6 +2,7 @@
 //!
 //! - It *confirms* a commit whose warning may be hidden (see `pooler::notices`). It commits a record
 //!   of its own. A standby that has this record has the client's commit too.
+//! - It looks for a new way to hide that warning, after a commit whose wait may have been cancelled.
 //! - It sets the mark for a table lock, if the unit has left no room for it (see `table_locks`).
 //!
 //! A driver reports a success only after `ReadyForQuery`. So an error can still go before that.
@@ -30,6 +31,8 @@ use crate::server::{self, Server, AS_LOGIN, CANCEL_WITHIN};
 /// How long a standby may take for the proxy's own commit.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 const WITHIN_S: f64 = 15.0;
+/// A request that has taken this long may have waited for the standby, until somebody cancelled it.
+const LATE_S: f64 = 0.25;
 
 /// The state of a client's epilogue.
 #[derive(Default)]
@@ -38,6 +41,8 @@ pub struct Epilogue {
     may_be_deaf: bool,
     /// The last request may commit while they are off.
     has_unheard_commit: bool,
+    /// The last request may commit on a primary.
+    has_commit: bool,
     after_commit: AfterCommit,
     stage: Stage,
 }
@@ -66,8 +71,8 @@ impl AfterCommit {
 enum Stage {
     #[default]
     None,
-    /// `ReadyForQuery` is held back.
-    Due,
+    /// `ReadyForQuery` is held back. `looks`: the task compares the catalog's stamp.
+    Due { looks: bool },
     /// A task has the server. It sets the flag once the client may be told of a success.
     Running(Rc<Cell<bool>>),
 }
@@ -107,9 +112,18 @@ impl Relay {
         let is_heard = replay::is_committing(&self.phase) && !may_defer;
         let commits = matches!(self.session.moment(), Moment::Write | Moment::Commit);
         let is_primary = (self.phase.held()).is_some_and(|held| !held.server.is_standby);
+        self.epilogue.has_commit = commits && is_primary;
         self.epilogue.has_unheard_commit = commits && is_primary && !is_heard;
         let all = self.session.texts().flat_map(|text| &text.statements);
         self.epilogue.after_commit = all.fold(AfterCommit::NoCommit, AfterCommit::add_statement);
+    }
+
+    /// Whether the pool's knowledge of the catalog is not enough for the running request.
+    pub(super) fn needs_look(&self) -> bool {
+        let now_s = self.hub.now_s();
+        self.at.is_cancelled.get()
+            || self.at.pace.for_s(now_s) >= LATE_S
+            || self.pool.routines.is_look_due(now_s)
     }
 
     fn is_commit_in_doubt(&self) -> bool {
@@ -129,16 +143,19 @@ impl Relay {
     pub(super) fn waits_for_epilogue(&self) -> bool {
         let begins_request = |next: &[u8]| !matches!(next[0], b'd' | b'c' | b'f' | b'H' | b'S');
         let flow = self.session.flow();
-        matches!(self.epilogue.stage, Stage::Due)
-            || (self.may_doubt_commit()
+        matches!(self.epilogue.stage, Stage::Due { .. })
+            || ((self.epilogue.has_commit || self.may_doubt_commit())
                 && flow.is_running()
                 && !flow.takes_rows()
-                && self.source.messages().next().is_some_and(begins_request))
+                && self.source.messages().next().is_some_and(begins_request)
+                && (self.may_doubt_commit() || self.needs_look()))
     }
 
     /// Notes an error for the client. If it answers the last request, no success is reported.
     pub(super) fn note_failure(&mut self) {
-        self.epilogue.has_unheard_commit &= self.session.flow().ready_owed() > 1;
+        let has_more = self.session.flow().ready_owed() > 1;
+        self.epilogue.has_unheard_commit &= has_more;
+        self.epilogue.has_commit &= has_more;
     }
 
     /// Decides at a `ReadyForQuery` whether to hold it back.
@@ -147,13 +164,18 @@ impl Relay {
         let is_empty = flow.status() == TxStatus::Open && after_commit == AfterCommit::Nothing;
         if !flow.is_at_rest() {
             return false;
-        } else if flow.is_free() || is_empty {
-            if self.may_doubt_commit() || (flow.is_free() && replay::owes_mark(&self.phase)) {
-                self.epilogue.stage = Stage::Due;
+        }
+        let has_commit = std::mem::take(&mut self.epilogue.has_commit);
+        let is_cancelled = self.at.is_cancelled.get();
+        if flow.is_free() || is_empty {
+            let looks = has_commit && self.needs_look();
+            let marks = flow.is_free() && replay::owes_mark(&self.phase);
+            if looks || marks || self.may_doubt_commit() {
+                self.epilogue.stage = Stage::Due { looks };
                 return true;
             }
-        } else if self.is_commit_in_doubt()
-            && (after_commit == AfterCommit::Work || self.at.is_cancelled.get())
+        } else if (self.is_commit_in_doubt() && (after_commit == AfterCommit::Work || is_cancelled))
+            || (has_commit && is_cancelled && after_commit == AfterCommit::Work)
         {
             // The next block has work in it, so the proxy can't commit anything of its own.
             self.answer(&write_unconfirmed());
@@ -164,15 +186,16 @@ impl Relay {
 
     /// Lends the server to a task, if an epilogue is due.
     pub(super) fn begin_epilogue(&mut self) {
-        if !matches!(self.epilogue.stage, Stage::Due) {
+        let Stage::Due { looks } = self.epilogue.stage else {
             return;
-        }
+        };
         let is_in_block = !self.session.flow().is_free();
         let marks = !is_in_block && replay::owes_mark(&self.phase);
         let is_in_doubt = self.is_commit_in_doubt();
-        let is_unheard = std::mem::take(&mut self.epilogue.has_unheard_commit);
+        let is_unknown = self.may_doubt_commit();
+        self.epilogue.has_unheard_commit = false;
         let called: Vec<_> = self.session.called().cloned().collect();
-        let is_safe = Rc::new(Cell::new(!is_unheard));
+        let is_safe = Rc::new(Cell::new(!is_unknown && !looks));
         self.epilogue.stage = Stage::Running(Rc::clone(&is_safe));
         let Some(held) = self.phase.take_held() else {
             self.end_epilogue();
@@ -192,13 +215,17 @@ impl Relay {
                 if marks {
                     set_mark(&mut server).await?;
                 }
-                if is_unheard {
-                    let is_deaf =
-                        is_in_doubt || deafen(&task, &mut server, since_s, &called).await?;
-                    let target = (task.pool.node_of(id)).and_then(|node| task.hub.target_of(node));
-                    let target = target.as_ref();
-                    is_safe.set(!is_deaf || confirm(&mut server, target, is_in_block).await?);
+                let known = &task.pool.routines;
+                if looks {
+                    known.compare_stamp(&mut server, since_s).await?;
                 }
+                let reads = is_unknown || (looks && known.is_outdated());
+                let is_deaf = is_in_doubt
+                    || (reads && deafen(&task, &mut server, since_s, &called).await?)
+                    || (looks && is_deafened(&known.get(), &called));
+                let target = (task.pool.node_of(id)).and_then(|node| task.hub.target_of(node));
+                let target = target.as_ref();
+                is_safe.set(!is_deaf || confirm(&mut server, target, is_in_block).await?);
                 if is_in_block {
                     reopen_block(&mut server).await?;
                 }
@@ -256,10 +283,11 @@ async fn deafen(
     called: &[Rc<[u8]>],
 ) -> io::Result<bool> {
     let routines = (task.pool).read_routines(&task.hub, server, since_s, called);
-    let deafens = |known: Rc<Routines>| {
-        known.deafens_unseen() || called.iter().any(|name| known.deafens(name))
-    };
-    Ok(routines.await?.is_none_or(deafens))
+    Ok((routines.await?).is_none_or(|known| is_deafened(&known, called)))
+}
+
+fn is_deafened(known: &Routines, called: &[Rc<[u8]>]) -> bool {
+    known.deafens_unseen() || called.iter().any(|name| known.deafens(name))
 }
 
 /// Commits a record, and returns whether the standby has confirmed it in time.

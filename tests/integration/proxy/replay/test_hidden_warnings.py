@@ -116,3 +116,35 @@ def test_a_deferred_trigger_runs_after_the_token(rig: Rig, *, is_new: bool) -> N
         until_blocking(lambda: rig.rows(WAITS), "the commit waits")
         until_blocking(lambda: rig.rows(f"{WAITS} AND query ~ 'emit_message'"), "it waits")
         assert words(wire.until_ready())[-2:] == ["08007", "I"]
+
+
+@pytest.mark.parametrize(
+    ("mode", "requests"),
+    [
+        ("full", ["BEGIN", ORDER, "COMMIT"]),
+        pytest.param("full", [ORDER], marks=slow),
+        pytest.param("off", [ORDER], marks=slow),
+        pytest.param("off", ["BEGIN", ORDER, "COMMIT AND CHAIN"], marks=slow),
+    ],
+)
+def test_a_trigger_from_another_connection_hides_nothing(
+    rig: Rig, mode: str, requests: list[str]
+) -> None:
+    *before, last = requests
+    rig.start(replay=mode)
+    with rig.wire() as wire:
+        say(wire, "BEGIN", ORDER, "COMMIT")
+        rig.create(TRIGGER)
+        say(wire, "SELECT 1", *before)
+        await_standbys(rig, "nobody")
+        wire.send(query(last))
+        is_late = "clock_timestamp() > query_start + '300 ms'"
+        until_blocking(lambda: rig.rows(f"{WAITS} AND {is_late}"), "the commit waits")
+        until_blocking(lambda: rig.rows(f"{WAITS} AND query ~ 'emit_message'"), "it waits")
+        assert words(wire.until_ready())[-2] == "08007"
+
+
+def test_a_slow_write_is_a_success_without_another_commit(rig: Rig) -> None:
+    with rig.wire() as wire:
+        assert say(wire, f"{ORDER} RETURNING pg_sleep(0.3)")[-2:] == ["INSERT 0 1", "I"]
+    assert not rig.rows("SELECT FROM pg_stat_activity WHERE query ~ 'emit_[m]essage'")

@@ -90,23 +90,24 @@ def test_a_key_is_taken_again_if_nobody_else_has_written(rig: Rig) -> None:
 
 
 @pytest.mark.parametrize(
-    ("in_the_gap", "answer"),
+    ("first", "in_the_gap", "answer"),
     [
-        (("BEGIN", LOCK, TOUCH, "COMMIT"), REFUSED),
-        pytest.param(("BEGIN", "LOCK orders", "ROLLBACK"), REFUSED, marks=slow),
-        pytest.param(ERASED_HOLDER, REFUSED, marks=slow),
-        (("TABLE mutex",), COMMITTED),
+        (ORDER, ("BEGIN", LOCK, "COMMIT"), "40001"),
+        pytest.param(TOUCH, ERASED_HOLDER, "40001", marks=slow),
+        pytest.param("TABLE orders", ("BEGIN", "LOCK orders", "ROLLBACK"), "40001", marks=slow),
+        ("TABLE orders", ("BEGIN", LOCK, "COMMIT"), "INSERT 0 1"),
     ],
-    ids=["lock_and_write", "exclusive_lock", "erased", "read"],
+    ids=["share_lock", "erased", "exclusive_lock", "read"],
 )
 def test_by_default_a_direct_connection_is_no_second_holder(
-    rig: Rig, in_the_gap: tuple[str, ...], answer: list[str]
+    rig: Rig, first: str, in_the_gap: tuple[str, ...], answer: str
 ) -> None:
     """Its LOCK sets no mark."""
     rig.start(replay=Proxy().replay)
     with rig.wire() as wire:
-        say(wire, "BEGIN", ORDER)
-        assert say(wire, lose_commit(rig, *in_the_gap)) == answer
+        say(wire, "BEGIN", first)
+        rig.link.lose(Loss(b"INSERT INTO plain", "unsent", lambda: rig.lose_backends(*in_the_gap)))
+        assert say(wire, "INSERT INTO plain VALUES (1)")[0] == answer
 
 
 @slow

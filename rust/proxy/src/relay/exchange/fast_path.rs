@@ -173,6 +173,9 @@ impl Relay {
     /// Forwards the server's output if it is the complete, expected answer. Otherwise returns
     /// false, and the messages must be handled one by one.
     pub(super) fn end_round(&mut self) -> bool {
+        if self.needs_look() {
+            self.catch_up();
+        }
         let Some(held) = self.phase.held_mut() else {
             return false;
         };
@@ -253,5 +256,6 @@ impl Relay {
             held.server.recorder = recorder;
         }
         release(&mut said);
+        self.note_request();
     }
 }

@@ -5,7 +5,6 @@ use flightmode_pooler::replay::reason::Reason;
 use flightmode_pooler::replay::script::Script;
 
 use super::loss::{has_own_state, sources};
-use crate::config::Replay;
 use crate::hub::routines::Reading;
 use crate::recorder::{Committed, Recorder};
 use crate::relay::{Held, Relay};
@@ -61,13 +60,12 @@ fn verdict(relay: &Relay, held: &Held, recorder: &Recorder) -> Result<bool, Reas
     if script.is_in_one_block() {
         let level = (relay.session.keeps_snapshots()).unwrap_or(recorder.backend.keeps_snapshots);
         find_obstacle(&script, &relay.pool.routines.get(), level).map_or(Ok(()), Err)?;
-        // Such a unit goes on only if nobody else has written at all.
-        match find_holdings(&script, &relay.pool.routines.get()) {
-            Holdings::Keys => return Err(Reason::Locks),
-            Holdings::Tables if relay.pool.replay.mode.get() != Replay::Full => {
-                return Err(Reason::Strict)
-            }
-            _ => (),
+        let found = find_holdings(&script, &relay.pool.routines.get());
+        // With `Keys`, a unit goes on only if nobody else has written at all.
+        if found == Holdings::Keys {
+            return Err(Reason::Locks);
+        } else if relay.pool.replay.mode.get().judge_holdings(found)? == Holdings::Keys {
+            return Err(Reason::Strict);
         }
     }
     if script.returns_fleeting() {
