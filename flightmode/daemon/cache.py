@@ -20,6 +20,7 @@ from flightmode.cache import rules
 from flightmode.cache.client import Client, Connection
 from flightmode.cache.eviction import keep_evicting
 from flightmode.cache.flush_guard import guard_queues
+from flightmode.cache.reload import digest_fixed_settings, load_secrets
 from flightmode.model import cache as names
 from flightmode.model.cache import GROUP, NODE, STEERER, WATCHER, CacheSeen, CacheSettings
 from flightmode.pki.files import write_private
@@ -28,6 +29,7 @@ from flightmode.store import codec
 
 _POLL_S: Final = 0.25
 _HANDS_OVER_S: Final = 10.0
+_RELOADS_S: Final = 60.0
 _BACK_S: Final = 600.0
 """How long a restarted server may take to copy its primary."""
 
@@ -44,6 +46,7 @@ class Local:
         self.data = Path(self.settings.state_dir, Path(self.settings.program).name)
         # Among the data files, so that it goes when somebody deletes them.
         self.complete = self.data / "appendonlydir" / "complete"
+        self.started = Path(self.settings.run_dir, names.STARTED)
 
     def client(self, account: str = WATCHER) -> Client:
         return Client(self.cache, self._tls, dict(self.settings.passwords)[account], account)
@@ -65,7 +68,7 @@ def run_sentinel(local: Local) -> None:
 
 def run_server(local: Local) -> None:
     """Wait until the server's role is clear, and become the server."""
-    Path(local.settings.run_dir, names.STARTED).touch()
+    write_private(local.started, digest_fixed_settings(local.directory))
     began_s, told = time.monotonic(), ""
     while True:
         seen, waited_s = asyncio.run(local.client().look()), time.monotonic() - began_s
@@ -129,7 +132,9 @@ async def _keep_connected(local: Local, work: Callable[[Connection], Awaitable[N
     told = ""
     while True:
         try:
-            async with local.client(NODE).connect_to_server(local.me) as connection:
+            # A reload may have changed the password and the certificates.
+            client = Local(local.directory).client(NODE)
+            async with client.connect_to_server(local.me) as connection:
                 await work(connection)
         except OSError as failure:
             if str(failure) != told:
@@ -154,6 +159,16 @@ async def hand_over(local: Local) -> None:
     await _until(
         local, _HANDS_OVER_S, lambda now: ["a new primary"] * (now.named in (None, local.me))
     )
+
+
+async def reload_server(local: Local) -> None:
+    """Give the running server its new secrets.  Raises OSError if it needs a restart."""
+    began_ns = time.time_ns()
+    if local.started.read_text() != digest_fixed_settings(local.directory):
+        raise OSError("more than the server's secrets have changed")
+    async with asyncio.timeout(_RELOADS_S):
+        await load_secrets(local.client(NODE), local.me, local.directory)
+    os.utime(local.started, ns=(began_ns, began_ns))
 
 
 async def restart(local: Local, unit: str, *, only_replica: bool = False) -> None:
@@ -191,6 +206,7 @@ VERBS: Final[dict[str, Callable[[Local], None]]] = {
     "evict": lambda local: asyncio.run(keep_room(local)),
     "hand-over": lambda local: asyncio.run(hand_over(local)),
     "check": lambda local: asyncio.run(check(local)),
+    "reload-server": lambda local: asyncio.run(reload_server(local)),
     "restart-sentinel": lambda local: asyncio.run(restart(local, names.SENTINEL)),
     "restart-server": lambda local: asyncio.run(restart(local, names.SERVER)),
     "restart-replica": lambda local: asyncio.run(restart(local, names.SERVER, only_replica=True)),

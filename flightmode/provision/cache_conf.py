@@ -11,8 +11,11 @@ from flightmode.model.cache import (
     GROUP,
     NODE,
     PEER_NAME,
+    PROXY_ADMIN,
+    PROXY_LOGIN,
+    PROXY_RUN_DIR,
+    PROXY_STATE,
     QUEUE,
-    RUN_DIR,
     STATE_DIR,
     STEERER,
     WATCHER,
@@ -21,9 +24,7 @@ from flightmode.model.cache import (
 )
 from flightmode.pki.passwords import BOTH
 
-PROXY_CONF: Final = "proxy.cfg"
-PROXY_STATE: Final = "proxy.state"
-_VOTES: Final = f"{RUN_DIR}-proxy/votes.sock"
+_VOTES: Final = f"{PROXY_RUN_DIR}/votes.sock"
 NO_EVICTION: Final = "maxmemory-policy noeviction"
 _MADE: Final = "# Made by `flightmode provision`."
 
@@ -108,7 +109,7 @@ sentinel failover-timeout {GROUP} 10000
 """
 
 
-def proxy_conf(cache: Cache, port: int, password: str) -> str:
+def proxy_conf(cache: Cache, port: int) -> str:
     """Render HAProxy's file.  Clients reach only the server that most Sentinels name.
 
     In `named_X`, a Sentinel is up while it names the server X.  HAProxy cuts connections only when
@@ -130,6 +131,7 @@ def proxy_conf(cache: Cache, port: int, password: str) -> str:
 global
     nbthread 1
     maxconn 4096
+    stats socket {PROXY_RUN_DIR}/{PROXY_ADMIN} mode 600 level admin
     server-state-file {DIRECTORY}/{PROXY_STATE}
 
 defaults
@@ -148,10 +150,10 @@ frontend votes
     bind unix@{_VOTES} mode 600
 {votes}
     http-request return status 503
-{"".join(_backends(cache, each, password) for each in cache.servers)}"""
+{"".join(_backends(cache, each) for each in cache.servers)}"""
 
 
-def _backends(cache: Cache, server: CacheNode, password: str) -> str:
+def _backends(cache: Cache, server: CacheNode) -> str:
     tls = (
         f"ssl crt {DIRECTORY}/tls/peer.pem ca-file {DIRECTORY}/tls/ca.crt "
         f"verify required verifyhost {PEER_NAME}"
@@ -166,7 +168,7 @@ def _backends(cache: Cache, server: CacheNode, password: str) -> str:
 backend named_{name}
     load-server-state-from-file global
     option tcp-check
-    tcp-check send "AUTH {WATCHER} {password}\\r\\n"
+    tcp-check send-lf "AUTH {WATCHER} %[str({WATCHER}),map({DIRECTORY}/{PROXY_LOGIN})]\\r\\n"
     tcp-check expect min-recv 1 string +OK
     tcp-check send "SENTINEL GET-MASTER-ADDR-BY-NAME {GROUP}\\r\\n"
     tcp-check expect min-recv 1 binary {line}

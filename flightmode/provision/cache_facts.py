@@ -44,7 +44,15 @@ awk '$1 == "MemTotal:" {{ print "cache memory", int($2 / 1024) }}' /proc/meminfo
 sed -n 's|.*/usr/bin/\\([a-z]*\\)-server.*|cache program \\1\\n|p' \
 {DIRECTORY}/{names.SETTINGS} 2>/dev/null
 awk '$2 ~ /^known-/ {{ print "cache peer", $4 }}' {STATE_DIR}/{names.SENTINEL_CONF} 2>/dev/null
+{_render_last_reload(names.SERVER, names.RUN_DIR)}
+{_render_last_reload(names.PROXY, names.PROXY_RUN_DIR)}
 {holders_script("cache", wanted.cache_ports)}"""
+
+
+def _render_last_reload(unit: str, run_dir: str) -> str:
+    """A reload counts as a start.  This line replaces the earlier one of `facts.py`."""
+    path = f"{run_dir}/{names.STARTED}"
+    return f'! at=$(stat -c %.Y {path} 2>/dev/null) || echo "began $at {unit}"'
 
 
 def read(answer: str) -> CacheFacts:

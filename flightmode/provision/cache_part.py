@@ -36,9 +36,11 @@ def with_cache(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
     if host.name in cache_clients(config):
         units[PROXY], ports[table.port] = cache_units.proxy_unit(), PROXY
         packages.append("haproxy")
-        text = cache_conf.proxy_conf(cache, table.port, passwords[names.WATCHER])
-        files.append(_file(cache_conf.PROXY_CONF, text, PROXY))
-        files.append(_file(cache_conf.PROXY_STATE, cache_conf.proxy_state(cache), PROXY))
+        text = cache_conf.proxy_conf(cache, table.port)
+        files.append(_file(names.PROXY_CONF, text, PROXY))
+        files.append(_file(names.PROXY_STATE, cache_conf.proxy_state(cache), PROXY))
+        login = f"{names.WATCHER} {passwords[names.WATCHER]}\n"
+        files.append(_file(names.PROXY_LOGIN, login, PROXY))
     files += [_file(key, text.decode(), *units) for key, text in bundle.cache.items() if "/" in key]
     return replace(
         host,

@@ -9,12 +9,22 @@ from flightmode.config.derive import cache_of
 from flightmode.model import cache as names
 from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER
 from flightmode.provision.cache_conf import NO_EVICTION
-from flightmode.provision.cache_units import LOAD_RULES, RULES, TABLE, control
+from flightmode.provision.cache_units import (
+    LOAD_RULES,
+    RELOAD_PROXY,
+    RELOAD_SERVER,
+    RULES,
+    TABLE,
+    control,
+)
 from flightmode.provision.desired import UNITS, Wanted
 from flightmode.provision.facts import Facts
 from flightmode.provision.step import Step
 
 RULES_GONE: Final = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}"
+RENEW_PROXY: Final = Step(
+    f"reload or restart {PROXY}", f"{RELOAD_PROXY} || systemctl restart {PROXY}", in_turn=True
+)
 _SHARE: Final = 6
 """A sixth of the memory.  With its fork and its buffers, the server then takes under a half."""
 _KEYS: Final = {PROXY: "port", SERVER: "server_port", SENTINEL: "sentinel_port"}
@@ -82,6 +92,7 @@ def firewall(wanted: Wanted, facts: Facts, changed: Collection[str]) -> list[Ste
 def restarts(config: Config, wanted: Wanted, facts: Facts, due: Collection[str]) -> list[Step]:
     """Restart those of the cache's units that are `due`, on one host at a time.
 
+    Clients would notice a restart of a server or a proxy, so these only reload new secrets.
     A Sentinel that still counts a node that has left restarts too, and so forgets it.
     """
     cache, steps = cache_of(config), []
@@ -94,17 +105,15 @@ def restarts(config: Config, wanted: Wanted, facts: Facts, due: Collection[str])
         # Hosts take turns in the order of the database, whose primary may be the cache's replica.
         # So a single replica restarts before the turns, and skips its own.
         if len(cache.servers) == 2:
-            steps.insert(
-                0, Step(f"restart {SERVER} if it is the replica", control("restart-replica"))
-            )
+            command = f"{RELOAD_SERVER} || {control('restart-replica')}"
+            steps.insert(0, Step(f"reload {SERVER}, or restart it if it is the replica", command))
         started = f"{RUN_DIR}/{names.STARTED}"
         files = " ".join(each.path for each in wanted.files if SERVER in each.restarts)
         is_new = f'[ -e {started} ] && [ -z "$(find {files} -newer {started})" ]'
-        steps.append(
-            Step(f"restart {SERVER}", f"{is_new} || {control('restart-server')}", in_turn=True)
-        )
+        command = f"{is_new} || {RELOAD_SERVER} || {control('restart-server')}"
+        steps.append(Step(f"reload or restart {SERVER}", command, in_turn=True))
     if PROXY in due:
-        steps.append(Step(f"restart {PROXY}", f"systemctl restart {PROXY}", in_turn=True))
+        steps.append(RENEW_PROXY)
     return steps
 
 

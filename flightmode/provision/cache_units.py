@@ -3,20 +3,25 @@
 from typing import Final
 
 from flightmode.config import Config
-from flightmode.model.cache import DIRECTORY, SENTINEL, USER
+from flightmode.model.cache import DIRECTORY, PROXY_CONF, PROXY_RUN_DIR, SENTINEL, USER
 from flightmode.model.processes import CURRENT
-from flightmode.provision.cache_conf import PROXY_CONF, replica_buffer_mb
+from flightmode.provision.cache_conf import replica_buffer_mb
 from flightmode.provision.firewall import admit
 from flightmode.provision.units import hardened, quoted
 
 RULES: Final = f"{DIRECTORY}/rules.nft"
 TABLE: Final = "inet flightmode_cache"
 LOAD_RULES: Final = f"/usr/sbin/nft -f {RULES}"
+_RUN_MODULE: Final = f'"$(readlink {CURRENT})/bin/python3" -I -m flightmode.daemon'
+_AS_USER: Final = f"runuser -u {USER} -- {_RUN_MODULE}"
+RELOAD_SERVER: Final = f"{_AS_USER}.cache reload-server {DIRECTORY}"
+RELOAD_PROXY: Final = f"{_AS_USER}.cache_proxy {DIRECTORY} {PROXY_RUN_DIR}"
+"""Both fail if more than secrets have changed, or if the host's release can't reload."""
 
 
 def control(verb: str) -> str:
     """Return the shell command for a verb of `daemon/cache.py`."""
-    return f'"$(readlink {CURRENT})/bin/python3" -I -m flightmode.daemon.cache {verb} {DIRECTORY}'
+    return f"{_RUN_MODULE}.cache {verb} {DIRECTORY}"
 
 
 def _runs(verb: str) -> str:
