@@ -49,7 +49,7 @@ from flightmode.provision.units import (
     stand_in_unit,
     steward_unit,
 )
-from flightmode.repository.settings import PROGRAM
+from flightmode.repository.settings import PASSPHRASE, PROGRAM, RENEWALS
 from flightmode.store import codec
 
 OWN_USER = "flightmode"
@@ -464,6 +464,8 @@ def _readers(path: str, units: tuple[str, ...]) -> tuple[str, ...]:
     """Return the units that must restart for this file of a bundle."""
     if path.startswith(f"secrets/{OWNER_SECRET}") or path.endswith(BOTH):
         return tuple(each for each in units if each == PROXY)
+    if path in (f"secrets/{PASSPHRASE}", f"secrets/{RENEWALS}"):
+        return tuple(each for each in units if each != PROXY)
     return () if path in _READ_ANEW else units
 
 

@@ -46,19 +46,23 @@ try:
     print("open" if link.recv(1) else "closed")
 except TimeoutError:
     print("open")
+except ConnectionResetError:
+    print("closed")
 """
 _OPEN_BACKUPS = """
 import asyncio, sys
 from pathlib import Path
 from flightmode.daemon.factories import archive_config
-from flightmode.errors import ArchiveRefused
+from flightmode.errors import ArchiveError, ArchiveUnreachable
 from flightmode.operations.local.cluster_dir import place
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import with_passphrase
 config = archive_config(place(Path("/etc/flightmode/flightmode.toml")).config, sys.argv[1])
 try:
     print(len(asyncio.run(PgBackRest(with_passphrase(config, sys.argv[2])).contents()).complete))
-except ArchiveRefused:
+except ArchiveUnreachable:
+    raise
+except ArchiveError:
     print("refused")
 """
 

@@ -20,6 +20,7 @@ from ports import free_port
 from web_site import DOMAIN
 
 from flightmode.pki import write_private
+from tests.hosts.cache_load import use_cache
 from tests.hosts.machines import MACHINES, Founder, missing
 from tests.hosts.principals import check_sandboxes, read_table, try_cells
 from tests.hosts.released import environment_of
@@ -135,12 +136,14 @@ def check_principals(me: Founder, password: str, *, is_status_public: bool) -> N
 
 async def renew_under_load(me: Founder) -> None:
     stolen: list[Stolen] = []
-    with me.tunnel("ams") as conninfo:
+    with me.tunnel("ams") as conninfo, use_cache(me, "fra") as errors:
         found = await under_load(
             conninfo, "secrets renew", lambda: stolen.append(renew_secrets(me))
         )
-    await asyncio.to_thread(check_old_secrets, me, *stolen)
+    with use_cache(me, "fra") as later_errors:
+        await asyncio.to_thread(check_old_secrets, me, *stolen)
     found.undisturbed(PAUSE_S)
+    assert errors + later_errors == []
 
 
 async def test_in_a_new_cluster() -> None:

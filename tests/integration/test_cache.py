@@ -4,7 +4,9 @@ import asyncio
 import sys
 import time
 from collections.abc import AsyncIterator
-from dataclasses import dataclass, field
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 
@@ -19,8 +21,9 @@ from flightmode.daemon.cache import Local
 from flightmode.demo.lab.namespaces import NamespaceLab
 from flightmode.model import cache as names
 from flightmode.model.cache import CacheSeen
-from flightmode.pki import Authority
-from flightmode.provision.cache_bundle import cache_url, files_of_cache, password
+from flightmode.operations.credentials.new_authority import forget_old_authorities
+from flightmode.pki import BEFORE, Authority, write_private, write_public
+from flightmode.provision.cache_bundle import cache_url, files_of_cache, issue_cache, password
 from flightmode.provision.cache_units import RULES
 from flightmode.provision.desired import Bundle
 from flightmode.provision.parts import wanted
@@ -57,8 +60,9 @@ class Machines:
         self.config = parse(text)
         Authority.create("main").save(home / "ca")
         for name in NODES:
-            self._install(name)
+            self.install(name)
         self.servers: dict[str, asyncio.subprocess.Process] = {}
+        self.sentinels: dict[str, asyncio.subprocess.Process] = {}
 
     def path(self, name: str, text: str) -> str:
         """Move the cache's directories into that machine's scratch directory."""
@@ -66,13 +70,19 @@ class Machines:
             text = text.replace(each, f"{self.lab.scratch}/{name}/{each.split('/')[1]}")
         return text
 
-    def _install(self, name: str) -> None:
+    def install(self, name: str, but: str = "") -> None:
+        """Write the files that have changed, except the one with the name `but`."""
         bundle = Bundle({}, cache=files_of_cache(self.config, self.home, name))
         for each in ("etc/tls", "var", "run", "run-proxy"):
-            (self.lab.scratch / name / each).mkdir(parents=True)
+            (self.lab.scratch / name / each).mkdir(parents=True, exist_ok=True)
         for file in wanted(self.config, name, bundle).files:
             if file.path.startswith(names.DIRECTORY):
-                Path(self.path(name, file.path)).write_text(self.path(name, file.content.decode()))
+                path, text = (
+                    Path(self.path(name, file.path)),
+                    self.path(name, file.content.decode()),
+                )
+                if path.name != but and not (path.exists() and path.read_text() == text):
+                    path.write_text(text)
 
     async def spawn(self, name: str, *argv: str) -> asyncio.subprocess.Process:
         return await self.lab.spawn(name, argv, log=self.home / f"{name}.log")
@@ -89,7 +99,7 @@ class Machines:
         mine = f"ip saddr {self.host[name].rpartition('.')[0]}.254 accept"
         rule = f"insert rule inet flightmode_cache input {mine}"
         assert await (await self.spawn(name, "nft", rule)).wait() == 0
-        await self.verb(name, "sentinel")
+        self.sentinels[name] = await self.verb(name, "sentinel")
         if name != "wit":
             self.servers[name] = await self.verb(name, "server")
             await self.proxy(name)
@@ -97,6 +107,35 @@ class Machines:
     async def proxy(self, name: str) -> None:
         await self.spawn(name, "haproxy", "-f", self.path(name, f"{names.DIRECTORY}/proxy.cfg"))
         await self.spawn(name, sys.executable, "-c", RELAY, f"{self.lab.scratch}/{name}.sock")
+
+    async def reload_proxy(self, name: str) -> int:
+        rooms = (self.path(name, each) for each in (names.DIRECTORY, names.PROXY_RUN_DIR))
+        module = "flightmode.daemon.cache_proxy"
+        return await (await self.spawn(name, sys.executable, "-m", module, *rooms)).wait()
+
+    async def renew_in_turn(self, but: str = "") -> None:
+        """Take the steps of `provision` for new secrets."""
+        for name in reversed(NODES):
+            self.install(name, but)
+            if name != "wit":
+                assert await (await self.verb(name, "reload-server")).wait() == 0
+            self.sentinels[name].terminate()
+            await self.sentinels[name].wait()
+            self.sentinels[name] = await self.verb(name, "sentinel")
+            await self.is_whole("ams")
+            if name != "wit" and not but:
+                assert await self.reload_proxy(name) == 0
+            for each in ("ams", "fra"):
+                await until(partial(self.count_votes, each), "all Sentinels count", equals=3)
+
+    async def count_votes(self, name: str) -> int:
+        """Count the Sentinels that have passed the last check of that machine's proxy."""
+        admin = self.path(name, f"{names.PROXY_RUN_DIR}/{names.PROXY_ADMIN}")
+        reader, writer = await asyncio.open_unix_connection(admin)
+        with closing(writer):
+            writer.write(b"show stat -1 4 -1\n")
+            rows = (await reader.read()).decode().splitlines()
+        return sum(each.startswith("named_ams,") and ",UP," in each for each in rows)
 
     def second_proxy(self, name: str, port: int) -> str:
         """Write the proxy's file with another port and socket, and return its path."""
@@ -249,6 +288,57 @@ async def test_a_primary_that_is_cut_off_with_its_application_loses_its_clients(
     assert [await each.lost(taken_over_s) for each in writers.values()] == [set(), set()]
     with capsys.disabled():
         print(f"\nthe old primary took writes for {last_s - cut_s:.1f} s after the cut")
+
+
+async def test_new_authorities_and_passwords_close_no_connection(machines: Machines) -> None:
+    home, stolen = machines.home, machines.client(names.NODE)
+    before = {name: machines.application(name) for name in ("ams", "fra")}
+    for each in before.values():
+        await until(each.ping, "the proxy serves", not_yet=redis.ConnectionError)
+    connections = [await each.client_id() for each in before.values()]
+
+    for folder in (home / "ca", home / "ca/apps"):
+        write_public(folder / BEFORE, (folder / "ca.crt").read_text())
+        Authority.create(f"new {folder.name}").save(folder)
+    write_private(home / "secrets/cache.both", f"{(home / 'secrets/cache').read_text()}new")
+    issue_cache(machines.config, home)
+    await machines.renew_in_turn(but="peer.pem")
+    write_private(home / "secrets/cache", "new")
+    for name in before:
+        files = files_of_cache(machines.config, home, name)
+        path = Path(machines.path(name, f"{names.DIRECTORY}/tls/peer.pem"))
+        write_private(path, files["tls/peer.pem"])
+        assert await machines.reload_proxy(name) == 0
+    await machines.renew_in_turn()
+    forget_old_authorities(home)
+    write_private(home / "secrets/cache.both", "")
+    await machines.renew_in_turn()
+
+    assert [await each.client_id() for each in before.values()] == connections
+    client = machines.client(names.NODE)
+    port = client.cache.server_port
+    stolen.tls.load_verify_locations(home / "ca/apps/ca.crt")
+    for name, old in before.items():
+        await old.aclose()
+        with pytest.raises(redis.AuthenticationError):
+            await old.ping()
+        async with machines.application(name) as new:
+            assert await new.set(name, 1)
+        with pytest.raises(OSError):  # noqa: PT011
+            await replace(client, tls=stolen.tls).ask(machines.host[name], port, "PING")
+    # The replica, the Sentinels and the evictor can log in again.
+    kills = (f"CLIENT KILL TYPE {each}" for each in ("normal", "replica"))
+    await client.ask(machines.host["ams"], port, *kills)
+
+    async def has_everybody() -> bool:
+        (said,) = await client.ask(machines.host["ams"], port, "CLIENT LIST")
+        return all(each in said for each in ("flags=S", "cmd=eval", "user=sentinel"))
+
+    await until(has_everybody, "all are back")
+    await asyncio.to_thread(path.touch)
+    write_private(Path(machines.path("fra", f"{names.DIRECTORY}/{names.EVICTION}")), "other")
+    assert await (await machines.verb("fra", "reload-server")).wait() == 1
+    assert await machines.reload_proxy("fra") == 1
 
 
 async def accounts_have_only_their_rights(machines: Machines) -> None:

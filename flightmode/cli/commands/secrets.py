@@ -47,10 +47,10 @@ def renew(
     """Replace every secret that Flightmode has made, for example after your laptop was stolen.
 
     These are the CAs and certificates, all passwords, the API's token, the heartbeat key and the
-    backups' passphrase. Older backups stay restorable. No client of the database gets an error.
-    The primary moves once, and the cache restarts. At the end, the command checks that the old
-    secrets are refused, and lists those that you must renew at your providers. It exits with 3 if
-    an old secret still works. If it is interrupted, run it again.
+    backups' passphrase. Older backups stay restorable. No client gets an error.
+    The primary moves once, and your application restarts. At the end, the command checks that the
+    old secrets are refused, and lists those that you must renew at your providers. It exits with 3
+    if an old secret still works. If it is interrupted, run it again.
     """
     here, report = place(config), reporter(json=json, words=err)
     renewal = Renewal(here, NETWORK, wait_s, report, clients_are_ready=finish)

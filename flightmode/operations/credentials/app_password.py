@@ -75,51 +75,79 @@ class PasswordChange:
     async def begin(self) -> None:
         """Give the role a new password, or continue a change.  The old password stays valid."""
         nothing_is_unfinished(self.here)
-        current = password_of(self._secrets.parent, self.role)
-        old, new = old_and_new(self._secrets, self._name) or (current, new_secret())
-        if current == old:
-            if not await self._role_has(old):
-                text = f"the role {self.role} does not have the password in secrets/{self._name}"
-                raise self._failure(f"{text}. Nothing was changed")
-            await self._write(self._name + BOTH, f"{old}\n{new}\n")
+        if await self.write_both():
             await self._roll("making every proxy accept both passwords")
-            await self._proxies_answer(new, ACCEPTED, "the new password")
+            await self.check_both_accepted()
         else:
             text = "This continues an earlier change, and makes no further password. For another"
             self.report(
                 Caution(f"{text} one, run `flightmode passwords finish {self.role}` first.")
             )
-        await self._switch(new)
-        await self._proxies_answer(old, ACCEPTED, "the old password")
+        await self._switch()
+        await self.check_both_accepted()
 
     async def finish(self) -> None:
         """Make the old password invalid.  Clients that are connected stay."""
         nothing_is_unfinished(self.here)
-        current = password_of(self._secrets.parent, self.role)
+        current = self._read_current()
         both = old_and_new(self._secrets, self._name)
         if not (self._secrets / (self._name + BOTH)).exists() or (both and current == both[0]):
             text = f"{self.role} has no new password yet"
             raise RequestWrong(text, hint=self._again)
         if both is not None:
             # `begin` may have been interrupted before every machine had the new password.
-            await self._switch(current)
-        # An empty file replaces the machines' copies.  A missing one would leave them.
-        await self._write(self._name + BOTH, "")
+            await self._switch()
+        await self.forget_old()
         await self._roll("making every proxy refuse the old password")
-        await self._proxies_answer(current, ACCEPTED, "the new password")
-        if both is not None:
-            await self.check_refused(both[0])
+        await self.check_refused(None if both is None else both[0])
 
-    async def check_refused(self, old: str) -> None:
-        """Raise PasswordNotChanged unless every proxy refuses this password."""
-        await self._proxies_answer(old, REFUSED, "the old password")
+    async def check_refused(self, old: str | None) -> None:
+        """Raise PasswordNotChanged unless every proxy accepts the new password, and not `old`."""
+        await self._proxies_answer(self._read_current(), ACCEPTED, "the new password")
+        if old is not None:
+            await self._proxies_answer(old, REFUSED, "the old password")
 
-    async def _switch(self, new: str) -> None:
-        await self._write(self._name, f"{new}\n")
-        await self._roll("installing the new password", with_app=True)
+    async def write_both(self) -> bool:
+        """Put a new password beside the old one.  False: the change is already past this step."""
+        current = self._read_current()
+        old, new = old_and_new(self._secrets, self._name) or (current, new_secret())
+        if current != old:
+            return False
+        if not await self._role_has(old):
+            text = f"the role {self.role} does not have the password in secrets/{self._name}"
+            raise self._failure(f"{text}. Nothing was changed")
+        await self._write(self._name + BOTH, f"{old}\n{new}\n")
+        return True
+
+    async def check_both_accepted(self) -> None:
+        """Raise PasswordNotChanged unless every proxy accepts all valid passwords."""
+        both = old_and_new(self._secrets, self._name) or ()
+        for password, which in zip(both, ("old", "new"), strict=False):
+            await self._proxies_answer(password, ACCEPTED, f"the {which} password")
+
+    async def write_new(self) -> None:
+        """Make the new password the one that the machines get."""
+        if (both := old_and_new(self._secrets, self._name)) is not None:
+            await self._write(self._name, f"{both[1]}\n")
+
+    async def set_on_role(self) -> None:
+        """Give the role the new password, once all machines have it."""
+        new = self._read_current()
         if not await self._role_has(new, set_it=True):
             raise self._failure(f"the role {self.role} did not keep its new password")
         await self._proxies_answer(new, ACCEPTED, "the new password")
+
+    async def forget_old(self) -> None:
+        """An empty file replaces the machines' copies.  A missing one would leave them."""
+        await self._write(self._name + BOTH, "")
+
+    async def _switch(self) -> None:
+        await self.write_new()
+        await self._roll("installing the new password", with_app=True)
+        await self.set_on_role()
+
+    def _read_current(self) -> str:
+        return password_of(self._secrets.parent, self.role)
 
     async def _role_has(self, password: str, *, set_it: bool = False) -> bool:
         status = await self.access.status(self.here)

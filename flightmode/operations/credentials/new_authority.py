@@ -1,15 +1,15 @@
-"""Puts new CAs into a cluster's directory, and leaves it as `flightmode regain` would.
-
-`flightmode certs renew` then brings them to the machines.
-"""
+"""Puts new CAs into a cluster's directory, and leaves it as `flightmode regain` would."""
 
 import time
+from pathlib import Path
 from typing import Final
 
 from flightmode.operations.credentials.certificates import issue
 from flightmode.operations.credentials.renewal_record import RenewalRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki import BEFORE, Authority, write_private, write_public
+from flightmode.pki.applications import authority_of_apps
+from flightmode.pki.files import APPS
 
 _NAME_LETTERS: Final = 16
 """A common name has at most 64 characters."""
@@ -32,3 +32,13 @@ def create_authorities(here: ClusterDir, record: RenewalRecord) -> None:
     certificate, key = record.operator
     write_private(home / "operator" / "client.key", key)
     write_public(home / "operator" / "client.crt", certificate)
+
+
+def forget_old_authorities(home: Path) -> None:
+    """Leave only the new CAs in what the machines and the operator trust.  May be repeated."""
+    for folder in ("ca/apps", "ca"):
+        (home / folder / BEFORE).unlink(missing_ok=True)
+    trusted = {"ca.crt": Authority.load(home / "ca").pem, APPS: authority_of_apps(home).pem}
+    for name, pem in trusted.items():
+        for path in (*home.glob(f"*/*/tls/{name}"), *home.glob(f"operator/{name}")):
+            write_public(path, pem)

@@ -1,7 +1,7 @@
 """Renews every secret that Flightmode owns, on a running cluster.
 
-Each step may be repeated, and a record says which are done.  Where clients hold a secret, servers
-first accept both values, then the clients change, and then the servers refuse the old one.
+Each step may be repeated, and a record says which are done.  All secrets share three passes over
+the machines: servers accept both values, then clients change, and then servers refuse the old one.
 
 The heartbeat key has no such overlap, and needs none.  A node only suspects a host whose agent and
 fence it has heard since its own agent started, and a new key restarts that agent.  Until the
@@ -18,6 +18,7 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.config.app import app_machines
+from flightmode.config.cache import cache_clients
 from flightmode.config.databases import APP, logins, owner_of, secret_of
 from flightmode.errors import (
     FlightmodeError,
@@ -29,8 +30,11 @@ from flightmode.errors import (
 from flightmode.model import cache, staging_site
 from flightmode.operations.checks.health import lacks
 from flightmode.operations.credentials.app_password import PasswordChange, check_changeable
-from flightmode.operations.credentials.certificates import renew_certificates
-from flightmode.operations.credentials.new_authority import create_authorities
+from flightmode.operations.credentials.certificates import issue
+from flightmode.operations.credentials.new_authority import (
+    create_authorities,
+    forget_old_authorities,
+)
 from flightmode.operations.credentials.passphrase import PassphraseChange
 from flightmode.operations.credentials.passwords import renew_passwords
 from flightmode.operations.credentials.refusals import Refusals
@@ -41,17 +45,24 @@ from flightmode.operations.credentials.renewal_record import (
     write_secret,
 )
 from flightmode.operations.local.cluster_dir import ClusterDir
-from flightmode.operations.local.pending_changes import authority_before, nothing_is_unfinished
+from flightmode.operations.local.pending_changes import (
+    authority_before,
+    leave_out,
+    nothing_is_unfinished,
+)
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.nodes.reinstall import host_of
 from flightmode.operations.rollout.port import Access
 from flightmode.operations.rollout.rolling import Planner
+from flightmode.operations.rollout.trust_new_ca import trusting
 from flightmode.pki import Authority, read_secret
 from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY, new_secret, old_and_new
-from flightmode.provision.apply import plan_all
+from flightmode.provision.apply import carry_out, plan_all
 from flightmode.provision.cache_bundle import list_accepted_secrets
-from flightmode.provision.desired import Wanted
+from flightmode.provision.cache_plan import RENEW_PROXY
+from flightmode.provision.desired import ETCD, Wanted
 from flightmode.provision.plan import Plan
+from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.secret_list import (
     ALL_SECRETS,
     APP_SECRETS,
@@ -59,10 +70,13 @@ from flightmode.provision.secret_list import (
     SSH_LOGIN,
     Secret,
 )
-from flightmode.provision.step import AppWork
+from flightmode.provision.step import AppWork, Step
 from flightmode.remote.port import Remote
 
 _KEYS: Final = (API_TOKEN, HEARTBEAT_KEY, staging_site.SECRET, cache.SECRET)
+_CACHE_CERTIFICATE: Final = f"{cache.DIRECTORY}/tls/peer.pem"
+_DISTRUST: Final = "distrust"
+_FORGET: Final = "forget passwords"
 _RETIRE: Final = "retire"
 _PASSPHRASE: Final = "passphrase"
 _CHECKS: Final = 3
@@ -172,8 +186,7 @@ class Renewal:
                 text = f"The renewal of the backups' passphrase is unfinished: {failure.message}"
                 left, is_open = [*left, NotRenewed(text, self._command())], True
             else:
-                self.record.done.append(step.name)
-                self.record.save(self._home)
+                self._note_done(step.name)
         await self._check_refusals()
         if not is_open:
             (self._home / RENEWAL_RECORD).unlink()
@@ -181,63 +194,108 @@ class Renewal:
 
     def _list_all_steps(self) -> Iterator[RenewalStep]:
         here, access, wait_s, report = self.here, self.access, self.wait_s, self.report
-        yield RenewalStep("authorities", "create new certificate authorities", self._prepare)
-        yield RenewalStep(
-            "certificates",
-            "give every machine new certificates, and stop trusting the old authorities",
-            partial(renew_certificates, here, wait_s=wait_s, report=report, access=access),
-        )
-        yield RenewalStep(
-            "roles",
-            "give Flightmode's own roles new passwords",
-            partial(renew_passwords, here, access, wait_s=wait_s, report=report),
-        )
+        title = "make every machine accept new certificates and passwords beside the old ones"
+        yield RenewalStep("trust", title, self._accept_both)
         files = ", ".join(f"secrets/{name}" for name in _KEYS if name in self.record.old)
-        yield RenewalStep("keys", f"renew {files}", self._replace_keys)
-        title = "restart each fence with the new heartbeat key; this needs one switchover"
-        yield RenewalStep("fences", title, self._restart_fences)
-        for change in self._list_changes():
-            title = f"give {change.role} a new password"
-            yield RenewalStep(f"owner {change.role}", title, change.begin)
-        if not self._waits_for_clients:
-            title = "refuse the old passwords of your databases and of the cache"
-            yield RenewalStep(_RETIRE, title, self._retire_passwords)
+        title = f"give every machine new certificates and passwords, and renew {files}"
+        yield RenewalStep("use", title, self._use_new)
+        retires = "refuse the old passwords of your databases and of the cache"
+        title = "give Flightmode's own roles new passwords, stop trusting the old authorities, "
+        title += "and restart PostgreSQL with one switchover"
+        title += "" if self._waits_for_clients else f"; {retires}"
+        yield RenewalStep(_DISTRUST, title, self._refuse_old)
+        if _DISTRUST in self.record.done and not self._waits_for_clients:
+            yield RenewalStep(_RETIRE, retires, self._retire_passwords)
         if here.config.backup.kind is not None:
             title = "take a full backup with a new passphrase, and go on with that one"
             renewal = PassphraseChange(here, access, self.record, wait_s, report)
             yield RenewalStep(_PASSPHRASE, title, renewal.run)
 
-    async def _prepare(self) -> None:
-        """The cache restarts for the new CA anyway, so it learns its second passwords then."""
-        await asyncio.to_thread(create_authorities, self.here, self.record)
+    async def _accept_both(self) -> None:
+        await self._do_once("authorities", self._write_both)
+        # The cache's proxies must get their certificates before their CAs (daemon/cache_proxy.py).
+        await self._roll_hosts(lambda host: _spare_unit(trusting(host), cache.PROXY, "/ca.crt"))
+        for change in self._list_changes():
+            await change.check_both_accepted()
+
+    async def _write_both(self) -> None:
+        for change in self._list_changes():
+            await change.write_both()
         if cache.SECRET in self.record.old:
             accepted = dict.fromkeys((*list_accepted_secrets(self._home), self.record.cache_secret))
             write_secret(self._home, cache.SECRET + BOTH, "".join(f"{x}\n" for x in accepted))
+        await asyncio.to_thread(create_authorities, self.here, self.record)
 
-    async def _replace_keys(self) -> None:
+    async def _use_new(self) -> None:
+        await self._do_once("new values", self._write_new)
+        await self._do_once("cache's proxies", self._renew_cache_proxies)
+        # etcd reads its own certificate at each handshake.  And while the heartbeat keys differ,
+        # no promise would bridge an election among its members.
+        await self._roll_hosts(lambda host: _spare_unit(host, ETCD, "/node.crt", "/node.key"))
+        for change in self._list_changes():
+            await change.set_on_role()
+
+    async def _write_new(self) -> None:
+        leave_out(self.here.path, ())
+        issue(self.here)
         for name in _KEYS:
             old = self.record.old.get(name)
             if old is not None and read_secret(self._home / "secrets", name) == old:
                 new = self.record.cache_secret if name == cache.SECRET else new_secret()
                 write_secret(self._home, name, f"{new}\n")
-        await self._roll(partial(plan_all, self.here.config, release=None))
+        for change in self._list_changes():
+            await change.write_new()
 
-    async def _restart_fences(self) -> None:
+    async def _renew_cache_proxies(self) -> None:
+        """They must trust the new CA before the first server shows a certificate from it."""
+        hosts = [host_of(self.here, name) for name in cache_clients(self.here.config)]
+        async with self.access.remotes(self.here, hosts) as remotes:
+            for host in hosts:
+                files = tuple(each for each in host.files if each.path == _CACHE_CERTIFICATE)
+                steps = (Step(f"write {_CACHE_CERTIFICATE}", files=files), RENEW_PROXY)
+                await carry_out([Plan(host.name, (), steps)], remotes, NOTHING_NEW, self.report)
+
+    async def _refuse_old(self) -> None:
         async def planner(hosts: list[Wanted], remotes: Mapping[str, Remote]) -> list[Plan]:
             plans = await plan_all(self.here.config, hosts, remotes, None, fence_too=True)
             return [replace(each, app=AppWork.NOTHING) for each in plans]
 
+        forget_old_authorities(self._home)
+        await self._do_once("roles", self._renew_roles)
+        if not self._waits_for_clients:
+            await self._do_once(_FORGET, self._forget_passwords)
         await self._roll(planner, primary_last=True)
+        if _FORGET in self.record.done:
+            await self._do_once(_RETIRE, self._check_passwords)
+
+    async def _renew_roles(self) -> None:
+        await renew_passwords(self.here, self.access, wait_s=self.wait_s, report=self.report)
 
     async def _retire_passwords(self) -> None:
+        await self._do_once(_FORGET, self._forget_passwords)
+        await self._roll(partial(plan_all, self.here.config, release=None))
+        await self._check_passwords()
+
+    async def _forget_passwords(self) -> None:
         if cache.SECRET in self.record.old:
             # An empty file replaces the machines' copies.  A missing one would leave them.
             write_secret(self._home, cache.SECRET + BOTH, "")
-            await self._roll(partial(plan_all, self.here.config, release=None))
         for change in self._list_changes():
-            await change.finish()
-            if (old := self.record.old.get(secret_of(change.role))) is not None:
-                await change.check_refused(old)
+            await change.forget_old()
+
+    async def _check_passwords(self) -> None:
+        for change in self._list_changes():
+            await change.check_refused(self.record.old.get(secret_of(change.role)))
+
+    async def _do_once(self, name: str, work: Callable[[], Awaitable[None]]) -> None:
+        """New files after an interruption would restart the machines that are done."""
+        if name not in self.record.done:
+            await work()
+            self._note_done(name)
+
+    def _note_done(self, name: str) -> None:
+        self.record.done.append(name)
+        self.record.save(self._home)
 
     async def _check_refusals(self) -> None:
         self.report("check that the old secrets are refused")
@@ -250,14 +308,21 @@ class Renewal:
         hint = f"flightmode provision --config {typed(self.here.path)}"
         raise OldSecretWorks(f"{text}\nRun `provision`, and then this command again.", hint=hint)
 
+    async def _roll_hosts(self, adapt: Callable[[Wanted], Wanted]) -> None:
+        async def planner(hosts: list[Wanted], remotes: Mapping[str, Remote]) -> list[Plan]:
+            return await plan_all(self.here.config, [*map(adapt, hosts)], remotes, None)
+
+        await self._roll(planner)
+
     async def _roll(self, planner: Planner, *, primary_last: bool = False) -> None:
         await self.access.roll(
             self.here,
             planner,
             lost=(),
-            goes_on=(),
+            goes_on=(authority_before(self.here.path),),
             wait_s=self.wait_s,
             report=self.report,
+            with_app=True,
             primary_last=primary_last,
         )
 
@@ -270,7 +335,7 @@ class Renewal:
     def _waits_for_clients(self) -> bool:
         has_passwords = self.here.config.cache.memory_mb is not None or bool(self._list_changes())
         is_safe = self.clients_are_ready or _runs_all_clients(self.here.config)
-        return has_passwords and not is_safe and _RETIRE not in self.record.done
+        return has_passwords and not is_safe and _FORGET not in self.record.done
 
     def _command(self, options: str = "") -> str:
         return f"flightmode secrets renew{options} --config {typed(self.here.path)}"
@@ -278,6 +343,17 @@ class Renewal:
     @property
     def _home(self) -> Path:
         return self.here.path.absolute().parent
+
+
+def _spare_unit(host: Wanted, unit: str, *endings: str) -> Wanted:
+    """Let the files whose paths have these endings change without a restart of `unit`."""
+    files = (
+        replace(each, restarts=tuple(x for x in each.restarts if x != unit))
+        if each.path.endswith(endings)
+        else each
+        for each in host.files
+    )
+    return replace(host, files=tuple(files))
 
 
 def _find_obstacle(config: Config, role: str) -> RequestWrong | None:

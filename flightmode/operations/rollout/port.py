@@ -86,7 +86,8 @@ class Access(Protocol):
         """Update one machine at a time, except those in `lost`, and return the number of steps.
 
         Each keeps its version of Flightmode.  The application gets its changed settings, unless
-        this is part of a repair (`lost`, `goes_on`).  Raises like `Rolling` and `Rolling.all`.
+        this is part of a repair (`lost`, `goes_on`) without `with_app`.
+        Raises like `Rolling` and `Rolling.all`.
         """
 
 
@@ -161,7 +162,7 @@ class _OverTheNetwork:
             report=report,
             goes_on=goes_on,
             lost=lost,
-            with_app=not (goes_on or lost),
+            with_app=with_app or not (goes_on or lost),
         )
         return await rolling.all(primary_last=primary_last)
 

@@ -25,6 +25,7 @@ from flightmode.operations.local.pending_changes import (
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.rollout.port import Access
 from flightmode.pki import RENEWAL
+from flightmode.pki.files import CLIENTS
 from flightmode.pki.validity import APPS
 from flightmode.provision.apply import plan_all
 from flightmode.provision.bundle import bundle_of
@@ -76,7 +77,8 @@ def trusting(host: Wanted) -> Wanted:
     files = (
         file
         for file in host.files
-        if not file.path.startswith(rooms) or file.path.endswith(("/ca.crt", f"/{APPS}"))
+        if not file.path.startswith(rooms)
+        or file.path.endswith(("/ca.crt", f"/{APPS}", f"/{CLIENTS}"))
     )
     return replace(host, files=tuple(files))
 

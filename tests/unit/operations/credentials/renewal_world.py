@@ -6,10 +6,9 @@ import re
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
-from functools import cache, partial
+from functools import cache
 from typing import Any
 
-import pytest
 from cryptography import x509
 
 from flightmode.backup.stanzas import born_from
@@ -17,14 +16,12 @@ from flightmode.config.databases import secret_of
 from flightmode.model.cache import DIRECTORY
 from flightmode.model.stanza import Birth
 from flightmode.operations.clients.requests import Asking
-from flightmode.operations.credentials import certificates
 from flightmode.operations.credentials.passphrase import WORKER
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.rollout.rolling import Planner
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision import login_probe
-from flightmode.provision.apply import plan_all
 from flightmode.provision.desired import ETC, Wanted
 from flightmode.remote.port import Ran, Remote
 from flightmode.repository import ancestry_file
@@ -51,26 +48,14 @@ class RenewalWorld(World):
     worker_fails: str = ""
     probes: list[dict[str, Any]] = field(default_factory=list)
     switchovers: int = 0
+    passes: int = 0
 
-    def install(self, here: ClusterDir, monkeypatch: pytest.MonkeyPatch) -> None:
-        """Provision the machines, and replace what `certs renew` does without `Access`."""
+    def install(self, here: ClusterDir) -> None:
+        """Provision the machines."""
         for host in list_hosts(here):
             self._keep_files(host, [*host.files], with_app=True)
         self._set_own_passwords()
         self.verifiers["app"] = scram_verifier.of(self.read_secret("ams", "app"))
-        world = self
-
-        class LastRoll:
-            async def primary(self) -> None: ...
-
-            async def all(self, *, primary_last: bool) -> int:
-                return await world.roll(here, partial(plan_all, here.config, release=None))
-
-        async def do_nothing(_: object) -> None: ...
-
-        monkeypatch.setattr(certificates, "files_only", lambda *_, **__: LastRoll())
-        for name in ("_have_ended", "nobody_has_moved", "reload_all"):
-            monkeypatch.setattr(certificates, name, do_nothing)
 
     def read_secret(self, machine: str, name: str) -> str:
         return self.written[machine].get(f"{ETC}/secrets/{name}", b"").decode().strip()
@@ -86,13 +71,15 @@ class RenewalWorld(World):
             yield {host.name: _Machine(self, host) for host in hosts}
 
     async def roll(self, here: ClusterDir, planner: Planner, *_: object, **options: Any) -> int:
+        self.passes += 1
+        with_app = bool(options.get("with_app") or not options.get("goes_on"))
         self.switchovers += options.get("primary_last", False)
         hosts = {each.name: each for each in list_hosts(here)}
         for name in ("wit", "fra", "ams", "web"):
             async with self.remotes(here, [hosts[name]]) as remotes:
                 (plan,) = await planner([hosts[name]], remotes)
             files = [file for step in plan.steps for file in step.files]
-            self._keep_files(hosts[name], files, with_app=not options.get("goes_on"))
+            self._keep_files(hosts[name], files, with_app=with_app)
             self._check_certificates()
             self._check_cache()
             self.note(f"turn {len(self.told)}")
@@ -129,7 +116,7 @@ class RenewalWorld(World):
         text = everything.decode(errors="replace")
         uses = {
             "server.conf": r"(?:masterauth|auth-pass cache|redis://\w*)[ :](\w{48})",
-            "sentinel.conf": r"(?:sentinel-pass|AUTH watcher) (\w{48})",
+            "sentinel.conf": r"(?:sentinel-pass|watcher) (\w{48})",
         }
         for name, pattern in uses.items():
             used = {hashlib.sha256(x.encode()).hexdigest() for x in re.findall(pattern, text)}

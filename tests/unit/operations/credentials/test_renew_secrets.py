@@ -24,10 +24,10 @@ Start = Callable[..., tuple[Path, RenewalWorld]]
 
 
 @pytest.fixture
-def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Start:
+def start(tmp_path: Path) -> Start:
     def start(more: str = "") -> tuple[Path, RenewalWorld]:
         toml, world = make_full_directory(tmp_path / "cluster", more), RenewalWorld()
-        world.install(place(toml), monkeypatch)
+        world.install(place(toml))
         return toml, world
 
     return start
@@ -64,7 +64,7 @@ async def test_no_old_secret_is_left_in_the_directory_or_on_a_machine(start: Sta
     old = list_own_secrets(toml, world)
     assert await renew(toml, world) == []
     assert_all_gone(old, toml, world)
-    assert world.switchovers == 1
+    assert (world.passes, world.switchovers) == (4, 1), "the last pass is for the passphrase"
     assert world.told[-1] == "finish"
     tried = {(each["host"], each["protocol"]) for each in world.probes}
     assert len(tried) == 9, "every protocol on every node"
@@ -91,7 +91,7 @@ async def test_it_continues_after_an_interruption_in_each_step(start: Start) -> 
             break
         except Cut:
             cuts += 1
-    assert cuts >= 6
+    assert cuts >= 4
     assert_all_gone(old, toml, world)
 
 
