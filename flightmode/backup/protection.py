@@ -55,8 +55,7 @@ def _judge_refusal(found: Protection, wall_s: float) -> Verdict:
         return Destroyable.NO, "it may neither delete old versions nor change the bucket's settings"
     is_binding = lock is not None and (lock.is_compliance or _obeys_governance(found, wall_s))
     if lock is not None and is_locked and is_binding and found.locks_new_files:
-        left = duration(lock.until_wall_s - wall_s)
-        return Destroyable.NO, f"object lock keeps the newest full backup for another {left}"
+        return _judge_time_left(lock.until_wall_s - wall_s)
     if found.deletes_unlocked_versions and lock is not None and not is_locked:
         return Destroyable.YES, "it can delete old versions, and the newest full backup has no lock"
     if lacks_rights:
@@ -68,10 +67,18 @@ def _judge_refusal(found: Protection, wall_s: float) -> Verdict:
     return Destroyable.UNKNOWN, "the test file is protected, but the backups were not seen to be"
 
 
+def _judge_time_left(left_s: float) -> Verdict:
+    """A thief can stop new backups, and wait until the lock ends."""
+    kept = f"object lock keeps the newest full backup for another {duration(left_s)}"
+    if left_s >= NOTICE_DAYS * 86400:
+        return Destroyable.NO, kept
+    return Destroyable.UNKNOWN, f"{kept}, but to notice a theft you may need {NOTICE_DAYS} days"
+
+
 def _name_other_way(found: Protection) -> str:
     """Say how a key could lose old versions with the plain right to delete files, or nothing."""
     if found.offers_purge:
-        return "without object lock, this storage lets it delete a file with all its versions"
+        return "without object lock, this storage may let it delete a file with all its versions"
     if found.expires_versions_soon is None:
         return "it can't read for how long the bucket's lifecycle rules keep them"
     if found.expires_versions_soon:

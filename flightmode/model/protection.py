@@ -36,7 +36,7 @@ class Protection:
     expires_versions_soon: bool | None = None
     """Whether a lifecycle rule deletes old versions within `NOTICE_DAYS`."""
     offers_purge: bool = False
-    """Whether the storage has a call of its own that deletes a file with all its versions."""
+    """Whether the storage may have a call of its own that deletes a file with all its versions."""
     locks_new_files: bool = False
     """Whether the bucket was seen to have a default retention."""
     test_file_lock: ObjectLock | None = None

@@ -30,6 +30,8 @@ _LOCKED: Final = (*_FORBIDDEN, "InvalidRequest", "ObjectLocked")
 _NO_LOCK: Final = ("NoSuchObjectLockConfiguration", "ObjectLockConfigurationNotFoundError")
 _PURGING: Final = ("minio", "rustfs")
 """With `x-minio-force-delete`, these servers delete all versions, unless object lock is on."""
+_PROXIES: Final = ("nginx", "openresty", "caddy", "apache", "envoy", "cloudflare")
+"""These put their own name into the header `Server`, so a purging server may be behind them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,15 +59,13 @@ class BucketTrial:
         deletes = self._delete_new_version()
         if deletes is not False:
             return Protection(keeps_versions=True, deletes_new_versions=deletes)
-        # No lock protects a file that does not exist, so only the key's rights can forbid this.
-        unlocked = self._ask("DELETE", f"{self.file}-absent", "versionId=null")
         default = self._ask("GET", "", "object-lock=")
-        is_purging = versioning.headers.get("server", "").lower().startswith(_PURGING)
+        is_purging = versioning.headers.get("server", "").lower().startswith(_PURGING + _PROXIES)
         manifest = f"backup/{self.config.stanza}/{full}/backup.manifest"
         return Protection(
             keeps_versions=True,
             deletes_new_versions=False,
-            deletes_unlocked_versions=_was_allowed(unlocked, _FORBIDDEN),
+            deletes_unlocked_versions=self._may_delete_versions(),
             open_settings=tuple(each for each in _SETTINGS if not self._is_forbidden(each)),
             expires_versions_soon=_expires_soon(self._ask("GET", "", "lifecycle=")),
             offers_purge=is_purging and _read_element(default, "ObjectLockEnabled") != "Enabled",
@@ -96,6 +96,17 @@ class BucketTrial:
             if outcomes[-1]:
                 return True
         return None if None in outcomes else False
+
+    def _may_delete_versions(self) -> bool | None:
+        """No lock protects a file that does not exist, so only the key's rights can forbid this.
+
+        A policy can give a right for one folder, so the folders of the backups are tried too.
+        """
+        folders = ("", *(f"{each}/{self.config.stanza}/" for each in ("backup", "archive")))
+        answers = (self._ask("DELETE", f"{e}{self.file}-absent", "versionId=null") for e in folders)
+        outcomes = {_was_allowed(each, _FORBIDDEN) for each in answers}
+        # If they differ, the test file says nothing about the backups.
+        return outcomes.pop() if len(outcomes) == 1 else None
 
     def _is_forbidden(self, setting: str) -> bool:
         answer = self._ask("PUT", "", f"{setting}=", body=_NO_SETTING)

@@ -89,7 +89,7 @@ async def test_a_key_that_deletes_versions_is_found_and_so_is_object_lock(
     assert await archive.try_out() == Trial(True, deleting)
     manifest = "backup/main/{}/backup.manifest"
     await upload(config, manifest.format("before"), b"a backup", CHECK_S)
-    storage.lock_objects(days=3)
+    storage.lock_objects(days=8)
     await upload(config, manifest.format("after"), b"a backup", CHECK_S)
     for full, answer in ((None, "unknown"), ("before", "yes"), ("after", "no")):
         found = await archive.try_protection(full)

@@ -47,7 +47,7 @@ class Provider:
     status: str = "Enabled"
     mode: str | None = None
     backup_mode: str | None = None
-    backup_left_s: float = 86400.0
+    backup_left_s: float = 8 * 86400.0
     odd: Mapping[str, Answer] = field(default_factory=dict)
     versions: int = 0
 
@@ -62,7 +62,8 @@ class Provider:
         body: bytes,
     ) -> Answer:
         if method not in ("GET", "HEAD"):
-            assert name.startswith("fm/trial") if name else body[:1].isalpha(), "it does harm"
+            is_own = name.endswith(("/trial", "/trial-absent"))
+            assert is_own if name else body[:1].isalpha(), "it does harm"
         for begin, answer in self.odd.items():
             if f"{method} {query}".startswith(begin):
                 return answer
@@ -88,6 +89,8 @@ class Provider:
     def _delete(self, name: str, bypasses: bool) -> Answer:
         exists = name == "fm/trial"
         is_lifted = self.mode == "GOVERNANCE" and bypasses and "bypass" in self.rights
+        if "folder" in self.rights and name.startswith("fm/archive/"):
+            return Answer(204)
         if "delete" not in self.rights or (exists and self.mode and not is_lifted):
             return refuse(403, "AccessDenied")
         self.versions -= exists
@@ -112,6 +115,9 @@ EXCLUDING = Answer(200, ENABLED + b"<ExcludedPrefixes><Prefix>fm/backup/</Prefix
         (Provider(mode=COMPLIANCE, backup_mode=COMPLIANCE, odd=expire_versions(1)), "no"),
         (Provider(odd={"GET lifecycle": refuse(403, "AccessDenied")}), "unknown"),
         (Provider(odd=MINIO), "unknown"),
+        (Provider(odd={"GET versioning": Answer(200, ENABLED, {"server": "nginx"})}), "unknown"),
+        (Provider("folder"), "unknown"),
+        (Provider(ALL, mode=COMPLIANCE, backup_mode=COMPLIANCE, backup_left_s=3600), "unknown"),
         (Provider(mode=COMPLIANCE, odd=MINIO), "no"),
         (Provider(odd={"GET versioning": EXCLUDING}), "unknown"),
         (Provider("bypass lifecycle", mode=GOVERNANCE, backup_mode=GOVERNANCE), "unknown"),
