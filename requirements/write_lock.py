@@ -1,7 +1,8 @@
 """Writes the lock of what hosts get, with the versions of constraints.txt.  `./dev lock` runs it.
 
 uv asks the package index for the wheels and their hashes.  The lock keeps only the wheels that a
-supported host can use, and no address.
+supported host can use, and no address.  The installers never share an environment with
+Flightmode, so constraints.txt does not hold for them: they get the newest versions that fit.
 """
 
 import json
@@ -9,6 +10,7 @@ import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from urllib.parse import unquote
@@ -23,6 +25,16 @@ from flightmode.provision.release.lock import LOCK, LockedPackage
 ROOT = Path(__file__).parents[1]
 CONSTRAINTS = ROOT / "requirements" / "constraints.txt"
 HEADER = "# The only wheels that hosts get, with their SHA-256.  Made by `./dev lock`.\n"
+HOST_PYTHONS = tuple(sorted({kind.python for kind in KINDS}))
+INSTALLERS = {
+    "poetry": ("poetry>=2,<3", HOST_PYTHONS),
+    # With the newest of its own dependencies, PDM can fail at its start.
+    "pdm": ("pdm[locked]>=2.26,<3", ("3.9", "3.10", *HOST_PYTHONS)),
+    "pipenv": ("pipenv>=2024", ("3.8", "3.9", "3.10", *HOST_PYTHONS, "3.14")),
+    # Newer ones lack `pkg_resources`.
+    "setuptools": ("setuptools<81", ("3.8", "3.9", "3.10", "3.11", "3.12")),
+}
+"""Each tool's requirement, and the Pythons that run it, oldest first."""
 
 
 def list_requirements() -> list[str]:
@@ -46,18 +58,25 @@ def can_use(kind: Kind, wheel: str) -> bool:
     return not list_tags(kind).isdisjoint(parse_wheel_filename(wheel)[3])
 
 
-def resolve_packages(requirements: Sequence[str]) -> Iterator[LockedPackage]:
+def list_kinds(pythons: Sequence[str]) -> set[Kind]:
+    """Return each supported host with each of these Pythons."""
+    return {replace(kind, python=python) for kind in KINDS for python in pythons}
+
+
+def resolve_packages(
+    requirements: Sequence[str], pythons: Sequence[str], *options: str
+) -> Iterator[LockedPackage]:
     """Yield each package that some supported host needs for these requirements."""
     argv = [sys.executable, "-m", "uv", "pip", "compile", "-", "--quiet", "--system-certs"]
-    argv += ["--universal", "--python-version", min(kind.python for kind in KINDS)]
-    argv += ["--constraints", str(CONSTRAINTS), "--format", "pylock.toml"]
+    argv += ["--universal", "--python-version", pythons[0], "--format", "pylock.toml", *options]
+    kinds = list_kinds(pythons)
     said = subprocess.check_output(argv, input="\n".join(requirements), text=True)
     for each in tomllib.loads(said)["packages"]:
         offered = {unquote(w["url"].rpartition("/")[2]): w["hashes"] for w in each["wheels"]}
-        usable = (name for name in sorted(offered) if any(can_use(kind, name) for kind in KINDS))
+        usable = (name for name in sorted(offered) if any(can_use(kind, name) for kind in kinds))
         wheels = {name: offered[name]["sha256"] for name in usable}
         package = LockedPackage(each["name"], each["version"], wheels, each.get("marker", ""))
-        if any(map(package.is_for, KINDS)):
+        if any(map(package.is_for, kinds)):
             yield package
 
 
@@ -73,6 +92,11 @@ if __name__ == "__main__":
     entries = [
         render_package(table, package)
         for table, wanted in (("dependencies", list_requirements()), ("tools", ["uv"]))
-        for package in resolve_packages(wanted)
+        for package in resolve_packages(wanted, HOST_PYTHONS, f"--constraints={CONSTRAINTS}")
+    ]
+    entries += [
+        render_package(f"installers.{name}", package)
+        for name, (wanted, pythons) in INSTALLERS.items()
+        for package in resolve_packages([wanted], pythons)
     ]
     (ROOT / "flightmode" / LOCK).write_text("\n".join([HEADER, *entries]))

@@ -2,12 +2,20 @@
 
 import re
 
+import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from flightmode.provision.release.binaries import KINDS
 from flightmode.provision.release.lock import LOCK, read_own_lock
-from requirements.write_lock import CONSTRAINTS, ROOT, can_use, list_requirements
+from requirements.write_lock import (
+    CONSTRAINTS,
+    INSTALLERS,
+    ROOT,
+    can_use,
+    list_kinds,
+    list_requirements,
+)
 
 PACKAGES = (*read_own_lock().dependencies, *read_own_lock().tools)
 REMEDY = "run ./dev lock"
@@ -33,6 +41,16 @@ def test_each_supported_host_has_a_wheel_of_each_package_that_it_needs() -> None
         if each.is_for(kind) and not any(can_use(kind, name) for name in each.wheels)
     ]
     assert lacking == []
+
+
+@pytest.mark.slow
+def test_each_installer_is_locked_for_each_python_that_runs_it() -> None:
+    for tool, (wanted, pythons) in INSTALLERS.items():
+        for kind in list_kinds(pythons):
+            packages = [each for each in read_own_lock().installers[tool] if each.is_for(kind)]
+            (version,) = (each.version for each in packages if each.name == tool)
+            assert version in Requirement(wanted).specifier, REMEDY
+            assert [e.name for e in packages if not any(can_use(kind, n) for n in e.wheels)] == []
 
 
 def test_the_lock_has_hashes_and_no_address() -> None:

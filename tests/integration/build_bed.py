@@ -20,11 +20,12 @@ from flightmode.config import parse
 from flightmode.errors import BuildFailed
 from flightmode.operations.app import rule
 from flightmode.operations.app.commit import pack
-from flightmode.operations.app.install_scripts import TOOLS, get_locked_uv
+from flightmode.operations.app.install_scripts import get_locked_uv
 from flightmode.operations.app.machines import Machines
 from flightmode.operations.app.rollout import Rollout
-from flightmode.project.build_plan import Installer
 from flightmode.provision.app_units import RUN_SCRIPT
+from flightmode.provision.release.binaries import Kind
+from flightmode.provision.release.lock import read_own_lock
 from hosts.commands import run
 from hosts.image import CACHE, made_once
 from hosts.python_mirror import QuietHandler
@@ -45,6 +46,7 @@ status=$?
 [ -z "$bound" ] || {{ mv $to $from && mv $to.hidden $to; }}
 exit $status
 """
+TOOLS = ("poetry", "pdm", "pipenv")
 _PACKAGES = {
     ("hats", "1.0"): 'Provides-Extra: box\nRequires-Dist: boxes; extra == "box"\n',
     ("hats", "2.0"): 'Provides-Extra: box\nRequires-Dist: boxes; extra == "box"\n',
@@ -104,7 +106,16 @@ class BuildBed:
         """Run a package tool as the founder, commit what it has written, and return its status."""
         tool, *words = command.split()
         if tool != "uv":
-            words = ["tool", "run", "--from", TOOLS[Installer(tool)], tool, *words]
+            words = [
+                "tool",
+                "run",
+                "--from",
+                tool,
+                "-c",
+                str(self.base / f"{tool}.txt"),
+                tool,
+                *words,
+            ]
         mine = {"HOME": f"{self.base}/founder", "UV_PYTHON": "/usr/bin/python3"}
         status = subprocess.run(
             [find_uv_bin(), *words], cwd=self.shop, env=self.machine.environment | mine, check=False
@@ -155,6 +166,8 @@ def open_bed() -> Iterator[BuildBed]:
 def _set_up(bed: BuildBed) -> None:
     base, machine = bed.base, bed.machine
     tools = fetch_tool_wheels()
+    for tool in TOOLS:
+        (base / f"{tool}.txt").write_text("\n".join(list_pins(tool)))
     (base / "uv").mkdir()
     (base / "uv/uv.toml").write_text(f'index-url = "{bed.index}"\nfind-links = ["{tools}"]\n')
     (base / "pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {tools}\n")
@@ -175,14 +188,20 @@ def place_uv(machine: Scratch) -> None:
     (machine.root / "uv.installed").write_text(f"{get_locked_uv().version} {digest}  -\n")
 
 
+def list_pins(tool: str) -> list[str]:
+    """Return the locked versions that this installer has on Debian 12."""
+    kind = Kind("12", "x86_64", "3.11")
+    return [f"{e.name}=={e.version}" for e in read_own_lock().installers[tool] if e.is_for(kind)]
+
+
 def fetch_tool_wheels() -> Path:
     """Return a directory with the wheels of uv, Poetry, PDM and Pipenv."""
-    wanted = (*TOOLS.values(), f"uv=={get_locked_uv().version}")
+    wanted = (*map(list_pins, TOOLS), [f"uv=={get_locked_uv().version}"])
     digest = hashlib.sha256(str(wanted).encode()).hexdigest()
     return made_once(CACHE, f"tool-wheels-{digest[:8]}", partial(_download_tools, wanted))
 
 
-def _download_tools(wanted: tuple[str, ...], draft: Path) -> None:
+def _download_tools(wanted: tuple[list[str], ...], draft: Path) -> None:
     for each in wanted:
-        options = ("-q", "--only-binary=:all:", f"--dest={draft}")
-        run(sys.executable, "-m", "pip", "download", *options, each)
+        options = ("-q", "--only-binary=:all:", "--no-deps", f"--dest={draft}")
+        run(sys.executable, "-m", "pip", "download", *options, *each)

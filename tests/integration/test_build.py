@@ -1,6 +1,7 @@
 """Builds small projects with the real uv, Poetry, PDM, Pipenv, git and npm, and real Pythons."""
 
 import json
+import shutil
 import subprocess
 from collections.abc import Iterator
 
@@ -13,7 +14,14 @@ from flightmode.operations.app import scripts
 from flightmode.operations.app.commit import check_project
 from flightmode.operations.app.install_scripts import get_locked_uv
 from hosts.python_mirror import serve_pythons
-from tests.integration.build_bed import AS_USER, BuildBed, open_bed, write_wheel
+from tests.integration.build_bed import (
+    AS_USER,
+    BuildBed,
+    fetch_tool_wheels,
+    list_pins,
+    open_bed,
+    write_wheel,
+)
 from tests.unit.operations.app.projects import commit, git
 from tests.unit.project.samples import SAMPLES, STANDARD
 
@@ -55,6 +63,18 @@ async def test_the_locked_versions_are_installed(bed: BuildBed, tool: str) -> No
 async def test_a_project_without_its_lock_gets_its_packages(bed: BuildBed, tool: str) -> None:
     bed.commit({"pyproject.toml": "[tool.ruff]\n", SAMPLES[tool].source: SAMPLES[tool].text})
     assert bed.list_installed(await bed.build()) == {"hats==1.0"}
+
+
+async def test_an_installer_with_another_hash_does_not_run(bed: BuildBed) -> None:
+    (locked,) = (e for e in list_pins("pipenv") if e.startswith("pipenv=="))
+    wheels = bed.base / "wheels"
+    shutil.copytree(fetch_tool_wheels(), wheels, ignore=shutil.ignore_patterns("pipenv-*"))
+    wheels.chmod(0o755)
+    write_wheel(wheels, "pipenv", {"pipenv.py": b""}, locked.partition("==")[2])
+    (bed.base / "uv/uv.toml").write_text(f'index-url = "{bed.index}"\nfind-links = ["{wheels}"]\n')
+    bed.commit({SAMPLES["pipenv"].source: SAMPLES["pipenv"].text})
+    with pytest.raises(BuildFailed, match=r"(?s)Hash mismatch.*pipenv"):
+        await bed.build()
 
 
 async def test_an_extra_that_pylock_lacks_is_found(bed: BuildBed) -> None:

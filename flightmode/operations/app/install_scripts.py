@@ -7,6 +7,8 @@ uv nor anything that uv has downloaded.
 from shlex import join, quote
 from typing import Final
 
+from packaging.specifiers import SpecifierSet
+
 from flightmode.model.app import Instance
 from flightmode.project import failures
 from flightmode.project.build_plan import BuildPlan, Installer
@@ -17,13 +19,8 @@ from flightmode.provision.release.lock import LockedPackage, read_own_lock
 from flightmode.provision.throwaway_user import render_systemd_run
 from flightmode.remote.system_python import SYSTEM_PYTHON
 
-TOOLS: Final = {
-    Installer.POETRY: "poetry>=2,<3",
-    # With the newest of its own dependencies, PDM can fail at its start.
-    Installer.PDM: "pdm[locked]>=2.26,<3",
-    Installer.PIPENV: "pipenv>=2024",
-}
 _PYTHON_S: Final = 1800
+_LOCKED: Final = '--only-binary :all: --no-deps --require-hashes -r "$scratch/locked.txt"'
 
 
 def get_locked_uv() -> LockedPackage:
@@ -169,11 +166,7 @@ fi"""
 
 
 def _install_by_plan(own_uv: str, plan: BuildPlan) -> str:
-    uv = (
-        _run_tool(own_uv, SYSTEM_PYTHON, f"uv{plan.uv_version}", "uv")
-        if plan.uv_version
-        else own_uv
-    )
+    uv = _choose_uv(own_uv, plan.uv_version)
     pip = f'{uv} pip install --python "$VIRTUAL_ENV/bin/python"'
     lines = [f'{uv} venv --quiet --no-project --python "$python" .venv']
     if plan.package_list == "uv.lock" or plan.package_list not in LOCK_FILES:
@@ -213,14 +206,35 @@ def _offer_setuptools(pip: str) -> str:
     ask for another version, and an index of one's own need not have it.
     """
     return f"""if "$python" -I -c 'import sys; sys.exit(sys.version_info >= (3, 13))'; then
-    {pip} --quiet 'setuptools<81' 2>/dev/null || :
+    {_write_requirements("setuptools")}
+    {pip} --quiet {_LOCKED} 2>/dev/null || :
 fi"""
 
 
-def _run_tool(uv: str, python: str, requirement: str, program: str) -> str:
-    return (
-        f"{uv} tool run --quiet --isolated --python {python} --from {quote(requirement)} {program}"
-    )
+def _choose_uv(uv: str, specifier: str) -> str:
+    """Return the command of the locked uv, unless the project requires another version."""
+    if get_locked_uv().version in SpecifierSet(specifier):
+        return uv
+    wanted = quote(f"uv{specifier}")
+    return f"{uv} tool run --quiet --isolated --python {SYSTEM_PYTHON} --from {wanted} uv"
+
+
+def _write_requirements(installer: str) -> str:
+    """Write the file that `_LOCKED` names."""
+    lines = (e.render_requirement(has_marker=True) for e in read_own_lock().installers[installer])
+    return f"printf '%s\\n' {join(lines)} > \"$scratch/locked.txt\""
+
+
+def _install_owner(uv: str, python: str, installer: Installer) -> str:
+    """Put the locked Poetry, PDM or Pipenv into `$cache/installer`, if all hashes are right.
+
+    uv runs in `/`, so that it does not read the project's settings.
+    """
+    uv = f"UV_COMPILE_BYTECODE=0 {uv} --quiet --directory /"
+    return f"""rm -rf "$cache/installer"
+{uv} venv --no-project --python {python} "$cache/installer"
+{_write_requirements(installer)}
+{uv} pip install --python "$cache/installer/bin/python" {_LOCKED}"""
 
 
 def _run_owner(uv: str, plan: BuildPlan) -> str:
@@ -228,8 +242,9 @@ def _run_owner(uv: str, plan: BuildPlan) -> str:
     # Pipenv and PDM run their own code in the environment, so an old Python needs an older tool.
     is_old = plan.installer is Installer.PDM and plan.python.choose_minor() < 11
     python = '"$python"' if is_old or plan.installer is Installer.PIPENV else SYSTEM_PYTHON
-    tool = _run_tool(uv, python, TOOLS[plan.installer], plan.installer)
+    tool = f'"$cache"/installer/bin/{plan.installer}'
     lines = [
+        _install_owner(uv, python, plan.installer),
         'export NETRC="${NETRC:-$HOME/.netrc}" HOME="$scratch" XDG_CACHE_HOME="$cache/tools"',
         'export XDG_CONFIG_HOME="$scratch" NO_COLOR=1',
     ]

@@ -30,10 +30,11 @@ class LockedPackage:
         """Whether such a host needs it.  pip would evaluate the marker for this machine."""
         return not self.marker or Marker(self.marker).evaluate(describe_host(kind))
 
-    def render_requirement(self) -> str:
+    def render_requirement(self, *, has_marker: bool = False) -> str:
         """Return a line of a requirements file, with which pip accepts only these wheels."""
+        marker = f" ; {self.marker}" if has_marker and self.marker else ""
         hashes = (f"--hash=sha256:{each}" for each in self.wheels.values())
-        return " ".join((f"{self.name}=={self.version}", *hashes))
+        return " ".join((f"{self.name}=={self.version}{marker}", *hashes))
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +45,8 @@ class PackageLock:
     """What Flightmode itself needs."""
     tools: tuple[LockedPackage, ...]
     """What `deploy` needs."""
+    installers: Mapping[str, tuple[LockedPackage, ...]]
+    """Poetry, PDM, Pipenv and setuptools, each with all that it needs."""
 
 
 def parse_lock(text: str) -> PackageLock:
@@ -53,7 +56,11 @@ def parse_lock(text: str) -> PackageLock:
         tuple(LockedPackage(**each) for each in tables.get(key, ()))
         for key in ("dependencies", "tools")
     )
-    return PackageLock(dependencies, tools)
+    installers = {
+        name: tuple(LockedPackage(**each) for each in packages)
+        for name, packages in tables.get("installers", {}).items()
+    }
+    return PackageLock(dependencies, tools, installers)
 
 
 @cache

@@ -19,6 +19,7 @@ from flightmode.operations.app.install_scripts import get_locked_uv, install_pac
 from flightmode.operations.app.machines import Machines
 from flightmode.operations.app.user_shell import wrap_command
 from flightmode.project.build_plan import plan_build
+from flightmode.provision.release.lock import read_own_lock
 from tests.unit.operations.app.projects import commit
 from tests.unit.operations.app.scratch import Scratch
 from tests.unit.operations.app.two_machines import Site
@@ -86,9 +87,17 @@ def test_root_takes_only_the_locked_uv_and_never_runs_it(tmp_path: Path) -> None
     assert machine.sh(f"set -e\n{script}").out == "installs\n"
 
 
+RECORDING_UV = """#!/bin/sh
+[ "${0##*/}" = uv ] || { echo "$0 $*"; exit; }
+echo "$@"
+mkdir -p "$UV_CACHE_DIR/installer/bin"
+for each in poetry pdm pipenv; do ln -sf "$0" "$UV_CACHE_DIR/installer/bin/$each"; done
+"""
+
+
 def record_uv_calls(root: Path, files: dict[str, str], *, has_old_hash: bool = False) -> list[str]:
     """Run a project's installation with a uv that prints its arguments."""
-    (root / "uv").write_text('#!/bin/sh\necho "$@"\n')
+    (root / "uv").write_text(RECORDING_UV)
     (root / "uv").chmod(0o755)
     plan = replace(plan_build(make_project(files)), has_old_hash=has_old_hash)
     script = f"python() {{ :; }}\npython={sys.executable}\n{install_packages(str(root), plan)}"
@@ -104,18 +113,39 @@ def test_a_project_gets_the_uv_that_it_requires(tmp_path: Path) -> None:
 
 def test_requirements_come_after_the_setuptools_that_heroku_gives(tmp_path: Path) -> None:
     calls = record_uv_calls(tmp_path, {"requirements.txt": "gunicorn==20.1.0"})
-    offered = ["setuptools<81"] if sys.version_info < (3, 13) else []
-    assert [each.split()[-1] for each in calls[1:]] == [*offered, "requirements.txt"]
+    offered = [True] if sys.version_info < (3, 13) else []
+    assert ["--require-hashes" in each for each in calls[1:]] == [*offered, False]
+    assert calls[-1].endswith("requirements.txt")
+    assert "setuptools==80." in install_packages(
+        "/app", plan_build(make_project({"requirements.txt": ""}))
+    )
 
 
 def test_a_tool_that_runs_in_the_environment_must_fit_its_python(tmp_path: Path) -> None:
-    call = record_uv_calls(tmp_path, read_sample("pipenv"))[-1]
-    assert f"--python {sys.executable} --from pipenv" in call
+    calls = record_uv_calls(tmp_path, read_sample("pipenv"))
+    assert calls[1].endswith(f"--python {sys.executable} {tmp_path}/cache/installer")
+
+
+@pytest.mark.parametrize("sample", ["poetry-2", "pdm", "pipenv"])
+def test_an_installer_comes_only_with_the_hashes_of_the_lock(tmp_path: Path, sample: str) -> None:
+    tool, calls = sample.partition("-")[0], record_uv_calls(tmp_path, read_sample(sample))
+    assert "--only-binary :all: --no-deps --require-hashes" in calls[2]
+    assert calls[3].startswith(f"{tmp_path}/cache/installer/bin/{tool} ")
+    script = install_packages("/app", plan_build(make_project(read_sample(sample))))
+    assert all(h in script for e in read_own_lock().installers[tool] for h in e.wheels.values())
+    # Linux limits one argument to 128 kB, and the whole build is one.
+    assert len(script) < 50_000
+
+
+def test_a_project_that_accepts_the_locked_uv_gets_no_other(tmp_path: Path) -> None:
+    files = read_sample("uv")
+    files["pyproject.toml"] += '[tool.uv]\nrequired-version = ">=0.5"'
+    assert [each.split()[0] for each in record_uv_calls(tmp_path, files)] == ["venv", "sync"]
 
 
 def test_pdm_does_not_judge_a_hash_that_it_has_forgotten(tmp_path: Path) -> None:
     call = record_uv_calls(tmp_path, read_sample("pdm"), has_old_hash=True)[-1]
-    assert call.endswith(" pdm sync --prod")
+    assert call.endswith("/pdm sync --prod")
 
 
 def test_an_archive_of_an_older_flightmode_is_built_as_it_was() -> None:
