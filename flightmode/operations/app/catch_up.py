@@ -24,6 +24,7 @@ async def catch_up(
         return []
     async with reached(here, connect, report, optional=names, lost=lost) as machines:
         await machines.look()
+        await machines.note_archives()
         machines.left_out = tuple(machines.missing)
         if not _behind(machines):
             if await StaticFiles(machines).are_outdated():
@@ -32,6 +33,10 @@ async def catch_up(
             return []
         async with machines.locked(), traffic_of(here, machines) as traffic:
             record, behind = machines.record, _behind(machines)
+            if record.is_unconfirmed:
+                text = f"An application's machine says that {record.good} was deployed, but no node"
+                report(Caution(f"{text} confirms that. To settle it, run `flightmode deploy`."))
+                return []
             if record.target not in ("", record.good):
                 text = f"The change to release {record.target} was interrupted. To finish it, run"
                 verb = "rollback" if record.is_rollback else "deploy"

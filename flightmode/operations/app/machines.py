@@ -19,9 +19,11 @@ from flightmode.errors import (
     HostUnreachable,
     MachineLeftOut,
 )
+from flightmode.model.app import PRODUCTION
 from flightmode.operations.app import lock_scripts, scripts
+from flightmode.operations.app.digests import DIGESTS, DigestFile
 from flightmode.operations.app.health_check import UNCHECKED, UNHEALTHY
-from flightmode.operations.app.rule import Machine, Record
+from flightmode.operations.app.rule import Machine, Record, choose_record, has_plain_names
 from flightmode.operations.clients.ssh import login_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
@@ -49,6 +51,7 @@ class Machines:
     def __init__(self, config: Config, remotes: Mapping[str, Remote], report: Report) -> None:
         self.config, self.remotes, self.report = config, remotes, report
         self.instance, self.record = config.app.instance, Record()
+        self.digests = DigestFile(None, report)
         self.seen: dict[str, Machine] = {}
         self.missing: dict[str, str] = {}
         """For each machine that has one, a file that `provision` has not installed yet."""
@@ -60,10 +63,15 @@ class Machines:
     def present(self) -> list[Machine]:
         return [each for name, each in self.seen.items() if name not in self.left_out]
 
+    def is_node(self, name: str) -> bool:
+        """Whether it is a database node.  The witness never runs the application."""
+        return name in self.config.nodes
+
     async def look(self) -> None:
         """Read each machine's releases, and the newest record."""
         script = scripts.look(self.config)
         answers = await on_each(self.remotes, lambda name: self.remotes[name].run(script))
+        copies = dict[str, Record]()
         for name, ran in answers.items():
             if ran.status != 0:
                 raise DeployUnfinished(f"{name} can't be inspected:\n{output_of(ran)}")
@@ -76,8 +84,35 @@ class Machines:
             if "missing" in said:
                 self.missing[name] = said["missing"]
             if text := said.get("deploys.json"):
-                copy = codec.load(Record, text.encode())
-                self.record = max(self.record, copy, key=lambda each: each.serial)
+                copies[name] = codec.load(Record, text.encode())
+        self._choose_record(copies)
+
+    def _choose_record(self, copies: Mapping[str, Record]) -> None:
+        trusted, claimed = [self.record] if self.record.serial else [], list[Record]()
+        # Among themselves, the application's machines have the same rights.
+        has_nodes = any(map(self.is_node, possible_machines(self.config)))
+        for name, copy in copies.items():
+            if not has_plain_names(copy):
+                text = f"{self.instance.record} on {name} is ignored, because no deploy wrote it."
+                self.report(Caution(f"{text} Has somebody taken {name} over?"))
+            elif self.is_node(name) or not has_nodes or self.digests.has_record(copy):
+                trusted.append(copy)
+            else:
+                claimed.append(copy)
+        self.record = choose_record(trusted, claimed)
+
+    async def note_archives(self, *packed: tuple[str, str]) -> None:
+        """Keep the digests of the nodes' archives, and these pairs of a release and a digest.
+
+        When the nodes are lost, an application's machine can then supply their successors.
+        """
+        if self.digests.path is None:
+            return
+        script, nodes = scripts.hash_archives(self.instance), filter(self.is_node, self.remotes)
+        answers = await on_each(nodes, lambda n: self.remotes[n].run(script, within_s=LONG_S))
+        lines = (line.partition("  ") for ran in answers.values() for line in ran.out.splitlines())
+        found = [(release, digest) for digest, _, release in lines]
+        self.digests.add_archives([*found, *packed], (*self.record.history, self.record.target))
 
     async def save(self, record: Record) -> None:
         """Write the record to the machines.
@@ -86,6 +121,7 @@ class Machines:
         was deployed last counts.
         """
         self.record = replace(record, serial=max(self.record.serial + 1, self._now_s * 1000))
+        self.digests.add_record(self.record)
         script = scripts.save(self.instance, codec.dump(self.record).decode())
         names = [each.name for each in self.present]
         for name, problem in (await on_each(names, lambda n: self.attempt(n, script))).items():
@@ -207,8 +243,11 @@ async def reached(
             return remote
 
         links = await on_each(names, link)
+        machines = Machines(here.config, {n: r for n, r in links.items() if r is not None}, report)
+        if here.config.provision.apps and machines.instance == PRODUCTION:
+            machines.digests = DigestFile(here.path.parent / DIGESTS, report)
         try:
-            yield Machines(here.config, {n: r for n, r in links.items() if r is not None}, report)
+            yield machines
         except HostUnreachable as failure:
             name = failure.message.partition(":")[0]
             text = f"lost the connection to {name}. Type the same command again: it continues."

@@ -1,7 +1,6 @@
 """Carries out the steps of `rule.py`, until all machines have the release or have gone back."""
 
 import base64
-import hashlib
 from dataclasses import dataclass, field, replace
 from shlex import join
 from typing import Final
@@ -15,6 +14,7 @@ from flightmode.errors import (
 )
 from flightmode.operations.app import rule, scripts
 from flightmode.operations.app.archive import list_paths, read_plan
+from flightmode.operations.app.digests import compute_digest
 from flightmode.operations.app.machines import LONG_S, Machines, on_each, output_of
 from flightmode.operations.app.rule import Do, Failure, Given, Memory, Step
 from flightmode.operations.app.static_files import StaticFiles
@@ -38,12 +38,18 @@ class Rollout:
     """The release's source.  None: a machine that has the release sends it."""
     memory: Memory = field(default_factory=Memory)
     has_migrated: bool = False
+    _is_unproven: bool = False
+    """Whether `archive` rests on the word of an application's machine.  No node gets it then."""
 
     async def to(self, release: str, given: Given, *, is_rollback: bool = False) -> None:
         """Raises BuildFailed, MigrationFailed or ReleaseUnhealthy after it has gone back."""
         machines = self.machines
-        await machines.save(rule.begun(machines.record, release, is_rollback=is_rollback))
         is_new, has_shared = self.archive is not None, False
+        packed = [] if self.archive is None else [(release, compute_digest(self.archive))]
+        await machines.note_archives(*packed)
+        # Without the source, the record must not say that a change has begun.
+        await self._fetch(release)
+        await machines.save(rule.begun(machines.record, release, is_rollback=is_rollback))
         while True:
             step = rule.next_step(machines.record, machines.present, given, self.memory)
             if step.do is not Do.BUILD and self.memory.failure is None and not has_shared:
@@ -66,8 +72,8 @@ class Rollout:
             raise self._error(self.memory.failure, release)
 
     async def _carry_out(self, step: Step) -> dict[str, str]:
-        if step.do is Do.BUILD and self.archive is None:
-            self.archive = await self._fetch(step.release)
+        if step.do is Do.BUILD:
+            await self._fetch(step.release)
         return await on_each(step.machines, lambda name: self._on(name, step))
 
     async def _on(self, name: str, step: Step) -> str:
@@ -106,7 +112,7 @@ class Rollout:
         ):
             return problem
         # This is no step: an upload that hangs must not hold up the next deploy.
-        receive = scripts.receive(machines.instance, release, hashlib.sha256(archive).hexdigest())
+        receive = scripts.receive(machines.instance, release, compute_digest(archive))
         sent = await machines.remotes[name].run(receive, stdin=archive, within_s=_UPLOAD_S)
         if sent.status != 0:
             return output_of(sent)
@@ -121,18 +127,42 @@ class Rollout:
         machines.report(f"{name}: {'the build has failed' if problem else 'built'}")
         return problem
 
-    async def _fetch(self, release: str) -> bytes:
-        for name, remote in self.machines.remotes.items():
-            if release in self.machines.seen[name].built:
-                ran = await remote.run(
-                    f"base64 {self.machines.instance.archives}/{release}", within_s=LONG_S
-                )
-                if ran.status == 0:
-                    return base64.b64decode(ran.out)
+    async def _fetch(self, release: str) -> None:
+        """Get the source if a machine lacks the release.  Raises DeployUnfinished."""
+        machines = self.machines
+        lacking = [each.name for each in machines.present if release not in each.built]
+        is_for_node = any(map(machines.is_node, lacking))
+        if not lacking or (self.archive is not None and not (is_for_node and self._is_unproven)):
+            return
+        holders = [name for name in machines.remotes if release in machines.seen[name].built]
+        unproven = list[str]()
+        for name in sorted(holders, key=lambda each: not machines.is_node(each)):
+            if (archive := await self._download(name, release)) is None:
+                continue
+            is_proven = machines.is_node(name) or machines.digests.has_archive(release, archive)
+            if is_proven or not is_for_node:
+                self.archive, self._is_unproven = archive, not is_proven
+                return
+            unproven.append(name)
+        text = f"no machine has the source of {release} any more."
+        if unproven:
+            text = (
+                f"{' and '.join(lacking)} can't get {release} from {' or '.join(unproven)}. "
+                "An application's machine may have changed its copy, and this computer does not "
+                "know that copy's digest."
+            )
         raise DeployUnfinished(
-            f"no machine has the source of {release} any more. Deploy it from your project.",
+            f"{text} Deploy it from your project.",
             hint=f"flightmode deploy --commit {release.partition('-')[0]}",
         )
+
+    async def _download(self, name: str, release: str) -> bytes | None:
+        command = f"base64 {self.machines.instance.archives}/{release}"
+        ran = await self.machines.remotes[name].run(command, within_s=LONG_S)
+        try:
+            return base64.b64decode(ran.out) if ran.status == 0 else None
+        except ValueError:
+            return None
 
     async def _check(self, name: str, release: str) -> str:
         machines = self.machines

@@ -4,6 +4,7 @@ It needs only what the machines say, and what this run has seen.  So a run may b
 step: the next one starts with an empty `Memory`, and finds its way.
 """
 
+import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
@@ -13,6 +14,7 @@ from flightmode.errors import NoEarlierRelease
 
 KEPT: Final = 5
 """How many releases stay on the machines."""
+_RELEASE: Final = re.compile(r"[0-9a-z][0-9a-z-]{0,63}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +39,9 @@ class Record:
     attempt: str = ""
     """Tells two deploys of one release apart.  Each has its own migration."""
     drains: tuple[OwnDrain, ...] = ()
+    is_unconfirmed: bool = False
+    """Whether only an application's machine has named these releases.  No machine catches up with
+    them, until a deploy or a rollback has succeeded."""
 
     @property
     def good(self) -> str:
@@ -118,6 +123,24 @@ class Memory:
     failure: Failure | None = None
 
 
+def has_plain_names(record: Record) -> bool:
+    """Whether a deploy could have written these releases.  Their names get into root's commands."""
+    named = (*record.history, *filter(None, [record.target]))
+    return all(map(_RELEASE.fullmatch, named))
+
+
+def choose_record(trusted: Sequence[Record], claimed: Sequence[Record]) -> Record:
+    """Return the record that counts.  Only an application's machine says what is `claimed`.
+
+    A newer claim that names other releases may be true, after a deploy from another computer
+    without the nodes.  So it counts, but as unconfirmed.  No claim can take that mark away.
+    """
+    newest = max((*trusted, *claimed), key=lambda each: each.serial, default=Record())
+    known = max(trusted, key=lambda each: each.serial, default=newest)
+    said, seen = ((each.history, each.target, each.is_rollback) for each in (newest, known))
+    return replace(newest, is_unconfirmed=known.is_unconfirmed or said != seen)
+
+
 def begun(record: Record, release: str, *, is_rollback: bool) -> Record:
     """Begin a deploy or rollback, or continue the same one."""
     if (record.target, record.is_rollback) == (release, is_rollback):
@@ -136,6 +159,7 @@ def ended(record: Record, machines: Sequence[Machine], memory: Memory) -> Record
         history = history[: history.index(target) + 1]
     else:
         history = (*(each for each in history if each != target), target)[-KEPT:]
+    record = replace(record, is_unconfirmed=record.is_unconfirmed and memory.failure is not None)
     return replace(record, history=history, target="", is_rollback=False, attempt="")
 
 

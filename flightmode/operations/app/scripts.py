@@ -55,6 +55,11 @@ for each in {at.passed} {at.migrated} {at.record}; do
 done"""
 
 
+def hash_archives(at: Instance) -> str:
+    """Print a line `digest  release` for each archive."""
+    return f"cd {at.archives} && sha256sum -- *"
+
+
 def differing(files: Mapping[str, bytes]) -> tuple[str, bytes]:
     """Return a command and its input.  It prints the paths that have another content."""
     sums = "".join(f"{hashlib.sha256(text).hexdigest()}  {path}\n" for path, text in files.items())

@@ -66,7 +66,9 @@ class StaticFiles:
         return {}
 
     def _list_machines(self) -> list[str]:
-        return [each.name for each in self.machines.present]
+        """The nodes come first, so an application's machine can't replace a file of their build."""
+        names = (each.name for each in self.machines.present)
+        return sorted(names, key=lambda each: not self.machines.is_node(each))
 
     def _list_needed(self, release: str) -> list[str]:
         currents = (each.current for each in self.machines.present if each.current)

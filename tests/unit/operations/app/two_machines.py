@@ -1,5 +1,7 @@
 """Two application machines and their entries in memory, for the commands of a deploy."""
 
+import base64
+import hashlib
 import json
 import re
 import shlex
@@ -56,6 +58,8 @@ class Host:
     record: str = ""
     differs: str = ""
     built: set[str] = field(default_factory=set)
+    archive: bytes = b"source"
+    received: bytes | None = None
     is_off: bool = False
     is_locked: bool = False
     is_set_up: bool = True
@@ -65,7 +69,7 @@ class Host:
         fails = {self.current, self.name, f"{self.current}@{self.name}"} & self.site.broken
         return bool(self.current) and not fails and not self.is_off
 
-    async def run(self, command: str, **_: object) -> Ran:
+    async def run(self, command: str, stdin: bytes | None = None, **_: object) -> Ran:
         if command.startswith('echo "now'):
             said = {"now": 1, "current": self.current, "passed": self.passed}
             said |= {"migrated": self.migrated, "deploys.json": self.record}
@@ -77,7 +81,12 @@ class Host:
         if command.startswith("sha256sum"):
             return Ran(0, self.differs, "")
         if command.startswith("base64"):
-            return Ran(0, "c291cmNl\n", "")
+            return Ran(0, base64.encodebytes(self.archive).decode(), "")
+        if command.endswith("sha256sum -- *"):
+            digest = hashlib.sha256(self.archive).hexdigest()
+            return Ran(0, "".join(f"{digest}  {each}\n" for each in self.built), "")
+        if command.startswith("set -e\ndraft="):
+            self.received = stdin
         return self._step(command) if command.startswith("exec 9>") else OK
 
     def _step(self, command: str) -> Ran:

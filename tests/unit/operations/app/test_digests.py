@@ -1,0 +1,141 @@
+"""What an application's machine can hand to a database node.  ams is a node, and web is none."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from flightmode.errors import BuildFailed, DeployUnfinished, MachineLeftOut
+from flightmode.operations.app.catch_up import catch_up
+from flightmode.operations.app.digests import DIGESTS
+from flightmode.operations.app.machines import reached
+from flightmode.operations.app.restart import restart
+from flightmode.operations.app.rule import Record
+from flightmode.operations.app.static_files import StaticFiles
+from flightmode.store import codec
+from tests.unit.config.test_entry_edit import TEXT
+from tests.unit.operations.app.two_machines import APP, Host, Site
+
+MIXED = f'{TEXT}machines = ["web", "ams"]\n[provision.apps.web]\nhost = "10.0.0.9"\n{APP}'
+
+
+@pytest.fixture
+async def site(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Site:
+    """Both machines serve b, and keep a."""
+    made = Site(monkeypatch, MIXED)
+    made.here = replace(made.here, path=tmp_path / "flightmode.toml")
+    made.hosts = {name: Host(name, made) for name in ("web", "ams")}
+    await made.deploy("a")
+    await made.deploy("b")
+    return made
+
+
+async def provision(site: Site) -> list[str]:
+    return await catch_up(site.here, report=site.news.append, connect=site.connect)
+
+
+async def nothing() -> None: ...
+
+
+def replace_node(site: Site) -> Host:
+    site.hosts["ams"] = Host("ams", site)
+    return site.hosts["ams"]
+
+
+def forge_record(site: Site, history: tuple[str, ...], target: str = "") -> None:
+    record = Record(10**15, history, target, is_rollback=bool(target))
+    site.hosts["web"].record = codec.dump(record).decode()
+
+
+async def test_a_new_node_gets_only_the_archive_that_was_deployed(site: Site) -> None:
+    node, site.hosts["web"].archive = replace_node(site), b"forged"
+    with pytest.raises(DeployUnfinished, match="ams can't get b from web"):
+        await provision(site)
+    assert (node.received, node.record) == (None, "")
+    site.hosts["web"].archive = b"source"
+    assert await provision(site) == ["ams"]
+    assert (node.received, node.current) == (b"source", "b")
+
+
+async def test_a_refused_rollback_changes_nothing(site: Site) -> None:
+    site.hosts["ams"].built.remove("a")
+    site.hosts["web"].archive = b"forged"
+    before = site.hosts["ams"].record
+    with pytest.raises(DeployUnfinished, match="ams can't get a from web"):
+        await site.deploys().rollback()
+    assert (site.story, site.hosts["ams"].record) == ("", before)
+
+
+@pytest.mark.parametrize("damaged", [b"", b"[1]"])
+async def test_an_upgrade_learns_older_releases_from_the_nodes(
+    site: Site, tmp_path: Path, damaged: bytes
+) -> None:
+    (tmp_path / DIGESTS).write_bytes(damaged)
+    assert await provision(site) == []
+    replace_node(site)
+    assert await provision(site) == ["ams"]
+    await site.deploys().rollback()
+    assert site.releases == ["a", "a"]
+
+
+async def test_no_digest_is_learned_from_an_application_s_machine(
+    site: Site, tmp_path: Path
+) -> None:
+    (tmp_path / DIGESTS).unlink()
+    replace_node(site)
+    with pytest.raises(DeployUnfinished, match="does not know that copy's digest"):
+        await provision(site)
+    await site.deploy("b")
+    assert site.releases == ["b", "b"]
+
+
+async def test_a_node_that_was_left_out_catches_up(site: Site) -> None:
+    with pytest.raises(MachineLeftOut):
+        await site.deploy("c", "ams")
+    assert await provision(site) == ["ams"]
+    assert site.releases == ["c", "c"]
+
+
+@pytest.mark.parametrize(("history", "target"), [(("a",), ""), (("a", "b"), "a")])
+async def test_a_forged_record_does_not_choose_a_node_s_release(
+    site: Site, history: tuple[str, ...], target: str
+) -> None:
+    forge_record(site, history, target)
+    await restart(site.here, "ams", nothing, report=site.news.append, connect=site.connect)
+    assert await provision(site) == []
+    record = codec.load(Record, site.hosts["web"].record)
+    cleared = replace(record, serial=record.serial + 1, is_unconfirmed=False)
+    site.hosts["web"].record = codec.dump(cleared).decode()
+    assert await provision(site) == []
+    assert site.releases == ["b", "b"]
+    await site.deploy("c")
+    replace_node(site)
+    assert await provision(site) == ["ams"]
+
+
+async def test_a_deploy_from_another_computer_is_not_taken_back(site: Site, tmp_path: Path) -> None:
+    with pytest.raises(MachineLeftOut):
+        await site.deploy("c", "ams")
+    (tmp_path / DIGESTS).unlink()
+    assert await provision(site) == []
+    assert site.releases == ["c", "b"]
+    assert "run `flightmode deploy`" in site.cautions
+    site.broken.add("build")
+    with pytest.raises(BuildFailed):
+        await site.deploy("d")
+    assert site.releases == ["c", "b"]
+
+
+@pytest.mark.parametrize("name", ["b; touch marker", "../../etc", "b\n", ""])
+async def test_no_name_of_a_forged_record_gets_into_a_command(site: Site, name: str) -> None:
+    node = replace_node(site)
+    forge_record(site, (name,))
+    assert await provision(site) == []
+    assert not node.record
+    assert "on web is ignored" in site.cautions
+
+
+async def test_a_node_s_static_files_win(site: Site) -> None:
+    async with reached(site.here, site.connect, site.news.append) as machines:
+        await machines.look()
+        assert StaticFiles(machines)._list_machines() == ["ams", "web"]
