@@ -83,7 +83,9 @@ impl Routines {
             match kind {
                 b"u" => {
                     // A view or a default can call a built-in function that locks or notifies.
-                    found.push((name.clone(), access_of(&[Token::Quoted(text.to_vec())])));
+                    let deafens = u16::from(text == b"set_config") * DEAFENS;
+                    let own = access_of(&[Token::Quoted(text.to_vec())]) | deafens;
+                    found.push((name.clone(), own));
                     owners.push(name.clone());
                     users.entry(key(text)).or_default().push(name);
                 }

@@ -2,7 +2,7 @@
 --   x  the name may have effects outside its transaction
 --   o  the same, for an object that a user has made
 --   b  the text is the body of the function with that name
---   t  the text has key words for what the name's view, rule or SQL-standard body does with rows
+--   t  the text has key words for what the name's view, rule, policy or SQL-standard body does with rows
 --   u  the name uses the function or table that the text names
 --   i  an INSERT into that table holds a key if it gives the column in the text a value
 --   c  the same for an UPDATE. An empty text says that each such statement holds one
@@ -90,6 +90,7 @@ UNION ALL SELECT 't', name, concat(CASE WHEN tree ~ ':hasForUpdate true|:command
         CASE WHEN tree ~ ':commandType [36]' THEN 'insert ' END,
         CASE WHEN tree ~ ':relid ' THEN 'from' END)
     FROM (SELECT ev_class, concat(ev_qual, ev_action) FROM pg_rewrite WHERE ev_class >= 16384
+        UNION ALL SELECT * FROM trees WHERE tree ~ ':hasForUpdate true'
         UNION ALL SELECT oid, prosqlbody::text FROM functions WHERE prosqlbody IS NOT NULL AND is_users
     ) AS queries (owner, tree) JOIN names ON oid = owner
 UNION ALL SELECT kind, t.name, k.name FROM key_uses k JOIN tables t ON t.oid = owner

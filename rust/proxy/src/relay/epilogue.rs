@@ -107,9 +107,10 @@ impl Relay {
         let routines = self.pool.routines.get();
         self.epilogue.may_be_deaf |= self.session.texts().any(|text| text.may_deafen)
             || self.session.called().any(|name| routines.deafens(name));
-        // A token turns the warnings on. Only a deferred trigger runs after it.
+        // A token turns the warnings on. At a block's end, only a deferred trigger runs after it.
         let may_defer = routines.has_deferred_triggers() || self.pool.routines.is_outdated();
-        let is_heard = replay::is_committing(&self.phase) && !may_defer;
+        let is_in_block = self.session.flow().status() == TxStatus::Open;
+        let is_heard = replay::is_committing(&self.phase) && is_in_block && !may_defer;
         let commits = matches!(self.session.moment(), Moment::Write | Moment::Commit);
         let is_primary = (self.phase.held()).is_some_and(|held| !held.server.is_standby);
         self.epilogue.has_commit = commits && is_primary;
@@ -147,6 +148,7 @@ impl Relay {
             || ((self.epilogue.has_commit || self.may_doubt_commit())
                 && flow.is_running()
                 && !flow.takes_rows()
+                && !flow.is_in_group()
                 && self.source.messages().next().is_some_and(begins_request)
                 && (self.may_doubt_commit() || self.needs_look()))
     }
@@ -166,7 +168,6 @@ impl Relay {
             return false;
         }
         let has_commit = std::mem::take(&mut self.epilogue.has_commit);
-        let is_cancelled = self.at.is_cancelled.get();
         if flow.is_free() || is_empty {
             let looks = has_commit && self.needs_look();
             let marks = flow.is_free() && replay::owes_mark(&self.phase);
@@ -174,8 +175,8 @@ impl Relay {
                 self.epilogue.stage = Stage::Due { looks };
                 return true;
             }
-        } else if (self.is_commit_in_doubt() && (after_commit == AfterCommit::Work || is_cancelled))
-            || (has_commit && is_cancelled && after_commit == AfterCommit::Work)
+        } else if self.is_commit_in_doubt()
+            && (after_commit == AfterCommit::Work || self.at.is_cancelled.get())
         {
             // The next block has work in it, so the proxy can't commit anything of its own.
             self.answer(&write_unconfirmed());

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.integration.proxy.frames import query, words
+from tests.integration.proxy.frames import SYNC, bind, execute, parse, query, words
 from tests.integration.proxy.replay.rig import ORDER, Rig, say
 from tests.wait import until_blocking
 
@@ -17,6 +17,7 @@ TRIGGER = (
     DEFINE.format("trigger", QUIET) + "; CREATE CONSTRAINT TRIGGER quiet AFTER INSERT ON orders"
     " INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION quiet()"
 )
+PLAIN_TRIGGER = TRIGGER.replace(" INITIALLY DEFERRED", "")
 WAYS = {
     "do": ("", [f"DO $$BEGIN {QUIET}; {ORDER}; END$$"]),
     "session": ("", ["DO 'BEGIN SET client_min_messages = error; END'", f"BEGIN; {ORDER}; COMMIT"]),
@@ -24,6 +25,11 @@ WAYS = {
     "expression": (
         "",
         [f"SELECT set_config('client_min_messages', lower('ERROR'), true); {ORDER}"],
+    ),
+    "lone_write": (PLAIN_TRIGGER, [ORDER]),
+    "default": (
+        "ALTER TABLE orders ADD note text DEFAULT set_config('client_min_messages', 'error', true)",
+        [ORDER],
     ),
     "deferred": (TRIGGER, ["BEGIN", ORDER, "COMMIT"]),
     "chain": (TRIGGER, ["BEGIN", ORDER, "COMMIT AND CHAIN"]),
@@ -148,3 +154,16 @@ def test_a_slow_write_is_a_success_without_another_commit(rig: Rig) -> None:
     with rig.wire() as wire:
         assert say(wire, f"{ORDER} RETURNING pg_sleep(0.3)")[-2:] == ["INSERT 0 1", "I"]
     assert not rig.rows("SELECT FROM pg_stat_activity WHERE query ~ 'emit_[m]essage'")
+
+
+@slow
+def test_a_group_that_has_begun_goes_on_behind_a_slow_commit(rig: Rig) -> None:
+    rig.start(replay="off")
+    waits = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+    with rig.wire() as wire:
+        wire.send(query(f"{ORDER} RETURNING pg_sleep(1)"), parse("SELECT 2"))
+        is_late = "clock_timestamp() > query_start + '300 ms'"
+        until_blocking(lambda: rig.rows(f"{waits} AND {is_late}"), "the write is slow")
+        wire.send(bind(), execute(), SYNC)
+        assert words(wire.until_ready())[-2:] == ["INSERT 0 1", "I"]
+        assert words(wire.until_ready())[-2:] == ["SELECT 1", "I"]

@@ -111,6 +111,14 @@ def test_by_default_a_direct_connection_is_no_second_holder(
 
 
 @slow
+def test_a_policy_that_locks_rows_is_a_lock(rig: Rig) -> None:
+    rig.create("CREATE POLICY held ON plain USING (EXISTS (SELECT FROM mutex FOR SHARE))")
+    with rig.wire() as wire:
+        say(wire, "BEGIN", "TABLE plain", ORDER)
+        assert say(wire, lose_commit(rig)) == REFUSED
+
+
+@slow
 def test_by_default_a_statement_without_an_answer_runs_again_on_a_busy_server(rig: Rig) -> None:
     rig.start(replay=Proxy().replay)
     with rig.wire() as wire:

@@ -13,6 +13,7 @@ use std::io::ErrorKind;
 
 use bytes::{Buf, BytesMut};
 use flightmode_pooler::session::Plain;
+use flightmode_pooler::transaction::Effect;
 use flightmode_wire::client::FromClient;
 use flightmode_wire::frame::{Rules, Stage, Talker, HEADER};
 use flightmode_wire::round::{renamed, tag_of, Asked, Way};
@@ -173,7 +174,15 @@ impl Relay {
     /// Forwards the server's output if it is the complete, expected answer. Otherwise returns
     /// false, and the messages must be handled one by one.
     pub(super) fn end_round(&mut self) -> bool {
-        if self.needs_look() {
+        let may_commit = |held: &Held| match &held.work {
+            Work::Round(Round { plain, .. }) => {
+                let is_alone = self.session.flow().status() == TxStatus::Idle;
+                let writes = !is_alone || plain.text.effect() == Effect::MayWrite;
+                plain.after == TxStatus::Idle && writes && !held.server.is_standby
+            }
+            _ => false,
+        };
+        if self.phase.held().is_some_and(may_commit) && self.needs_look() {
             self.catch_up();
         }
         let Some(held) = self.phase.held_mut() else {
