@@ -16,6 +16,7 @@ from flightmode.postgres.wal.padding import pad
 from flightmode.postgres.wal.retention import Archiving
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.repository import ancestry_file
+from flightmode.repository.inherited_wal import inherit_wal
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.steward.backups import (
     archive_from_standby,
@@ -54,7 +55,6 @@ def backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]
     primary = ProbedPrimary(own)
     place = f"{section.kind}:{section.endpoint}{section.host}/{section.bucket}{section.path}"
     forced = partial(read_forced_failovers, store, config.cluster.name)
-    try_write = partial(archive.try_write, node)
     keep = archive_wal.KeepArchive(
         primary,
         archive,
@@ -62,7 +62,8 @@ def backup_duties(config: "Config", node: str, store: Store) -> tuple[Duty, ...]
         every_s=section.archive_every_s,
         place=place,
         read_forced=forced,
-        try_write=try_write,
+        try_write=partial(archive.try_write, node),
+        inherit=partial(inherit_wal, storage),
     )
     back_up = base_backup.BackUp(server, archive, plan)
     hold = retain_wal.HoldWal(server)

@@ -22,6 +22,7 @@ from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.wal.retention import Archiving
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.repository import ancestry_file
+from flightmode.repository.inherited_wal import inherit_wal
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, RENEWALS, ArchiveConfig
 from flightmode.repository.stanzas import Stanzas
@@ -45,7 +46,9 @@ def configure(bench: Bench, passphrase: str) -> ArchiveConfig:
 async def run_steward(bench: Bench, config: ArchiveConfig, board: Board) -> AsyncIterator[None]:
     own, archive = bench.primary.config, PgBackRest(config)
     reader = SegmentReader(own, own.data_dir.with_name("read"))
-    keep = KeepArchive(Archiving(own), archive, reader, every_s=5.0)
+    keep = KeepArchive(
+        Archiving(own), archive, reader, every_s=5.0, inherit=partial(inherit_wal, config)
+    )
     back_up = BackUp(Archiving(own), archive, PLAN)
     stop = asyncio.Event()
 
@@ -125,6 +128,33 @@ async def test_every_moment_stays_restorable_through_two_renewals() -> None:
         assert found == [[1], [1, 2], [1, 2, 3], [1, 2, 3, 4]]
         await check_choices(bench, third, first, stored.system_identifier)
         await check_expiry(bench, config, board)
+
+
+async def test_a_steward_that_gets_the_passphrase_late_leaves_no_gap() -> None:
+    board = Board()
+
+    async def wait_until_stored(wall_s: float) -> None:
+        def read() -> float:
+            return getattr(board.found.get(WalReport), "newest_wall_s", 0) or 0
+
+        await until(read, "the moment is stored", 300, holds=lambda found: found > wall_s)
+
+    async with bench_of() as bench:
+        server = Archiving(bench.primary.config)
+        async with run_steward(bench, bench.config, board):
+            await wait_until_stored(0)
+            await prepare(bench, "open", "second", time.time())
+            between = await bench.write(1)
+            dropped = await server.finish_segment()
+            await wait_until_stored(await bench.write(2))
+        await server.checkpoint()
+        (server.wal / dropped).unlink(missing_ok=True)
+        config = configure(bench, "second")
+        async with run_steward(bench, config, board):
+            await wait_until_stored(await bench.write(3))
+        assert dropped in await PgBackRest(config).segments()
+        assert board.found[WalReport].gaps == ()
+        assert await restore(bench, config, between) == [1]
 
 
 async def check_choices(bench: Bench, newest: str, first: float, identifier: str) -> None:

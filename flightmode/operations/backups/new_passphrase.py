@@ -13,10 +13,11 @@ from flightmode.backup.gaps import causes_of
 from flightmode.backup.restorable import on_timeline, usable_from
 from flightmode.backup.stanzas import born_from
 from flightmode.errors import ArchiveError, ArchiveUnreachable, RequestWrong
-from flightmode.model.archive import Backup, BackupKind, Cause, StoredFile, expected
+from flightmode.model.archive import Backup, BackupKind, Cause, expected
 from flightmode.model.stanza import Ancestry, Birth
 from flightmode.postgres.wal.retention import Archiving, Written
 from flightmode.repository import ancestry_file
+from flightmode.repository.inherited_wal import copy_segment, list_stored
 from flightmode.repository.passphrases import open_seal, seal_passphrase
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.settings import PASSPHRASE, ArchiveConfig, with_passphrase
@@ -84,7 +85,7 @@ class NewPassphrase:
         if (backup := await self._find_backup(old, new)) is None:
             raise ArchiveError(f"{stanza} has no usable backup yet", hint="flightmode backup now")
         last = await self._complete_wal(old, new, backup)
-        if last in await _list_stored(old, [last]):
+        if last in await list_stored(old, [last]):
             raise ArchiveError("the steward still stores WAL with the old passphrase")
 
     async def _find_backup(self, old: PgBackRest, new: PgBackRest) -> Backup | None:
@@ -92,7 +93,7 @@ class NewPassphrase:
         written = await self._written()
         for backup in on_timeline(written.history, (await new.contents()).complete):
             names = _list_segments(written, backup)
-            stored = await _list_stored(old, names) | await _list_stored(new, names)
+            stored = await list_stored(old, names) | await list_stored(new, names)
             # The newest segments may still be on their way.
             has = [each in stored for each in names]
             if not backup.damaged and any(has) and has == sorted(has, reverse=True):
@@ -119,26 +120,18 @@ class NewPassphrase:
             raise ArchiveError("the storage has WAL of another cluster", hint="flightmode status")
         names = _list_segments(written, backup)
         while True:
-            stored = await _list_stored(new, names)
+            stored = await list_stored(new, names)
             if not (names := [each for each in names if each not in stored]):
                 return last
-            offered = await _list_stored(old, names)
+            offered = await list_stored(old, names)
             for name in (each for each in names if each in offered):
-                await self._copy(old, new, name, offered[name])
+                # pg_wal may have dropped the segment by now, so it comes from the storage.
+                await copy_segment(old, new, self.config.home / name, offered[name])
                 until_s = time.monotonic() + self.stored_s
             if time.monotonic() > until_s:
                 text = f"the segment {names[0]} was not stored within {self.stored_s:g} s"
                 raise ArchiveUnreachable(text, hint="flightmode logs --steward")
             await asyncio.sleep(_POLL_S)
-
-    async def _copy(self, old: PgBackRest, new: PgBackRest, name: str, file: StoredFile) -> None:
-        """pg_wal may have dropped the segment by now, so it comes from the storage."""
-        path = self.config.home / name
-        try:
-            await old.fetch(name, path, file.checksum)
-            await new.push(path)
-        finally:
-            await asyncio.to_thread(path.unlink, missing_ok=True)
 
     async def _written(self) -> Written:
         written = await self.server.written()
@@ -152,11 +145,3 @@ def _list_segments(written: Written, backup: Backup) -> list[str]:
     size = written.segment_bytes
     segments = expected(written.history, backup.start // size, written.position // size, size)
     return [each.name(size) for each in segments]
-
-
-async def _list_stored(archive: PgBackRest, names: list[str]) -> dict[str, StoredFile]:
-    """List only the folders of these segments, because a month of WAL takes long to list."""
-    found: dict[str, StoredFile] = {}
-    for folder in sorted({each[:16] for each in names}):
-        found |= await archive.segments(folder)
-    return found

@@ -84,6 +84,7 @@ class KeepArchive:
         place: str = "",
         read_forced: ReadForced = read_no_forced,
         try_write: Callable[[], Awaitable[None]] | None = None,
+        inherit: upload_wal.Inherit | None = None,
     ) -> None:
         """`every_s` is the longest time that a change may wait for its segment to end.
 
@@ -92,8 +93,10 @@ class KeepArchive:
         self._every_s, self._place = every_s, place
         self._server, self._archive, self._reader, self._wall_s = server, archive, reader, wall_s
         self._audit = Audit(archive, reader)
-        self._read_forced = read_forced
-        self._uploader = Uploader(server, archive, self._audit, read_forced)
+        self._make_uploader = partial(
+            Uploader, server, archive, read_forced=read_forced, inherit=inherit
+        )
+        self._uploader = self._make_uploader(self._audit)
         self._try_write = try_write
         self._wrote: tuple[Lsn, float] | None = None
         """How far the WAL was stored at the last write to the storage, and when that was."""
@@ -243,7 +246,7 @@ class KeepArchive:
         if system != written.system_identifier:
             self._archive.prepared = False
             self._audit = Audit(self._archive, self._reader)
-            self._uploader = Uploader(self._server, self._archive, self._audit, self._read_forced)
+            self._uploader = self._make_uploader(self._audit)
 
     def _sample(self, wall_s: float, written: Written) -> None:
         """Record the WAL position that covers this moment.

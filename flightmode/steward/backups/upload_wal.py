@@ -43,6 +43,10 @@ _EMPTY: Final = (
 )
 
 
+Inherit = Callable[[Sequence[str]], Awaitable[Sequence[str]]]
+"""Copies these segments from the backups with the previous passphrase, and returns its finds."""
+
+
 class Server(Protocol):
     """The local server's pg_wal."""
 
@@ -95,8 +99,9 @@ class Uploader:
         archive: Archive,
         audit: Audit,
         read_forced: ReadForced = read_no_forced,
+        inherit: Inherit | None = None,
     ) -> None:
-        self._read_forced = read_forced
+        self._read_forced, self._inherit = read_forced, inherit
         self._server, self._archive, self._audit = server, archive, audit
         self.catalog: Catalog | None = None
         """The last audit's catalog, with the current lineage."""
@@ -155,7 +160,7 @@ class Uploader:
             raise ArchiveTaken(text, hint="flightmode status")
         began_s = date_new_branch(catalog.lineage, now.first_seen_wall_s, now.written.since_wall_s)
         lineage = advanced(catalog.lineage, history, began_s, size)
-        catalog = replace(catalog, lineage=lineage)
+        catalog = await self._inherit_wal(replace(catalog, lineage=lineage), now)
         given_up: tuple[Gap, ...] = ()
         if mine is None and told is None and (reported is not None or catalog.recorded is None):
             catalog = await self._taken_over(catalog, now)
@@ -203,6 +208,23 @@ class Uploader:
         finally:
             listing.cancel()
             await asyncio.gather(listing, return_exceptions=True)
+
+    async def _inherit_wal(self, catalog: Catalog, now: Round) -> Catalog:
+        """Close the gap between the first backup with a new passphrase and this node's WAL.
+
+        Only a stanza without a lineage inherits: a thief may have the previous passphrase.
+        """
+        if self._inherit is None or catalog.recorded is not None:
+            return catalog
+        live, size = catalog.lineage.live, now.written.segment_bytes
+        if not on_timeline(live.history, catalog.contents.complete):
+            return catalog
+        first = first_needed(live, catalog, size)
+        missing = gaps.missing(live.history, first, now.last, size, catalog.files)
+        names = (each.name(size) for each in missing)
+        copied = await self._inherit([x for x in names if not (self._server.wal / x).exists()])
+        files = dict.fromkeys(copied, StoredFile(now.wall_s))
+        return replace(catalog, files={**catalog.files, **files})
 
     async def _taken_over(self, catalog: Catalog, now: Round) -> Catalog:
         """Count the segments that an older release has left out as lost, which is no alarm.

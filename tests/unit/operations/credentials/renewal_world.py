@@ -48,7 +48,8 @@ class RenewalWorld(World):
     worker_fails: str = ""
     probes: list[dict[str, Any]] = field(default_factory=list)
     switchovers: int = 0
-    passes: int = 0
+    passes: list[set[str]] = field(default_factory=list)
+    """The units that read a file which that pass has written."""
 
     def install(self, here: ClusterDir) -> None:
         """Provision the machines."""
@@ -71,7 +72,7 @@ class RenewalWorld(World):
             yield {host.name: _Machine(self, host) for host in hosts}
 
     async def roll(self, here: ClusterDir, planner: Planner, *_: object, **options: Any) -> int:
-        self.passes += 1
+        self.passes.append(set())
         with_app = bool(options.get("with_app") or not options.get("goes_on"))
         self.switchovers += options.get("primary_last", False)
         hosts = {each.name: each for each in list_hosts(here)}
@@ -79,6 +80,7 @@ class RenewalWorld(World):
             async with self.remotes(here, [hosts[name]]) as remotes:
                 (plan,) = await planner([hosts[name]], remotes)
             files = [file for step in plan.steps for file in step.files]
+            self.passes[-1] |= {unit for file in files for unit in file.restarts}
             self._keep_files(hosts[name], files, with_app=with_app)
             self._check_certificates()
             self._check_cache()

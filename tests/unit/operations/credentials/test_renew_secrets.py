@@ -9,11 +9,13 @@ import pytest
 
 from flightmode.cli.commands import secrets as command
 from flightmode.errors import HostUnreachable, OldSecretWorks, PasswordChangeOpen, RequestWrong
+from flightmode.model import cache
 from flightmode.operations.credentials.renew_secrets import NotRenewed, Renewal
 from flightmode.operations.credentials.renewal_record import load_record
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.local.progress import ignore
 from flightmode.pki import write_private
+from flightmode.provision.desired import AGENT, ETCD, STEWARD
 from flightmode.provision.secret_list import RENEWAL_RECORD, find_secret
 from tests.unit.commands import flightmode
 from tests.unit.operations.credentials.full_directory import make_full_directory
@@ -64,7 +66,10 @@ async def test_no_old_secret_is_left_in_the_directory_or_on_a_machine(start: Sta
     old = list_own_secrets(toml, world)
     assert await renew(toml, world) == []
     assert_all_gone(old, toml, world)
-    assert (world.passes, world.switchovers) == (4, 1), "the last pass is for the passphrase"
+    assert world.switchovers == 1
+    assert [ETCD in each for each in world.passes] == [True, False, True, False]
+    assert [cache.PROXY in each for each in world.passes] == [False, True, True, False]
+    assert world.passes[-1] == {AGENT, STEWARD}, "for the passphrase"
     assert world.told[-1] == "finish"
     tried = {(each["host"], each["protocol"]) for each in world.probes}
     assert len(tried) == 9, "every protocol on every node"
