@@ -32,6 +32,7 @@ ENTRY_POINTS = (
     "flightmode.floating.hetzner",
     "flightmode.floating.digitalocean",
     "flightmode.daemon.cache",
+    "flightmode.daemon.cache_proxy",
     "flightmode.daemon.withdraw",
     "flightmode.proxy.alone",
     "flightmode.daemon.proxy_api_check",
