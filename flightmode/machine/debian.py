@@ -15,6 +15,7 @@ import psutil
 from flightmode.machine.port import Load, Upkeep
 from flightmode.machine.updates import NEWER_KERNEL, REFRESHING, STALE, UPGRADE, security_updates
 from flightmode.model.duration import duration
+from flightmode.process.landlock import has_landlock
 
 _REBOOT: Final = Path("/run/reboot-required")
 _PACKAGES: Final = Path("/run/reboot-required.pkgs")
@@ -47,6 +48,7 @@ class DebianMachine:
             memory_size=memory.total,
             disk_used=disk.used,
             disk_size=disk.used + disk.free,
+            lacks_landlock=not has_landlock(),
         )
 
     def stale_units(self) -> tuple[str, ...]:

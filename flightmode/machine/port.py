@@ -17,6 +17,7 @@ class Load:
     disk_used: int
     """Bytes, of the file system that holds the data."""
     disk_size: int
+    lacks_landlock: bool = False
 
 
 @dataclass(frozen=True, slots=True)

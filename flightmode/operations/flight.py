@@ -12,6 +12,7 @@ from typing import Any, Final
 from flightmode.alert.from_status import STOPPED, STOPS_CUSTOMERS
 from flightmode.alert.stretches import HOLDS_S, Got, Stretch, combined, seconds
 from flightmode.config.derive import list_database_nodes
+from flightmode.config.proxy_sharing import describe_sharing
 from flightmode.entry.overview import Change
 from flightmode.errors import FlightmodeError
 from flightmode.model.first_aid import Act
@@ -36,6 +37,7 @@ from flightmode.preflight.flight import Check, checks
 from flightmode.preflight.flight_api import advise_on_api
 from flightmode.preflight.flight_drills import DrillFacts
 from flightmode.preflight.flight_facts import ASKED, Answers, Expected, facts_from
+from flightmode.preflight.flight_users import advise_on_users
 from flightmode.store import codec
 from flightmode.store.drill_facts import DRILL_PATHS, drills_in
 from flightmode.store.limit_reports import reports_in
@@ -74,7 +76,8 @@ async def preflight(
         has_heartbeat=_has_secret(here, HEARTBEAT_SECRET),
         broken_buttons=tuple((await broken_buttons(here, people)).values()),
     )
-    found = checks(facts_from(answers, expected, time.time(), until_wall_s))
+    facts = facts_from(answers, expected, time.time(), until_wall_s)
+    found = (*checks(facts), *advise_on_users(facts, describe_sharing(config)))
     has_token = config.api.asks_for_token or (config.api.token and _has_secret(here, API_TOKEN))
     return (*found, *advise_on_api(has_token=has_token, is_public=config.api.public_status))
 

@@ -16,6 +16,7 @@ from flightmode.errors import FileMissing, FlightmodeError
 from flightmode.operations.clients.requests import by_operator
 from flightmode.operations.entry.nodes import changes_of
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.process.guarded_path import OwnerPath
 
 
 async def last_decisions(
@@ -30,7 +31,7 @@ async def last_decisions(
     journal = None if local is None else here.locations(local).state_dir / "journal.jsonl"
     silent: list[FlightmodeError] = []
     if journal is not None and os.access(journal, os.R_OK):
-        tales = recorded(journal, str(local))
+        tales = recorded(OwnerPath(journal), str(local))
     else:
         only = None if node is None else here.known(node)
         most = count if every else TALES

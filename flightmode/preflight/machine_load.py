@@ -45,6 +45,8 @@ class Readings:
     """How many clients its PostgreSQL accepts.  0 without PostgreSQL, or if not yet reported."""
     stale: tuple[str, ...] = ()
     """The units that still run files which an update has replaced."""
+    lacks_landlock: bool = False
+    """Whether its kernel can't keep a restored server from the node's secrets."""
 
     @property
     def peak_cores(self) -> float:

@@ -7,6 +7,7 @@ import ctypes
 import os
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from pathlib import Path
 from typing import Final
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -65,6 +66,13 @@ def limit_reading() -> AbstractContextManager[None]:
     """Within `limit_command`, let this thread read only what that user can read."""
     uid = _LIBC.setfsuid(-1)
     return nullcontext() if uid == os.geteuid() else limit_thread(uid, _LIBC.setfsgid(-1))
+
+
+def find_owner(directory: Path) -> tuple[int, int]:
+    """Return the user and group who can put links there: those of a link itself come first."""
+    found = os.lstat(directory)
+    found = found if found.st_uid else os.stat(directory)
+    return found.st_uid, found.st_gid
 
 
 def _call_with_capabilities(name: str, sets: "ctypes.Array[ctypes.c_uint32]") -> None:

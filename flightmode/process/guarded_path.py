@@ -2,14 +2,20 @@
 
 import errno
 import os
+from functools import cache
 from pathlib import PosixPath
 from typing import IO, Any, Final
 
 from flightmode.model.node_users import CLOSED
-from flightmode.process.file_rights import limit_reading
+from flightmode.process.file_rights import find_owner, limit_command, limit_reading
 
 _ALSO_CLOSED: Final = ("/etc/flightmode", "/proc")
 """Root could read etcd's key too, and pgBackRest has the storage's key in its environment."""
+
+
+@cache
+def _resolve_closed(paths: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(f"{os.path.realpath(each)}/" for each in paths)
 
 
 class GuardedPath(PosixPath):
@@ -24,9 +30,16 @@ class GuardedPath(PosixPath):
         with limit_reading():
             file: IO[Any] = super().open(*arguments, **options)
         opened = os.readlink(f"/proc/self/fd/{file.fileno()}")
-        if opened.startswith(
-            tuple(f"{os.path.realpath(each)}/" for each in (*CLOSED, *_ALSO_CLOSED))
-        ):
+        if opened.startswith(_resolve_closed((*CLOSED, *_ALSO_CLOSED))):
             file.close()
             raise PermissionError(errno.EACCES, "It is a link to a secret of the node", str(self))
+        return file
+
+
+class OwnerPath(PosixPath):
+    """Root opens it only with the rights of its directory's owner, who can put a link there."""
+
+    def open(self, *arguments: Any, **options: Any) -> IO[Any]:  # type: ignore[override]
+        with limit_command(*find_owner(self.parent)), limit_reading():
+            file: IO[Any] = super().open(*arguments, **options)
         return file

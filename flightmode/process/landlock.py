@@ -12,10 +12,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-_CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
+CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 _OPEN_FILES: Final = 1 << 1 | 1 << 2
 _MOVE_FILES: Final = 1 << 13
-_LEAST_VERSION: Final = 2
+LEAST_VERSION: Final = 2
 """Version 1 refuses every move of a file to another directory."""
 _NO_NEW_PRIVILEGES: Final = 38
 
@@ -33,7 +33,7 @@ def _call(number: int, *arguments: int | bytes) -> int:
 def has_landlock() -> bool:
     """Whether this kernel offers it.  That of a container may not."""
     try:
-        return _call(_CREATE_RULESET, 0, 0, 1) >= _LEAST_VERSION
+        return _call(CREATE_RULESET, 0, 0, 1) >= LEAST_VERSION
     except OSError:
         return False
 
@@ -46,7 +46,7 @@ def prepare_confinement(
 
     The files in `opened` are exempt.  Raises OSError.
     """
-    ruleset = _call(_CREATE_RULESET, struct.pack("Q", _OPEN_FILES | _MOVE_FILES), 8, 0)
+    ruleset = _call(CREATE_RULESET, struct.pack("Q", _OPEN_FILES | _MOVE_FILES), 8, 0)
 
     def confine() -> None:
         _libc.prctl(_NO_NEW_PRIVILEGES, *map(ctypes.c_ulong, (1, 0, 0, 0)))

@@ -18,6 +18,7 @@ from flightmode.config import Config, locations_of
 from flightmode.postgres.settings import CONF, HBA, OPEN, SUPERUSER, name_of
 from flightmode.provision.desired import AGENT, ETCD, FENCE, STAND_IN, UNITS, Wanted
 from flightmode.provision.facts import ADOPTION, DebianCluster
+from flightmode.provision.safe_paths import render_as_user
 from flightmode.provision.service_check import PYTHON
 from flightmode.provision.step import Step
 from flightmode.provision.units import literal, of_node, quoted
@@ -104,10 +105,10 @@ ExecStartPre=-/bin/sh -c {quoted(before)}
 """
     fence, agent, its = _drop_ins(old)
     # This file is from an earlier cluster: while the old server runs, nobody follows ours.
-    stale = quote(f"{wanted.data_dir}/{CONF}")
+    stale = render_as_user(wanted.postgres_user, join(["rm", "-f", f"{wanted.data_dir}/{CONF}"]))
     command = f"""set -e
 mkdir -p {" ".join(quote(os.path.dirname(path)) for path in (fence, agent, its))}
-[ -e {TRIAL} ] || ! systemctl is-active --quiet {quote(old.unit)} || rm -f {stale}
+[ -e {TRIAL} ] || ! systemctl is-active --quiet {quote(old.unit)} || {stale}
 tee {fence} {agent} >/dev/null
 printf %s {quote(for_old)} > {quote(its)}
 systemctl daemon-reload
@@ -195,6 +196,7 @@ data={quote(wanted.data_dir)}
 log={quote(str(places.postgres_log))}
 theirs() {{ timeout "$1" {asks} --cluster "$cluster" {_ASKED} "$2" </dev/null; }}
 ours() {{ timeout 5 {asks} {ours} {_ASKED} "$1" </dev/null 2>/dev/null; }}
+read_log() {{ (cd / && runuser -u {quote(settings.user)} -- tail -c "+$1" "$log"); }}
 is_ours() {{ ! {{ {_debian_s(old)}; }}; }}
 is_bound() {{ {_bound(wanted)}; }}
 becomes_ours() {{
@@ -270,7 +272,7 @@ old_again() {{
         systemctl reset-failed "$old"
         sleep 2
     done
-    tail -c "+$(($(cat {_ROOM}/log 2>/dev/null || echo 0) + 1))" "$log" 2>/dev/null |
+    read_log "$(($(cat {_ROOM}/log 2>/dev/null || echo 0) + 1))" 2>/dev/null |
         grep -E "FATAL|PANIC" | grep -v "the database system is" | tail -n 1 >> {_ROOM}/said
     # Its own words, and not systemd's about it; of a traceback the last line.
     journalctl -q _SYSTEMD_UNIT={AGENT} -n 1 -o cat |

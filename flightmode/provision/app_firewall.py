@@ -11,6 +11,7 @@ from flightmode.config import Config
 from flightmode.model import app
 from flightmode.provision.app_units import SLICE
 from flightmode.provision.desired import PUBLIC, UNITS, Bundle, File, Wanted, unit_files
+from flightmode.provision.port_watch import REFUSE_CHAIN, render_port_watch
 from flightmode.provision.units import quoted
 
 GUARD: Final = "flightmode-guard.service"
@@ -43,16 +44,13 @@ def add_app_firewall(_config: Config, host: Wanted, _: Bundle) -> Wanted:
     return replace(host, packages=packages, files=files, units=(*host.units, GUARD))
 
 
-def render_rules(ports: list[int], user: str = app.USER) -> str:
+def render_rules(ports: list[int]) -> str:
     """Render the rules.  Some providers' DNS servers are link-local too, so they stay open."""
     return f"""# Made by `flightmode provision`.
 table {_TABLE}
 delete table {_TABLE}
 table {_TABLE} {{
-  chain refuse {{
-    meta l4proto tcp reject with tcp reset
-    reject
-  }}
+{REFUSE_CHAIN}
   chain application {{
     tcp sport {{ {", ".join(map(str, ports))} }} tcp flags & (syn | ack) == syn | ack drop
     meta l4proto {{ tcp, udp }} th dport 53 accept
@@ -61,23 +59,22 @@ table {_TABLE} {{
   }}
   chain output {{
     type filter hook output priority filter; policy accept;
-    meta skuid "{user}" jump application
+    meta skuid "{app.USER}" jump application
   }}
 }}
 """
 
 
-def _render_unit(ports: list[int]) -> str:
-    """Debian 12's systemd ignores `SocketBindDeny=`.  There the rules keep clients from such a
-    socket, and this unit frees the port.  It also loads the rules again after a flush."""
-    which = " or ".join(f"sport = :{each}" for each in ports)
+def render_guard(ports: list[int]) -> str:
+    """Render the guard's loop.  It frees our ports, and loads the rules again after a flush."""
     told = 'echo "the application is killed, because it listens on a port of Flightmode"'
-    watch = (
-        f"uid=$(id -u {app.USER}); while sleep 5; do "
-        f'if ss -Htlne "{which}" | grep -qw "uid:$uid"; then '
-        f"{told}; systemctl kill --signal=KILL {SLICE}; fi; "
-        f"/usr/sbin/nft list table {_TABLE} >/dev/null 2>&1 || {_LOAD}; done"
-    )
+    kill = f"{told}; systemctl kill --signal=KILL {SLICE} || exit 1"
+    load = f"/usr/sbin/nft list table {_TABLE} >/dev/null 2>&1 || {_LOAD}"
+    return render_port_watch(ports, app.USER, kill, 5, load)
+
+
+def _render_unit(ports: list[int]) -> str:
+    """A guard that fails is not active, because its loop fails again at once after a restart."""
     return f"""[Unit]
 Description=Flightmode: keeps your application from link-local addresses and Flightmode's ports
 After=nftables.service
@@ -86,9 +83,9 @@ StartLimitIntervalSec=0
 
 [Service]
 ExecStartPre={_LOAD}
-ExecStart=/bin/sh -c {quoted(watch)}
+ExecStart=/bin/sh -c {quoted(render_guard(ports))}
 Restart=always
-RestartSec=2
+RestartSec=5
 CapabilityBoundingSet=CAP_NET_ADMIN
 NoNewPrivileges=yes
 ProtectSystem=strict

@@ -16,6 +16,7 @@ from flightmode.provision.clock_check import SYNCHRONISED, Ahead, Clock, ours_is
 from flightmode.provision.desired import File, Wanted
 from flightmode.provision.facts import Facts, read, script
 from flightmode.provision.forbidden_edits import ANOTHER_S, WHOSE, is_another_s
+from flightmode.provision.host_checks import refuse_shared_proxy
 from flightmode.provision.outdated_copy import refuse_outdated_files
 from flightmode.provision.parameter_check import refusals
 from flightmode.provision.plan import Plan, Step, plan
@@ -104,6 +105,7 @@ async def plan_all(
     problems = [ours_is_wrong(right)] if right else []
     problems += [f"{each.name} {problem}" for each in plans for problem in each.unfit]
     problems += [f"{name} {problem}" for name, problem in obstacles(config, looked)]
+    problems += refuse_shared_proxy(config, {each.name: facts for each, facts in looked})
     asked = (_postgres_problems(config, each, facts, remotes[each.name]) for each, facts in looked)
     problems += [words for of_host in await asyncio.gather(*asked) for words in of_host]
     if release is None:

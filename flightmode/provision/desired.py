@@ -10,6 +10,7 @@ from flightmode.config import Config, locations_of
 from flightmode.config.app import app_machines
 from flightmode.config.databases import OWNER_SECRET
 from flightmode.config.derive import api_url, bootstrap_of
+from flightmode.config.proxy_sharing import list_nodes_with_proxy, shares_postgres_user
 from flightmode.config.site import entry_machines, site_of
 from flightmode.model import entry_settings
 from flightmode.model.app import STAGING as STAGING_SITE
@@ -17,6 +18,7 @@ from flightmode.model.entry import Site
 from flightmode.model.floating import OWN_HOOK, SECRET
 from flightmode.model.member import NodeKind
 from flightmode.model.named_file import NamedFile
+from flightmode.model.node_users import PROXY_USER
 from flightmode.model.staging_site import StagingSite
 from flightmode.pki.files import APPS, CLIENTS
 from flightmode.pki.password_changes import CHANGES
@@ -46,6 +48,7 @@ from flightmode.provision.units import (
     node_proxy_unit,
     proxy_socket,
     proxy_unit,
+    render_pooler_unit,
     stand_in_unit,
     steward_unit,
 )
@@ -281,7 +284,7 @@ def _node(config: Config, name: str, bundle: Bundle) -> Wanted:
         str(locations_of(config, name).socket_dir) if database else "",
         bootstraps=name == bootstrap_of(config),
         unwanted=unwanted,
-        proxy_user=user,
+        proxy_user=PROXY_USER if _has_pooler(config, name) else user,
         staging_user=config.postgres.staging_user if database else "",
     )
 
@@ -309,11 +312,16 @@ def _directories(user: str) -> dict[str, Owned]:
     }
 
 
+def _has_pooler(config: Config, name: str) -> bool:
+    return name in list_nodes_with_proxy(config) and not shares_postgres_user(config, name)
+
+
 def _units_of_a_node(config: Config, name: str, user: str, bundle: Bundle) -> dict[str, str]:
     database = config.nodes[name].kind is NodeKind.DATABASE
     fence = {FENCE: fence_unit(config, name)} if database else {}
     staging = {STAGING_SOCKET: staging_socket(config)} if database else {}
     has_application = name in (*entry_machines(config), *app_machines(config))
+    render = render_pooler_unit if _has_pooler(config, name) else node_proxy_unit
     return {
         FIREWALL: firewall_unit(),
         ETCD: etcd_unit(config, name, OWN_USER, retired=bundle.retired is not None),
@@ -321,7 +329,7 @@ def _units_of_a_node(config: Config, name: str, user: str, bundle: Bundle) -> di
         AGENT: agent_unit(config, name, user, fenced=database),
         **staging,
         STEWARD: steward_unit(config, name, user),
-        **(_proxy_units(config, node_proxy_unit(config, name)) if has_application else {}),
+        **(_proxy_units(config, render(config, name)) if has_application else {}),
     }
 
 

@@ -12,6 +12,7 @@ from flightmode.model.processes import AGAIN as AGAIN
 from flightmode.model.processes import CURRENT as CURRENT
 from flightmode.model.processes import RELEASES as RELEASES
 from flightmode.model.processes import release_of
+from flightmode.process.landlock import CREATE_RULESET, LEAST_VERSION
 from flightmode.provision import (
     app_facts,
     cache_facts,
@@ -160,6 +161,7 @@ class Facts:
     """Whether the installed release refuses the table `[api]`."""
     predates_node_group: bool = False
     """Whether the installed release needs PostgreSQL to read the node's own certificate."""
+    lacks_landlock: bool = False
     proxy_user: str = ""
     """The user of the running proxy.  Empty if none runs."""
     above_data: Above = Above.THEIRS
@@ -198,21 +200,22 @@ _HAS_BBR = (
 _DEBIAN_CLUSTERS = """for home in /etc/postgresql/*/*/; do
     [ -f "$home/postgresql.conf" ] || continue
     name=$(basename "$home") major=$(basename "$(dirname "$home")")
-    start=$(sed 's/#.*//' "$home/start.conf" 2>/dev/null | tr -d '[:space:]')
+    start=$(sed 's/#.*//' "$home/start.conf" 2>/dev/null | grep -owEm1 'auto|manual|disabled')
     active=$(systemctl is-active "postgresql@$major-$name.service" 2>/dev/null || true)
     data=$(pg_conftool -s "$major" "$name" show data_directory 2>/dev/null)
     echo "cluster $major $name ${start:-auto} ${active:-unknown} $data"
 done"""
 
 _OF_TOML = """
-import pathlib, sys, tomllib
+import os, pathlib, sys, tomllib
 toml, default, node = sys.argv[1:]
 told = tomllib.loads(pathlib.Path(toml).read_text())
 mine = told.get("nodes", {}).get(node, {})
 print("member", told["cluster"]["name"], mine.get("postgres_port", 5432))
 print("extensions", *told.get("postgres", {}).get("extensions", []))
 home = pathlib.Path(told.get("postgres", {}).get("data_dir", default).replace("{node}", node))
-print("serves", (home / "PG_VERSION").read_text().strip(), home)
+version = os.read(os.open(home / "PG_VERSION", os.O_NOFOLLOW | os.O_NONBLOCK), 8).strip()
+print("serves", version.decode() if version.replace(b".", b"").isdigit() else "?", home)
 """
 
 
@@ -288,6 +291,7 @@ _UNKNOWN_KEYS = f"""\
 [ ! -e {CURRENT} ] || ls {_API_KEYS} >/dev/null 2>&1 || echo unguarded"""
 _USERS = f"""\
 [ ! -e {CURRENT} ] || ls {_NODE_USERS} >/dev/null 2>&1 || echo ungrouped
+perl -e 'exit(syscall({CREATE_RULESET}, 0, 0, 1) < {LEAST_VERSION})' || echo nolandlock
 pid=$(systemctl show --property=MainPID --value flightmode-proxy.service 2>/dev/null)
 echo "pooler $(stat -c %U "/proc/${{pid:-0}}" 2>/dev/null)" """
 
@@ -390,7 +394,11 @@ def read(answer: str) -> Facts | None:
     lines = [line.strip() for line in answer.splitlines() if line.strip()]
     if not lines or lines[-1] != "end":
         return None
-    rows = partial(_rows, found := _by_kind(lines))
+    return _read_facts(_by_kind(lines), answer)
+
+
+def _read_facts(found: Mapping[str, list[str]], answer: str) -> Facts:
+    rows = partial(_rows, found)
 
     def one(kind: str, default: str) -> str:
         return next((word for (word, _) in rows(kind, 2)), "") or default
@@ -432,6 +440,7 @@ def read(answer: str) -> Facts | None:
         predates_replay="unreplayed" in found,
         predates_access="unguarded" in found,
         predates_node_group="ungrouped" in found,
+        lacks_landlock="nolandlock" in found,
         proxy_user=one("pooler", ""),
         above_data=Above(one("above", Above.THEIRS)),
         forwards="forwards" not in found,

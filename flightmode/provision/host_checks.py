@@ -1,10 +1,11 @@
 """Whether Flightmode can run on a host, before anything is changed.  Pure."""
 
 import os.path
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
 
 from flightmode.config import Config
+from flightmode.config.proxy_sharing import describe_sharing
 from flightmode.model import nginx
 from flightmode.provision import host_firewall, nginx_part
 from flightmode.provision.adopt_obstacles import away, taken_over
@@ -25,6 +26,10 @@ _REBOOTS = (
     f"has Automatic-Reboot turned on in {MAIN_APT}, so all machines could reboot in the same "
     "hour: remove that line. `flightmode upgrade --system` reboots one machine at a time"
 )
+_NO_LANDLOCK = (
+    "has no Landlock, which keeps a restored server from the node's secrets: boot the kernel of "
+    "Debian or Ubuntu, with `landlock` in /sys/kernel/security/lsm, or use a full virtual machine"
+)
 
 
 def reasons_against(config: Config, wanted: Wanted, facts: Facts, now_s: float) -> tuple[str, ...]:
@@ -43,6 +48,7 @@ def reasons_against(config: Config, wanted: Wanted, facts: Facts, now_s: float) 
     problems += [facts.trial.problem] if facts.trial.problem else []
     problems += impossible(config, wanted, facts)
     problems += _no_home(wanted, facts)
+    problems += _require_landlock(wanted, facts)
     if wanted.role is not Role.APP and not facts.forwards:
         problems.append(
             "has an sshd that forbids port forwarding (AllowTcpForwarding, DisableForwarding in "
@@ -125,6 +131,12 @@ def _list_harm_by_entry(config: Config, wanted: Wanted, facts: Facts) -> Iterato
         )
 
 
+def _require_landlock(wanted: Wanted, facts: Facts) -> Iterator[str]:
+    """A node that has Flightmode is never refused.  `preflight` reports it."""
+    if facts.lacks_landlock and wanted.role is Role.DATABASE and not facts.release:
+        yield _NO_LANDLOCK
+
+
 def _no_universe(wanted: Wanted, facts: Facts) -> Iterator[str]:
     if facts.lacks_universe and not facts.packages.issuperset(wanted.packages):
         yield (
@@ -171,6 +183,13 @@ def _in_the_way(wanted: Wanted, facts: Facts) -> list[DebianCluster]:
 def _is_ours(facts: Facts, name: str, ours: set[str]) -> bool:
     """Whether a listener is ours: a known program counts only once our units are enabled there."""
     return name in ours and any(unit.enabled == "enabled" for unit in facts.units.values())
+
+
+def refuse_shared_proxy(config: Config, looked: Mapping[str, Facts]) -> list[str]:
+    """Refuse a proxy with the agent's rights in a new cluster.  A running one may get new nodes."""
+    is_new = all(name in looked and not looked[name].release for name in config.nodes)
+    problem = describe_sharing(config)
+    return [problem] if is_new and problem else []
 
 
 def unmasked(wanted: Wanted, facts: Facts) -> list[str]:

@@ -69,9 +69,10 @@ def _locate_copy(file: NamedFile) -> str:
     return f"{ETC}/{_COPIES}/{file.keys[-1]}-{hashlib.sha256(bytes(path)).hexdigest()[:12]}"
 
 
-def is_always_copied(file: NamedFile) -> bool:
-    """Whether the host reads the operator's file, whatever it has itself."""
-    return file.content is not None and _locate_copy(file) == locate_on_host(file)
+def _locate_proxy_copy(file: NamedFile) -> str:
+    """A proxy with a user of its own sees its own directory in the place of `secrets`."""
+    path = _locate_copy(file)
+    return path.replace(ETC, PROXY_HOME, 1) if path.startswith(f"{ETC}/secrets/") else path
 
 
 def _list_directories(path: str) -> list[str]:
@@ -83,7 +84,7 @@ def list_paths(host: Wanted) -> Iterator[str]:
     """Yield the files and directories whose state the functions below need."""
     for file in host.named:
         yield from (locate_on_host(file), _locate_copy(file))
-        yield _locate_copy(file).replace(ETC, PROXY_HOME, 1)
+        yield _locate_proxy_copy(file)
         yield from _list_directories(_locate_copy(file))
 
 
@@ -99,7 +100,7 @@ def list_missing(host: Wanted, present: Present) -> Iterator[str]:
             continue
         if file.problem:
             yield f"needs the file of {file.setting}, but {file.problem}"
-        elif file.content is None and _locate_copy(file) not in present:
+        elif file.content is None and not present & {_locate_copy(file), _locate_proxy_copy(file)}:
             yield (
                 f"needs the file of {file.setting}, but {file.source} is not on this computer, "
                 f"and {locate_on_host(file)} is not on {host.name}: add it, or correct the path"
@@ -113,13 +114,14 @@ def add_copies(host: Wanted, present: Present) -> Wanted:
         return host
     group = host.postgres_user or OWN_USER
     files, directories = dict[str, File](), dict[str, Owned]()
+    # The proxy asks for a file that it shares with the steward (`proxy_files_units.py`).
+    shared = {_locate_copy(each) for each in copied if each.reader is not FileReader.PROXY}
     for each in copied:
         if each.content is None:
             continue
         path, unit = _locate_copy(each), PROXY if each.reader is FileReader.PROXY else STEWARD
-        user = host.proxy_user if unit == PROXY else group
-        if user == PROXY_USER and path.startswith(f"{ETC}/secrets/"):
-            path = path.replace(ETC, PROXY_HOME, 1)
+        user = group if path in shared else host.proxy_user
+        path = _locate_proxy_copy(each) if user == PROXY_USER else path
         restarts = (*(files[path].restarts if path in files else ()), unit)
         # A key and its certificate change together.
         files[path] = File(

@@ -13,19 +13,17 @@ from typing import Final
 
 from flightmode.config import Config, locations_of
 from flightmode.config.databases import logins, secret_of
-from flightmode.config.proxy import SOCKET_DIR
 from flightmode.model import workers
-from flightmode.model.named_file import FileReader, NamedFile
 from flightmode.model.node_users import CLOSED, NODE_GROUP, POSTGRES_TLS, PROXY_USER, SHIELD
 from flightmode.pki.files import APPS, CLIENTS
 from flightmode.pki.passwords import BOTH
+from flightmode.postgres.settings import SUPERUSER
 from flightmode.provision import takeover_relay
 from flightmode.provision.desired import (
     AGENT,
     ETC,
     PROXY,
     STEWARD,
-    UNITS,
     Bundle,
     File,
     Owned,
@@ -33,15 +31,15 @@ from flightmode.provision.desired import (
     Wanted,
 )
 from flightmode.provision.facts import Facts
-from flightmode.provision.named_files_plan import is_always_copied, locate_on_host
 from flightmode.provision.restart_commands import take_over_proxy
+from flightmode.provision.safe_paths import render_as_user
 from flightmode.provision.step import Step
-from flightmode.provision.units import PROGRAM, PROXY_HOME, PROXY_RUN_DIR, render_pooler_unit
+from flightmode.provision.units import PROGRAM, PROXY_HOME, PROXY_RUN_DIR
+from flightmode.proxy.takeover import path_of
 
 CLOSING: Final = "close the node's secrets to PostgreSQL"
 OF_POSTGRES: Final = f"{ETC}/{POSTGRES_TLS}"
 _RELAY_UNIT: Final = "flightmode-relay"
-_SOCKET: Final = "proxy-takeover.sock"
 _PUBLIC_TLS: Final = ("ca.crt", CLIENTS)
 
 
@@ -51,7 +49,7 @@ def separate_users(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
         return host
     user = host.postgres_user
     own, tls = Owned(0o600, f"{user}:{user}"), _list_server_files(bundle)
-    # It comes first, and the agent restarts for it: that makes the agent name it to PostgreSQL.
+    # It comes first, so that it is there when the agent names it at PostgreSQL's next reload.
     files = (
         File(f"{OF_POSTGRES}/{name}", text, own, (AGENT, STEWARD), together=POSTGRES_TLS)
         for name, text in tls.items()
@@ -62,7 +60,7 @@ def separate_users(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
         OF_POSTGRES: Owned(0o750, f"root:{user}"),
     }
     host = replace(host, files=(*files, *host.files), directories=directories)
-    if host.has_proxy and _may_have_own_user(config, bundle):
+    if host.proxy_user == PROXY_USER:
         return _separate_proxy(config, host, bundle)
     return replace(host, unwanted=(*host.unwanted, *_list_proxy_secrets(config)))
 
@@ -74,19 +72,6 @@ def _list_server_files(bundle: Bundle) -> dict[str, bytes]:
     return public | {name: text for name, text in pair.items() if text is not None}
 
 
-def _may_have_own_user(config: Config, bundle: Bundle) -> bool:
-    """A file or a directory that the operator keeps on the host may be open only to PostgreSQL."""
-
-    def is_ours(file: NamedFile) -> bool:
-        shown = (f"{ETC}/tls/{name}" for name in ("node.crt", "node.key", APPS, *_PUBLIC_TLS))
-        return is_always_copied(file) or locate_on_host(file) in shown
-
-    named = [each for each in bundle.named if each.reader is FileReader.PROXY]
-    shared = {each.source for each in bundle.named if each.reader is not FileReader.PROXY}
-    has_own_files = all(is_ours(each) and each.source not in shared for each in named)
-    return has_own_files and config.proxy.socket_dir in (None, Path(SOCKET_DIR))
-
-
 def _list_proxy_secrets(config: Config) -> list[str]:
     names = (f"{secret_of(role)}{end}" for role in logins(config) for end in ("", BOTH))
     return [f"{PROXY_HOME}/secrets/{name}" for name in names]
@@ -94,7 +79,7 @@ def _list_proxy_secrets(config: Config) -> list[str]:
 
 def _separate_proxy(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
     """The proxy's unit shows it these directories in the place of the node's."""
-    own, unit = Owned(0o600, f"{PROXY_USER}:{PROXY_USER}"), f"{UNITS}/{PROXY}"
+    own = Owned(0o600, f"{PROXY_USER}:{PROXY_USER}")
     tls = _list_server_files(bundle)
     tls |= {name: text for name, text in bundle.parts.items() if name.startswith("client.")}
     tls |= {APPS: text} if (text := bundle.files.get(f"tls/{APPS}")) else {}
@@ -108,12 +93,7 @@ def _separate_proxy(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
             for n, t in tls.items()
         ),
         *(File(path, text, own, (PROXY,)) for path, text in secrets.items() if text is not None),
-        *(
-            replace(each, content=render_pooler_unit(config, host.name).encode())
-            if each.path == unit
-            else each
-            for each in host.files
-        ),
+        *host.files,
     )
     rooms = (PROXY_HOME, f"{PROXY_HOME}/tls", f"{PROXY_HOME}/secrets")
     return replace(
@@ -124,7 +104,6 @@ def _separate_proxy(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
             **dict.fromkeys(rooms, Owned(0o750, f"root:{PROXY_USER}")),
         },
         unwanted=(*host.unwanted, *(path for path, text in secrets.items() if text is None)),
-        proxy_user=PROXY_USER,
     )
 
 
@@ -145,19 +124,21 @@ def moves_proxy(wanted: Wanted, facts: Facts) -> bool:
 def render_proxy_move(config: Config, wanted: Wanted) -> str:
     """Render the commands that give the clients and the workers' leases to the proxy's new user.
 
-    They delete the old list of passwords, which PostgreSQL's user can read.
+    Both proxies renew leases meanwhile, so PostgreSQL's group, which the new one has, gets them
+    first.  The commands delete the old list of passwords, which PostgreSQL's user can read.
     The way back to PostgreSQL's user follows only an edit of flightmode.toml, and is a restart.
     """
     user = quote(wanted.proxy_user)
-    leases = f"[ ! -d {workers.LEASES} ] || chown -hR {user}:{user} {workers.LEASES}"
+    give = f"chown -hR {user}:{user} {workers.LEASES} && chmod 0755 {workers.LEASES}"
+    leases = f"[ ! -d {workers.LEASES} ] || {{ {give}; }}"
     if wanted.proxy_user != PROXY_USER:
         return f"{leases}; systemctl restart {PROXY}"
     run_dir = locations_of(config, wanted.name).run_dir
-    old = run_dir / _SOCKET
-    new = f"{PROXY_RUN_DIR}/{_SOCKET}"
+    old, new = path_of(run_dir), str(path_of(Path(PROXY_RUN_DIR)))
     relay = ["systemd-run", "--quiet", "--collect", f"--unit={_RELAY_UNIT}", "/usr/bin/python3"]
     relay += ["-I", "-c", inspect.getsource(takeover_relay), str(old), new]
     return f"""systemctl stop {_RELAY_UNIT} 2>/dev/null
+{render_lease_sharing(wanted.postgres_user)} || exit 1
 install -d -m 0711 -o {user} -g {user} {PROXY_RUN_DIR} && rm -f {new} && {join(relay)} &&
     timeout 30 sh -c 'until [ -S {new} ]; do sleep 0.1; done' || exit 1
 {{ {take_over_proxy()}; }} || exit 1
@@ -165,30 +146,11 @@ rm -f {quote(str(run_dir / "proxy-users"))} || exit 1
 {leases}"""
 
 
-def keep_shared_user(wanted: Wanted, facts: Facts) -> tuple[Wanted, tuple[str, ...]]:
-    """Leave the users as they are, for a host that keeps an older release.
-
-    Also returns why that is impossible, as it is if the host lacks one of the files.
-    """
-    if wanted.role is not Role.DATABASE:
-        return wanted, ()
-
-    def is_new(path: str) -> bool:
-        return path.startswith((PROXY_HOME, OF_POSTGRES))
-
-    others = [each for each in wanted.files if not is_new(each.path)]
-    kept = [each.path for each in others if PROXY_USER.encode() in each.content]
-    shared = f"{wanted.postgres_user}:{wanted.postgres_user}"
-    directories = {
-        path: replace(owned, owner=shared) if path == workers.LEASES else owned
-        for path, owned in wanted.directories.items()
-        if not is_new(path) and path not in CLOSED
-    }
-    files = tuple(each for each in others if each.path not in kept)
-    wanted = replace(wanted, files=files, directories=directories, proxy_user=wanted.postgres_user)
-    if facts.held.keys() >= set(kept):
-        return wanted, ()
-    return wanted, ("runs a release that is too old for this change: run `flightmode upgrade`",)
+def render_lease_sharing(user: str, leases: str = workers.LEASES) -> str:
+    """Render a command that lets the user's group renew the leases too."""
+    which = ("-maxdepth", "1", "-user", user, "(", "-type", "d", "-o", "-name", "*.lock", ")")
+    share = join(("find", leases, *which, "-exec", "chmod", "g+rw", "{}", "+"))
+    return f"[ ! -d {leases} ] || {render_as_user(user, share)}"
 
 
 def render_as_agent(config: Config, argv: Sequence[str]) -> str:
@@ -214,11 +176,12 @@ def plan_closing(config: Config, wanted: Wanted, facts: Facts) -> list[Step]:
         return []
     needy = [AGENT, STEWARD]
     needy += [PROXY] if wanted.has_proxy and wanted.proxy_user != PROXY_USER else []
-    conf = quote(f"{wanted.data_dir}/flightmode.conf")
-    waits = f"while grep -qsF {ETC}/tls/ {conf}; do sleep 0.2; done"
+    uses_old = render_old_paths_check(config, wanted)
+    waits = f"while {uses_old}; do sleep 0.2; done"
     # A server that has not restarted gets the new paths only with a reload.
     reload = join((PROGRAM, "reload", wanted.name))
     backup = quote(str(locations_of(config, wanted.name).backup_dir))
+    forget = f"rm -f {backup}/pgbackrest.conf {backup}.refill/pgbackrest.conf"
     command = f"""gid=$(getent group {NODE_GROUP} | cut -d: -f3)
 for unit in {" ".join(needy)}; do
     pid=$(systemctl show --property=MainPID --value "$unit")
@@ -226,12 +189,29 @@ for unit in {" ".join(needy)}; do
         {{ echo "$unit still runs without the group {NODE_GROUP}" >&2; exit 1; }}
 done
 {render_own_proxy_check(wanted.postgres_user)}
-! grep -qsF {ETC}/tls/ {conf} || {reload} >&2
+! {uses_old} || {reload} >&2
 timeout 60 sh -c {quote(waits)} ||
-    {{ echo "PostgreSQL still uses the node's own certificate" >&2; exit 1; }}
-for old in {backup} {backup}.refill; do [ -L "$old" ] || rm -f "$old/pgbackrest.conf"; done
+    {{ echo "PostgreSQL still uses the node's own certificate, or does not say" >&2; exit 1; }}
+{render_as_user(wanted.postgres_user, forget)}
 install -d -m 0750 -o root -g {NODE_GROUP} {" ".join(paths)}"""
     return [Step(CLOSING, command, in_turn=True)]
+
+
+def render_old_paths_check(config: Config, wanted: Wanted) -> str:
+    """Render a command that succeeds while PostgreSQL may need a file of the node's `tls`.
+
+    Both count: the settings that the server has loaded, and the file that it will read next.
+    A server that runs and does not say may need one.  pg_isready exits with 2 if none runs.
+    """
+    port = str(config.nodes[wanted.name].postgres_port)
+    server = join(("-U", SUPERUSER, "-h", wanted.socket_dir, "-p", port, "-d", "postgres"))
+    script = f"""! grep -qsF {ETC}/tls/ {quote(f"{wanted.data_dir}/flightmode.conf")} || exit 0
+if loaded=$(timeout 10 psql {server} -XqAtwc 'SHOW ALL' </dev/null 2>/dev/null); then
+    printf %s "$loaded" | grep -qF {ETC}/tls/
+else
+    pg_isready -q {server}; [ $? != 2 ]
+fi"""
+    return render_as_user(wanted.postgres_user, script)
 
 
 def render_own_proxy_check(user: str) -> str:

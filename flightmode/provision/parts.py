@@ -16,6 +16,7 @@ from flightmode.provision.job_units import with_jobs
 from flightmode.provision.named_files_plan import with_named_files
 from flightmode.provision.nginx_part import with_nginx
 from flightmode.provision.node_users import separate_users
+from flightmode.provision.proxy_files_units import add_proxy_files
 from flightmode.provision.proxy_socket_dir import with_socket_dir
 from flightmode.provision.staging_site_part import with_staging_site
 from flightmode.provision.worker_part import add_worker_watch
@@ -43,6 +44,7 @@ PARTS: Final[tuple[Part, ...]] = (
     with_faults,
     with_automatic_updates,
     with_named_files,
+    add_proxy_files,
     add_app_firewall,
 )
 

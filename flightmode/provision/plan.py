@@ -11,6 +11,7 @@ from flightmode.model import cache, nginx
 from flightmode.model.app import STAGING
 from flightmode.model.app import USER as APP_USER
 from flightmode.model.entry_settings import USER as ENTRY_USER
+from flightmode.model.node_users import PROXY_USER
 from flightmode.pki.passwords import HEARTBEAT_KEY
 from flightmode.provision import (
     cache_plan,
@@ -20,6 +21,7 @@ from flightmode.provision import (
     nat,
     nginx_part,
     node_users,
+    safe_paths,
     staging_site_plan,
 )
 from flightmode.provision.adopt_cutover import changing_over, guarding
@@ -48,13 +50,14 @@ from flightmode.provision.entry_units import CONTROLLER, DEBIAN_HAPROXY
 from flightmode.provision.facts import CLOCKS, CURRENT, Above, Facts
 from flightmode.provision.host_checks import POSTGRESQL, has_own_home, reasons_against, unmasked
 from flightmode.provision.locales import USUAL_LOCALE
-from flightmode.provision.make_directory import render_make_directory
 from flightmode.provision.named_files_plan import Present, add_copies, list_missing
+from flightmode.provision.older_release import postpone_separation
 from flightmode.provision.parameter_check import changes, judged, judging
 from flightmode.provision.postgres_check import uncertain_needs
 from flightmode.provision.postgres_packages import NO_DEFAULT_CLUSTER, install_step
 from flightmode.provision.removed_files import list_former_readers, list_removed_files
 from flightmode.provision.restart_commands import (
+    render_postgres_reload,
     restart_agent,
     take_over_or_restart_proxy,
     take_over_proxy,
@@ -86,7 +89,7 @@ def plan(
     """
     unfit: tuple[str, ...] = ()
     if facts.predates_node_group and facts.release == release:
-        wanted, unfit = node_users.keep_shared_user(wanted, facts)
+        wanted, unfit = postpone_separation(wanted, facts)
     present = frozenset(path for path, held in facts.held.items() if held.digest)
     unfit = _list_obstacles(config, wanted, facts, release, now_s, present) + unfit
     if unfit:
@@ -148,11 +151,12 @@ def _home(wanted: Wanted, facts: Facts) -> list[Step]:
     above, user = os.path.dirname(wanted.data_dir), wanted.postgres_user
     if has_own_home(wanted) and facts.above_data is Above.ROOT_S and facts.serves is None:
         # Clones are made beside the data directory. The sticky bit protects other users' files.
-        add = f"chgrp {quote(user)} {quote(above)} && chmod 1775 {quote(above)}"
+        enter = safe_paths.render_enter_directory(above, user)
+        add = f"({enter}\nchgrp {quote(user)} . && chmod 1775 .)"
         return [Step(f"let {user} create files in {above}", add)]
     if not has_own_home(wanted) or facts.above_data is not Above.BARE:
         return []
-    make = render_make_directory(above, Owned(0o755, f"{user}:{user}"))
+    make = safe_paths.render_give_directory(above, Owned(0o755, f"{user}:{user}"))
     return [Step(f"set up the directory {above}", make)]
 
 
@@ -226,7 +230,8 @@ def _directories(wanted: Wanted, facts: Facts) -> list[Step]:
         if path in deferred:
             continue
         if held is None or (held.mode, held.owner) != (owned.mode, owned.owner):
-            steps.append(Step(f"set up the directory {path}", render_make_directory(path, owned)))
+            make = safe_paths.render_make_directory(path, owned)
+            steps.append(Step(f"set up the directory {path}", make))
     return steps
 
 
@@ -251,8 +256,11 @@ def _needs_release(step: Step, facts: Facts, release: str) -> bool:
     """Whether the step writes a file that the host's older release must never start with.
 
     That release may refuse a key of flightmode.toml, and may not evict for the cache's server.
+    Its proxy can't read a file of the proxy's new user.
     """
     paths = {TOML, f"{cache.DIRECTORY}/{cache.SERVER_CONF}"}
+    given = {each.path for each in step.files if each.owned.owner.startswith(f"{PROXY_USER}:")}
+    paths |= {path for path in given & facts.held.keys() if facts.predates_node_group}
     return facts.release not in ("", release) and any(each.path in paths for each in step.files)
 
 
@@ -283,11 +291,7 @@ def _certificates(wanted: Wanted, facts: Facts) -> list[Step]:
     changed = any(_differs(file, facts) for file in tls)
     if not (wanted.data_dir and changed and facts.runs(FENCE)):
         return []
-    home = quote(wanted.data_dir)
-    pid = f"pid=$(head -n 1 {home}/postmaster.pid 2>/dev/null) || exit 0"
-    # The pid file outlives a killed postmaster, and another process may have that pid by now.
-    ours = f'[ "$(readlink /proc/$pid/cwd)" != "$(realpath {home})" ] || kill -HUP $pid'
-    return [Step("reload PostgreSQL's certificates", f"{pid}; {ours}")]
+    return [Step("reload PostgreSQL's certificates", render_postgres_reload(wanted))]
 
 
 def _written(files: tuple[File, ...]) -> Step:

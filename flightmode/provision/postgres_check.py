@@ -15,6 +15,7 @@ from flightmode.provision.desired import Role, Wanted
 from flightmode.provision.facts import Facts
 from flightmode.provision.postgres_packages import Needs, needs_of, trial
 from flightmode.provision.psql import script_runner
+from flightmode.provision.safe_paths import render_as_user
 from flightmode.provision.systems import system_of
 from flightmode.remote.port import Remote
 from flightmode.repository.settings import PROGRAM
@@ -62,7 +63,8 @@ async def overridden(config: Config, wanted: Wanted, facts: Facts, remote: Remot
     if not (new and facts.has_data):
         return []
     path = shlex.quote(f"{wanted.data_dir}/{AUTO}")
-    ran = await remote.run(f"[ ! -e {path} ] || grep -i {PRELOAD} {path}")
+    look = f"[ ! -e {path} ] || grep -i {PRELOAD} {path}"
+    ran = await remote.run(render_as_user(wanted.postgres_user, look))
     if ran.status not in (0, 1):  # 1 means that no line matches.
         return [
             f"can't tell whether ALTER SYSTEM has set {PRELOAD}, because {path} can't be read: "

@@ -28,6 +28,7 @@ from flightmode.provision.desired import (
     Role,
     Wanted,
 )
+from flightmode.provision.safe_paths import render_enter_directory
 from flightmode.provision.units import literal, opening
 
 SCRIPT = f"{ETC}/proxy-socket-dir.sh"
@@ -43,6 +44,7 @@ def with_socket_dir(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
     user = host.proxy_user
     above = [each for each in private if directory.is_relative_to(each)]
     socket = socket_in(directory, config.proxy.port)
+    former = host.postgres_user if host.postgres_user != user else ""
     additions = {
         f"{UNITS}/{PROXY}": _for_the_service(directory),
         f"{UNITS}/{PROXY_SOCKET}": _for_the_socket_unit(socket),
@@ -53,7 +55,7 @@ def with_socket_dir(config: Config, host: Wanted, bundle: Bundle) -> Wanted:
             for file in host.files
         ),
         # The judge runs the script, so an unusable directory stops `provision` before any write.
-        File(SCRIPT, script(socket, user, above).encode(), PUBLIC, judge="sh"),
+        File(SCRIPT, script(socket, user, above, former).encode(), PUBLIC, judge="sh"),
         File(AT_BOOT, at_boot(directory, user, above).encode(), PUBLIC),
     )
     return replace(host, files=files, proxy_writes=str(directory) if opening(directory) else "")
@@ -95,11 +97,12 @@ def _for_the_socket_unit(socket: Path) -> str:
     return f"\n[Socket]\nListenStream={literal(str(socket))}\nSocketMode=0666\n"
 
 
-def script(socket: Path, user: str, private: Sequence[Path] = ()) -> str:
+def script(socket: Path, user: str, private: Sequence[Path] = (), former: str = "") -> str:
     """Render a script that makes the socket's directory writable for the user, or says why not.
 
-    It takes over an empty directory, such as the one that Docker creates for a missing volume.  It
-    never changes one with other files.  `private` are parents that only the user may enter.
+    It takes over an empty directory, such as the one that Docker creates for a missing volume.  One
+    with other files keeps its owner.  `private` are parents that only the user may enter.
+    `former` is the user of an older release's proxy.  The unit gives the proxy that user's group.
     """
     parents = "".join(
         f'[ -e {path} ] || install -d -m 0700 -o "$user" {path}\n'
@@ -107,7 +110,13 @@ def script(socket: Path, user: str, private: Sequence[Path] = ()) -> str:
     )
     is_long = len(os.fsencode(socket)) > SOCKET_PATH_BYTES
     too_long = 'refuse "that path is too long for a socket"\n' if is_long else ""
+    group = f' -g "$user" -G {quote(former)}' if former else ""
+    # In a sticky directory, only a socket's owner can replace it.
+    name = quote(f"./{socket.name}")
+    is_old = f'[ "$(stat -c "%F %U" {name} 2>/dev/null)" = "socket $former" ]'
+    inherit = f'(cd "$dir" 2>/dev/null && {is_old} && chown -h "$user" {name})\n' if former else ""
     return f"""# Made by `flightmode provision`: creates proxy.socket_dir.
+former={quote(former)}
 dir={quote(str(socket.parent))}
 user={quote(user)}
 refuse() {{
@@ -115,13 +124,16 @@ refuse() {{
         "Name a new directory, such as {SOCKET_DIR}" >&2
     exit 1
 }}
-is_writable() {{ runuser -u "$user" -- sh -c '[ -w "$0" ] && [ -x "$0" ]' "$dir" </dev/null; }}
-{too_long}{parents}umask 022
-mkdir -p "$dir" || refuse "it can't be created"
-is_writable && exit 0
-if [ ! -L "$dir" ] && ! ls -A "$dir" | grep -qv '^\\.s\\.PGSQL\\.'; then
-    chown -h "$user:" "$dir" && chmod 0755 "$dir"
-fi
+is_writable() {{
+    runuser -u "$user"{group} -- sh -c '[ -w "$0" ] && [ -x "$0" ]' "$dir" </dev/null
+}}
+{too_long}{parents}{inherit}is_writable && exit 0
+({render_enter_directory(str(socket.parent), former or user)}
+if [ ! -L "$dir" ] && ! ls -A | grep -qv '^\\.s\\.PGSQL\\.'; then
+    chown "$user:" . && chmod 0755 .
+elif [ "$(stat -c %U .)" = "$former" ]; then
+    chgrp "$former" . && chmod g+rwx .
+fi) || refuse "it can't be created"
 is_writable || refuse "the user $user can't write there"
 """
 

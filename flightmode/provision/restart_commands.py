@@ -1,8 +1,9 @@
-"""Shell commands that replace the agent or the proxy without an interruption.  Pure."""
+"""Shell commands that reload PostgreSQL, or replace the agent or the proxy as they serve.  Pure."""
 
 from shlex import quote
 
-from flightmode.provision.desired import AGENT, PROXY, STAND_IN
+from flightmode.provision.desired import AGENT, PROXY, STAND_IN, Wanted
+from flightmode.provision.safe_paths import render_as_user
 from flightmode.provision.units import PROGRAM
 
 TAKEN_OVER_S = 60
@@ -59,6 +60,16 @@ done
 systemctl restart "$agent"
 timeout {_COMES_WITHIN_S} sh -c {quote(comes)} || {{ echo {quote(late)} >&2; exit 1; }}
 """
+
+
+def render_postgres_reload(wanted: Wanted) -> str:
+    """Render a command that signals a running postmaster, with no more than its user's rights."""
+    home, user = quote(wanted.data_dir), wanted.postgres_user
+    read = render_as_user(user, f"head -n 1 {home}/postmaster.pid")
+    # The pid file outlives a killed postmaster, and another process may have that pid by now.
+    return f"""pid=$( {read} 2>/dev/null) || exit 0
+[ "$(readlink "/proc/$pid/cwd")" != "$(realpath {home})" ] ||
+    {{ export pid; {render_as_user(user, 'kill -HUP "$pid"')}; }}"""
 
 
 _REEXEC = (

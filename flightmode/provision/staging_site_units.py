@@ -13,6 +13,7 @@ from flightmode.config.site import site_of
 from flightmode.config.staging_site_rules import list_production_ports
 from flightmode.model import entry_settings
 from flightmode.model.app import PRODUCTION, STAGING
+from flightmode.provision.port_watch import REFUSE_CHAIN, render_port_watch
 from flightmode.provision.units import quoted
 
 FIREWALL_UNIT: Final = STAGING.name_unit("firewall")
@@ -40,17 +41,14 @@ TasksMax=10%
 """
 
 
-def render_port_watch(ports: Collection[int], user: str = STAGING.user) -> str:
+def render_site_watch(ports: Collection[int]) -> str:
     """Render a loop that stops the site when it listens on one of these ports.
 
-    The rules keep requests from such a socket, but production could not start again.  Debian 12's
-    systemd can't refuse the bind, because it is built without `SocketBindDeny=`.
+    The rules keep requests from such a socket, but production could not start again.
     """
-    which = " or ".join(f"sport = :{each}" for each in sorted(ports))
-    listens = f'ss -Htlne "{which}" | grep -qw "uid:$uid"'
     told = 'echo "the staging site is stopped, because it listens on a port of production"'
     stop = f"systemctl kill --signal=KILL {STAGING.slice}; systemctl stop {STAGING.slice}"
-    return f"uid=$(id -u {user}); while :; do sleep 2; if {listens}; then {told}; {stop}; fi; done"
+    return render_port_watch(ports, STAGING.user, f"{told}; {stop}", 2)
 
 
 def render_firewall_unit(config: Config) -> str:
@@ -60,9 +58,10 @@ def render_firewall_unit(config: Config) -> str:
     nftables.service runs, leaves it alone.  The rules end with the process, so if it
     dies, the site is killed at once.  Source: nft(8), "Table flags".
     """
-    watch = render_port_watch(list_production_ports(config))
+    watch = render_site_watch(list_production_ports(config))
     rules = f"echo 'include \"{RULES}\"'; exec sleep infinity"
-    hold = f"({watch}) & exec /usr/sbin/nft -i < <({rules})"
+    # If the watch fails, so does the unit.
+    hold = f"{{ ({watch}); kill -KILL $$; }} & exec /usr/sbin/nft -i < <({rules})"
     wait = f"until /usr/sbin/nft list table {_TABLE} >/dev/null 2>&1; do sleep 0.1; done"
     return f"""[Unit]
 Description=Flightmode: keeps your staging site away from production
@@ -103,10 +102,7 @@ table {_TABLE} {{
   flags owner
   chain copy {{
   }}
-  chain refuse {{
-    meta l4proto tcp reject with tcp reset
-    reject
-  }}
+{REFUSE_CHAIN}
   chain site {{
     oifname "lo" tcp sport {own} {_FLAGS} != syn accept
     tcp sport {own} drop

@@ -21,7 +21,12 @@ def relay_takeover(old_path: str, new_path: str, notify: str = _NOTIFY) -> None:
         _accept_heir(new_path) as heir,
         socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as old,
     ):
-        old.connect(old_path)
+        # The old proxy's user could put a link to another socket there.
+        handle = os.open(old_path, os.O_PATH | os.O_NOFOLLOW)
+        try:
+            old.connect(f"/proc/self/fd/{handle}")
+        finally:
+            os.close(handle)
         while True:
             for source in select.select([old, heir], [], [])[0]:
                 message, sockets, _, _ = socket.recv_fds(source, 1 << 17, 253)

@@ -46,7 +46,9 @@ from flightmode.provision.desired import (
 )
 from flightmode.provision.facts import RELEASES
 from flightmode.provision.plan import Plan, Step
+from flightmode.provision.proxy_files_units import FILES_SERVICE
 from flightmode.provision.proxy_socket_dir import AT_BOOT
+from flightmode.provision.safe_paths import render_beside_data
 from flightmode.provision.staging_site_plan import REMOVE_SITE
 from flightmode.provision.staging_units import STAGING, TABLE
 from flightmode.provision.units import FIREWALL_OFF, PROXY_HOME, PROXY_RUN_DIR
@@ -81,7 +83,7 @@ def removal(wanted: Wanted, *, had_app: bool = False) -> Plan:
     `had_app`: the host has releases of an application that flightmode.toml no longer names.
     """
     has_app = had_app or bool(wanted.app_files)
-    data_dir = wanted.data_dir
+    data_dir, user = wanted.data_dir, wanted.postgres_user
     units = _last_first(wanted.units)
     if wanted.role is not Role.APP:
         # Stop it before the agent, or it would continue in the agent's place.
@@ -98,7 +100,7 @@ def removal(wanted: Wanted, *, had_app: bool = False) -> Plan:
     for runner in (NODE_RUNNER, ENTRY_RUNNER):
         ours += fault_units.leftovers(runner) if f"{runner}.socket" in units else ()
     ours += [app.ROOT] if has_app else []
-    ours += [file.path for file in wanted.files if file.path == AT_BOOT]
+    ours += [file.path for file in wanted.files if file.path in (AT_BOOT, FILES_SERVICE)]
     kept = kept_command(data_dir) + (_APP_KEPT if has_app else "")
     jobs = Step("stop the jobs", job_units.removal_command(ends_runs=True))
     steps = [
@@ -109,8 +111,8 @@ def removal(wanted: Wanted, *, had_app: bool = False) -> Plan:
         *_opening(wanted),
         *([Step("remove the cache's firewall rules", RULES_GONE)] if wanted.cache_ports else []),
         *([Step("remove the web entry", _ENTRY_GONE)] if wanted.has_entry else []),
-        *([Step("remove the staging copy", staging_command(data_dir))] if data_dir else []),
-        *([Step("move the data aside", aside_command(data_dir))] if data_dir else []),
+        *([Step("remove the staging copy", staging_command(data_dir, user))] if data_dir else []),
+        *([Step("move the data aside", aside_command(data_dir, user))] if data_dir else []),
         Step(
             "remove Flightmode's programs and settings",
             f"rm -rf {' '.join(map(quote, ours))} {OF_OLD} && systemctl daemon-reload",
@@ -179,15 +181,16 @@ def _opening(wanted: Wanted) -> list[Step]:
     ]
 
 
-def staging_command(data_dir: str) -> str:
+def staging_command(data_dir: str, user: str) -> str:
     """Return a shell command that removes a staging copy, with its unit, rules and system user.
 
     A user that flightmode.toml has named is the operator's, and stays.
     """
-    room = f"{quote(data_dir)}.staging"
+    remove = 'rm -rf "$data.staging" "$data.staging.json" "$data.staging.lock"'
     return f"""set -e
 systemctl stop {quote(STAGING.replace("@", "@*"))}
-rm -rf {room} {room}.json {room}.lock {UNITS}/{STAGING}
+{render_beside_data(data_dir, user, remove)}
+rm -f {UNITS}/{STAGING}
 ! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}
 ! getent passwd {STAGING_USER} >/dev/null || userdel {STAGING_USER}
 """
@@ -216,12 +219,15 @@ done
 """
 
 
-def aside_command(data_dir: str) -> str:
+def aside_command(data_dir: str, user: str) -> str:
     """Return a shell command that renames the data directory.  It fails if a process still uses it.
 
     It skips the directory of a Debian server that came back after a failed adoption.
     """
     data = quote(data_dir)
+    rename = """kept=$data.of-$(date +%Y%m%dT%H%M%S)
+mv -T "$data" "$kept" &&
+    { [ ! -e "$data.unfinished" ] || mv -T "$data.unfinished" "$kept.unfinished"; }"""
     return f"""set -e
 [ -e {data} ] || exit 0
 real=$(realpath {data})
@@ -238,9 +244,7 @@ for process in /proc/[0-9]*; do
         exit 1
     fi
 done
-kept={data}.of-"$(date +%Y%m%dT%H%M%S)"
-mv -T {data} "$kept"
-[ ! -e {data}.unfinished ] || mv {data}.unfinished "$kept".unfinished
+{render_beside_data(data_dir, user, rename)}
 """
 
 
@@ -250,8 +254,8 @@ def kept_command(data_dir: str) -> str:
     return f"""set -e
 rm -f {state}/journal.jsonl {state}/journal.jsonl.[0-9]*
 rm -f {state}/postgres.log {state}/postgres.log.[0-9]*
-rm -f {state}/record/record.sqlite*
-[ ! -d {state}/record ] || rmdir --ignore-fail-on-non-empty {state}/record
+[ ! -d {state}/record ] || find {state}/record -maxdepth 1 -name 'record.sqlite*' -delete
+[ ! -d {state}/record ] || [ -L {state}/record ] || rmdir --ignore-fail-on-non-empty {state}/record
 [ ! -d {state} ] || rmdir --ignore-fail-on-non-empty {state}
 for path in {state}/* {state}-etcd.* {f"{data} {data}.*" if data_dir else ""}; do
     [ ! -e "$path" ] || echo "$path"

@@ -68,10 +68,10 @@ SystemCallArchitectures=native
 SystemCallFilter=@system-service landlock_create_ruleset landlock_add_rule landlock_restrict_self
 SystemCallErrorNumber=EPERM
 """
-"""What the long-running services have besides `hardened`.  They look at other users' processes,
-and share PostgreSQL's user, so `ProtectProc=` and `RemoveIPC=` are not among these."""
+"""What the long-running services have besides `hardened`.  `ProtectProc=` and `RemoveIPC=` are not
+among these, because the agent looks at other users' processes, and shares PostgreSQL's user."""
 
-_OPENS_SECRETS = f"""SupplementaryGroups={NODE_GROUP}
+OPENS_SECRETS = f"""SupplementaryGroups={NODE_GROUP}
 CapabilityBoundingSet={SHIELD}
 AmbientCapabilities={SHIELD}
 Environment=HOME=/nonexistent
@@ -115,7 +115,7 @@ def of_node(config: Config, node: str) -> str:
     places = locations_of(config, node)
     # Copies are made beside the data.
     writes = (places.data_dir.parent, places.socket_dir, places.state_dir, places.run_dir)
-    group = _OPENS_SECRETS if config.nodes[node].kind is NodeKind.DATABASE else ""
+    group = OPENS_SECRETS if config.nodes[node].kind is NodeKind.DATABASE else ""
     return hardened((places.tls_dir, places.secrets_dir), writes) + NO_PRIVILEGES + group
 
 
@@ -373,8 +373,8 @@ def proxy_unit(config: Config, user: str) -> str:
 def node_proxy_unit(config: Config, node: str) -> str:
     """Render the proxy's unit for a database node.  It runs as the agent's user, with its files.
 
-    `node_users.py` replaces this unit wherever it can.  It shares its run directory with the fence
-    and PostgreSQL.  So that must not be a `RuntimeDirectory=`, which systemd removes at a stop.
+    That is only for a socket in a directory of PostgreSQL.  It shares its run directory with the
+    fence.  So that must not be a `RuntimeDirectory=`, which systemd removes at a stop.
     """
     user, places = config.postgres.user, locations_of(config, node)
     make = " ".join(map(quoted, ("-d", "-m", "0700", "-o", user, str(places.run_dir))))
@@ -386,7 +386,7 @@ def node_proxy_unit(config: Config, node: str) -> str:
         f"ExecStartPre=+/usr/bin/install {make}\n"
         f"ExecStartPre=-+/usr/bin/find {console} -maxdepth 0 -type l -delete\n",
         (places.tls_dir, places.secrets_dir, places.run_dir),
-        _OPENS_SECRETS if config.nodes[node].kind is NodeKind.DATABASE else "",
+        OPENS_SECRETS if config.nodes[node].kind is NodeKind.DATABASE else "",
     )
 
 

@@ -25,7 +25,7 @@ _SCAN_UNIT: Final = "flightmode-files.service"
 _SCAN_PROGRAM: Final = f"{app.DIRECTORY}/scan-home"
 _DROP_INS: Final = f"{UNITS}/{app.worker_unit('')}.d"
 """systemd applies these to every unit whose name begins with `flightmode-worker-`."""
-_AT_BOOT: Final = "/etc/tmpfiles.d/flightmode-leases.conf"
+AT_BOOT: Final = "/etc/tmpfiles.d/flightmode-leases.conf"
 
 _TIMER: Final = """[Unit]
 Description=Flightmode: looks for files that only this machine has, every ten minutes
@@ -41,7 +41,7 @@ WantedBy=timers.target
 
 REMOVAL: Final = f"""set -e
 [ ! -e {UNITS}/{SCAN_TIMER} ] || systemctl disable --quiet --now {SCAN_TIMER}
-rm -rf {UNITS}/{SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {_AT_BOOT}
+rm -rf {UNITS}/{SCAN_TIMER} {UNITS}/{_SCAN_UNIT} {_DROP_INS} {AT_BOOT}
 rm -rf {workers.LEASES} /run/{workers.RUNTIME} /run/{workers.SCAN_RUNTIME}
 """
 """A command that removes all of it, after the workers have stopped."""
@@ -79,7 +79,7 @@ def add_worker_watch(config: Config, host: Wanted, _: Bundle) -> Wanted:
         File(f"{_DROP_INS}/exits.conf", render_exit_hooks(STOP_LINE).encode(), PUBLIC),
         File(_SCAN_PROGRAM, inspect.getsource(home_scan).encode(), PUBLIC),
         File(f"{UNITS}/{_SCAN_UNIT}", _render_scan_unit(config).encode(), PUBLIC),
-        File(_AT_BOOT, f"d {workers.LEASES} 0755 {proxy_user} {proxy_user}\n".encode(), PUBLIC),
+        File(AT_BOOT, f"d {workers.LEASES} 0755 {proxy_user} {proxy_user}\n".encode(), PUBLIC),
         *unit_files({SCAN_TIMER: _TIMER}),
     )
     leases = Owned(0o755, f"{proxy_user}:{proxy_user}")

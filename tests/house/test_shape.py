@@ -45,6 +45,7 @@ ENTRY_POINTS = (
     "flightmode.demo.lab.sweep",
     "flightmode.dns.lexicon_child",
     "flightmode.notify.apprised",
+    "flightmode.process.send_files",
     "flightmode.proxy.staging_main",
 )
 FUNCTION_LINES = 60

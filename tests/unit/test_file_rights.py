@@ -10,12 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from flightmode.errors import FileMissing
 from flightmode.operations.bundle import machines
+from flightmode.operations.logs import local
+from flightmode.operations.logs.sources import LogPeriod
 from flightmode.postgres.staging import directory
 from flightmode.process.file_rights import limit_command
 from flightmode.process.guarded_path import GuardedPath
 from flightmode.provision.desired import Owned
-from flightmode.provision.make_directory import render_make_below
+from flightmode.provision.safe_paths import render_beside_data, render_give_directory
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="it needs root")
 USER = pwd.getpwnam("nobody")
@@ -68,11 +71,35 @@ def test_staging_gives_away_and_empties_nothing_behind_a_link(home: Path) -> Non
 
 def test_provision_gives_away_no_directory_behind_a_link(home: Path) -> None:
     owned = Owned(0o750, f"{USER.pw_name}:{USER.pw_gid}")
-    for name, status in (("link", 1), ("link/inner", 1), ("new/below", 0), ("new", 0)):
-        command = render_make_below(str(home), str(home / name), owned)
+    for name, status in (
+        ("link", 1),
+        ("link/inner", 1),
+        ("link/x", 1),
+        ("new/below", 0),
+        ("new", 0),
+    ):
+        command = render_give_directory(str(home / name), owned)
         assert subprocess.run(["sh", "-c", command], check=False).returncode == status
     made = (home / "new").stat()
     assert (made.st_uid, made.st_mode & 0o777) == (USER.pw_uid, 0o750)
+
+
+def test_destroy_removes_nothing_behind_a_link(home: Path) -> None:
+    (home / "marker").touch()
+    for name, status in (("link/marker", 1), ("marker", 0), ("gone/marker", 0)):
+        command = render_beside_data(str(home / name), USER.pw_name, 'rm "$data"')
+        assert subprocess.run(["sh", "-c", command], check=False).returncode == status
+    assert [each.name for each in home.iterdir()] == ["link"]
+
+
+def test_logs_shows_no_file_behind_a_link(home: Path) -> None:
+    (home / "own.log").write_text("own\n")
+    os.lchown(home / "link", USER.pw_uid, USER.pw_gid)
+    (home / "postgres.log").symlink_to(home / "link/marker")
+    assert local.tail(home / "own.log", LogPeriod(count=5, since_s=0)) == ["own"]
+    for name in ("postgres.log", "link/marker"):
+        with pytest.raises(FileMissing, match="Permission denied"):
+            local.tail(home / name, LogPeriod(count=5, since_s=0))
 
 
 def test_a_bundle_reads_logs_as_their_owner(home: Path) -> None:

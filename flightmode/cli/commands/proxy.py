@@ -54,11 +54,13 @@ def proxy(
     # Imported here, so that the other verbs work without the Rust extension.
     from flightmode import _native
     from flightmode.daemon.proxy import run_proxy
+    from flightmode.proxy.host_files import use_copies
 
     here = place(config)
     log_as_json(logging.DEBUG if debug else logging.INFO)
     _native.log_to_stderr("debug" if debug else "info")
-    run_proxy(lambda: place(config).config, _places(here, tls), take_over=take_over)
+    places = _places(here, tls)
+    run_proxy(lambda: use_copies(place(config).config, places.run_dir), places, take_over=take_over)
 
 
 @app.command()

@@ -7,7 +7,7 @@ import subprocess
 from collections import deque
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import IO, Final
 
 from flightmode.config.derive import login_at
 from flightmode.errors import FileMissing, ProgramMissing, RequestWrong, typed
@@ -16,6 +16,8 @@ from flightmode.model.entry_settings import DIRECTORY
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.logs.postgres_file import read_lines
 from flightmode.operations.logs.sources import LogPeriod, LogSource, choose_machines
+from flightmode.process.file_rights import find_owner
+from flightmode.process.guarded_path import OwnerPath
 from flightmode.provision.units import PROGRAM
 
 _DIRECTORIES: Final = {"app": app.DIRECTORY, "entry": DIRECTORY}
@@ -78,7 +80,7 @@ def log_file(here: ClusterDir, node: str, what: str) -> Path | None:
 def tail(path: Path, period: LogPeriod) -> list[str]:
     """The last lines of a file.  Raises FileMissing."""
     try:
-        with path.open("rb") as file:
+        with OwnerPath(path).open("rb") as file:
             file.seek(_find_start(file, period.since_s))
             lines = deque(file, maxlen=period.count)
             return [line.decode(errors="replace").rstrip("\n") for line in lines]
@@ -88,7 +90,7 @@ def tail(path: Path, period: LogPeriod) -> list[str]:
         ) from None
 
 
-def _find_start(file: BinaryIO, since_s: float) -> int:
+def _find_start(file: IO[bytes], since_s: float) -> int:
     """Return the offset of the first line from that time on."""
     if not since_s:
         return 0
@@ -104,9 +106,12 @@ def following(path: Path, period: LogPeriod) -> Iterator[str]:
     found = tail(path, period)
     start = f"--lines={len(found) if period.since_s else period.count}"
     if period.count is None:
-        with path.open("rb") as file:
+        with OwnerPath(path).open("rb") as file:
             start = f"--bytes=+{_find_start(file, period.since_s) + 1}"
     argv = ["tail", start, f"--pid={os.getpid()}", "-F", "--", str(path)]
+    if os.geteuid() == 0:
+        user, group = find_owner(path.parent)
+        argv = ["setpriv", f"--reuid={user}", f"--regid={group}", "--clear-groups", "--", *argv]
     # The reader may exit first, as `head` does.
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, errors="replace") as ran:

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta, timezone, tzinfo
 from functools import cache
-from typing import BinaryIO, NamedTuple
+from typing import IO, BinaryIO, NamedTuple
 
 _TIME = re.compile(
     rb'(?:\{.*"timestamp": ")?(\d{4}-\d\d-\d\d[ T]\d\d:\d\d:\d\d(?:\.\d+)?) ?([A-Z]+|[+-]\d+)'
@@ -64,7 +64,7 @@ def _find_zone(name: str, year: int) -> tzinfo | None:
     return None
 
 
-def read_lines(file: BinaryIO, stamp: re.Match[bytes] | None = None) -> Iterator[FileLine]:
+def read_lines(file: IO[bytes], stamp: re.Match[bytes] | None = None) -> Iterator[FileLine]:
     """Yield the lines from the file's position.  One that is still being written is left out."""
     offset = file.tell()
     for text in file:

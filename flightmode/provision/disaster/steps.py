@@ -26,6 +26,7 @@ from flightmode.provision.disaster.spares import MARK
 from flightmode.provision.from_backup import FromBackup, before_postgres, restore_step
 from flightmode.provision.named_files_plan import locate_on_host
 from flightmode.provision.postgres_packages import Needs, backrest_for, install_step
+from flightmode.provision.safe_paths import render_as_user, render_beside_data
 from flightmode.provision.step import Plan, Step
 from flightmode.provision.uninstall import KEPT, removal, stop_command
 from flightmode.repository import ancestry_file
@@ -131,6 +132,7 @@ def _restore(
     # What production has set with ALTER SYSTEM came with the data, and overrides flightmode.toml.
     silenced = "".join(f"\n{key} = {quoted(value)}" for key, value in SILENCED.items())
     auto = shlex.quote(str(data_dir / "postgresql.auto.conf"))
+    silence = f"printf '%s\\n' {shlex.quote(silenced)} >> {auto} && sync {auto}"
     # The restore trusts the operator's file, and one that was put on the spare by hand.
     by_hand = shlex.quote(locate_on_host(ca_file) if ca_file else "")
     script = f"""cp -p {ETC}/secrets/* {ROOM}/secrets/
@@ -141,8 +143,7 @@ chgrp {NODE_GROUP} {ROOM}/secrets
 chmod 0750 {ROOM}/secrets
 export FLIGHTMODE_CONFIG={ROOM}/flightmode.toml
 {restore_step(copy, name, backup).command}
-printf '%s\\n' {shlex.quote(silenced)} >> {auto}
-sync {auto}
+{render_as_user(copy.postgres.user, silence)}
 """
     files = {
         "flightmode.toml": restore_toml(production, copy, ROOM),
@@ -165,7 +166,7 @@ systemctl start --quiet {_UNIT} 2>/dev/null || {{
     if [ -s {_LOG} ]; then cat {_LOG}; else journalctl --no-pager -n 4 -u {_UNIT}; fi >&2
     exit 1
 }}
-cat {shlex.quote(str(data_dir / ancestry_file.NAME))}
+{render_as_user(copy.postgres.user, shlex.join(["cat", str(data_dir / ancestry_file.NAME)]))}
 """
     return Step(RESTORE, command, _packed(files), tells=True, lasts=True)
 
@@ -187,16 +188,17 @@ def removal_with_data(host: Wanted) -> Plan:
     The mark goes with the settings, after the data.  So an interrupted removal can be repeated.
     """
     *first, programs = (each for each in removal(host).steps if each.title != KEPT)
-    data = shlex.quote(host.data_dir)
     # The log may quote rows.  Tablespaces, clones and the restore are all beside the data.
-    gone = f"{STATE} {STATE}-* {ROOM} {_LOG} {_UNIT_FILE}" + (
-        f" {data} {data}.*" if host.data_dir else ""
-    )
+    remove = "rm -rf --one-file-system"
+    gone = f"{remove} {STATE} {STATE}-* {ROOM} {_LOG} {_UNIT_FILE}"
+    if host.data_dir:
+        data = render_beside_data(host.data_dir, host.postgres_user, f'{remove} "$data" "$data".*')
+        gone = f"{{ {data}; }} && {gone}"
     opening = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}"
     steps = (
         Step("stop the restore", stop_command((_UNIT,))),
         *first,
-        Step("delete the data", f"rm -rf --one-file-system {gone}", lasts=True),
+        Step("delete the data", gone, lasts=True),
         Step("let PostgreSQL's user call other machines again", opening),
         programs,
     )

@@ -69,6 +69,7 @@ class Measuring:
             cores=load.cores,
             memory_size=load.memory_size,
             disk_size=load.disk_size,
+            lacks_landlock=load.lacks_landlock,
         )
 
 

@@ -14,6 +14,7 @@ from flightmode.preflight.flight import (
     checks,
     known_by_wall_s,
 )
+from flightmode.preflight.flight_users import advise_on_users
 from flightmode.preflight.machine_load import HOUR_S, Hour, Readings, with_hour
 
 NOW = 100 * DAY_S
@@ -289,3 +290,12 @@ def test_a_website_must_outlast_the_flight_and_a_button_must_work() -> None:
     assert (button.name, button.evidence) == ("people", "a webhook")
     assert site.name == "websites"
     assert "the TLS certificate of shop expires" in site.evidence
+
+
+def test_a_kernel_without_landlock_and_a_shared_proxy_are_advice() -> None:
+    assert not list(advise_on_users(GOOD, ""))
+    name = GOOD.databases[0]
+    facts = replace(GOOD, readings=measured(**{name: busy(name, lacks_landlock=True)}))
+    proxy, kernel = advise_on_users(facts, "shared")
+    assert (proxy.evidence, f"{name} has no Landlock" in kernel.evidence) == ("shared", True)
+    assert all(each.go and each.advice for each in (proxy, kernel))

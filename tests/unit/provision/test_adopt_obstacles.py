@@ -156,4 +156,5 @@ def test_data_in_a_place_of_nobody_s_own_are_adopted_where_they_are() -> None:
     old = DebianCluster("15", "shop", "auto", True, "/srv/pgdata")
     found = planned("ams", replace(facts, clusters=(old,)), config)
     (step,) = (step for step in found.steps if step.title == "let postgres create files in /srv")
-    assert step.command == "chgrp postgres /srv && chmod 1775 /srv"
+    assert step.command.startswith("(path=/srv owner=postgres\n")
+    assert step.command.endswith("chgrp postgres . && chmod 1775 .)")

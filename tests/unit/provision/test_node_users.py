@@ -3,6 +3,7 @@
 import os
 import socket
 import struct
+import subprocess
 import threading
 from dataclasses import replace
 from pathlib import Path
@@ -19,19 +20,23 @@ from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.rollout.trust_new_ca import trusting
 from flightmode.pki import Authority, write_private
+from flightmode.provision.app_firewall import render_guard
 from flightmode.provision.app_units import SLICE
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import AGENT, PROXY, STAND_IN, STEWARD, UNITS, Wanted
 from flightmode.provision.facts import Facts, Held
+from flightmode.provision.host_checks import refuse_shared_proxy
 from flightmode.provision.node_users import CLOSING, OF_POSTGRES
+from flightmode.provision.older_release import postpone_separation
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import TAKEOVER, Plan, plan
+from flightmode.provision.proxy_files_units import FILES_SERVICE, SOCKET_UNIT
 from flightmode.provision.rollout.host_order import in_two, proxy_apart
 from flightmode.provision.takeover_relay import relay_takeover
 from flightmode.provision.units import PROXY_HOME
 from flightmode.proxy.settings import Places
 from tests.unit.commands import flightmode
-from tests.unit.provision.test_plan import NOW_S, RELEASE, done
+from tests.unit.provision.test_plan import BARE, NOW_S, RELEASE, done, planned, want
 from tests.wait import until_blocking
 
 
@@ -41,6 +46,10 @@ def toml(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Path:
     path = tmp_path / "cluster" / "flightmode.toml"
     path.write_text(f'{path.read_text()}\n[app]\ncommand = "serve $PORT"\n')
     return path
+
+
+def edit_proxy(toml: Path, lines: str) -> None:
+    toml.write_text(toml.read_text().replace("\n[proxy]\n", f"\n[proxy]\n{lines}\n"))
 
 
 def describe_node(toml: Path) -> Wanted:
@@ -139,8 +148,16 @@ def test_an_upgrade_closes_the_secrets_after_everything_else(toml: Path) -> None
 
 
 def test_a_host_that_keeps_an_older_release_keeps_its_users(toml: Path) -> None:
-    steps = plan_node(toml, describe_shared_user(describe_node(toml)), RELEASE).steps
-    assert not [each.title for each in steps if PROXY in each.title or CLOSING in each.title]
+    write_private(toml.parent / "users", '"app" "word"\n')
+    edit_proxy(toml, 'users_file = "users"\nsocket_dir = "/srv/sockets"')
+    facts = describe_shared_user(describe_node(toml))
+    kept, unfit = postpone_separation(describe_node(toml), facts)
+    assert not unfit
+    assert not [each.path for each in kept.files if PROXY_USER in f"{each.content!r}{each.owned}"]
+    assert SOCKET_UNIT not in kept.units
+    steps = plan_node(toml, facts, RELEASE).steps
+    assert not {f"write {UNITS}/{PROXY}", CLOSING} & {each.title for each in steps}
+    assert not [each.title for each in steps if PROXY_USER in each.command]
     assert not [each.title for each in steps if each.title.endswith(CLOSED)]
 
 
@@ -150,20 +167,61 @@ def test_a_host_that_keeps_an_older_release_keeps_its_users(toml: Path) -> None:
         ('users_file = "users"', PROXY_USER),
         ('users_file = "secrets/users"', PROXY_USER),
         ('tls_cert = "tls/node.crt"\ntls_key = "tls/node.key"', PROXY_USER),
-        ('users_file = "/etc/pgbouncer/userlist.txt"', "postgres"),
-        ('socket_dir = "/run/postgresql"', "postgres"),
+        ('users_file = "/etc/pgbouncer/userlist.txt"', PROXY_USER),
+        ('socket_dir = "/run/postgresql"', PROXY_USER),
+        ('socket_dir = "/srv/sockets"', PROXY_USER),
+        ('socket_dir = "/run/flightmode/sockets"', "postgres"),
     ],
 )
 def test_the_proxy_can_read_the_files_that_it_is_given(toml: Path, line: str, user: str) -> None:
     for name in ("users", "secrets/users"):
         write_private(toml.parent / name, '"app" "word"\n')
-    toml.write_text(toml.read_text().replace("\n[proxy]\n", f"\n[proxy]\n{line}\n"))
+    edit_proxy(toml, line)
     host = describe_node(toml)
     assert host.proxy_user == user
+    assert f"\nUser={user}\n".encode() in list_contents(host, UNITS)[PROXY]
     steps = plan_node(toml, done(host), RELEASE).steps
     for file in (file for step in steps for file in step.files if file.path.endswith("/users")):
         assert file.owned.owner == f"{user}:{user}"
         assert not file.path.startswith(CLOSED)
+
+
+def test_the_proxy_is_sent_the_host_s_files_and_never_the_node_s_key(toml: Path) -> None:
+    assert SOCKET_UNIT not in describe_node(toml).units
+    edit_proxy(toml, 'users_file = "/etc/u s"\ntls_cert = "tls/own.crt"\ntls_key = "tls/node.key"')
+    host = describe_node(toml)
+    (service,) = (each.content.decode() for each in host.files if each.path == FILES_SERVICE)
+    assert 'send_files /etc/flightmode/tls/own.crt "/etc/u s"\n' in service
+    assert host.units.index(SOCKET_UNIT) < host.units.index(PROXY)
+
+
+def test_only_a_new_cluster_is_refused_a_proxy_with_the_agent_s_rights(toml: Path) -> None:
+    new = dict.fromkeys(place(toml).config.nodes, BARE)
+    assert not refuse_shared_proxy(place(toml).config, new)
+    edit_proxy(toml, 'socket_dir = "/run/flightmode/postgres"')
+    config = place(toml).config
+    (problem,) = refuse_shared_proxy(config, new)
+    assert "set it to /run/flightmode-proxy" in problem
+    assert not refuse_shared_proxy(config, {"ams": BARE})
+    assert not refuse_shared_proxy(config, {**new, "fra": replace(BARE, release=RELEASE)})
+
+
+def test_only_a_new_database_node_is_refused_without_landlock() -> None:
+    lacking = replace(BARE, lacks_landlock=True)
+    (problem,) = planned("ams", lacking).unfit
+    assert problem.startswith("has no Landlock")
+    assert not planned("wit", lacking).unfit
+    assert not planned("ams", replace(done(want("ams")), lacks_landlock=True)).unfit
+
+
+@pytest.mark.parametrize("failing", ["ss", "id", "nft", "systemctl", "nothing"])
+def test_the_guard_fails_with_each_of_its_programs(failing: str) -> None:
+    stand_ins = f"""sleep() {{ exit 0; }}; id() {{ echo 990; }}; ss() {{ echo "uid:990 ino:7"; }}
+nft() {{ :; }}; systemctl() {{ :; }}; {failing}() {{ return 3; }}
+"""
+    loop = render_guard([5432]).replace("/usr/sbin/nft", "nft")
+    ran = subprocess.run(["sh", "-c", stand_ins + loop], capture_output=True, check=False)
+    assert ran.returncode == (failing != "nothing")
 
 
 def test_the_application_is_kept_off_each_port_of_its_machine(toml: Path) -> None:

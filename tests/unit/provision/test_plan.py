@@ -9,12 +9,13 @@ from pathlib import Path
 import pytest
 
 from flightmode.config import Config, locations_of, parse
-from flightmode.provision.desired import Bundle, Wanted
+from flightmode.provision.desired import Bundle, Owned, Wanted
 from flightmode.provision.facts import Above, DebianCluster, Facts, Held, Unit, read, script
 from flightmode.provision.firewall import firewall
 from flightmode.provision.node_users import list_users
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import Plan, fence_restart, plan, summary
+from flightmode.provision.safe_paths import render_give_directory
 
 TEXT = """
 [cluster]
@@ -286,7 +287,7 @@ def test_a_new_volume_becomes_postgresql_s_and_one_with_other_things_does_not() 
     volume = parse(f'{TEXT}[postgres]\ndata_dir = "/data/postgres"\n', name="it")
     bare = planned("ams", replace(BARE, above_data=Above.BARE), volume)
     (made,) = (step for step in bare.steps if step.title == "set up the directory /data")
-    assert made.command == "install -d -m 0755 -o postgres -g postgres /data"
+    assert made.command == render_give_directory("/data", Owned(0o755, "postgres:postgres"))
     assert bare.steps.index(made) > next(n for n, each in enumerate(bare.steps) if each.debian)
     (problem,) = planned("ams", replace(BARE, above_data=Above.CLOSED), volume).unfit
     assert "has other files in /data, and postgres can't write there" in problem
@@ -500,7 +501,7 @@ def test_a_path_with_a_space_is_one_word_of_every_command() -> None:
     host = want("ams", spaced)
     steps = {step.title: step.command for step in planned("ams", BARE, spaced).steps}
     made = shlex.split(steps["set up the directory /var/lib/postgresql/two words"])
-    assert made[made.index("-P") + 1] == "/var/lib/postgresql/two words"
+    assert made[0] == "(path=/var/lib/postgresql/two words"
     (fence,) = (word for word in shlex.split(fence_restart(spaced, host).command) if "psql" in word)
     assert "/run/two words" in shlex.split(fence)
 

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import socket
 import stat
 import subprocess
 import tempfile
@@ -118,9 +119,10 @@ def room() -> Iterator[Path]:
         yield Path(name)
 
 
-def run(directory: Path, *private: Path) -> str:
+def run(directory: Path, *private: Path, former: str = "") -> str:
     """Run the script as `provision` does, and return its complaint."""
-    given = "PATH=$PATH:/usr/sbin; umask 077\n" + script(directory / ".s.PGSQL.1", USER, private)
+    given = "PATH=$PATH:/usr/sbin; umask 077\n"
+    given += script(directory / ".s.PGSQL.1", USER, private, former)
     ran = subprocess.run(["sh"], input=given, capture_output=True, text=True, check=False)
     assert (ran.returncode == 0) == (not ran.stderr)
     return ran.stderr
@@ -151,6 +153,25 @@ def test_the_script_changes_no_directory_of_others(room: Path) -> None:
     (room / "empty").chmod(0o1777)
     assert run(room / "empty") == ""
     assert (rights(room), rights(room / "empty")) == (("root", 0o755), ("root", 0o1777))
+
+
+@as_root
+def test_the_script_opens_what_an_older_proxy_has_used_and_nothing_behind_a_link(
+    room: Path,
+) -> None:
+    used, closed = room / "used", room / "closed"
+    (closed / "empty").mkdir(parents=True)
+    used.mkdir()
+    (used / "link").symlink_to(closed)
+    with socket.socket(socket.AF_UNIX) as old:
+        old.bind(str(used / ".s.PGSQL.1"))
+    for each in (used, used / ".s.PGSQL.1"):
+        shutil.chown(each, "bin")
+    assert run(used, former="bin") == ""
+    assert (rights(used), (used / ".s.PGSQL.1").owner()) == (("bin", 0o775), USER)
+    for name in ("empty", "new"):
+        assert "leads through a link" in run(used / "link" / name, former="bin")
+    assert [each.owner() for each in closed.iterdir()] == ["root"]
 
 
 @as_root

@@ -85,7 +85,7 @@ def test_the_site_is_stopped_only_if_its_user_listens_on_a_port_of_production() 
     stand_ins = """sleep() { [ -z "$slept" ] || exit 0; slept=1; }; id() { echo 990; }
 systemctl() { echo "$@"; }; ss() { echo "LISTEN 0 5 127.0.0.1:8000 0.0.0.0:* uid:UID ino:7"; }"""
     for uid, is_stopped in ((990, True), (9901, False)):
-        script = f"{stand_ins.replace('UID', str(uid))}\n{site.render_port_watch([8000])}"
+        script = f"{stand_ins.replace('UID', str(uid))}\n{site.render_site_watch([8000])}"
         done = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=True)
         assert (f"stop {STAGING.slice}" in done.stdout) is is_stopped
 

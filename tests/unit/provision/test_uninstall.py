@@ -53,7 +53,8 @@ def test_every_copy_of_data_outlives_a_removal_and_is_named(room: Path) -> None:
     assert done.stdout.split() == sorted(str(room / name) for name in left)
     assert steps[-1].tells
     staging, forget = (step.command for step in steps if "rm -rf" in step.command)
-    assert all(".staging" in word for word in staging.split() if word.startswith(STATE))
+    (removes,) = (line for line in staging.splitlines() if line.startswith("rm -rf"))
+    assert all(".staging" in word for word in removes.split()[2:])
     assert STATE not in forget.split()
     assert {f"{STATE}/agent.lock", f"{STATE}/steward"} <= {*forget.split()}, "the next node's"
 
@@ -63,7 +64,10 @@ def test_a_removal_may_be_repeated_and_leaves_no_empty_directory(tmp_path: Path)
     room.mkdir()
     (room / "journal.jsonl").touch()
     for _ in range(2):
-        for text in (aside_command(f"{STATE}/postgres"), kept_command(f"{STATE}/postgres")):
+        for text in (
+            aside_command(f"{STATE}/postgres", "postgres"),
+            kept_command(f"{STATE}/postgres"),
+        ):
             done = sh(text, room)
             assert (done.returncode, done.stdout) == (0, ""), done.stderr
     assert not room.exists()
@@ -72,7 +76,7 @@ def test_a_removal_may_be_repeated_and_leaves_no_empty_directory(tmp_path: Path)
 def test_data_that_a_process_works_in_are_not_moved(room: Path) -> None:
     with subprocess.Popen(["sleep", "60"], cwd=room / "postgres") as process:
         try:
-            done = sh(aside_command(f"{STATE}/postgres"), room)
+            done = sh(aside_command(f"{STATE}/postgres", "postgres"), room)
         finally:
             process.kill()
     assert done.returncode == 1
@@ -92,7 +96,7 @@ def test_data_that_debian_s_own_server_starts_stay_where_it_finds_them(
         f'#!/bin/sh\n[ "$*" = "-s 15 main show data_directory" ]\necho {room}/postgres'
     )
     conftool.chmod(0o755)
-    command = aside_command(f"{STATE}/postgres").replace("/etc/postgresql", str(etc))
+    command = aside_command(f"{STATE}/postgres", "postgres").replace("/etc/postgresql", str(etc))
     assert sh(command, room, programs).returncode == 0
     assert (room / "postgres" / "PG_VERSION").exists()
     assert f"{room}/postgres" in sh(kept_command(f"{STATE}/postgres"), room).stdout.split()

@@ -1,6 +1,7 @@
 """The steps that keep the copy silent, and those that delete it."""
 
 import io
+import shlex
 import subprocess
 import tarfile
 from pathlib import Path
@@ -13,6 +14,7 @@ from flightmode.provision.desired import FENCE, Bundle
 from flightmode.provision.disaster.steps import RESTORE, ROOM, removal_with_data, rules, with_drill
 from flightmode.provision.from_backup import FromBackup
 from flightmode.provision.parts import wanted
+from flightmode.provision.safe_paths import render_beside_data
 from flightmode.provision.step import Plan, Step
 from tests.unit.provision.disaster.production import COPY, HOSTS, PRODUCTION
 
@@ -92,7 +94,9 @@ def test_the_restore_overrides_what_production_has_set_with_alter_system() -> No
     assert "FLIGHTMODE_CONFIG=/run/flightmode-drill/flightmode.toml" in before
     assert "--backups-of main--20261221T140307Z" in after
     assert all(each in after for each in ("archive_mode = ", "max_worker_processes = "))
-    assert ">> '/srv/pg data/spare1/postgresql.auto.conf'" in after
+    *who, append = shlex.split(after.partition("(cd / && ")[2].rstrip(")\n"))
+    assert who[:3] == ["setpriv", "--reuid", "postgres"]
+    assert ">> '/srv/pg data/spare1/postgresql.auto.conf'" in append
     subprocess.run(["sh", "-n"], input=packed("restore.sh") + STEP.command, text=True, check=True)
 
 
@@ -100,7 +104,10 @@ def test_the_removal_stops_everything_then_deletes_the_data_and_the_mark_last() 
     plan = removal_with_data(wanted(COPY, "spare1", Bundle({})))
     place = plan.titles.index("delete the data")
     assert {"stop the restore", "stop everything"} <= set(plan.titles[:place])
-    assert plan.steps[place].command.endswith(" '/srv/pg data/spare1' '/srv/pg data/spare1'.*")
+    remove = 'rm -rf --one-file-system "$data" "$data".*'
+    assert (
+        render_beside_data("/srv/pg data/spare1", "postgres", remove) in plan.steps[place].command
+    )
     assert [each for each in plan.steps if " /etc/flightmode " in each.command] == [plan.steps[-1]]
 
 

@@ -1,0 +1,45 @@
+"""Leaves out what a node can't use while it keeps a release without separate users.  Pure.
+
+`config apply` and its kin install no release, and must work before `flightmode upgrade` too.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+from flightmode.model import workers
+from flightmode.model.node_users import CLOSED
+from flightmode.provision import proxy_files_units, proxy_socket_dir, worker_part
+from flightmode.provision.desired import PROXY, UNITS, Role, Wanted
+from flightmode.provision.facts import Facts
+from flightmode.provision.node_users import OF_POSTGRES
+from flightmode.provision.units import PROXY_HOME
+
+_ADDED: Final = (PROXY_HOME, OF_POSTGRES, *proxy_files_units.PATHS)
+_OF_THE_PROXY: Final = frozenset(
+    (f"{UNITS}/{PROXY}", proxy_socket_dir.SCRIPT, proxy_socket_dir.AT_BOOT, worker_part.AT_BOOT)
+)
+"""These files name the proxy's user, so the host keeps those that it has."""
+
+
+def postpone_separation(wanted: Wanted, facts: Facts) -> tuple[Wanted, tuple[str, ...]]:
+    """Return the state without new users, and why that is impossible, if the host lacks a file."""
+    if wanted.role is not Role.DATABASE:
+        return wanted, ()
+    user = wanted.postgres_user
+    paths = {each.path for each in wanted.files}
+    kept = paths & _OF_THE_PROXY if wanted.proxy_user != user else set()
+    directories = {
+        path: replace(owned, owner=f"{user}:{user}") if path == workers.LEASES else owned
+        for path, owned in wanted.directories.items()
+        if not path.startswith(_ADDED) and path not in CLOSED
+    }
+    wanted = replace(
+        wanted,
+        files=tuple(e for e in wanted.files if not (e.path.startswith(_ADDED) or e.path in kept)),
+        units=tuple(each for each in wanted.units if each != proxy_files_units.SOCKET_UNIT),
+        directories=directories,
+        proxy_user=user,
+    )
+    if facts.held.keys() >= kept:
+        return wanted, ()
+    return wanted, ("runs a release that is too old for this change: run `flightmode upgrade`",)

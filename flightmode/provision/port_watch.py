@@ -1,0 +1,26 @@
+"""Renders what the application's guard and the staging site's firewall have in common.  Pure."""
+
+from collections.abc import Collection
+from typing import Final
+
+REFUSE_CHAIN: Final = """  chain refuse {
+    meta l4proto tcp reject with tcp reset
+    reject
+  }"""
+
+
+def render_port_watch(
+    ports: Collection[int], user: str, stop: str, every_s: int, also: str = ":"
+) -> str:
+    """Render a loop that runs `stop` when the user listens on one of these ports.
+
+    Debian 12's systemd can't refuse the bind, because it is built without `SocketBindDeny=`.
+    Each round also runs `also`.  The loop exits with 1 if that or its look at the ports fails.
+    """
+    which = " or ".join(f"sport = :{each}" for each in sorted(ports))
+    look = f'found=$(ss -Htlne "{which}") || {{ echo "the ports can\'t be watched"; exit 1; }}'
+    listens = 'echo "$found" | grep -qw "uid:$uid"'
+    return (
+        f"uid=$(id -u {user}) || exit 1; while :; do {look}; if {listens}; then {stop}; fi; "
+        f"{also} || exit 1; sleep {every_s}; done"
+    )

@@ -1,0 +1,45 @@
+"""Checks that a node's proxy keeps its own user with a file that only the host has."""
+
+import shlex
+
+from flightmode.model.node_users import PROXY_USER
+from flightmode.provision.desired import PROXY
+from flightmode.provision.service_check import PYTHON
+from tests.hosts.machines import Founder
+from tests.wait import until_blocking
+
+_USERS = "/etc/pgbouncer/userlist.txt"
+_SOCKETS = "/srv/sockets"
+_MAIN = f"$(systemctl show --property=MainPID --value {PROXY})"
+_LOG_IN = f"""
+import psycopg, sys
+try:
+    psycopg.connect(host={_SOCKETS!r}, port=6432, dbname="flightmode", user="marker", password="m")
+    print("in")
+except psycopg.Error as wrong:
+    print(wrong)
+"""
+
+
+def check_host_files(me: Founder, node: str) -> None:
+    """`node` is a database node with a proxy.  The toml has no `users_file` and no `socket_dir`.
+
+    It changes flightmode.toml, so call it at the end of a story.
+    """
+    line = shlex.quote(f'"app" "{me.password()}"')
+    for name in me.hosts.machines:
+        owner = "$(getent passwd postgres >/dev/null && echo postgres || echo flightmode)"
+        write = f"umask 077; echo {line} > {_USERS}; chown {owner} {_USERS} || true"
+        me.hosts.ssh(name, f"mkdir -p /etc/pgbouncer; {write}")
+    keys = f'users_file = "{_USERS}"\nsocket_dir = "{_SOCKETS}"\nstats_users = ["marker"]\n'
+    me.edits("\n[proxy]\n", f"\n[proxy]\n{keys}")
+    me.does("provision")
+    users = me.hosts.ssh(node, f"stat -c %U /proc/{_MAIN} {_SOCKETS} {_USERS}")
+    assert users.split() == [PROXY_USER, PROXY_USER, "postgres"]
+
+    def log_in() -> str:
+        return me.hosts.ssh(node, shlex.join([PYTHON, "-c", _LOG_IN])).strip()
+
+    assert "authentication failed" in log_in()
+    me.hosts.ssh(node, f"""echo '"marker" "m"' >> {_USERS}; kill -HUP {_MAIN}""")
+    until_blocking(lambda: "authentication failed" not in log_in(), "the reload reads the edit")
