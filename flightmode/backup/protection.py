@@ -72,7 +72,8 @@ def _judge_time_left(left_s: float) -> Verdict:
     kept = f"object lock keeps the newest full backup for another {duration(left_s)}"
     if left_s >= NOTICE_DAYS * 86400:
         return Destroyable.NO, kept
-    return Destroyable.UNKNOWN, f"{kept}, but to notice a theft you may need {NOTICE_DAYS} days"
+    needed = counted(NOTICE_DAYS, "day")
+    return Destroyable.UNKNOWN, f"{kept}, but to notice a theft you may need {needed}"
 
 
 def _name_other_way(found: Protection) -> str:
