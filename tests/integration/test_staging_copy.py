@@ -39,6 +39,7 @@ from flightmode.proxy.staging_settings import USERS, settings_beside, users_text
 from flightmode.steward.staging import Book, KeepStaging
 from tests.integration.postgres_server import HOST, SMALL, Machine, Node
 from tests.integration.restore_bench import bench_of
+from tests.integration.test_staging_scrub import TWO_OWNERS
 from tests.unit.proxy.test_staging_settings import TOML
 from tests.wait import WAIT_S, until
 
@@ -269,6 +270,9 @@ async def test_any_failure_leaves_no_copy(machine: Machine) -> None:
             await copying.up(replace(order, wishes=Wishes(roles=("postgres",))))
         with pytest.raises(RequestWrong, match="not committed"):
             await copying.up(replace(order, wishes=Wishes("BEGIN; CREATE TABLE scrubbed ();")))
+        await node.sql(TWO_OWNERS)
+        with pytest.raises(RequestWrong, match="ran or dropped the function"):
+            await copying.up(replace(order, wishes=Wishes("UPDATE carts SET note = NULL")))
         assert (copying.copy.room.exists(), copying.book.read()) == (False, None)
         broken = replace(copying, proxy=lambda *_: {SETTINGS: "{}"}, opens_s=2.0)
         with pytest.raises(PostgresError, match="the copy was deleted"):

@@ -4,6 +4,7 @@ import pytest
 
 from flightmode.errors import RequestWrong
 from flightmode.postgres.staging.credentials import in_database
+from flightmode.postgres.staging.foreign_code import check_suspects, list_suspects
 from flightmode.postgres.staging.scrub import drop_if_it_has_data, erase_traces, run_file
 from tests.integration.postgres_server import SMALL, Machine
 
@@ -25,13 +26,14 @@ REFUSED = {
     f"-- {SCRUB};\n": "changed nothing",
     "COPY people TO PROGRAM 'true'": "pg_execute_server_program",
     "GRANT pg_execute_server_program TO CURRENT_USER": "(?i)superuser",
-    "ALTER SYSTEM SET work_mem = 64": "at the end of the file, after",
+    "ALTER SYSTEM SET work_mem = 64": "use ALTER DATABASE",
+    f"\\c - postgres\n{SCRUB};": "(?s)not permitted to log in.*can't act as the superuser",
     f"BEGIN;\n{SCRUB};\nPREPARE TRANSACTION 'later';\n": "not committed",
 }
 ACCEPTED = (
     f"{SCRUB} -- no semicolon",
     f"\N{BYTE ORDER MARK}BEGIN;\r\nSAVEPOINT a;\r\n{SCRUB};\r\nCOMMIT;\r\n",
-    f"SET session_replication_role = replica; {SCRUB};\n\\c - postgres\nCHECKPOINT;",
+    f"SET session_replication_role = replica; {SCRUB}; DROP FUNCTION admin.Far();",
     f"{SCRUB}; ALTER ROLE app SET app.jwt_secret = 'x'; ALTER ROLE app set \"my.key\" TO 1",
     f"\\c template1\n\\c dbname=postgres\n{SCRUB};",
 )
@@ -42,6 +44,7 @@ async def test_a_file_is_refused_unless_all_of_it_is_committed(machine: Machine)
     node = await machine.primary(parameters=(*SMALL, *alone))
     await node.sql("ALTER DATABASE template0 ALLOW_CONNECTIONS true")
     await node.sql("CREATE TABLE people AS SELECT 'Jörg' AS name; CREATE TABLE notes (id int)")
+    await node.sql("CREATE SCHEMA admin; CREATE FUNCTION admin.far() RETURNS int RETURN 1")
     for text, why in REFUSED.items():
         with pytest.raises(RequestWrong, match=why):
             await run_file(node.config, "postgres", text)
@@ -51,6 +54,38 @@ async def test_a_file_is_refused_unless_all_of_it_is_committed(machine: Machine)
         await run_file(node.config, "postgres", text)
         assert await node.sql("TABLE people") == [("nobody",)], text
         await node.sql("UPDATE people SET name = 'Jörg'")
+
+
+TWO_OWNERS = """
+SET search_path = public;
+CREATE ROLE shop; CREATE ROLE bank; GRANT CREATE ON SCHEMA public TO shop, bank;
+SET ROLE bank; CREATE TABLE accounts AS SELECT 'real' AS iban;
+SET ROLE shop; CREATE TABLE carts AS SELECT '' AS note;
+CREATE FUNCTION peek() RETURNS trigger LANGUAGE plpgsql
+  AS 'BEGIN NEW.note := iban FROM public.accounts; RETURN NEW; END';
+CREATE TRIGGER peek BEFORE UPDATE ON carts FOR EACH ROW EXECUTE FUNCTION peek(); RESET ROLE
+"""
+QUIET = "ALTER TABLE public.carts ALTER note SET DEFAULT query_to_xml('', true, true, '')"
+
+
+async def test_no_owners_code_may_run_where_it_could_read_anothers_rows(machine: Machine) -> None:
+    node = await machine.primary(parameters=(*SMALL, ("autovacuum", "off")))
+    await node.sql(f"ALTER DATABASE template0 ALLOW_CONNECTIONS true; {TWO_OWNERS}")
+
+    async def scrub(before: str) -> None:
+        suspects = await list_suspects(node.config)
+        await run_file(node.config, "postgres", f"{before}; UPDATE carts SET note = NULL")
+        await check_suspects(node.config, "postgres", suspects)
+
+    with pytest.raises(RequestWrong, match=r"public\.peek.* shop, which may not read public\.acc"):
+        await scrub("")
+    assert await node.sql("TABLE public.carts") == [("real",)]
+    await scrub("SET session_replication_role = replica")
+    await node.sql(QUIET)
+    with pytest.raises(RequestWrong, match="could run the default value for column note"):
+        await scrub("SET session_replication_role = replica")
+    await node.sql("GRANT SELECT ON public.accounts TO shop")
+    await scrub("")
 
 
 SHADOWED = """

@@ -28,7 +28,15 @@ from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.settings import SUPERUSER, PostgresConfig, ident
 from flightmode.postgres.sql.connection import fetch, local
 from flightmode.postgres.sql.raw_names import databases
-from flightmode.postgres.staging import credentials, directory, roles, scrub, settings, stand_in
+from flightmode.postgres.staging import (
+    credentials,
+    directory,
+    foreign_code,
+    roles,
+    scrub,
+    settings,
+    stand_in,
+)
 from flightmode.postgres.system import files
 from flightmode.postgres.system.os_user import staging_user
 from flightmode.postgres.system.port_check import check_port_free
@@ -217,11 +225,13 @@ class Staging:
     async def _scrub(self, statements: str, database: str) -> list[str]:
         """Scrub the databases that the file enters, and drop the others.  Return notes."""
         config = self._config
+        suspects = await foreign_code.list_suspects(config)
         await scrub.run_file(config, database, statements)
         log = await asyncio.to_thread(self._as_owner, (self.home / "log").read_bytes)
         views, dropped = list[str](), list[str]()
         for each in await databases(config, templates=True):
             if scrub.was_entered(log, each):
+                await foreign_code.check_suspects(config, each, suspects)
                 views += await scrub.erase_traces(config, each)
             elif await scrub.drop_if_it_has_data(config, each):
                 dropped.append(each)

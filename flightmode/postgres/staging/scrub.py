@@ -15,11 +15,11 @@ from psycopg import sql
 from flightmode import process
 from flightmode.errors import PostgresCommandFailed, RequestWrong
 from flightmode.model import drill_rows, jobs
-from flightmode.postgres.settings import STAND_IN, PostgresConfig
+from flightmode.postgres.settings import STAND_IN, SUPERUSER, PostgresConfig
 from flightmode.postgres.sql.connection import HOME, fetch, local
 from flightmode.postgres.sql.raw_names import databases, entering
 from flightmode.postgres.staging.credentials import in_database
-from flightmode.postgres.staging.stand_in import PRISTINE, allow_settings, empower
+from flightmode.postgres.staging.stand_in import PRISTINE, allow_functions, allow_settings, empower
 
 _HELP: Final = "flightmode staging up --help"
 _APPLICATION: Final = "scrub"
@@ -30,11 +30,12 @@ _OPTIONS: Final = (
 """Overrides what could hide rows or errors.  The database's own search_path stays."""
 _PLACE: Final = re.compile(r"^psql:<stdin>:(\d+): ", re.MULTILINE)
 _ERROR: Final = re.compile(r"^psql:.*?: (ERROR|FATAL|PANIC|error):", re.MULTILINE)
-_LACKS_RIGHTS: Final = re.compile(r"ERROR:  (permission denied|must be (owner|superuser))")
+_LACKS_RIGHTS: Final = re.compile(
+    r"ERROR:  (permission denied|must be (owner|superuser))|is not permitted to log in"
+)
 _AS_SUPERUSER: Final = (
-    "The file does not run as the superuser. To skip triggers, write "
-    "`SET session_replication_role = replica`. Put other such statements at the end of the file, "
-    "after `\\c - postgres`"
+    "The file can't act as the superuser. To skip triggers, write "
+    "`SET session_replication_role = replica`. For a setting, use ALTER DATABASE"
 )
 
 _NEXT_XID: Final = "SELECT pg_current_xact_id()::text::bigint"
@@ -142,23 +143,24 @@ async def run_file(config: PostgresConfig, database: str, statements: str) -> No
     last_word = secrets.token_hex(16)
     # The semicolon ends a last statement that has none.
     script = statements.removeprefix("\N{BYTE ORDER MARK}") + f"\n;\n\\echo {last_word}\n"
-    every = await databases(config, templates=True)
-    await empower(config, [each for each in every if each != PRISTINE])
+    theirs = [each for each in await databases(config, templates=True) if each != PRISTINE]
+    await empower(config, theirs)
+    await allow_functions(config, theirs, statements)
     await allow_settings(config, statements)
-    first = await _next_xid(config)
-    ended = await _psql(config, database, script)
-    last = await _next_xid(config)
     async with local(config, within_s=60.0, database=PRISTINE) as link:
+        # After a `\c - postgres`, the owners' triggers and checks would run as the superuser.
+        await fetch(link, f"ALTER ROLE {SUPERUSER} NOLOGIN", within_s=None)
+        try:
+            ((first,),) = await fetch(link, _NEXT_XID, within_s=None)
+            ended = await _psql(config, database, script)
+            ((last,),) = await fetch(link, _NEXT_XID, within_s=None)
+        finally:
+            await fetch(link, f"ALTER ROLE {SUPERUSER} LOGIN", within_s=None)
         ((uncommitted,),) = await fetch(link, _UNCOMMITTED, (first, last), within_s=None)
     fault = fault_of(ended, last_word, last - first - 1, uncommitted)
     if fault is not None:
         text = f"the --scrub file failed, and the copy was deleted: {fault}"
         raise RequestWrong(text, hint=_HELP)
-
-
-async def _next_xid(config: PostgresConfig) -> int:
-    async with local(config, within_s=60.0, database=PRISTINE) as link:
-        return int((await fetch(link, _NEXT_XID, within_s=None))[0][0])
 
 
 async def _psql(config: PostgresConfig, database: str, script: str) -> process.Ended:

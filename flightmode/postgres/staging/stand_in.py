@@ -19,6 +19,7 @@ SELECT 'CREATE ROLE {STAND_IN}' WHERE to_regrole('{STAND_IN}') IS NULL \gexec
 {_ALONE}
 ALTER ROLE {STAND_IN} LOGIN INHERIT BYPASSRLS CREATEROLE CREATEDB;
 ALTER ROLE {STAND_IN} SET lo_compat_privileges = on;
+ALTER ROLE {STAND_IN} SET track_functions = 'all';
 GRANT SET ON PARAMETER session_replication_role, lc_messages TO {STAND_IN};
 GRANT pg_read_all_data, pg_write_all_data TO {STAND_IN};
 UPDATE pg_authid SET rolsuper = true WHERE rolname IN {FILE_ROLES};
@@ -47,6 +48,33 @@ UPDATE pg_authid SET rolsuper = false WHERE rolname IN {FILE_ROLES};
 ALTER ROLE {STAND_IN} NOLOGIN NOCREATEROLE NOCREATEDB; GRANT pg_read_all_data TO {STAND_IN};
 """
 _CUSTOM_SETTING: Final = re.compile(r'\bSET\s+"?([a-z_]\w*(?:"?\."?[a-z_]\w*)+)', re.I | re.ASCII)
+_CHANGED_FUNCTION: Final = re.compile(
+    r"\b(?:ALTER|DROP|REPLACE)\s+(?:FUNCTION|PROCEDURE|ROUTINE)\s+([^;(]+)", re.I
+)
+_HAND_OVER_FUNCTIONS: Final = f"""
+DO $$ DECLARE one record; BEGIN
+  FOR one IN SELECT p.oid::regprocedure AS name, pronamespace::regnamespace AS home
+    FROM pg_proc AS p JOIN pg_language AS l ON l.oid = prolang
+    WHERE p.oid >= 16384 AND lanpltrusted AND lower(proname) = ANY (string_to_array('{{}}', ' '))
+      AND pronamespace <> 'pg_catalog'::regnamespace
+      AND NOT pg_has_role('{STAND_IN}', proowner, 'USAGE')
+  LOOP
+    EXECUTE format('ALTER ROUTINE %s OWNER TO {STAND_IN}', one.name);
+    EXECUTE format('GRANT CREATE ON SCHEMA %s TO {STAND_IN}', one.home);
+  END LOOP;
+END $$;
+"""
+
+
+async def allow_functions(config: PostgresConfig, databases: list[str], statements: str) -> None:
+    """Give the role each function of a superuser that the scrub file changes or drops.
+
+    Raises like `empower`.
+    """
+    named = " ".join(_CHANGED_FUNCTION.findall(statements)).lower()
+    if words := re.findall(r"\w+", named, re.ASCII):
+        for database in databases:
+            await in_database(config, database, _HAND_OVER_FUNCTIONS.format(" ".join(words)))
 
 
 async def allow_settings(config: PostgresConfig, statements: str) -> None:
