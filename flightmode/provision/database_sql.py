@@ -34,7 +34,7 @@ SELECT json_build_object(
 """
 _ASIDE: Final = "flightmode_new_extension"
 _NO_NEW_CODE: Final = """
-LOCK pg_proc, pg_operator, pg_type IN SHARE MODE;
+LOCK pg_proc, pg_operator, pg_type, pg_namespace IN SHARE MODE;
 DO $$ DECLARE open xid[]; BEGIN
     open := ARRAY(SELECT backend_xid FROM pg_stat_activity
         WHERE datname = current_database() AND pid <> pg_backend_pid() AND backend_xid IS NOT NULL);
@@ -49,8 +49,9 @@ DO $$ DECLARE open xid[]; BEGIN
         USING HINT = 'Try again when that transaction has ended.';
 END $$;
 """
-"""The lock keeps new code out until the commit.  A writer of these catalogs gives its own lock back
-before it commits, so the transactions that have written anything must end first."""
+"""The lock keeps new code out until the commit, also a schema that is renamed to `public`.  A
+writer of these catalogs gives its own lock back before it commits, so the transactions that have
+written anything must end first."""
 _NO_FOREIGN_CODE: Final = """
 DO $$ DECLARE found text; BEGIN
     SELECT format('%I.%I', nspname, name) INTO found FROM (
