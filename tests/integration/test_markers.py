@@ -8,7 +8,7 @@ from dataclasses import replace
 import psycopg
 import pytest
 
-from flightmode.errors import PostgresCommandFailed, UpgradeFailed
+from flightmode.errors import PostgresCommandFailed, ServerUnwilling, UpgradeFailed
 from flightmode.model.server import Role
 from flightmode.postgres.changes.today import read_catalogs
 from flightmode.postgres.datadir.create import remote
@@ -182,6 +182,15 @@ OWN_MEMBER = """
 CREATE EXTENSION ltree SCHEMA public VERSION '1.1'; ALTER EXTENSION ltree ADD FUNCTION public.fire;
 CREATE TABLE public.lines (id int REFERENCES public.orders CHECK (public.mark('excluded')));
 ALTER DATABASE postgres SET constraint_exclusion = on;
+CREATE FUNCTION public.agrees(int, int) RETURNS bool IMMUTABLE LANGUAGE plpgsql
+  AS 'BEGIN RETURN public.mark(''estimate''); END';
+CREATE OPERATOR public.=== (LEFTARG = int, RIGHTARG = int, FUNCTION = public.agrees,
+  RESTRICT = eqsel);
+ALTER TABLE public.lines ADD n int;
+CREATE INDEX ON public.lines (n) WHERE id IS NOT NULL OR n OPERATOR(public.===) 1;
+INSERT INTO public.lines VALUES (1, 1), (1, 1); ANALYZE public.lines;
+CREATE TABLE public.bounded PARTITION OF public.parts
+  FOR VALUES FROM (public.marked('bound', 8)) TO (9);
 """
 LEFT_BEHIND = """
 CREATE SCHEMA shared; GRANT ALL ON SCHEMA shared TO app;
@@ -288,6 +297,46 @@ async def test_only_what_pg_upgrade_could_run_is_refused(machine: Machine) -> No
     assert found["domain_check"] == ("postgres.public.odd",)
 
 
+DETOURS = """
+CREATE TABLE plain (id int PRIMARY KEY CHECK (id > slow(1)), n int DEFAULT slow(1));
+CREATE TABLE parent (id int CONSTRAINT inherited CHECK (id > slow(1)));
+CREATE TABLE child () INHERITS (parent); CREATE TABLE loop (id int);
+CREATE FUNCTION whole(loop) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+ALTER TABLE loop ADD CONSTRAINT looped CHECK (whole(loop) > slow(1));
+CREATE TYPE mood AS ENUM ('calm'); CREATE TYPE tone AS ENUM ('low');
+CREATE FUNCTION any_kind(anyelement) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+CREATE FUNCTION differs(int, int) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS 'BEGIN END';
+CREATE FUNCTION agrees(int, int) RETURNS bool STABLE LANGUAGE plpgsql AS 'BEGIN END';
+CREATE OPERATOR <<>> (LEFTARG = int, RIGHTARG = int, FUNCTION = differs);
+CREATE OPERATOR === (LEFTARG = int, RIGHTARG = int, FUNCTION = agrees, NEGATOR = <<>>);
+CREATE FUNCTION hides(int) RETURNS int RETURN any_kind(1);
+ALTER TABLE child ADD CONSTRAINT recast CHECK ('calm'::mood::text <> ''),
+  ADD CONSTRAINT uncast CHECK ('low'::tone::text <> ''),
+  ADD CONSTRAINT overloaded CHECK (any_kind(1) = 1), ADD CONSTRAINT hidden CHECK (hides(id) = 1),
+  ADD CONSTRAINT negated CHECK (NOT 1 === 2);
+CREATE FUNCTION any_kind(int) RETURNS int IMMUTABLE RETURN slow(1);
+CREATE FUNCTION count(mood) RETURNS int IMMUTABLE RETURN slow(1);
+CREATE CAST (mood AS int) WITH FUNCTION count(mood) AS IMPLICIT;
+CREATE TABLE keyed (m mood CONSTRAINT converted REFERENCES plain, small int2 REFERENCES plain);
+"""
+
+
+async def test_what_pg_upgrade_could_reach_by_a_detour_is_refused(machine: Machine) -> None:
+    node = await machine.primary()
+    async with session(node.config) as link:
+        await ask(link, FUNCTIONS.partition("CREATE DOMAIN")[0].encode())
+        assert await survey.may_keep_statistics(node.config)
+        await ask(link, DETOURS)
+    assert not await survey.may_keep_statistics(node.config)
+    found = await survey.find_users_code(node.config)
+    calls, indirect = (
+        {each.split(".")[3].split()[0] for each in found[kind]}
+        for kind in ("constant_call", "indirect_call")
+    )
+    assert calls == {"inherited", "looped", "hidden"}
+    assert indirect == {"recast", "overloaded", "negated", "converted"}
+
+
 @pytest.mark.slow
 async def test_the_application_holds_up_neither_the_stand_in_nor_its_password(
     machine: Machine,
@@ -324,6 +373,9 @@ async def test_code_that_is_not_committed_yet_stops_an_extension(machine: Machin
             return creating.done() or bool(await node.sql(waits))
 
         await until(is_waiting, "the script to wait for the transaction")
+        async with session(node.config) as other:
+            with pytest.raises(ServerUnwilling, match="lock timeout"):
+                await ask(other, "ALTER SCHEMA public RENAME TO swapped")
         await app.commit()
         with pytest.raises(PostgresCommandFailed, match=r"could run your public\.late"):
             await creating

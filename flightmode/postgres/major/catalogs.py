@@ -9,6 +9,7 @@ from psycopg import sql
 from flightmode.errors import ServerUnwilling
 from flightmode.postgres.limits.session import session
 from flightmode.postgres.major.extensions import build_update
+from flightmode.postgres.major.pg_upgrade import KEEPS_STATISTICS
 from flightmode.postgres.major.search_indexes import OWNER, WHY_EXPOSED, list_exposed
 from flightmode.postgres.major.survey import PATIENT
 from flightmode.postgres.origins import Origins
@@ -18,7 +19,6 @@ from flightmode.postgres.sql.connection import Connection, fetch
 from flightmode.postgres.sql.temporary_role import log_in_for, run_statement
 
 _ANSWER_S: Final = 30.0
-_KEEPS_STATISTICS: Final = 18
 _USUAL_RIGHTS: Final = """
 UPDATE pg_proc SET proacl = NULL WHERE pronamespace = 'pg_catalog'::regnamespace
   AND starts_with(proname, 'flightmode_') AND proacl IS NOT NULL
@@ -58,7 +58,7 @@ def stages(major: int) -> tuple[LiteralString, ...]:
 
     18 keeps the columns' statistics, but neither extended ones nor the counts for autovacuum.
     """
-    return (_FULL,) if major >= _KEEPS_STATISTICS else (*_COARSE, _FULL)
+    return (_FULL,) if major >= KEEPS_STATISTICS else (*_COARSE, _FULL)
 
 
 async def analyze(config: PostgresConfig) -> list[str]:

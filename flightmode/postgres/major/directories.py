@@ -138,9 +138,10 @@ class Directories:
         # Clients could add code until the server stopped.
         async with upgrade.serve_old() as served:
             code = await survey.find_users_code(served)
+            with_statistics = await survey.may_keep_statistics(served)
         if names := [name for each in code.values() for name in each]:
             raise UpgradeFailed(f"pg_upgrade could run code of {names[0]} as the superuser")
-        await upgrade.link()
+        await upgrade.link(with_statistics=with_statistics)
         # Before the pack: a standby may be promoted without any WAL of the new version.
         async with upgrade.serve_new() as served:
             await search_indexes.mark_indexes(served)

@@ -1,7 +1,7 @@
 """Finds the application's code that pg_upgrade would run as the superuser.
 
 pg_upgrade creates the schema as the superuser.  PostgreSQL then simplifies the expressions of
-generated columns, of partition keys, and of partitions' checks.  It does the same with those of
+generated columns, of partition keys, and of some checks.  It does the same with those of
 indexes and statistics, when it plans the check of a foreign key or attaches an index.  It calls
 each immutable function whose arguments are constant, also inside of an SQL function that it
 inlines.  And it checks a domain for each value that it reads: in a constant, a partition's bound,
@@ -25,8 +25,15 @@ SELECT DISTINCT current_database() || '.' || contypid::regtype FROM code_owner
 JOIN pg_roles AS r ON r.oid = role JOIN pg_constraint AS c ON c.oid = root
 WHERE NOT rolsuper ORDER BY 1
 """
-_EXPRESSIONS: Final = r"""
-SELECT current_database() || '.' || name, tree::text FROM (
+_THEIRS: Final = """theirs AS MATERIALIZED (
+  SELECT p.*, prolang = 14 AND proconfig IS NULL AND NOT prosecdef AS is_inlined
+  FROM pg_proc AS p JOIN pg_roles AS r ON r.oid = proowner WHERE NOT rolsuper)"""
+"""14 is the language `sql`."""
+_SIMPLIFIED: Final = """needed (root, own, class, id) AS (
+  SELECT oid, conrelid, tableoid, oid FROM pg_constraint WHERE contype = 'c' AND oid >= 16384
+  UNION SELECT root, own, refclassid, refobjid FROM needed
+  JOIN pg_depend ON (classid, objid) = (class, id) WHERE (id, refobjid) <> (root, own)
+), expression (name, tree) AS (
   SELECT adrelid::regclass || '.' || quote_ident(attname), adbin FROM pg_attrdef
   JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE attgenerated <> ''
   UNION ALL SELECT partrelid::regclass::text, partexprs FROM pg_partitioned_table
@@ -34,25 +41,66 @@ SELECT current_database() || '.' || name, tree::text FROM (
   UNION ALL SELECT indexrelid::regclass::text, indpred FROM pg_index
   UNION ALL SELECT stxnamespace::regnamespace || '.' || quote_ident(stxname), stxexprs
   FROM pg_statistic_ext
-  UNION ALL SELECT conrelid::regclass || '.' || quote_ident(conname), conbin
-  FROM pg_constraint JOIN pg_class AS c ON c.oid = conrelid WHERE relispartition
-) AS expression (name, tree) WHERE tree::text ~ 'funcid \d{5}' ORDER BY 1
+  UNION ALL SELECT conrelid::regclass || '.' || quote_ident(conname), conbin FROM pg_constraint
+  WHERE conrelid <> 0 AND (conrelid IN (SELECT inhrelid FROM pg_inherits)
+    OR oid IN (SELECT root FROM needed WHERE class = 'pg_class'::regclass)))"""
+"""A check is simplified only if it comes after its table.  pg_dump does that to an inherited one,
+and to one that needs a table, because that may be a loop."""
+_EXPRESSIONS: Final = rf"""
+WITH RECURSIVE {_SIMPLIFIED} SELECT current_database() || '.' || name, tree::text FROM expression
+WHERE tree::text ~ 'funcid \d{{5}}' ORDER BY 1
 """
-_FUNCTIONS: Final = r"""
-WITH theirs AS MATERIALIZED (
-  SELECT p.*, prolang = 14 AND proconfig IS NULL AND NOT prosecdef AS is_inlined
-  FROM pg_proc AS p JOIN pg_roles AS r ON r.oid = proowner WHERE NOT rolsuper)
+_TAKES_ANY: Final = "EXISTS (SELECT FROM pg_type WHERE typtype = 'p' AND oid = ANY (p.proargtypes))"
+_DETOURS: Final = rf"""detour (function, mark, node) AS MATERIALIZED (
+  SELECT theirs.oid, 'funcid ' || p.oid || '\M', '' FROM pg_proc AS p
+  JOIN theirs USING (proname, pronamespace) WHERE p.oid <> theirs.oid AND {_TAKES_ANY}
+  UNION SELECT theirs.oid, ':opno ' || o.oid || '\M', '' FROM theirs
+  JOIN pg_operator AS other ON other.oprcode = theirs.oid
+  JOIN pg_operator AS o ON o.oid <> other.oid JOIN pg_proc AS p ON p.oid = o.oprcode
+  WHERE o.oprnegate = other.oid
+    OR (o.oprname, o.oprnamespace) = (other.oprname, other.oprnamespace) AND {_TAKES_ANY}
+  UNION SELECT theirs.oid, 'type(id)? ' || t.oid || '\M', 'COERCEVIAIO|CONVERTROWTYPE' FROM theirs
+  JOIN pg_cast ON castfunc = theirs.oid JOIN pg_type AS t ON t.oid >= 16384
+    AND (typtype = 'd' OR ARRAY[t.oid, typelem] && ARRAY[castsource, casttarget])
+  WHERE NOT EXISTS (SELECT FROM pg_type WHERE oid IN (castsource, casttarget) AND typtype = 'd'))"""
+"""The functions that an expression with this `mark` and this `node` may reach without naming them.
+
+The expression is parsed again, so a newer overload or cast can take the place of the stored one.
+And NOT turns an operator into its negator.  PostgreSQL ignores the casts of domains.
+"""
+_INDIRECT: Final = f"""
+WITH RECURSIVE {_THEIRS}, {_SIMPLIFIED}, {_DETOURS}
+SELECT format('%s.%s (%s)', current_database(), name, function::regprocedure) FROM (
+  SELECT name, function FROM detour JOIN expression ON tree::text ~ mark AND tree::text ~ node
+  UNION SELECT conrelid::regclass || '.' || quote_ident(conname), castfunc
+  FROM pg_constraint, unnest(conkey, confkey) AS pair (here, there), pg_attribute AS a,
+    pg_attribute AS b, pg_type AS t, pg_cast
+  WHERE (a.attrelid, a.attnum, b.attrelid, b.attnum) = (conrelid, here, confrelid, there)
+    AND t.oid = a.atttypid AND t.oid <> b.atttypid AND (t.oid = castsource OR typtype = 'd')
+    AND castcontext = 'i' AND castfunc IN (SELECT oid FROM theirs)
+) AS reached ORDER BY 1
+"""
+"""The second part finds the foreign keys whose check needs a cast."""
+_ESTIMATORS: Final = f"""
+WITH {_THEIRS} SELECT oid FROM theirs
+WHERE oid IN (SELECT oprcode FROM pg_operator UNION ALL SELECT rngsubdiff FROM pg_range) LIMIT 1
+"""
+_FUNCTIONS: Final = rf"""
+WITH {_THEIRS}, {_DETOURS}
 SELECT oid::text, provolatile = 'i', is_inlined, EXISTS (
   SELECT FROM theirs AS other
-  WHERE concat(p.proargdefaults, CASE WHEN p.is_inlined THEN p.prosqlbody END)
-      ~ ('funcid ' || other.oid || '\M')
+  WHERE tree ~ ('funcid ' || other.oid || '\M')
     OR p.is_inlined AND p.prosqlbody IS NULL AND (
-      other.oid IN (SELECT castfunc FROM pg_cast) OR p.prosrc ~* 'u&"|\moperator\M'
+      other.oid IN (SELECT castfunc FROM pg_cast
+        UNION ALL SELECT oprcode FROM pg_operator WHERE oprnegate::int8 BETWEEN 1 AND 16383)
+      OR p.prosrc ~* 'u&"|\moperator\M'
       OR strpos(p.prosrc, '.') > 0
-        AND strpos(lower(replace(p.prosrc, '""', '"')), lower(other.proname)) > 0))
-FROM theirs AS p WHERE provolatile = 'i' OR is_inlined OR proargdefaults IS NOT NULL
+        AND strpos(lower(replace(p.prosrc, '""', '"')), lower(other.proname)) > 0)
+) OR EXISTS (SELECT FROM detour WHERE tree ~ mark AND tree ~ node)
+FROM theirs AS p, concat(p.proargdefaults, CASE WHEN p.is_inlined THEN p.prosqlbody END) AS tree
+WHERE provolatile = 'i' OR is_inlined OR proargdefaults IS NOT NULL
 """
-"""14 is the language `sql`.  pg_upgrade has no search_path, so a body must name a schema."""
+"""pg_upgrade has no search_path, so a body must name a schema."""
 _TOKEN: Final = re.compile(r"[{}]|(?:\\.|[^\s{}()\\])+", re.DOTALL)
 _CONVERSIONS: Final = frozenset(
     {"RELABELTYPE", "COERCEVIAIO", "COLLATEEXPR", "NAMEDARGEXPR", "COALESCEEXPR", "COERCETODOMAIN"}
@@ -134,3 +182,16 @@ async def find_constant_calls(link: Connection) -> list[str]:
     rows = await run_statement(link, _FUNCTIONS) if expressions else []
     functions = {oid: Function(*facts) for oid, *facts in rows}
     return [*dict.fromkeys(name for name, tree in expressions if may_call(tree, functions))]
+
+
+async def find_indirect_calls(link: Connection) -> list[str]:
+    """Name what may reach an ordinary role's function without naming it.  Raises the same."""
+    return [name for (name,) in await run_statement(link, _INDIRECT)]
+
+
+async def has_estimators(link: Connection) -> bool:
+    """Whether the planner may call an ordinary role's function on statistics.  Raises the same.
+
+    It does so for operators and ranges, when it plans the check of a foreign key.
+    """
+    return bool(await run_statement(link, _ESTIMATORS))

@@ -43,6 +43,7 @@ class Facts:
     superuser_table: tuple[str, ...] = ()
     domain_check: tuple[str, ...] = ()
     constant_call: tuple[str, ...] = ()
+    indirect_call: tuple[str, ...] = ()
     search_constraint: tuple[str, ...] = ()
     marked_index: tuple[str, ...] = ()
     extension: tuple[str, ...] = ()
@@ -107,6 +108,11 @@ _TEXTS: Final = {
         "pg_upgrade could run a function of these expressions as the superuser",
         "replace a call that has no column as an argument with its result. If an SQL function "
         "calls another of yours, give it ALTER FUNCTION ... SET search_path",
+    ),
+    "indirect_call": (
+        "pg_upgrade could reach a function as the superuser, by a cast, a negator or an overload",
+        "drop each constraint or index, or the function behind it, and create it again after the "
+        "upgrade",
     ),
     "search_constraint": (
         "constraints rest on text search, whose results PostgreSQL {major} may change",

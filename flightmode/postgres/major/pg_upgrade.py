@@ -33,6 +33,7 @@ of a foreign key would call the functions in the tables' checks."""
 _OLD_SERVER: Final = "-c synchronous_standby_names= -c wal_keep_size=1000000 -c shared_buffers=2048"
 """No standby is there to wait for, and no checkpoint may remove WAL that is not archived yet."""
 _HAS_LOGIN_TRIGGERS: Final = 17
+KEEPS_STATISTICS: Final = 18
 _MOST_JOBS: Final = 4
 _SHOWN: Final = 1500
 _POLL_S: Final = 0.05
@@ -75,11 +76,12 @@ class PgUpgrade:
         """Check against the running old server.  Raises UpgradeFailed."""
         await self._run("--check")
 
-    async def link(self) -> None:
+    async def link(self, *, with_statistics: bool) -> None:
         """Upgrade the stopped old server.  Raises UpgradeFailed."""
         jobs = min(_MOST_JOBS, len(os.sched_getaffinity(0)))
         old = f"--old-options={_OLD_SERVER} {without_users_code(self._old.pg_major)}"
-        await self._run("--no-sync", f"--jobs={jobs}", old)
+        leaves_out = not with_statistics and self._new.pg_major >= KEEPS_STATISTICS
+        await self._run("--no-sync", f"--jobs={jobs}", old, *["--no-statistics"] * leaves_out)
 
     def serve_new(self) -> AbstractAsyncContextManager[PostgresConfig]:
         """Run the upgraded directory as pg_upgrade does, for changes of its catalogs.

@@ -11,7 +11,7 @@ from flightmode.model.origins import NAMES
 from flightmode.postgres.conf import dry_run
 from flightmode.postgres.datadir import exchange
 from flightmode.postgres.limits.session import session
-from flightmode.postgres.major.loaded_code import find_constant_calls, find_domains
+from flightmode.postgres.major import loaded_code
 from flightmode.postgres.major.obstacles import Facts
 from flightmode.postgres.major.search_indexes import find_constraints, list_marked
 from flightmode.postgres.major.workspace import Notes
@@ -142,14 +142,30 @@ async def facts_of(old: PostgresConfig, new: PostgresConfig) -> Facts:
 
 async def find_users_code(old: PostgresConfig) -> dict[str, tuple[str, ...]]:
     """Return the fields of `Facts` that name code which a superuser would run."""
-    tables, domains, calls = list[str](), list[str](), list[str]()
+    tables, domains, calls, indirect = list[str](), list[str](), list[str](), list[str]()
     for database in await raw_names.databases(old, templates=True):
         async with session(old, database) as link:
             await fetch(link, PATIENT, within_s=_ANSWER_S)
             tables += await _names(link, SUPERUSER_TABLES)
-            domains += await find_domains(link)
-            calls += await find_constant_calls(link)
-    return {"superuser_table": (*tables,), "domain_check": (*domains,), "constant_call": (*calls,)}
+            domains += await loaded_code.find_domains(link)
+            calls += await loaded_code.find_constant_calls(link)
+            indirect += await loaded_code.find_indirect_calls(link)
+    return {
+        "superuser_table": (*tables,),
+        "domain_check": (*domains,),
+        "constant_call": (*calls,),
+        "indirect_call": (*indirect,),
+    }
+
+
+async def may_keep_statistics(old: PostgresConfig) -> bool:
+    """Whether pg_upgrade can plan with the statistics without running an ordinary role's code."""
+    for database in await raw_names.databases(old, templates=True):
+        async with session(old, database) as link:
+            await fetch(link, PATIENT, within_s=_ANSWER_S)
+            if await loaded_code.has_estimators(link):
+                return False
+    return True
 
 
 async def _names(link: Connection, query: LiteralString) -> tuple[str, ...]:
