@@ -29,7 +29,7 @@ from flightmode.config.etcd import QUOTA_BYTES
 from flightmode.daemon.agent_lock import Turn
 from flightmode.daemon.api_child import Answering, Setup, Telling
 from flightmode.daemon.current_major import CurrentDirectories, CurrentMajor
-from flightmode.daemon.factories import Rereading, open_store, programs_of
+from flightmode.daemon.factories import Rereading, build_key_reader, open_store, programs_of
 from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.daemon.log import log_unforeseen
 from flightmode.daemon.stand_in import agents_turn, stand_ins_turn
@@ -44,6 +44,7 @@ from flightmode.postgres.port import Postgres
 from flightmode.process.guarded_path import GuardedPath
 from flightmode.store.etcd_placement import EtcdPlacement
 from flightmode.store.etcd_upkeep import EtcdUpkeep
+from flightmode.store.request_guard import RequestGuard
 
 _log = structlog.get_logger("daemon")
 T = TypeVar("T")
@@ -172,22 +173,24 @@ async def _hands(
 ) -> AsyncIterator[Hands]:
     """Open the agent's real connections, and close them at the end.  PostgreSQL keeps running."""
     endpoints = etcd_endpoints(config)
-    store = open_store(config, me.name)
+    store, name = open_store(config, me.name), config.cluster.name
+    guard = RequestGuard(store, name, build_key_reader(config, me.name), me.name, clock.wall_s)
     postgres = fence = major = None
     if me.kind is NodeKind.DATABASE:
         postgres = CurrentMajor(config, me.name, reread)
         major = CurrentDirectories(postgres.config, reread, partial(programs_of, config))
         fence = FenceClient(places.fence_socket)
+    refusing = asyncio.create_task(guard.run())
     try:
         pulse = _pulse(config, me, places, clock)
         nodes = dict(zip(endpoints, config.nodes, strict=True))
         placing = EtcdPlacement(store.members, nodes)
         surveyor = Surveyor(clock, placing, postgres, places.state_dir)
         keeper = Keeper(EtcdUpkeep(store.members, nodes, QUOTA_BYTES), placing)
-        name = config.cluster.name
-        hands = Hands(clock, store, name, postgres, fence, placing, pulse, surveyor, keeper)
+        hands = Hands(clock, guard, name, postgres, fence, placing, pulse, surveyor, keeper)
         yield replace(hands, refilling=postgres, notice=notice, major=major)
     finally:
+        refusing.cancel()
         if postgres is not None:
             await postgres.close()
         await store.close()

@@ -42,7 +42,7 @@ from flightmode.config.site import domain_of, entry_machines, site_of
 from flightmode.daemon.api_child import Setup
 from flightmode.daemon.dashboard import NodeOutside
 from flightmode.daemon.drill_schedule import schedule_of
-from flightmode.daemon.factories import open_store
+from flightmode.daemon.factories import build_key_reader, open_store
 from flightmode.errors import FileMissing, FileUnsafe
 from flightmode.machine.processes import provisioned_wall_s
 from flightmode.model.contact import canonical
@@ -59,6 +59,7 @@ from flightmode.process.guarded_path import GuardedPath
 from flightmode.recorder.reader import Reader
 from flightmode.signals import reset_signals
 from flightmode.store.entry_records import EntryRecords
+from flightmode.store.signed import SignedStore
 
 _log = structlog.get_logger("api")
 
@@ -92,7 +93,8 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
         config, node = setup.config, setup.node
         places = locations_of(config, node)
         mirror = Mirror()
-        store = open_store(config, node)
+        etcd = open_store(config, node)
+        store = SignedStore(etcd, config.cluster.name, build_key_reader(config, node))
         access = access_of(config, _read_token(places.secrets_dir), places.secrets_dir)
         name = config.cluster.name
         beside = Beside(GuardedPath(places.state_dir, "steward"))
@@ -108,7 +110,7 @@ async def _serve(link: socket.socket, listening: socket.socket) -> None:
             store,
             name,
             access,
-            store.relay(name),
+            etcd.relay(name),
             beside,
             processes,
             inbox,

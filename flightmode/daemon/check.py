@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, Literal
 
 from flightmode.backup.protection import judge_protection
@@ -20,6 +21,7 @@ from flightmode.model.plural import counted
 from flightmode.model.protection import Destroyable, describe_verdict
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.pki import SECRETS, check_certificate, read_secret
+from flightmode.pki.order_keys import read_order_keys
 from flightmode.pki.passwords import API_TOKEN
 from flightmode.postgres.conf import dry_run as trial
 from flightmode.postgres.system.bin_dir import find_bin_dir
@@ -77,9 +79,10 @@ def passwords(place: ClusterDir, node: str) -> Iterator[Finding]:
     withheld = withheld_from(place.config.nodes[node].kind)
     known = (*SECRETS, API_TOKEN) if place.config.api.asks_for_token else SECRETS
     needed, wrong = [name for name in known if name not in withheld], []
-    for name in needed:
+    readers = [partial(read_secret, directory, name) for name in needed]
+    for read in (*readers, *(() if withheld else (partial(read_order_keys, directory),))):
         try:
-            read_secret(directory, name)
+            read()
         except FlightmodeError as failure:
             wrong.append(_wrong(failure))
     yield from wrong

@@ -8,6 +8,8 @@ from flightmode.config import locations_of
 from flightmode.config.derive import api_url
 from flightmode.daemon.drill_schedule import schedule_of
 from flightmode.fault.client import own_faults
+from flightmode.model.member import NodeKind
+from flightmode.pki.order_keys import refuses_unsigned
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.process.guarded_path import GuardedPath
 from flightmode.steward.alerts.status_client import ApiStatusClient
@@ -31,6 +33,10 @@ def drill_duty(config: "Config", node: str, store: Store) -> Duty:
     conductor = partial(
         Conductor, node, records, client.ask, own_faults(), clocks, before_fault=keep
     )
+    if config.nodes[node].kind is NodeKind.WITNESS:
+        return conductor(is_witness=True).duty()
+    secrets_dir = locations_of(config, node).secrets_dir
+    conductor = partial(conductor, needs_order=partial(refuses_unsigned, secrets_dir))
     schedule = schedule_of(config)
     if schedule is None:
         return conductor().duty()

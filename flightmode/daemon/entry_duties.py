@@ -21,6 +21,7 @@ from flightmode.floating.hook import Program
 from flightmode.model.entry import Site
 from flightmode.model.floating import OWN_HOOK, SECRET
 from flightmode.pki.files import private_text
+from flightmode.pki.order_keys import refuses_unsigned
 from flightmode.steward.duty import Duty
 from flightmode.steward.entry.certificate import KeepCertificate, Obstacle
 from flightmode.steward.entry.challenge import Challenge
@@ -101,7 +102,8 @@ def _certificate(
         zones = tuple(map(domain_of, entry.dns.zones))
         dns = DnsChallenge(site, subject.domains, zones, provider, servers, clocks)
         obstacle = dns.find_obstacle if needs_dns(subject) else obstacle
-    return KeepCertificate(records, subject, authority, obstacle, clocks, dns).duty()
+    may_seal = partial(refuses_unsigned, secrets_dir)
+    return KeepCertificate(records, subject, authority, obstacle, clocks, dns, may_seal).duty()
 
 
 def _roots(secrets_dir: Path) -> str | None:

@@ -5,6 +5,7 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -17,8 +18,10 @@ from flightmode.machine.nat import listen_address
 from flightmode.model.contact import bracketed
 from flightmode.model.member import NodeKind
 from flightmode.model.node_users import POSTGRES_TLS
+from flightmode.model.order_keys import OrderKeys
 from flightmode.pki import client_context, read_secret
 from flightmode.pki.files import CLIENTS
+from flightmode.pki.order_keys import read_order_keys
 from flightmode.postgres.datadir.offline_state import major_of
 from flightmode.postgres.settings import Peer, PostgresConfig
 from flightmode.postgres.system.bin_dir import bin_dir_of, find_bin_dir
@@ -165,6 +168,13 @@ def archive_config(config: "Config", node: str) -> ArchiveConfig:
         pg_major=server.pg_major,
         renewed=read_renewed(places.secrets_dir, secrets[PASSPHRASE]),
     )
+
+
+def build_key_reader(config: "Config", node: str) -> Callable[[], OrderKeys] | None:
+    """Return what reads this node's keys for orders.  None: it is the witness."""
+    if config.nodes[node].kind is not NodeKind.DATABASE:
+        return None
+    return partial(read_order_keys, locations_of(config, node).secrets_dir)
 
 
 def open_store(config: "Config", node: str, context: MakeContext = client_context) -> EtcdStore:

@@ -17,7 +17,12 @@ from flightmode.config.replay import uses_origins
 from flightmode.config.site import site_of
 from flightmode.daemon.alert_duties import alert_duties
 from flightmode.daemon.drill_duty import drill_duty
-from flightmode.daemon.factories import archive_config, open_store, postgres_config
+from flightmode.daemon.factories import (
+    archive_config,
+    build_key_reader,
+    open_store,
+    postgres_config,
+)
 from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.daemon.limit_duties import limit_duties
 from flightmode.daemon.proof_duty import build_proof_duty
@@ -48,6 +53,7 @@ from flightmode.steward.monitors.machine import Measuring
 from flightmode.steward.new_major import major_in, until_upgraded
 from flightmode.steward.staging import Book, KeepStaging
 from flightmode.store.port import Store
+from flightmode.store.signed import SignedStore
 
 if TYPE_CHECKING:
     from flightmode.config import Config
@@ -76,7 +82,8 @@ async def _serve(config: "Config", node: str) -> None:
     clock = SystemClock()
     # Skip the certificate check:
     # the agent does it, and its library would be an eighth of this process's memory.
-    store = open_store(config, node, hasty_context)
+    etcd = open_store(config, node, hasty_context)
+    store = SignedStore(etcd, config.cluster.name, build_key_reader(config, node))
     duties, copies = duties_of(config, node, store), staging_of(config, node)
     if copies is not None:
         work, alone = copies.work, copies.alone

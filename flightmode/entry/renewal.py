@@ -117,6 +117,8 @@ def advised(record: Certificate, window: tuple[float, float]) -> Certificate:
     The window of a revoked certificate is in the past.  The fingerprint chooses the moment, so all
     nodes choose the same one.  The last tenth of the lifetime is kept for failures.
     """
+    if record.is_exposed:
+        return record
     begins, ends = record.begins_wall_s, record.ends_wall_s
     first, last = (min(max(each, begins), ends - (ends - begins) / 10) for each in window)
     share = int(record.fingerprint[:4], 16) / 0x10000
@@ -124,6 +126,12 @@ def advised(record: Certificate, window: tuple[float, float]) -> Certificate:
 
 
 # ------------------------------------------------------------------------- what to record
+
+
+def seal_record(record: Certificate, wall_s: float) -> Certificate:
+    """Begin to keep the keys from the witness.  The site's key must be replaced at once."""
+    record = replace(_given_up(record, wall_s), is_sealed=True, is_exposed=bool(record.pem))
+    return replace(record, renew_wall_s=min(record.renew_wall_s, wall_s))
 
 
 def begun(record: Certificate, subject: Subject, wall_s: float) -> Certificate:
@@ -167,6 +175,7 @@ def renewed(record: Certificate, pem: str, new: Issued, wall_s: float) -> Certif
     return replace(
         troubled(_counted(record, wall_s, counts_s), "", wall_s),
         pem=pem,
+        is_exposed=False,
         fingerprint=new.fingerprint,
         directory=subject.directory,
         domains=subject.domains,

@@ -77,7 +77,7 @@ class Controller:
                 began_s, every_s = self._now_s(), REPORT_EVERY_S
                 try:
                     report = await self.step()
-                    self._nodes.post(self._settings.nodes, report)
+                    self._nodes.post(self._settings.nodes, report, self._settings.witnesses)
                     every_s = pause_s(report, self._now_s() - self._news_s)
                 except Exception:
                     _log.exception("internal error in the entry's controller")

@@ -29,12 +29,15 @@ class Nodes:
         self._posts: dict[str, asyncio.Task[None]] = {}
         self._whys: dict[str, str] = {}
 
-    def post(self, urls: Sequence[str], report: EntryReport) -> None:
-        """Start to send the report to each node that is not busy with the previous one."""
+    def post(self, urls: Sequence[str], report: EntryReport, witnesses: Sequence[str] = ()) -> None:
+        """Start to send the report to each node that is not busy with the previous one.
+
+        The orders of `witnesses` are dropped.  They could name another ACME account.
+        """
         body = json.dumps({"report": codec.to_data(report)}).encode()
         for url in urls:
             if url not in self._posts or self._posts[url].done():
-                self._posts[url] = asyncio.create_task(self._post(url, body))
+                self._posts[url] = asyncio.create_task(self._post(url, body, url not in witnesses))
 
     async def close(self) -> None:
         """End the posts under way, and close the connections."""
@@ -44,7 +47,7 @@ class Nodes:
         if self._session is not None:
             await self._session.close()
 
-    async def _post(self, url: str, body: bytes) -> None:
+    async def _post(self, url: str, body: bytes, obeys: bool) -> None:
         why, orders = "", None
         try:
             orders = await self._ask(url, body, self._tls.context())
@@ -59,7 +62,7 @@ class Nodes:
                 _log.warning("a node does not take this entry's reports", node=url, why=why)
             else:
                 _log.info("a node takes this entry's reports again", node=url)
-        if orders is not None:
+        if orders is not None and obeys:
             self._take(orders)
 
     async def _ask(self, url: str, body: bytes, tls: ssl.SSLContext) -> Orders | None:

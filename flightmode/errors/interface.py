@@ -69,7 +69,7 @@ class RequestUnfinished(InterfaceError):
 
 
 class AgentUnseen(InterfaceError):
-    """The agent has just started, or it hangs."""
+    """This node can't serve the request: its agent has just started, hangs, or can't sign it."""
 
     code = "FM510"
     exit_status = 69

@@ -46,6 +46,13 @@ class StoreReadOnly(StoreError):
     hint = "flightmode explain FM103"
 
 
+class OrderUnsigned(StoreError):
+    """A node has refused an order in etcd: no database node has signed it, or it is an old copy."""
+
+    code = "FM628"
+    hint = "flightmode explain FM628"
+
+
 class RecordUnreadable(StoreError):
     """This version can't read a record in the store, or a line of a journal."""
 

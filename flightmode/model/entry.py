@@ -358,6 +358,10 @@ class Certificate:
     """Those that still count toward the authority's weekly limit."""
     challenges: tuple[ChallengeRecord, ...] = ()
     """Those that may be in DNS.  No other TXT record of their names is ever removed."""
+    is_sealed: bool = False
+    """Whether etcd holds the keys encrypted.  It has never held this account's key otherwise."""
+    is_exposed: bool = False
+    """Whether the key in `pem` is from before that, so that the witness may know it."""
 
     def without_keys(self) -> "Certificate":
         """Return the record without any private key, for showing."""

@@ -31,3 +31,5 @@ class EntrySettings:
     state_dir: str = "/var/lib/flightmode-entry"
     run_dir: str = "/run/flightmode-entry"
     staging: StagingSite | None = None
+    witnesses: tuple[str, ...] = ()
+    """Those of `nodes` that get the reports, but whose orders don't count."""

@@ -18,6 +18,7 @@ from flightmode.errors import AlreadyThere, ConfigInvalid, PlaceUnusable, Reques
 from flightmode.model.contact import SSH_PORT, SSH_USER
 from flightmode.model.extensions import in_use
 from flightmode.model.member import OPERATOR, NodeKind
+from flightmode.model.order_keys import ORDER_KEY
 from flightmode.operations.app.describe import (
     SiteOptions,
     build_app_tables,
@@ -101,6 +102,9 @@ def renew_cluster(directory: Path) -> Made:
 def _issue(directory: Path, config: Config, *, renew: bool) -> None:
     with _writing(directory):
         _certificates(directory, config, renew=renew)
+        if not renew:
+            # An older cluster gets its key from `provide_order_keys`.
+            make_secrets(directory / "secrets", (ORDER_KEY,))
         _share(directory, config)
 
 

@@ -11,6 +11,7 @@ from flightmode.config.site import CERTIFICATE_SECRET, entry_machines
 from flightmode.errors import BundleMissing, CertificateInvalid, typed
 from flightmode.model import status_page
 from flightmode.model.member import NodeKind
+from flightmode.model.order_keys import ORDER_KEY
 from flightmode.model.plural import counted
 from flightmode.model.text_file import decoded
 from flightmode.notify.addresses import HEARTBEAT_SECRET, people_secret
@@ -25,6 +26,7 @@ from flightmode.pki import (
 from flightmode.pki.admissions import ADMISSIONS, read_admissions
 from flightmode.pki.files import APPS, CLIENTS
 from flightmode.pki.node_parts import read_part_certificates
+from flightmode.pki.order_keys import provide_order_keys
 from flightmode.pki.passwords import API_TOKEN, read_secret
 from flightmode.pki.renewal_hint import renewable
 from flightmode.provision.app_environment import environment_of
@@ -79,7 +81,7 @@ def _node(config: Config, toml: Path, name: str) -> Bundle:
         f"secrets/{path.name}": path.read_bytes()
         for path in sorted((mine / "secrets").glob("*"))
         # The operator edits these in secrets/, so a node's copy may be outdated.
-        if path.name not in (*OF_THE_ENTRY, CERTIFICATE_SECRET, API_TOKEN)
+        if path.name not in (*OF_THE_ENTRY, CERTIFICATE_SECRET, API_TOKEN, ORDER_KEY)
     }
     if config.nodes[name].kind is NodeKind.DATABASE:
         # `init` gave this node no passwords if flightmode.toml named it as the witness then.
@@ -87,6 +89,7 @@ def _node(config: Config, toml: Path, name: str) -> Bundle:
         files |= {f"secrets/{path.name}": path.read_bytes() for path in shared if path.exists()}
         files |= _of_backups(config, home / "secrets") | _of_clients(home, files["tls/ca.crt"])
         files |= files_of_logins(config, home) | _read_token(config, home / "secrets")
+        files[f"secrets/{ORDER_KEY}"] = provide_order_keys(home).render_file().encode()
     files |= _of_alerts(config, home / "secrets")
     files |= secrets_of_nodes(config, home, config.nodes[name].kind)
     files |= cache_secrets(config, home, config.nodes[name].kind)

@@ -19,6 +19,7 @@ from flightmode.model.floating import OWN_HOOK, SECRET
 from flightmode.model.member import NodeKind
 from flightmode.model.named_file import NamedFile
 from flightmode.model.node_users import PROXY_USER
+from flightmode.model.order_keys import ORDER_KEY
 from flightmode.model.staging_site import StagingSite
 from flightmode.pki.files import APPS, CLIENTS
 from flightmode.pki.password_changes import CHANGES
@@ -368,9 +369,9 @@ def _with_entry(config: Config, site: Site, host: Wanted, bundle: Bundle) -> Wan
     """Add the web entry.  Its files restart only the controller, which then reloads HAProxy."""
     user, home = entry_settings.USER, entry_settings.DIRECTORY
     nodes = tuple(api_url(config, each) for each in config.nodes)
-    settings = codec.dump(
-        entry_settings.EntrySettings(host.name, site, nodes, staging=bundle.staging)
-    )
+    witnesses = (name for name, each in config.nodes.items() if each.kind is NodeKind.WITNESS)
+    plain = entry_settings.EntrySettings(host.name, site, nodes, staging=bundle.staging)
+    settings = codec.dump(replace(plain, witnesses=tuple(api_url(config, x) for x in witnesses)))
     path = f"{home}/{entry_settings.SETTINGS}"
     units = {
         HAPROXY: entry_units.haproxy_unit(site.floating),
@@ -444,7 +445,7 @@ def unit_files(units: Mapping[str, str]) -> list[File]:
 
 
 _READ_ANEW = frozenset(
-    (OWN_HOOK, *(f"secrets/{name}" for name in (*OWN.values(), SECRET, CHANGES)))
+    (OWN_HOOK, *(f"secrets/{name}" for name in (*OWN.values(), SECRET, CHANGES, ORDER_KEY)))
 )
 """Changes to these files take effect without a restart."""
 

@@ -12,6 +12,7 @@ from typing import Final
 from flightmode.config.databases import APP, OWNER_SECRET
 from flightmode.config.site import CA_SECRET, CERTIFICATE_SECRET, DNS_SECRET
 from flightmode.model import cache, floating, staging_site, status_page
+from flightmode.model.order_keys import ORDER_KEY
 from flightmode.notify.addresses import HEARTBEAT_SECRET, people_secret
 from flightmode.pki.admissions import ADMISSIONS
 from flightmode.pki.metrics_token import METRICS_TOKEN
@@ -121,6 +122,12 @@ ALL_SECRETS: Final = (
         names=(API_TOKEN,),
     ),
     Secret(
+        "the key of orders",
+        _DATABASES,
+        "with etcd: giving orders, and the keys of an ordered certificate",
+        names=(ORDER_KEY,),
+    ),
+    Secret(
         "the heartbeat key",
         _NODES,
         "forged heartbeats and promises between nodes, the links in alerts, and `/metrics`",
@@ -201,8 +208,8 @@ ALL_SECRETS: Final = (
     ),
     Secret(
         "the keys of an ordered certificate",
-        (Holder.DATABASE, Holder.WITNESS, Holder.ENTRY),
-        "posing as your site. They are in etcd, and not in your directory",
+        (Holder.DATABASE, Holder.ENTRY),
+        "posing as your site. They are sealed in etcd, and not in your directory",
         by_hand="Each order has a new key. Revoke a stolen one at the certificate authority",
     ),
     Secret(

@@ -43,6 +43,8 @@ class Conductor:
 
     `ask` GETs a path from an API.  `due` returns the schedule's request, if one is due.
     `before_fault` tells this node's alerts, because the fault may cut them off from etcd.
+    `needs_order` says whether a drill needs a signed request.  The witness can't sign, so it
+    follows only its own drill.
     """
 
     def __init__(
@@ -54,7 +56,11 @@ class Conductor:
         clocks: Clocks,
         due: Callable[[Drills, float], Request | None] = lambda *_: None,
         before_fault: Callable[[Drills], None] = lambda _: None,
+        *,
+        is_witness: bool = False,
+        needs_order: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_witness, self._needs_order = is_witness, needs_order
         self._me, self._records, self._ask = me, records, ask
         self._faults, self._clocks, self._due = faults, clocks, due
         self._before_fault, self._ended = before_fault, ""
@@ -76,6 +82,8 @@ class Conductor:
         """Take one step, and return whether the next one is urgent.  Raises StoreError."""
         stored = await self._records.read()
         drill = stored.value.running
+        if self._is_witness and (drill is None or not is_target(drill, self._me)):
+            return False
         if drill is None:
             return await self._start_scheduled(stored)
         if is_target(drill, self._me) and drill.fault_wall_s is not None:
@@ -85,6 +93,8 @@ class Conductor:
         look = await self._look()
         turn = Turn(self._me, self._clocks.wall_s(), look, obstacle)
         found = step(stored.value, turn)
+        if await self._lacks_order(drill, found):
+            found = not_made(stored.value, turn, "no database node has signed its request (FM628)")
         if found.drills != stored.value and (after := await self._records.take(stored, found)):
             if found.result is not None:
                 ended = found.result
@@ -92,6 +102,11 @@ class Conductor:
             if found.begins and drill.plan.kind in ON_A_NODE:
                 await self._make(after, drill, turn, looked_s)
         return drill.plan.kind in WITH_FAULT or drill.fault_wall_s is None or bool(found.result)
+
+    async def _lacks_order(self, drill: Drill, found: Step) -> bool:
+        if not (found.begins and self._needs_order()):
+            return False
+        return not await self._records.was_ordered(drill, self._clocks.wall_s())
 
     async def _start_scheduled(self, stored: Stored[Drills]) -> bool:
         wall_s = self._clocks.wall_s()

@@ -90,6 +90,8 @@ class Means:
     flight: Callable[[], Awaitable[Flight | None]]
     """Reads the owner's flight from etcd."""
     wall_s: Callable[[], float]
+    databases: Nodes
+    """The nodes whose requests count.  The witness could invent one."""
 
 
 class FirstAid:
@@ -164,7 +166,7 @@ class FirstAid:
 
     async def _wishes(self) -> list[Wish]:
         found: list[Wish] = []
-        for answer in await self._means.nodes.ask_all(f"{PATH}?acts=no"):
+        for answer in await self._means.databases.ask_all(f"{PATH}?acts=no"):
             try:
                 found += codec.from_data(Standing, answer).wishes
             except RecordUnreadable as wrong:

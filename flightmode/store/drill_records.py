@@ -2,15 +2,24 @@
 
 import hashlib
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from flightmode.alert.requests import TEST, ReachTest
 from flightmode.drill.results import with_result
-from flightmode.drill.steps import Step, is_fault_wanted
+from flightmode.drill.steps import LATE_S, Step, is_fault_wanted
 from flightmode.model.archive import REHEARSAL_DUTY, RehearsalRequest
 from flightmode.model.deeds import Deed
-from flightmode.model.drill import DRILL_DUTY, Drills, EntryFault, History, Kind, WriterReport
+from flightmode.model.drill import (
+    DRILL_DUTY,
+    Drill,
+    Drills,
+    EntryFault,
+    History,
+    Kind,
+    Request,
+    WriterReport,
+)
 from flightmode.store import codec, keys
 from flightmode.store.deeds import read_log
 from flightmode.store.entry_records import Stored
@@ -63,6 +72,7 @@ class DrillRecords:
         """Store a step with all that belongs to it, or return None if the record has changed."""
         compares = [Compare(before.key, before.revision)]
         puts = [Put(before.key, codec.dump(step.drills)), *self._orders(before.value, step)]
+        puts += self._note_request(before.value, step.drills)
         if step.result is not None:
             past = await self._history()
             compares.append(Compare(past.key, past.revision))
@@ -73,6 +83,25 @@ class DrillRecords:
             puts.append(log.put(log.deeds.with_all((deed,))))
         done = await self.store.commit(tuple(compares), tuple(puts))
         return Stored(before.key, step.drills, done.revision) if done.succeeded else None
+
+    async def was_ordered(self, drill: Drill, wall_s: float) -> bool:
+        """Whether the last signed request asks for this drill.
+
+        The record that decides has no signature, because the witness writes it in its own drill.
+        """
+        key = keys.wish(self.cluster, DRILL_DUTY)
+        asked, kind = codec.load_at(Request, await self.store.read(key), key), drill.plan.kind
+        if asked is None or wall_s > asked.expires_wall_s + LATE_S:
+            return False
+        return kind in asked.kinds and drill.id == f"{asked.id}-{kind}"
+
+    def _note_request(self, before: Drills, after: Drills) -> Sequence[Put]:
+        """Return the write of a new request with all its kinds, which the store signs."""
+        asked, first = after.request, after.running
+        if asked is None or first is None or (before.request and before.request.id == asked.id):
+            return ()
+        whole = replace(asked, kinds=(first.plan.kind, *asked.kinds))
+        return (Put(keys.wish(self.cluster, DRILL_DUTY), codec.dump(whole)),)
 
     def _orders(self, before: Drills, step: Step) -> Sequence[Put]:
         """Return the requests to those who do a drill's work."""

@@ -256,6 +256,13 @@ def entry_record(cluster: str, kind: str, node: str | None = None) -> str:
     return _kind_and_node(entry(cluster), kind, node)
 
 
+def list_signed(cluster: str) -> tuple[str, ...]:
+    """The prefix and the keys that only a database node may write: see `signed.py`."""
+    wishes = (wish(cluster, each) for each in ("backups", "rehearsal", "flight", "drills"))
+    kinds = ("wishes", "dns", "certificate", "floating", "fault")
+    return (requests(cluster), *wishes, *(entry_record(cluster, each) for each in kinds))
+
+
 def drill_history(cluster: str) -> str:
     """The results of drills.  Written in the transaction that ends a drill.  Read by commands."""
     return f"{_DRILL_ROOT}{_name('cluster', cluster)}/history"

@@ -170,3 +170,10 @@ def _check_ports(me: Founder, node: str) -> None:
 
     until_blocking(is_over, "the application has lost the port")
     me.hosts.ssh(node, f"systemctl start {cache.SENTINEL}")
+
+
+def check_order_key(me: Founder) -> None:
+    """Each database node has one key and accepts no unsigned order.  The witness has no key."""
+    count = "cat /etc/flightmode/secrets/order-key 2>/dev/null | wc -l"
+    for name in place(me.toml).config.nodes:
+        assert int(me.hosts.ssh(name, count)) == (0 if name == "wit" else 1)

@@ -6,6 +6,7 @@ import pwd
 import re
 import shutil
 import subprocess
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -13,12 +14,18 @@ import asyncssh
 import pytest
 import pytest_asyncio
 
+from flightmode.api.routes.requests import standing_of, write_down
+from flightmode.config import etcd_endpoints
 from flightmode.demo.cluster.names import NODES
 from flightmode.demo.lab.loopback import LoopbackLab
+from flightmode.model.cluster import Outcome, Request, RequestKind
 from flightmode.operations.local.cluster_dir import place
+from flightmode.pki import client_context
 from flightmode.postgres.adopt.obstacles import inspect
+from flightmode.store.etcd import EtcdStore
 from tests.integration import live_cluster
 from tests.integration.live_cluster import SLOW_DETECTION, TIMING, Live
+from tests.wait import until
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 
@@ -48,6 +55,23 @@ async def misses(person: Live, leader: str, words: str) -> None:
     """
     for node in sorted({*NODES} - {leader}):
         await person.tells(f"the primary {leader}{words}", node=node, exits=1)
+
+
+async def refuses_an_unsigned_failover(person: Live) -> None:
+    """Write the order straight to etcd, as a member without the key could."""
+    tls = client_context(person.cluster.directory / "operator", "client")
+    store = EtcdStore(etcd_endpoints(person.cluster.config), tls, clock=time.monotonic)
+    order = Request("unsigned", RequestKind.FAILOVER, "fra", "operator", time.time() + 120)
+
+    async def read_outcome() -> Outcome | None:
+        return (await standing_of(store, "demo", order.id)).outcome
+
+    try:
+        await write_down(store, "demo", order, time.time())
+        outcome = await until(read_outcome)
+    finally:
+        await store.close()
+    assert (outcome.ok, "FM628" in outcome.why) == (False, True)
 
 
 @pytest_asyncio.fixture
@@ -115,6 +139,7 @@ async def test_a_person_may_accept_a_loss_that_the_machine_must_not(person: Live
 
     # A failover is refused while the leader may be alive.
     await misses(person, "ams", ", which ran alone, is silent")
+    await refuses_an_unsigned_failover(person)
     refused = await person.types("failover")
     assert (refused.status, "--accept-data-loss" in refused.err) == (64, True)
     forced = await person.done("failover", "--accept-data-loss", "--yes", "--to", "fra")

@@ -18,9 +18,11 @@ from flightmode.api.state.agent import AgentFace
 from flightmode.errors import RequestUnknown
 from flightmode.model.deeds import Deed
 from flightmode.model.first_aid import COMMAND, FRESH_S, Act, Remedy, Report, Wish, merged
+from flightmode.model.member import NodeKind
 from flightmode.pki.files import make_directory, write_private
 from flightmode.store import codec
 from flightmode.store.first_aid_files import HEARD, LOOKED, recorded
+from flightmode.store.signed import build_witness_refusal
 
 _log = structlog.get_logger("api")
 
@@ -60,6 +62,7 @@ class Aid:
 
     def __init__(self, face: AgentFace, sources: Sources) -> None:
         self._now_s, self._wall_s, self._sources = face.now_s, face.wall_s, sources
+        self._face = face
         self._room = None if sources.beside is None else sources.beside.room
         self._heard_s, self._plan = -1e18, tuple[Remedy, ...]()
         self._acts: tuple[Act, ...] = ()
@@ -68,7 +71,8 @@ class Aid:
     async def first_aid(self, request: Request) -> Response:
         acts = () if request.query_params.get("acts") == "no" else self._known()
         answer = AidAnswer(
-            looked_ago_s=self._looked_ago_s(),
+            # Commands send their request to the node with the newest look.
+            looked_ago_s=None if self._is_witness() else self._looked_ago_s(),
             plan=self.fresh_plan(),
             acts=acts,
             wishes=tuple(wish for _, wish in self._fresh_wishes()),
@@ -76,6 +80,8 @@ class Aid:
         return JSONResponse(answer.model_dump(mode="json"))
 
     async def give_first_aid(self, request: Request) -> Response:
+        if self._is_witness():
+            raise build_witness_refusal()
         caller = caller_of(request).name
         asked = set((await bodies.read(request, AidBody)).remedies)
         chosen = tuple(
@@ -106,6 +112,10 @@ class Aid:
             except OSError as broken:
                 _log.warning("the record of first aid is kept in memory only", why=str(broken))
         return Response(status_code=204)
+
+    def _is_witness(self) -> bool:
+        view = self._face.view
+        return view is not None and view.me.kind is NodeKind.WITNESS
 
     def _known(self) -> tuple[Act, ...]:
         return merged((*self._acts, *(() if self._room is None else recorded(self._room))))

@@ -56,6 +56,8 @@ def failover(
             err.print(explained(status, target))
             if not yes:
                 confirm(here.config.cluster.name)
+            # The target then signs the order itself, so no difference of keys can stop it.
+            cluster.ask_first(target)
             body: dict[str, object] = {"to": target, "accept_data_loss": True}
             wish = Asking("/failover", body, wait, lambda s: s["writes"] == target)
             await ask(cluster, wish, json=json)

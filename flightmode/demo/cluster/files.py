@@ -10,6 +10,7 @@ from pathlib import Path
 
 from flightmode.demo.cluster.names import APP, DEPUTY, NODES, WITNESS
 from flightmode.model.member import OPERATOR
+from flightmode.model.order_keys import ORDER_KEY
 from flightmode.notify.addresses import people_secret
 from flightmode.pki import SECRETS, Authority, applications, make_secrets
 from flightmode.pki.files import write_private, write_public
@@ -52,6 +53,7 @@ def write_files(directory: Path, addresses: Mapping[str, str], setup: Setup) -> 
         give_away(directory / "repository")
     secrets = directory / "secrets"
     make_secrets(secrets, (*SECRETS, PASSPHRASE, KEY_ID, KEY) if setup.backups else SECRETS)
+    make_secrets(secrets, (ORDER_KEY,))
     for person, address in setup.people.items():
         write_private(secrets / people_secret(person), f"{address}\n")
     authority, apps = Authority.create("demo"), Authority.create("demo applications")

@@ -15,6 +15,7 @@ from flightmode.config.databases import OWNER_SECRET
 from flightmode.errors import ProjectUnfit, RequestWrong
 from flightmode.model import cache
 from flightmode.model.app import HOME
+from flightmode.model.order_keys import ORDER_KEY
 from flightmode.model.plural import counted
 from flightmode.operations.app.archive import write_archive
 from flightmode.operations.app.frontend import build_frontend
@@ -38,6 +39,7 @@ _OF_A_CLUSTER: Final = (
         for name in (
             *SECRETS,
             API_TOKEN,
+            ORDER_KEY,
             f"app{BOTH}",
             f"{OWNER_SECRET}*",
             cache.SECRET,

@@ -56,6 +56,10 @@ class Cluster:
         for line in self._lines.values():
             line.close()
 
+    def ask_first(self, node: str) -> None:
+        """Let `post` begin with this node."""
+        self._nodes = dict(sorted(self._nodes.items(), key=lambda each: each[0] != node))
+
     async def get(self, node: str, path: str) -> Answer:
         """Ask one node.  Raises NodeUnreachable.  An error response is returned, not raised."""
         return await self._ask("GET", node, path, None)
@@ -91,8 +95,8 @@ class Cluster:
     async def post(self, path: str, body: object) -> Answer:
         """Send a request to one node after the other, until one accepts it.
 
-        It moves on only if nothing was sent, or the node's agent has no current view (FM510).  It
-        never moves on after an unknown outcome.  Raises the error that a node returned.
+        It moves on only if nothing was sent, or the node can't take requests (FM510).  It never
+        moves on after an unknown outcome.  Raises the error that a node returned.
         """
         failures: list[FlightmodeError] = []
         for node in self._nodes:

@@ -52,6 +52,7 @@ from flightmode.operations.local.pending_changes import (
 )
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.nodes.reinstall import host_of
+from flightmode.operations.rollout.order_keys import OrderKeyChange
 from flightmode.operations.rollout.port import Access
 from flightmode.operations.rollout.rolling import Planner
 from flightmode.operations.rollout.trust_new_ca import trusting
@@ -204,6 +205,8 @@ class Renewal:
         title += "and restart PostgreSQL with one switchover"
         title += "" if self._waits_for_clients else f"; {retires}"
         yield RenewalStep(_DISTRUST, title, self._refuse_old)
+        orders = OrderKeyChange(here, report, access.remotes, access.sign_records_again)
+        yield RenewalStep("orders", "renew the key that signs orders", orders.renew_key)
         if _DISTRUST in self.record.done and not self._waits_for_clients:
             yield RenewalStep(_RETIRE, retires, self._retire_passwords)
         if here.config.backup.kind is not None:

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from flightmode.errors import NodeUnreachable, RequestUnfinished
+from flightmode.errors import AgentUnseen, NodeUnreachable, RequestUnfinished
 from flightmode.model.contact import STALE_S, Contact
 from flightmode.operations.clients.api import Answer
 from flightmode.operations.clients.https import Line, NotSent, Reply
@@ -112,18 +112,23 @@ class Nodes:
     async def post(self, request: Forwarded) -> Reply:
         """Send the request to the first node that accepts a connection, and to no other.
 
+        Only a node that says that it has done nothing (FM510), like the witness, is passed over.
         Raises NodeUnreachable if nothing was sent, and RequestUnfinished if the outcome is unknown.
         """
-        silent = []
+        silent, reply = [], None
         for node in list(self.order):
             try:
-                return await self._ask(node, request)
+                reply = await self._ask(node, request)
+                if reply.status != 503 or f'"{AgentUnseen.code}"'.encode() not in reply.body:
+                    return reply
             except NotSent as failure:
                 silent.append(_told(node, failure))
             except (OSError, ValueError) as failure:
                 text = f"{node} got the request but did not answer: it may have been carried out"
                 raise RequestUnfinished(text, hint="flightmode status") from failure
-        raise _nobody(silent)
+        if reply is None:
+            raise _nobody(silent)
+        return reply
 
     def avoid_stale(self, statuses: Sequence[Answer]) -> None:
         """Move on if the first node answers but knows nothing new, as one that is cut off does."""

@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import Final
 
 from flightmode.errors import PlaceUnusable, RequestWrong, typed
+from flightmode.model.order_keys import ORDER_KEY
 from flightmode.operations.init import renew_cluster
 from flightmode.operations.local.cluster_dir import ClusterDir, place
-from flightmode.pki import Authority
+from flightmode.pki import Authority, make_secrets
 from flightmode.provision.disaster.copy_config import is_name_of_copy
 
 _TOML: Final = "flightmode.toml"
@@ -34,6 +35,7 @@ def make_directory(name: str, toml: str) -> ClusterDir:
     try:
         home.mkdir(mode=0o700, parents=True)
         Authority.create(name).save(home / "ca")
+        make_secrets(home / "secrets", (ORDER_KEY,))
         (home / _TOML).write_text(toml)
     except OSError as wrong:
         text = f"can't write to {home}: {wrong.strerror}. XDG_STATE_HOME chooses another place"

@@ -12,6 +12,7 @@ from flightmode.operations.clients.requests import Asking, by_operator, carry
 from flightmode.operations.clients.ssh import etcd_through, remotes_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
+from flightmode.operations.rollout.order_keys import sign_records_again
 from flightmode.operations.rollout.provision import provision
 from flightmode.operations.rollout.rolling import Planner, Rolling
 from flightmode.provision.desired import File, Wanted
@@ -49,6 +50,9 @@ class Access(Protocol):
         self, here: ClusterDir, hosts: Sequence[Wanted]
     ) -> AbstractAsyncContextManager[Mapping[str, Remote]]:
         """Connect to each host.  Raises HostUnreachable, HostRefused, HostKeyChanged."""
+
+    async def sign_records_again(self, here: ClusterDir) -> None:
+        """Sign etcd's records with the first key of orders.  Raises HostUnreachable, StoreError."""
 
     async def prepare_release(
         self, here: ClusterDir, hosts: Sequence[Wanted], report: Report
@@ -113,6 +117,9 @@ class _OverTheNetwork:
         self, here: ClusterDir, hosts: Sequence[Wanted]
     ) -> AbstractAsyncContextManager[Mapping[str, Remote]]:
         return remotes_of(here, hosts)
+
+    async def sign_records_again(self, here: ClusterDir) -> None:
+        await sign_records_again(here)
 
     async def prepare_release(
         self, here: ClusterDir, hosts: Sequence[Wanted], report: Report

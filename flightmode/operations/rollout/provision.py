@@ -38,6 +38,7 @@ from flightmode.operations.rollout.application import AppUpdate
 from flightmode.operations.rollout.close_etcd import close_etcd
 from flightmode.operations.rollout.databases import Databases, plan_databases
 from flightmode.operations.rollout.fresh_machines import Agrees, update_fresh
+from flightmode.operations.rollout.order_keys import OrderKeyChange
 from flightmode.operations.rollout.remove_entries import remove_entries
 from flightmode.operations.rollout.restarts import in_turn, standbys_first
 from flightmode.provision.apply import Say, carry_out, plan_all
@@ -128,7 +129,7 @@ async def provision(
     steps += await (app.bring_to_successor() if extra else app.bring())
     removed = await remove_entries(here, leaving, wait_s=wait_s, report=report)
     steps += await app.remove(keep=removed.kept)
-    await verify_release(here, planned.hosts, planned.release.name, report, spared=[FENCE])
+    steps += await _finish_release(here, planned, report)
     await wait_for_proxies(here, names, wait_s, report)
     status = await _wait_for_status(here, wait_s, lost, has_newcomer=bool(extra))
     ended_s = time.monotonic()
@@ -138,6 +139,14 @@ async def provision(
     if not extra:  # The replacement of a node must be able to finish.
         removed.check(here)
     return here.config.nodes.keys() <= set(names) and not any(e.has_database for e in plans)
+
+
+async def _finish_release(here: ClusterDir, planned: _Planned, report: Report) -> int:
+    """Verify the release.  Once all machines have it, orders need a signature.  Counts steps."""
+    await verify_release(here, planned.hosts, planned.release.name, report, spared=[FENCE])
+    if not {*here.machines} <= {each.name for each in planned.hosts}:
+        return 0
+    return await OrderKeyChange(here, report).refuse_unsigned()
 
 
 async def _generate_restored_locales(

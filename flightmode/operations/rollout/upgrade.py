@@ -14,6 +14,7 @@ from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.pending_changes import nothing_is_unfinished
 from flightmode.operations.local.progress import Report
 from flightmode.operations.rollout.close_etcd import close_etcd
+from flightmode.operations.rollout.order_keys import OrderKeyChange
 from flightmode.operations.rollout.rolling import Rolling, primary_of
 from flightmode.provision import apt_upgrade
 from flightmode.provision.apply import carry_out, plan_all
@@ -87,6 +88,7 @@ async def carry_out_upgrade(
     steps = len(first) + await rolling.all(primary_last=True)
     steps += await close_etcd(here, wait_s=wait_s, report=report)
     await verify_release(here, [rolling.wanted(name) for name in here.machines], release, report)
+    steps += await OrderKeyChange(here, report).refuse_unsigned()
     await wait_for_proxies(here, here.machines, wait_s, report)
     return steps
 

@@ -51,8 +51,13 @@ class KeepCertificate:
         obstacle: Obstacle,
         clocks: Clocks,
         dns: DnsChallenge | None = None,
+        may_seal: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`dns` is None without a DNS provider.  The subject then has no wildcard."""
+        """`dns` is None without a DNS provider.  The subject then has no wildcard.
+
+        `may_seal` says whether every node can open a sealed record.
+        """
+        self._may_seal = may_seal
         self._records, self._subject, self._authority = records, subject, authority
         self._obstacle, self._clocks, self._dns = obstacle, clocks, dns
         self._read_s = self._ask_s = float("-inf")
@@ -84,7 +89,11 @@ class KeepCertificate:
         return self._clocks.now_s() + self._offset_s
 
     async def _with_account(self, stored: Stored[Certificate]) -> Stored[Certificate]:
-        if stored.value.account_key:
+        """Create the account's key.  Sealing begins with a new one: the witness saw the old."""
+        record = stored.value
+        if not record.is_sealed and self._may_seal():
+            record = renewal.seal_record(record, self._wall_s())
+        elif record.account_key:
             return stored
         try:
             key, thumbprint = await self._authority.new_key()
@@ -92,9 +101,7 @@ class KeepCertificate:
             await self._report(stored, failure.message)
             self._read_s = self._clocks.now_s() + _RECHECK_S
             raise
-        return await self._put(
-            stored, replace(stored.value, account_key=key, thumbprint=thumbprint)
-        )
+        return await self._put(stored, replace(record, account_key=key, thumbprint=thumbprint))
 
     async def _with_advice(self, stored: Stored[Certificate]) -> Stored[Certificate]:
         """Ask the authority for its time and its window for the renewal, if that is due."""

@@ -54,7 +54,7 @@ def test_init_gives_each_node_what_it_needs_and_no_more(made: Path) -> None:
 
 def test_every_secret_that_init_makes_is_private(made: Path) -> None:
     keys = [*made.rglob("*.key"), *made.rglob("secrets/*")]
-    assert len(keys) == 6 + 3 * 5 + 1, "the witness has only one of the five secrets"
+    assert len(keys) == 6 + 3 * 6 + 1, "the witness has only one of the six secrets"
     assert {stat.S_IMODE(path.stat().st_mode) for path in keys} == {0o600}
     assert stat.S_IMODE(made.stat().st_mode) == 0o700
 

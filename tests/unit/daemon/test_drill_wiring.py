@@ -40,6 +40,8 @@ def test_the_target_saves_its_drill_where_its_alerts_look(
 def test_the_steward_gets_the_schedule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(drill_duty, "Conductor", conductor := Mock())
     duties("wit", tmp_path, more=BACKUP + SCHEDULE)
+    assert conductor.call_args.kwargs["is_witness"]
+    duties("ams", tmp_path, more=BACKUP + SCHEDULE)
     due, three_s = conductor.call_args.args[-1], NOW // 86400 * 86400 + 3 * 3600
     assert due(Drills(), three_s - 60) is None
     assert due(Drills(), three_s + 1).kinds == (Kind.WITNESS,)

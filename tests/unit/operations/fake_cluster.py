@@ -161,6 +161,9 @@ class World:
                     await self.members.promote(each.id)
         self.alive |= here.config.nodes.keys() & {*names}
 
+    async def sign_records_again(self, here: ClusterDir) -> None:
+        self.note("sign again")
+
     async def prepare_release(
         self, here: ClusterDir, hosts: Sequence[Wanted], report: Report
     ) -> None:

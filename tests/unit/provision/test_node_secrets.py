@@ -38,7 +38,7 @@ def as_an_older_init(toml: Path) -> None:
 
 def test_a_new_witness_gets_no_password(toml: Path) -> None:
     assert in_directory(toml, "wit") == on_host(toml, "wit") == OF_A_WITNESS
-    assert in_directory(toml, "ams") == on_host(toml, "ams") == set(SECRETS)
+    assert in_directory(toml, "ams") == on_host(toml, "ams") == {*SECRETS, "order-key"}
 
 
 def test_an_older_directory_sends_none_either(
@@ -64,7 +64,7 @@ def test_a_database_node_that_init_made_as_the_witness_gets_the_passwords(toml: 
     nodes = toml.parent / "nodes"
     shutil.rmtree(nodes / "fra" / "secrets")
     shutil.copytree(nodes / "wit" / "secrets", nodes / "fra" / "secrets")
-    assert on_host(toml, "fra") == set(SECRETS)
+    assert on_host(toml, "fra") == {*SECRETS, "order-key"}
 
 
 def test_an_older_witness_loses_them_after_it_has_the_new_release() -> None:
@@ -136,4 +136,4 @@ def test_check_asks_a_witness_only_for_its_own_and_warns_of_others(toml: Path) -
     assert [each.level for each in passwords(place(toml), "wit")] == ["ok"]
     as_an_older_init(toml)
     _, warning = passwords(place(toml), "wit")
-    assert warning.what.endswith("app, replication, rewind, monitor, backup-key")
+    assert warning.what.endswith("app, replication, rewind, monitor, order-key, backup-key")

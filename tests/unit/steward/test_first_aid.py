@@ -56,7 +56,7 @@ class World:
         self.duty = self.started()
 
     def started(self) -> FirstAid:
-        means = Means(self, self.freeze, self, self.read_flight, self.face.wall_s)
+        means = Means(self, self.freeze, self, self.read_flight, self.face.wall_s, self)
         return FirstAid("ams", self.setting, self.room / "ams", means)
 
     async def round(self, leader: str = "ams") -> None:

@@ -74,10 +74,10 @@ class Cluster:
     async def start(self, kind: str, name: str = "r") -> Reply:
         return await self.post("/drills", {"kinds": [kind], "cluster": "main", "id": name})
 
-    async def turn(self, *schedule: Any) -> bool:
+    async def turn(self, *schedule: Any, **options: Any) -> bool:
         clocks = Clocks(self.face.now_s, self.face.wall_s)
         return await Conductor(
-            "ams", self.records, self.get, own_faults(), clocks, *schedule
+            "ams", self.records, self.get, own_faults(), clocks, *schedule, **options
         ).turn()
 
     async def deeds(self) -> list[tuple[str, str]]:
@@ -94,6 +94,18 @@ async def test_a_start_is_logged_may_be_repeated_and_keeps_others_out() -> None:
     assert (await cluster.get("/drills/history"))["results"][0]["verdict"] == "aborted"
     assert await cluster.deeds() == [("operator", "drill primary"), ("operator", "abort the drill")]
     assert (await cluster.post("/drills/abort")).status == 404
+
+
+@pytest.mark.parametrize("is_signed", [True, False])
+async def test_only_a_database_node_begins_a_drill_and_only_on_request(is_signed: bool) -> None:
+    cluster = Cluster()
+    await cluster.start("alert")
+    if not is_signed:
+        cluster.etcd.commit((), (Put(keys.wish("main", "drills"), b"{}"),))
+    for is_witness in (True, False):
+        await cluster.turn(is_witness=is_witness, needs_order=lambda: True)
+        has_begun = bool(cluster.etcd.snapshot(keys.wish("main", "alert-test")).entries)
+        assert has_begun is (is_signed and not is_witness)
 
 
 @pytest.mark.parametrize("defect", ["flight", "old backups", "old view"])

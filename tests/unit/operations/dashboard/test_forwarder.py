@@ -41,6 +41,8 @@ class Port:
             await asyncio.Event().wait()
         if isinstance(what, Exception):
             raise what
+        if isinstance(what, Reply):
+            return what
         assert isinstance(what, int)
         headers = {"content-security-policy": "the node's", "set-cookie": "a=b"}
         return Reply(what, headers, node.encode())
@@ -149,6 +151,11 @@ async def test_a_button_moves_on_only_if_nothing_was_sent() -> None:
     port = await Port(a=NotSent("refused"), b=503).logged_in()
     assert (await port.ask("POST", "/switchover", BUTTON)).status == 503
     assert port.asked == ["a", "b"]
+
+
+async def test_a_button_passes_over_the_witness() -> None:
+    port = await Port(a=Reply(503, {}, b'{"error":{"code":"FM510"}}')).logged_in()
+    assert (await port.ask("POST", "/switchover", BUTTON)).body == b"b"
 
 
 @pytest.mark.parametrize("fault", [HANGS, ConnectionResetError(), ValueError("cut off")])

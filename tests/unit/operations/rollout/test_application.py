@@ -224,7 +224,7 @@ async def test_provision_brings_the_application_and_says_what_is_next(
 
 WAITS = (
     "wait_for_newcomer",
-    *("_settled", "wait_until_serving", "close_etcd", "verify_release", "wait_for_proxies"),
+    *("_settled", "wait_until_serving", "close_etcd", "_finish_release", "wait_for_proxies"),
     *("wait_until_healthy", "get_votes"),
 )
 

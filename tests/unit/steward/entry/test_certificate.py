@@ -63,6 +63,7 @@ class World:
     is_silent: bool = False
     refusal: AcmeError | None = None
     window: tuple[float, float] | None = None
+    may_seal: bool = False
     questions: int = 0
     placed: list[float] = field(default_factory=list)
     invalid: list[float] = field(default_factory=list)
@@ -75,7 +76,8 @@ class World:
         born_s = self.wall_s
         clocks = Clocks(lambda: self.wall_s - born_s, lambda: self.wall_s + skew_s)
         records = EntryRecords(self.etcd, "main")
-        return KeepCertificate(records, subject, Authority(self, subject), self._obstacle, clocks)
+        means = (Authority(self, subject), self._obstacle, clocks)
+        return KeepCertificate(records, subject, *means, may_seal=lambda: self.may_seal)
 
     async def record(self) -> Certificate:
         return (await EntryRecords(MemoryStore(self.cluster), "main").read()).certificate.value
@@ -274,3 +276,17 @@ async def test_in_a_year_of_troubles_the_site_always_has_a_certificate(seed: int
         assert record.ends_wall_s > world.wall_s + 5 * DAY_S
     assert len(world.issued) >= 12
     assert len(record.issuances) <= 5
+
+
+async def test_sealing_replaces_the_keys_that_the_witness_has_seen_once() -> None:
+    world = World(window=(START + 60 * DAY_S, START + 61 * DAY_S))
+    await world.run(world.steward(), HOUR_S)
+    before, world.may_seal, world.obstacle = await world.record(), True, "not yet"
+    await world.run(world.steward(), 8 * HOUR_S)
+    assert (await world.record()).pem == before.pem != ""
+    world.obstacle = ""
+    await world.run(world.steward(), DAY_S)
+    after = await world.record()
+    assert (after.is_sealed, after.is_exposed, len(world.issued)) == (True, False, 2)
+    assert after.account_key != before.account_key
+    assert after.fingerprint != before.fingerprint

@@ -1,0 +1,62 @@
+"""The order in which the nodes get and lose a key for orders."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from flightmode.model.order_keys import ORDER_KEY, OrderKeys, parse_order_keys
+from flightmode.operations.init import renew_cluster
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.progress import ignore
+from flightmode.operations.rollout.order_keys import OrderKeyChange
+from flightmode.pki.order_keys import provide_order_keys, read_order_keys
+from flightmode.provision.bundle import bundle_of
+from tests.unit.operations.credentials.full_directory import make_full_directory
+from tests.unit.operations.fake_cluster import World
+
+PATH = f"/etc/flightmode/secrets/{ORDER_KEY}"
+
+
+@pytest.fixture
+def toml(tmp_path: Path) -> Path:
+    return make_full_directory(tmp_path / "cluster", "")
+
+
+def list_installed(world: World) -> list[OrderKeys]:
+    files = (world.written.get(name, {}).get(PATH, b"") for name in ("ams", "fra"))
+    return [parse_order_keys(each.decode()) for each in files]
+
+
+async def test_an_older_cluster_refuses_unsigned_orders_only_after_signing(toml: Path) -> None:
+    home, world, here = toml.parent, World(), place(toml)
+    assert not read_order_keys(home / "secrets").accepts_unsigned, "a new cluster never does"
+    for path in home.rglob(ORDER_KEY):
+        path.unlink()
+    copy = shutil.copytree(home, home.with_name("copy"))
+    renew_cluster(home)
+    first = parse_order_keys(bundle_of(here.config, toml, "ams").files[PATH[16:]].decode())
+    assert first == provide_order_keys(copy) == OrderKeys(first.keys, accepts_unsigned=True)
+    assert PATH[16:] not in bundle_of(here.config, toml, "wit").files
+    change = OrderKeyChange(here, ignore, world.remotes, world.sign_records_again)
+    assert (await change.refuse_unsigned(), await change.refuse_unsigned()) == (2, 0)
+    assert world.told[0] == "sign again"
+    assert list_installed(world) == [OrderKeys(first.keys)] * 2
+
+
+async def test_in_a_renewal_each_node_always_accepts_what_the_other_signs(toml: Path) -> None:
+    world, old = World(), provide_order_keys(toml.parent)
+    world.written = {name: {PATH: old.render_file().encode()} for name in ("ams", "fra")}
+    seen: list[list[OrderKeys]] = []
+    signed: list[list[OrderKeys]] = []
+    world.when = lambda _: signed.append(list_installed(world))
+
+    def look(_: object) -> None:
+        seen.append(list_installed(world))
+
+    await OrderKeyChange(place(toml), look, world.remotes, world.sign_records_again).renew_key()
+    new = provide_order_keys(toml.parent)
+    assert seen
+    assert all(ams.keys[0] in fra.keys and fra.keys[0] in ams.keys for ams, fra in seen)
+    assert signed == [[OrderKeys((*new.keys, *old.keys))] * 2]
+    assert list_installed(world) == [new] * 2 != [old] * 2
