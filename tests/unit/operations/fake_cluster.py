@@ -226,7 +226,7 @@ class Machine:
             return Ran(0, "3.4.23+dfsg-1\n", "")
         if command.startswith(f"cat {AUTHORITY}"):
             return Ran(0, self.world.authority.decode(), "")
-        if "perl -e" in command:
+        if "perl -e" in command and "fsync" not in command:
             return Ran(0, self.world.port_check, "")
         if "fsync" in command:
             version = self.world.debian.get(self.host.host, "12")
