@@ -50,14 +50,21 @@ def _drop_ins(old: DebianCluster) -> list[str]:
 def _bound(wanted: Wanted) -> str:
     """A shell command: whether a standby may lead, or does."""
     not_empty = "^(synchronous_standby_names|primary_conninfo) = .{3}"
-    return f"grep -qsE {quote(not_empty)} {quote(f'{wanted.data_dir}/{CONF}')}"
+    return _render_search(wanted, not_empty, f"{wanted.data_dir}/{CONF}")
 
 
-def _debian_s(old: DebianCluster) -> str:
+def _render_search(wanted: Wanted, pattern: str, path: str) -> str:
+    """Render a search as PostgreSQL's user, who can put a link in the file's place."""
+    user = wanted.postgres_user
+    who = ("setpriv", "--reuid", user, "--regid", user, "--init-groups", "--")
+    return join((*who, "grep", "-qsE", pattern, path))
+
+
+def _debian_s(wanted: Wanted, old: DebianCluster) -> str:
     """A shell command: whether Debian may start it."""
     start = start_conf(old)
     there = quote(os.path.join(os.path.dirname(start), "postgresql.conf"))
-    return f"[ -e {there} ] && ! grep -qsE '^[[:space:]]*disabled' {quote(start)}"
+    return f"[ -e {there} ] && ! {_render_search(wanted, '^[[:space:]]*disabled', start)}"
 
 
 def _disabling(old: DebianCluster) -> str:
@@ -94,7 +101,7 @@ def guarding(wanted: Wanted, old: DebianCluster) -> Step:
     )
     for_ours = f"""{told}
 [Service]
-ExecCondition=+/bin/sh -c {quoted(f"{ours} || ! {{ {_debian_s(old)}; }}")}
+ExecCondition=+/bin/sh -c {quoted(f"{ours} || ! {{ {_debian_s(wanted, old)}; }}")}
 ExecStartPre=-+/bin/sh -c {quoted(f"[ -e {TRIAL} ] || {_disabling(old)}")}
 """
     before = join(["runuser", "-u", wanted.postgres_user, "--", "sh", "-c", _as_it_was(wanted)])
@@ -196,8 +203,8 @@ data={quote(wanted.data_dir)}
 log={quote(str(places.postgres_log))}
 theirs() {{ timeout "$1" {asks} --cluster "$cluster" {_ASKED} "$2" </dev/null; }}
 ours() {{ timeout 5 {asks} {ours} {_ASKED} "$1" </dev/null 2>/dev/null; }}
-read_log() {{ (cd / && runuser -u {quote(settings.user)} -- tail -c "+$1" "$log"); }}
-is_ours() {{ ! {{ {_debian_s(old)}; }}; }}
+as_postgres() {{ (cd / && runuser -u {quote(settings.user)} -- "$@"); }}
+is_ours() {{ ! {{ {_debian_s(wanted, old)}; }}; }}
 is_bound() {{ {_bound(wanted)}; }}
 becomes_ours() {{
     {_disabling(old)}
@@ -210,7 +217,7 @@ _SCRIPT = f"""
 now_s() {{ cut -d. -f1 /proc/uptime; }}
 fails() {{ echo "$1" > {_ROOM}/said; exit 1; }}
 serves() {{
-    [ "$(head -n 1 "$data/{HBA}" 2>/dev/null)" = "{OPEN}" ] &&
+    [ "$(as_postgres head -n 1 "$data/{HBA}" 2>/dev/null)" = "{OPEN}" ] &&
         [ "$(ours 'SELECT pg_catalog.pg_is_in_recovery()')" = f ]
 }}
 forth() {{
@@ -272,7 +279,7 @@ old_again() {{
         systemctl reset-failed "$old"
         sleep 2
     done
-    read_log "$(($(cat {_ROOM}/log 2>/dev/null || echo 0) + 1))" 2>/dev/null |
+    as_postgres tail -c "+$(($(cat {_ROOM}/log 2>/dev/null || echo 0) + 1))" "$log" 2>/dev/null |
         grep -E "FATAL|PANIC" | grep -v "the database system is" | tail -n 1 >> {_ROOM}/said
     # Its own words, and not systemd's about it; of a traceback the last line.
     journalctl -q _SYSTEMD_UNIT={AGENT} -n 1 -o cat |

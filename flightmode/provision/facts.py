@@ -42,6 +42,7 @@ from flightmode.provision.job_units import SETTINGS as JOBS
 from flightmode.provision.outdated_copy import LAST_CHANGE
 from flightmode.provision.postgres_packages import Trial
 from flightmode.provision.processes import Running
+from flightmode.provision.safe_paths import render_probe_functions
 
 COMPLETE = ".complete"
 """The file that marks a complete release.  It is written after all else is on the disk."""
@@ -200,9 +201,10 @@ _HAS_BBR = (
 _DEBIAN_CLUSTERS = """for home in /etc/postgresql/*/*/; do
     [ -f "$home/postgresql.conf" ] || continue
     name=$(basename "$home") major=$(basename "$(dirname "$home")")
-    start=$(sed 's/#.*//' "$home/start.conf" 2>/dev/null | grep -owEm1 'auto|manual|disabled')
+    start=$(read_file "${home}start.conf" 2>/dev/null | sed 's/#.*//' |
+        grep -owEm1 'auto|manual|disabled')
     active=$(systemctl is-active "postgresql@$major-$name.service" 2>/dev/null || true)
-    data=$(pg_conftool -s "$major" "$name" show data_directory 2>/dev/null)
+    data=$(run_for "$home" pg_conftool -s "$major" "$name" show data_directory 2>/dev/null)
     echo "cluster $major $name ${start:-auto} ${active:-unknown} $data"
 done"""
 
@@ -225,6 +227,7 @@ def script(wanted: Wanted) -> str:
     It leaves nothing behind: the file by which fsync is measured is removed.
     """
     return f"""
+{render_probe_functions(wanted.postgres_user or "postgres")}
 . /etc/os-release
 echo "os ${{ID:-?}} ${{VERSION_ID:-?}}"
 echo "machine $(uname -m)"
@@ -246,7 +249,7 @@ cut -d: -f1 /etc/passwd | sed 's/^/user /'
 for path in {_listed(_paths(wanted))}; do
     [ -e "$path" ] || continue
     digest=-
-    [ ! -f "$path" ] || digest=$(sha256sum "$path" | cut -d' ' -f1)
+    [ ! -f "$path" ] || digest=$(read_file "$path" 2>/dev/null | sha256sum | cut -d' ' -f1)
     echo "held $(stat -c '%a %U:%G' "$path") $digest $path"
     [ ! -f "$path" ] || echo "written $(stat -c %.Y "$path") $path"
 done
@@ -275,7 +278,7 @@ done
 {_UNKNOWN_KEYS}
 {_USERS}
 ! nft list table inet flightmode_firewall >/dev/null 2>&1 || echo firewall
-[ ! -s {AUTHORITY} ] || echo "authority $(base64 -w 0 {AUTHORITY})"
+[ ! -s {AUTHORITY} ] || echo "authority $(read_file {AUTHORITY} | base64 -w 0)"
 echo "password $({LAST_CHANGE})"
 echo "end"
 """
@@ -316,12 +319,11 @@ while [ ! -d "$above" ]; do above=$(dirname "$above"); done
 [ "$(stat -c %d "$above")" = "$(stat -c %d "$1")" ] || set -- "$1" "$above"
 for at; do
     echo "free $(df -PB1M "$at" | awk 'NR==2 {{ print $4 }}') $at"
-    probe=$(mktemp "$at/.flightmode-fsync.XXXXXX")
-    began=$(date +%s%N)
-    dd if=/dev/zero of="$probe" bs=8k count=100 oflag=dsync,nofollow conv=notrunc 2>/dev/null
-    ended=$(date +%s%N)
-    rm -f "$probe"
-    echo "fsync $(( (ended - began) / 100 ))"
+    run_in "$at" sh -c 'began=$(date +%s%N); probe=.flightmode-fsync.$$.$began
+        dd if=/dev/zero of="$probe" bs=8k count=100 oflag=dsync conv=excl 2>/dev/null
+        ended=$(date +%s%N)
+        rm -f "$probe"
+        echo "fsync $(( (ended - began) / 100 ))"'
 done"""
 
 
@@ -330,11 +332,11 @@ def _data_in(wanted: Wanted) -> str:
     if not wanted.data_dir:
         return ""
     data, user = shlex.quote(wanted.data_dir), shlex.quote(wanted.postgres_user)
-    return f"""[ -z "$(ls -A {data} 2>/dev/null)" ] || echo data
+    return f"""[ ! -d {data} ] || [ -z "$(run_in {data} ls -A 2>&1)" ] || echo data
 above=$(dirname {data})
 if runuser -u {user} -- sh -c '[ -w "$0" ]' "$above" 2>/dev/null; then
     echo "above {Above.THEIRS}"
-elif [ -z "$(ls -A "$above" 2>/dev/null | grep -vx 'lost+found')" ]; then echo "above {Above.BARE}"
+elif [ -z "$(run_in "$above" ls -A 2>&1 | grep -vx 'lost+found')" ]; then echo "above {Above.BARE}"
 elif [ "$above" != / ] && [ "$(stat -c '%a %U' "$above")" = "755 root" ]; then
     echo "above {Above.ROOT_S}"
 else echo "above {Above.CLOSED}"; fi"""

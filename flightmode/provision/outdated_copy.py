@@ -10,7 +10,9 @@ from flightmode.provision.desired import ETC, Wanted
 
 PATH: Final = f"{ETC}/secrets/{CHANGES}"
 _UNREADABLE: Final = "unreadable"
-LAST_CHANGE: Final = f"[ ! -e {PATH} ] || tail -n 1 {PATH} 2>/dev/null || echo {_UNREADABLE}"
+_READ: Final = f"dd if={PATH} iflag=nofollow,nonblock status=none 2>/dev/null"
+"""Before an upgrade, PostgreSQL's user can put a link there."""
+LAST_CHANGE: Final = f"[ ! -e {PATH} ] || {{ {_READ} || echo {_UNREADABLE}; }} | tail -n 1"
 """A shell command.  It prints nothing on a machine that knows no change."""
 
 

@@ -16,6 +16,35 @@ def render_as_user(user: str, script: str) -> str:
     return f"(cd / && {join((*who, '--', 'sh', '-c', script))})"
 
 
+def render_probe_functions(user: str) -> str:
+    """Render shell functions with which root looks at absolute paths where `user` can put links.
+
+    - `run_for PATH COMMAND` runs as that user if the user can change a part of the path.
+    - `run_in DIRECTORY COMMAND` runs there, and keeps root's rights if no link leads there.
+    - `read_file PATH` prints a file by the same rule.
+    """
+    name = quote(user)
+    theirs = f"-maxdepth 0 '(' -user {name} -o -group {name} -perm -020 ')'"
+    return f"""run_for() (
+    at=$1; shift; cd /
+    while [ "$at" != "${{at%/*}}" ]; do
+        [ -z "$(find -H "$at" {theirs} 2>/dev/null)" ] ||
+            exec setpriv --reuid {name} --regid {name} --init-groups -- "$@"
+        at=${{at%/*}}
+    done
+    exec "$@"
+)
+run_in() (
+    at=$1; shift; cd -P "$at" 2>/dev/null || exit 1
+    [ "$PWD" != "$at" ] || exec "$@"
+    run_for "$at" env -C "$at" "$@"
+)
+read_file() {{
+    if [ -L "$1" ]; then run_for "$1" dd if="$1" iflag=nonblock bs=64k status=none
+    else run_in "${{1%/*}}" dd if="${{1##*/}}" iflag=nofollow,nonblock bs=64k status=none; fi
+}}"""
+
+
 def render_enter_directory(path: str, user: str) -> str:
     """Render commands that create the directory if it is missing, and enter it, or else exit.
 

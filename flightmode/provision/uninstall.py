@@ -48,7 +48,7 @@ from flightmode.provision.facts import RELEASES
 from flightmode.provision.plan import Plan, Step
 from flightmode.provision.proxy_files_units import FILES_SERVICE
 from flightmode.provision.proxy_socket_dir import AT_BOOT
-from flightmode.provision.safe_paths import render_beside_data
+from flightmode.provision.safe_paths import render_beside_data, render_probe_functions
 from flightmode.provision.staging_site_plan import REMOVE_SITE
 from flightmode.provision.staging_units import STAGING, TABLE
 from flightmode.provision.units import FIREWALL_OFF, PROXY_HOME, PROXY_RUN_DIR
@@ -231,11 +231,13 @@ mv -T "$data" "$kept" &&
     return f"""set -e
 [ -e {data} ] || exit 0
 real=$(realpath {data})
+{render_probe_functions(user)}
 for home in /etc/postgresql/*/*; do
     [ -e "$home/postgresql.conf" ] || continue
-    ! grep -qsE '^[[:space:]]*disabled' "$home/start.conf" || continue
-    major=$(basename "$(dirname "$home")")
-    its=$(pg_conftool -s "$major" "$(basename "$home")" show data_directory 2>/dev/null) || continue
+    ! read_file "$home/start.conf" 2>/dev/null | grep -qE '^[[:space:]]*disabled' || continue
+    major=$(basename "$(dirname "$home")") name=$(basename "$home")
+    its=$(run_for "$home" pg_conftool -s "$major" "$name" show data_directory 2>/dev/null) ||
+        continue
     [ "$(realpath -m "$its")" != "$real" ] || exit 0
 done
 for process in /proc/[0-9]*; do

@@ -22,6 +22,7 @@ PROGRAMS = {
     [ "$*" != "stop {old}" ] || echo inactive > state
     [ "$*" != "start {old}" ] || [ -e broken ] || echo active > state""",
     "runuser": 'shift 3; exec "$@"',
+    "setpriv": 'shift 6; exec "$@"',
     "psql": "cat recovers 2>/dev/null",
     "journalctl": r"""printf '%s\n' 'Traceback:\n  File\nthe agent waits for fra'""",
     "sleep": "echo 9999999 > uptime",

@@ -13,6 +13,7 @@ from flightmode.provision.apply import plan_all
 from flightmode.provision.facts import Above, DebianCluster, Facts, Unit, script
 from flightmode.provision.plan import Plan
 from flightmode.provision.release.wheels import NOTHING_NEW
+from flightmode.provision.safe_paths import render_probe_functions
 from flightmode.remote.port import Ran
 from tests.unit.provision.test_plan import (
     ADOPTING,
@@ -136,6 +137,7 @@ def test_a_look_says_whether_there_are_data(
         (data / content).touch()
     text = script(replace(want("fra", ADOPTING), data_dir=str(data)))
     (asked,) = (line for line in text.splitlines() if line.endswith("|| echo data"))
+    asked = f"{render_probe_functions('postgres')}\n{asked}"
     done = subprocess.run(["sh", "-c", asked], capture_output=True, text=True, check=True)
     assert (done.stdout == "data\n") is told
     assert "echo data\n" not in script(want("wit"))
