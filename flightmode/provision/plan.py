@@ -52,6 +52,7 @@ from flightmode.provision.host_checks import POSTGRESQL, has_own_home, reasons_a
 from flightmode.provision.locales import USUAL_LOCALE
 from flightmode.provision.named_files_plan import Present, add_copies, list_missing
 from flightmode.provision.older_release import postpone_separation
+from flightmode.provision.order_key_plan import keep_refusing_unsigned
 from flightmode.provision.parameter_check import changes, judged, judging
 from flightmode.provision.postgres_check import uncertain_needs
 from flightmode.provision.postgres_packages import NO_DEFAULT_CLUSTER, install_step
@@ -95,6 +96,7 @@ def plan(
     if unfit:
         return Plan(wanted.name, unfit, ())
     wanted = cache_plan.keep_server_eviction(config, wanted, facts, release)
+    wanted = keep_refusing_unsigned(wanted, facts)
     wanted = memory.fitted(add_copies(wanted, present), facts.memory_mb)
     wanted = with_idle_files(nat.behind_nat(wanted) if facts.behind_nat else wanted, facts)
     writes = _files(wanted, facts)

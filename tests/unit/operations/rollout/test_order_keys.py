@@ -1,5 +1,6 @@
 """The order in which the nodes get and lose a key for orders."""
 
+import hashlib
 import shutil
 from pathlib import Path
 
@@ -11,8 +12,10 @@ from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.local.progress import ignore
 from flightmode.operations.rollout.order_keys import OrderKeyChange
 from flightmode.pki.order_keys import provide_order_keys, read_order_keys
+from flightmode.pki.password_changes import CHANGES
+from flightmode.provision.apply import plan_all
 from flightmode.provision.bundle import bundle_of
-from tests.unit.operations.credentials.full_directory import make_full_directory
+from tests.unit.operations.credentials.full_directory import list_hosts, make_full_directory
 from tests.unit.operations.fake_cluster import World
 
 PATH = f"/etc/flightmode/secrets/{ORDER_KEY}"
@@ -47,6 +50,7 @@ async def test_an_older_cluster_refuses_unsigned_orders_only_after_signing(toml:
 async def test_in_a_renewal_each_node_always_accepts_what_the_other_signs(toml: Path) -> None:
     world, old = World(), provide_order_keys(toml.parent)
     world.written = {name: {PATH: old.render_file().encode()} for name in ("ams", "fra")}
+    world.alive.add("web")
     seen: list[list[OrderKeys]] = []
     signed: list[list[OrderKeys]] = []
     world.when = lambda _: signed.append(list_installed(world))
@@ -60,3 +64,25 @@ async def test_in_a_renewal_each_node_always_accepts_what_the_other_signs(toml: 
     assert all(ams.keys[0] in fra.keys and fra.keys[0] in ams.keys for ams, fra in seen)
     assert signed == [[OrderKeys((*new.keys, *old.keys))] * 2]
     assert list_installed(world) == [new] * 2 != [old] * 2
+    changes = {PATH.replace(ORDER_KEY, CHANGES): (toml.parent / "secrets" / CHANGES).read_bytes()}
+    for name in ("ams", "fra", "web"):
+        assert changes.items() <= world.written[name].items(), "the renewal's last check needs it"
+
+
+async def test_an_older_copy_of_the_directory_allows_and_signs_no_unsigned_order(
+    toml: Path,
+) -> None:
+    world, here = World(), place(toml)
+    for path in toml.parent.rglob(ORDER_KEY):
+        path.unlink()
+    refusing = OrderKeys(provide_order_keys(toml.parent).keys)
+    digest = hashlib.sha256(refusing.render_file().encode()).hexdigest()
+    world.facts = {"ams": f"held 600 root:root {digest} {PATH}\n"}
+    hosts = list_hosts(here)[:2]
+    async with world.remotes(here, hosts) as remotes:
+        plans = await plan_all(here.config, hosts, remotes, None)
+    files = (x for plan in plans for step in plan.steps for x in step.files if x.path == PATH)
+    assert [parse_order_keys(x.content.decode()).accepts_unsigned for x in files] == [False, True]
+    await OrderKeyChange(here, ignore, world.remotes, world.sign_records_again).refuse_unsigned()
+    assert "sign again" not in world.told
+    assert read_order_keys(toml.parent / "secrets") == refusing
