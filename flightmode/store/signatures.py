@@ -58,6 +58,15 @@ def seal_certificate(secret: str, record: bytes) -> bytes:
     return codec.dump_data(data)
 
 
+def mark_exposed(record: bytes) -> bytes | None:
+    """Void an unsigned `Certificate`'s claim that its keys are secret.  None: it is no record."""
+    try:
+        data = json.loads(record)
+        return codec.dump_data(data | {"is_sealed": False}) if "is_sealed" in data else record
+    except (ValueError, TypeError, RecursionError):
+        return None
+
+
 def open_certificate(secrets: Sequence[str], record: bytes) -> bytes | None:
     """The opposite of `seal_certificate`.  None: none of these secrets opens it."""
     if b'"sealed":' not in record:

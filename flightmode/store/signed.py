@@ -24,7 +24,10 @@ _TRIES: Final = 5
 
 def build_witness_refusal() -> AgentUnseen:
     """Return the witness's answer to an order.  At this code, commands ask the next node."""
-    text = "this node is the witness, which takes no orders: ask a database node"
+    text = (
+        "this node is the witness, which takes no orders: ask a database node. In a browser, open "
+        "this page at another node's address. A deputy's instructions list them"
+    )
     return AgentUnseen(text, hint="flightmode status")
 
 
@@ -112,10 +115,13 @@ class SignedStore:
 
     def _open(self, known: OrderKeys, entry: Entry) -> bytes:
         record: bytes | None = None
-        if known.accepts_unsigned or signatures.is_authentic(known.keys, entry):
+        is_authentic = signatures.is_authentic(known.keys, entry)
+        if known.accepts_unsigned or is_authentic:
             record = signatures.strip_signature(entry.value)
         if record is not None and entry.key == self._certificate:
             record = signatures.open_certificate(known.keys, record)
+            if record is not None and not is_authentic:
+                record = signatures.mark_exposed(record)
         if record is None and self._logged.get(entry.key) != entry.mod_revision:
             self._logged[entry.key] = entry.mod_revision
             _log.warning("no database node has signed a record", code="FM628", key=entry.key)

@@ -176,3 +176,11 @@ async def test_a_drill_counts_as_ordered_only_with_a_signed_request(known: Order
     assert await node.was_ordered(running, 1.0) is (known is KEYS)
     assert not await node.was_ordered(running, 1000.0)
     assert not await node.was_ordered(replace(running, id="again"), 1.0)
+
+
+async def test_the_witness_cannot_keep_its_keys_in_use_by_calling_them_sealed() -> None:
+    etcd = Etcd()
+    etcd.put(keys.entry_record("main", "certificate"), codec.dump(SITE))
+    await etcd.connect(replace(KEYS, accepts_unsigned=True)).sign_again()
+    state = await EntryRecords(etcd.connect(), "main").read()
+    assert state.certificate.value == replace(SITE, is_sealed=False)
