@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 from flightmode.drill.holds import explain_holds
 from flightmode.drill.steps import LATE_S
 from flightmode.errors import (
+    AgentUnseen,
     DrillInTheWay,
     DrillUnseen,
     FlightmodeError,
@@ -62,7 +63,11 @@ class Drilling:
         found = open_request((await self.now()).drills)
         if found is None or request not in (None, found):
             return None
-        await self._cluster.post_to(self._nodes[0], drill.ABORT_PATH, {})
+        try:
+            await self._cluster.post_to(self._nodes[0], drill.ABORT_PATH, {})
+        except AgentUnseen:
+            # The witness can't sign the end of an entry's fault.
+            await self._cluster.post(drill.ABORT_PATH, {})
         return found
 
     async def abort_own(self, request: str) -> None:

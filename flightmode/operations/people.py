@@ -35,6 +35,7 @@ from flightmode.pki.files import make_directory, private_text, write_private
 
 _POLL_S = 1.0
 
+_AT_THE_WITNESS: Final = """ (only to look, and for "I'm on it")"""
 _HALF_PAGE: Final = """
 For {name}. Send the file {path}
 and its password through two different channels.
@@ -120,8 +121,9 @@ def _file_of(here: ClusterDir, key: str) -> Path:
 def half_page(here: ClusterDir, name: str, path: Path, password: str) -> str:
     """Return the short instructions for a deputy who is no expert."""
     nodes = here.config.nodes
-    witness_first = sorted(nodes, key=lambda node: nodes[node].kind != "witness")
-    url, *rest = (f"{api_url(here.config, node)}/desk" for node in witness_first)
+    notes = {name: _AT_THE_WITNESS * (node.kind == "witness") for name, node in nodes.items()}
+    witness_last = sorted(nodes, key=notes.__getitem__)
+    url, *rest = (f"{api_url(here.config, node)}/desk{notes[node]}" for node in witness_last)
     others = "\n".join(f"     {each}" for each in rest)
     return _HALF_PAGE.format(name=name, path=path, password=password, url=url, others=others)
 

@@ -279,7 +279,7 @@ async def test_the_landing_report_tells_of_a_failover_and_of_what_the_deputy_did
     await live.whole()
     given, file = hand_over(cluster.directory, DEPUTY), tmp_path / "deputy.p12"
     file.write_bytes(given.content)
-    home = api_url(cluster.config, "wit")
+    home = api_url(cluster.config, first)
     async with browser(home, file, given.password) as page:
         await page.goto(f"{home}/desk")
         await page.get_by_text(f"{second} is primary").wait_for()

@@ -13,6 +13,7 @@ from flightmode.operations.clients.https import Line, NotSent, Reply
 from flightmode.operations.clients.requests import freshness
 
 _CONNECT_S: Final = 2.0
+_NOT_AT_A_WITNESS: Final = ("/dashboard/queries", "/first-aid")
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,14 +71,14 @@ class Nodes:
     """After this time without an answer, a GET also goes to the next node."""
     answer_s: float = 15.0
     witnesses: Collection[str] = ()
-    """They may not read the primary's statements, so they are not asked for the queries."""
+    """They may not read the primary's statements, and know of no request for first aid."""
 
     async def get(self, request: Forwarded) -> Reply:
         """Return the first good answer, or else a node's refusal.  Raises NodeUnreachable.
 
         A 404 is no good answer, because a node of an older release lacks the page.
         """
-        unfit = self.witnesses if request.target.startswith("/dashboard/queries") else ()
+        unfit = self.witnesses if request.target.startswith(_NOT_AT_A_WITNESS) else ()
         waiting = [each for each in self.order if each not in unfit]
         refusals, silent = list[Reply](), list[str]()
         running: dict[asyncio.Task[Reply], str] = {}

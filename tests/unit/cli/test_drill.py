@@ -13,7 +13,7 @@ import pytest
 
 from flightmode.cli.commands import drill as command
 from flightmode.cli.main import run
-from flightmode.errors import DrillInTheWay, DrillUnseen, NodeUnreachable
+from flightmode.errors import AgentUnseen, DrillInTheWay, DrillUnseen, NodeUnreachable
 from flightmode.model.drill import (
     Drills,
     DrillsAnswer,
@@ -202,6 +202,16 @@ def test_without_a_kind_it_shows_what_runs_and_what_ran(nodes: Nodes, types: Typ
     assert json.loads(types("--json")[1])["last"]["link"]["verdict"] == "passed"
     nodes.steps = [Drills(recent=(result(verdict=Verdict.ABORTED),))]
     assert (types("--abort")[0], nodes.posted) == (0, [("/drills/abort", {})])
+
+
+def test_an_abort_passes_over_the_witness(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(*_: object) -> None:
+        raise AgentUnseen("this node is the witness")
+
+    nodes.now = running()
+    monkeypatch.setattr(nodes, "post_to", refuse)
+    assert asyncio.run(Drilling(nodes).abort()) == "r1"  # type: ignore[arg-type]
+    assert nodes.posted == [("/drills/abort", {})]
 
 
 def test_it_does_not_wait_for_ever(nodes: Nodes) -> None:

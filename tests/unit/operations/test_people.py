@@ -115,9 +115,9 @@ def test_whoever_is_called_deputy_is_one_and_gets_the_half_page(
     assert ran.status == 0, ran.err
     assert place(toml).config.people == {"deputy": Person(name="Anna", deputy=True)}
     assert "For Anna. Send the file" in ran.out
-    assert "https://10.0.0.3:8008/desk" in ran.out
+    assert "https://10.0.0.3:8008/desk (only to look" in ran.out
     assert (toml.parent / "people" / "deputy.p12").exists()
-    assert "https://10.0.0.1:8008/desk" in ran.out
+    assert "Open https://10.0.0.1:8008/desk" in ran.out, "the witness takes no orders"
     assert max(len(line) for line in ran.out.splitlines() if str(toml.parent) not in line) <= 80
 
 

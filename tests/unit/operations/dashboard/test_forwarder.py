@@ -153,6 +153,12 @@ async def test_a_button_moves_on_only_if_nothing_was_sent() -> None:
     assert port.asked == ["a", "b"]
 
 
+async def test_first_aid_is_followed_at_a_node_that_can_have_taken_it() -> None:
+    port = await Port().logged_in()
+    port.nodes.witnesses = {"a"}
+    assert (await port.ask("GET", "/first-aid")).body == b"b"
+
+
 async def test_a_button_passes_over_the_witness() -> None:
     port = await Port(a=Reply(503, {}, b'{"error":{"code":"FM510"}}')).logged_in()
     assert (await port.ask("POST", "/switchover", BUTTON)).body == b"b"
