@@ -18,7 +18,7 @@ from flightmode.model.node_users import CLOSED, NODE_GROUP, POSTGRES_TLS, PROXY_
 from flightmode.pki.files import APPS, CLIENTS
 from flightmode.pki.passwords import BOTH
 from flightmode.postgres.settings import SUPERUSER
-from flightmode.provision import takeover_relay
+from flightmode.provision import proxy_socket_dir, takeover_relay
 from flightmode.provision.desired import (
     AGENT,
     ETC,
@@ -138,6 +138,7 @@ def render_proxy_move(config: Config, wanted: Wanted) -> str:
     relay = ["systemd-run", "--quiet", "--collect", f"--unit={_RELAY_UNIT}", "/usr/bin/python3"]
     relay += ["-I", "-c", inspect.getsource(takeover_relay), str(old), new]
     return f"""systemctl stop {_RELAY_UNIT} 2>/dev/null
+[ ! -e {proxy_socket_dir.SCRIPT} ] || sh {proxy_socket_dir.SCRIPT} || exit 1
 {render_lease_sharing(wanted.postgres_user)} || exit 1
 install -d -m 0711 -o {user} -g {user} {PROXY_RUN_DIR} && rm -f {new} && {join(relay)} &&
     timeout 30 sh -c 'until [ -S {new} ]; do sleep 0.1; done' || exit 1

@@ -8,6 +8,7 @@ It is created at three moments:
 - before each start of the proxy, in case somebody has deleted it.
 """
 
+import inspect
 import os
 import tomllib
 from collections.abc import Sequence
@@ -17,6 +18,7 @@ from shlex import quote
 
 from flightmode.config import Config, locations_of
 from flightmode.config.proxy import SOCKET_DIR, SOCKET_PATH_BYTES, socket_in
+from flightmode.provision import directory_acl
 from flightmode.provision.desired import (
     ETC,
     PROXY,
@@ -111,10 +113,7 @@ def script(socket: Path, user: str, private: Sequence[Path] = (), former: str = 
     is_long = len(os.fsencode(socket)) > SOCKET_PATH_BYTES
     too_long = 'refuse "that path is too long for a socket"\n' if is_long else ""
     group = f' -g "$user" -G {quote(former)}' if former else ""
-    # In a sticky directory, only a socket's owner can replace it.
-    name = quote(f"./{socket.name}")
-    is_old = f'[ "$(stat -c "%F %U" {name} 2>/dev/null)" = "socket $former" ]'
-    inherit = f'(cd "$dir" 2>/dev/null && {is_old} && chown -h "$user" {name})\n' if former else ""
+    inherit = _render_inheritance(socket, former) if former else ""
     return f"""# Made by `flightmode provision`: creates proxy.socket_dir.
 former={quote(former)}
 dir={quote(str(socket.parent))}
@@ -124,9 +123,8 @@ refuse() {{
         "Name a new directory, such as {SOCKET_DIR}" >&2
     exit 1
 }}
-is_writable() {{
-    runuser -u "$user"{group} -- sh -c '[ -w "$0" ] && [ -x "$0" ]' "$dir" </dev/null
-}}
+as_user() {{ runuser -u "$user"{group} -- "$@" </dev/null; }}
+is_writable() {{ as_user test -w "$dir" -a -x "$dir"; }}
 {too_long}{parents}{inherit}is_writable && exit 0
 ({render_enter_directory(str(socket.parent), former or user)}
 if [ ! -L "$dir" ] && ! ls -A | grep -qv '^\\.s\\.PGSQL\\.'; then
@@ -135,6 +133,36 @@ elif [ "$(stat -c %U .)" = "$former" ]; then
     chgrp "$former" . && chmod g+rwx .
 fi) || refuse "it can't be created"
 is_writable || refuse "the user $user can't write there"
+"""
+
+
+def _render_inheritance(socket: Path, former: str) -> str:
+    """Render the lines that let the user into a directory in which `former` can write.
+
+    A directory that an older release has made changes its owner.  That waits until systemd has
+    loaded the new unit, so that the old proxy can restart.  The operator's directories keep their
+    owner and group, by which clients may reach the socket, and get an ACL.
+    """
+    name = quote(f"./{socket.name}")
+    # In a sticky directory, only a socket's owner can replace it.
+    return f"""as_former() {{ runuser -u "$former" -- "$@" </dev/null; }}
+allow() {{ /usr/bin/python3 -I -c {quote(inspect.getsource(directory_acl))} "$user" "$1"; }}
+is_ours() {{
+    [ ! -L "$dir" ] && [ "$(stat -c '%U:%G %a' .)" = "$former:$(id -gn "$former") 755" ] &&
+        ! ls -A | grep -qv '^\\.s\\.PGSQL\\.'
+}}
+loaded=$(systemctl show --property=User --value {PROXY} 2>/dev/null)
+[ "$loaded" = "$former" ] || (cd "$dir" 2>/dev/null &&
+    [ "$(stat -c "%F %U" {name} 2>/dev/null)" = "socket $former" ] && chown -h "$user" {name})
+if ! is_writable && as_former test -w "$dir" -a -x "$dir"; then
+    ({render_enter_directory(str(socket.parent), former)}
+    (while cd -P .. && [ "$PWD" != / ]; do
+        as_user test -x . || {{ as_former test -x . && allow 1; }} || exit 1
+    done) || exit 1
+    if is_ours; then [ "$loaded" = "$former" ] || chown "$user:" .
+    else as_user test -w . -a -x . || {{ as_former test -w . -a -x . && allow 7; }}; fi) &&
+        {{ [ "$loaded" = "$former" ] || is_writable; }} && exit 0
+fi
 """
 
 

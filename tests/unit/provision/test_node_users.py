@@ -141,7 +141,7 @@ def test_an_upgrade_closes_the_secrets_after_everything_else(toml: Path) -> None
     takeover, closing = proxy_apart(in_two(steps)[1])[1].steps
     assert (takeover.title, closing.title) == (TAKEOVER, CLOSING)
     assert closing.command.index("flightmode reload ams") < closing.command.index("install -d")
-    assert "relay_takeover" in takeover.command
+    assert takeover.command.index("proxy-socket-dir.sh") < takeover.command.index("relay_takeover")
     assert "rm -f /run/flightmode/proxy-users" in takeover.command
     assert "systemctl restart" not in takeover.command
     assert "backup.refill" in closing.command

@@ -119,9 +119,9 @@ def room() -> Iterator[Path]:
         yield Path(name)
 
 
-def run(directory: Path, *private: Path, former: str = "") -> str:
+def run(directory: Path, *private: Path, former: str = "", loaded: str = USER) -> str:
     """Run the script as `provision` does, and return its complaint."""
-    given = "PATH=$PATH:/usr/sbin; umask 077\n"
+    given = f"PATH=$PATH:/usr/sbin; umask 077; systemctl() {{ echo {loaded}; }}\n"
     given += script(directory / ".s.PGSQL.1", USER, private, former)
     ran = subprocess.run(["sh"], input=given, capture_output=True, text=True, check=False)
     assert (ran.returncode == 0) == (not ran.stderr)
@@ -172,6 +172,39 @@ def test_the_script_opens_what_an_older_proxy_has_used_and_nothing_behind_a_link
     for name in ("empty", "new"):
         assert "leads through a link" in run(used / "link" / name, former="bin")
     assert [each.owner() for each in closed.iterdir()] == ["root"]
+
+
+def may_use(user: str, group: str, right: str, path: Path) -> bool:
+    who = ["setpriv", "--reuid", user, "--regid", group, "--clear-groups"]
+    return subprocess.run([*who, "test", right, path], check=False).returncode == 0
+
+
+@as_root
+def test_the_old_proxy_keeps_its_directory_until_the_new_unit_is_loaded(room: Path) -> None:
+    with socket.socket(socket.AF_UNIX) as old:
+        old.bind(str(room / ".s.PGSQL.1"))
+    for each in (room, room / ".s.PGSQL.1"):
+        shutil.chown(each, "bin", "bin")
+    for loaded in ("bin", USER):
+        assert run(room, former="bin", loaded=loaded) == ""
+        assert (rights(room), (room / ".s.PGSQL.1").owner()) == ((loaded, 0o755), loaded)
+
+
+@as_root
+def test_the_proxy_gets_through_private_directories_and_the_clients_keep_their_group(
+    room: Path,
+) -> None:
+    inner = room / "sockets"
+    inner.mkdir()
+    for each in (room, inner):
+        shutil.chown(each, "bin", "sys")
+        each.chmod(0o750)
+    assert run(inner, former="bin", loaded="bin") == ""
+    assert may_use(USER, USER, "-w", inner)
+    assert not may_use(USER, USER, "-r", room)
+    assert may_use("bin", "bin", "-w", inner)
+    assert [may_use("sys", "sys", right, inner) for right in ("-x", "-w")] == [True, False]
+    assert not may_use("nobody", "nogroup", "-x", room)
 
 
 @as_root
