@@ -5,6 +5,7 @@ import pytest
 from flightmode.errors import RequestWrong
 from flightmode.postgres.staging.credentials import in_database
 from flightmode.postgres.staging.foreign_code import check_suspects, list_suspects
+from flightmode.postgres.staging.role_changes import check_roles, take_snapshot
 from flightmode.postgres.staging.scrub import drop_if_it_has_data, erase_traces, run_file
 from tests.integration.postgres_server import SMALL, Machine
 
@@ -86,6 +87,43 @@ async def test_no_owners_code_may_run_where_it_could_read_anothers_rows(machine:
         await scrub("SET session_replication_role = replica")
     await node.sql("GRANT SELECT ON public.accounts TO shop")
     await scrub("")
+
+
+STAMPED = """
+SET search_path = public;
+CREATE ROLE shop LOGIN; CREATE ROLE bank LOGIN; GRANT CREATE ON SCHEMA public TO shop;
+SET ROLE shop; CREATE TABLE carts AS SELECT '' AS note, now() AS updated_at;
+CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql
+  AS 'BEGIN NEW.updated_at := now(); EXECUTE NEW.note; RETURN NEW; END';
+CREATE TRIGGER stamp BEFORE UPDATE ON carts FOR EACH ROW EXECUTE FUNCTION stamp(); RESET ROLE
+"""
+OWN_CHANGES = """
+ALTER ROLE shop PASSWORD 'a;b'; ALTER ROLE shop SET app.jwt_secret = 'x';
+CREATE USER "Tester" WITH PASSWORD 'a;b' CREATEDB IN ROLE shop;
+"""
+
+
+async def test_a_trigger_gives_no_role_a_right(machine: Machine) -> None:
+    node = await machine.primary(parameters=(*SMALL, ("autovacuum", "off")))
+    await node.sql(f"ALTER DATABASE template0 ALLOW_CONNECTIONS true; {STAMPED}")
+
+    async def scrub(text: str) -> None:
+        suspects, before = await list_suspects(node.config), await take_snapshot(node.config)
+        await run_file(node.config, "postgres", text)
+        await check_suspects(node.config, "postgres", suspects)
+        await check_roles(node.config, before, text)
+
+    await scrub(f"UPDATE carts SET note = 'SELECT'; {OWN_CHANGES}")
+    await scrub("SELECT format('ALTER ROLE %I CREATEDB', 'ba' || 'nk') \\gexec")
+    for planted, why in (
+        ("GRANT bank TO shop", "'shop' got a membership"),
+        ("ALTER ROLE bank PASSWORD ''known''", "'bank' got an attribute"),
+    ):
+        await node.sql(
+            f"SET session_replication_role = replica; UPDATE public.carts SET note = '{planted}'"
+        )
+        with pytest.raises(RequestWrong, match=why):
+            await scrub("UPDATE carts SET updated_at = NULL; ALTER ROLE shop PASSWORD 'new'")
 
 
 SHADOWED = """

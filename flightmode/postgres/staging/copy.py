@@ -32,6 +32,7 @@ from flightmode.postgres.staging import (
     credentials,
     directory,
     foreign_code,
+    role_changes,
     roles,
     scrub,
     settings,
@@ -226,6 +227,7 @@ class Staging:
         """Scrub the databases that the file enters, and drop the others.  Return notes."""
         config = self._config
         suspects = await foreign_code.list_suspects(config)
+        before = await role_changes.take_snapshot(config)
         await scrub.run_file(config, database, statements)
         log = await asyncio.to_thread(self._as_owner, (self.home / "log").read_bytes)
         views, dropped = list[str](), list[str]()
@@ -235,6 +237,7 @@ class Staging:
                 views += await scrub.erase_traces(config, each)
             elif await scrub.drop_if_it_has_data(config, each):
                 dropped.append(each)
+        await role_changes.check_roles(config, before, statements)
         await stand_in.retire(config)
         left_out = "the --scrub file has no \\c to these databases, so their data was left out"
         return _note("these materialized views are empty", views) + _note(left_out, dropped)

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from flightmode.errors import RequestWrong
 from flightmode.postgres.limits.session import session
 from flightmode.postgres.settings import STAND_IN, PostgresConfig
+from flightmode.postgres.sql.connection import Connection
 from flightmode.postgres.sql.raw_names import databases
 from flightmode.postgres.sql.temporary_role import run_statement
 
@@ -82,15 +83,19 @@ async def list_suspects(config: PostgresConfig) -> dict[int, list[Suspect]]:
     return found
 
 
+async def wait_for_counts(link: Connection) -> None:
+    """A session reports its counts when it ends, and psql does not wait for that."""
+    await run_statement(link, _PATIENT)
+    while await run_statement(link, _STILL_THERE):  # noqa: ASYNC110
+        await asyncio.sleep(_POLL_S)
+
+
 async def check_suspects(
     config: PostgresConfig, database: str, before: dict[int, list[Suspect]]
 ) -> None:
     """Raise RequestWrong if the scrub file may have run one of them.  Raises PostgresError."""
     async with session(config, database) as link:
-        await run_statement(link, _PATIENT)
-        # A session reports its counts when it ends, and psql does not wait for that.
-        while await run_statement(link, _STILL_THERE):  # noqa: ASYNC110
-            await asyncio.sleep(_POLL_S)
+        await wait_for_counts(link)
         ((oid,),) = await run_statement(link, _HERE)
         if (suspects := before.get(oid)) is None:
             suspects = [Suspect(*row) for row in await run_statement(link, _SUSPECTS)]
