@@ -1,5 +1,6 @@
 """Gives every machine the static files of the last releases, before any machine switches."""
 
+import asyncio
 import base64
 import hashlib
 import json
@@ -11,6 +12,7 @@ from flightmode.model import entry_settings
 from flightmode.model.app import PROJECT_LINK
 from flightmode.operations.app.machines import LONG_S, Machines, on_each, output_of
 from flightmode.operations.app.static_catalog import StaticInventory, merge_catalogs
+from flightmode.operations.app.static_claims import check_archive, restrict_inventory
 from flightmode.operations.app.static_scripts import call_store, find_setting
 from flightmode.operations.local.progress import Caution
 from flightmode.project.failures import NO_STATIC_FOLDER
@@ -102,7 +104,15 @@ class StaticFiles:
         }
 
     async def _distribute(self, inventories: Mapping[str, StaticInventory], release: str) -> None:
-        catalog = merge_catalogs([*inventories.values()], self._setting, self._list_needed(release))
+        is_node = self.machines.is_node
+        nodes = [each for name, each in inventories.items() if is_node(name)]
+        offers = [
+            restrict_inventory(name, each, nodes, self._folders)
+            if nodes and not is_node(name)
+            else each
+            for name, each in inventories.items()
+        ]
+        catalog = merge_catalogs(offers, self._setting, self._list_needed(release))
         text = json.dumps([codec.to_data(each) for each in catalog]).encode()
         wanted = {digest for each in catalog for digest in each.files.values()}
 
@@ -112,7 +122,10 @@ class StaticFiles:
                 if there := lacking & inventory.objects:
                     self.machines.report(f"{name}: copying {len(there)} static files from {source}")
                     packed = await self._call(source, "pack", stdin="\n".join(there).encode())
-                    await self._call(name, "unpack", stdin=base64.b64decode(packed))
+                    archive = base64.b64decode(packed)
+                    if is_node(name) and not is_node(source):
+                        await asyncio.to_thread(check_archive, source, archive, there)
+                    await self._call(name, "unpack", stdin=archive)
                     lacking -= there
             await self._call(name, "add", stdin=text)
 

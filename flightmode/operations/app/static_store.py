@@ -115,7 +115,10 @@ def pack_objects(store: Path, digests: Iterable[str]) -> bytes:
 
 def unpack_objects(store: Path, packed: bytes) -> None:
     """Store the objects of an archive, each under the digest of what has arrived."""
-    with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
+    with tarfile.open(fileobj=io.BytesIO(packed), mode="r:gz") as archive:
+        # PostgreSQL may use the same disk.
+        if 2 * sum(each.size for each in archive) > shutil.disk_usage(store).free:
+            sys.exit("the static files would take more than half of the disk's free space")
         add_objects(store, filter(None, map(archive.extractfile, archive)))
 
 

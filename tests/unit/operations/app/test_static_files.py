@@ -88,6 +88,19 @@ async def test_all_machines_serve_all_releases_and_the_current_one_wins(tmp_path
     assert (bed.read_served("old"), len(read_times())) == (bed.read_served("new"), 1)
 
 
+async def test_an_application_s_machine_replaces_no_file_of_a_node(tmp_path: Path) -> None:
+    bed = StaticBed({name: Scratch(tmp_path / name) for name in ("ams", "web")})
+    for name in bed.hosts:
+        bed.build(name, "a", {"files/same": name, f"files/{name}.css": name})
+    bed.switch("ams", "a")
+    await StaticFiles(bed.machines).share("a", is_new=True)
+    (bed.hosts["web"].root / "static/catalog").unlink()
+    for name in bed.hosts:
+        bed.build(name, "b", {"files/b": "b"})
+    await StaticFiles(bed.machines).share("b", is_new=True)
+    assert bed.read_served("ams") == {"same": "ams", "ams.css": "ams", "web.css": "web", "b": "b"}
+
+
 async def test_a_missing_folder_fails_a_deploy_and_no_rollback(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
