@@ -79,7 +79,9 @@ class Machines:
             said, built = dict(lines), frozenset(value for key, value in lines if key == "built")
             current = said.get("current", "")
             has_passed = said.get("passed") == current
-            self.seen[name] = Machine(name, current, has_passed, built, said.get("migrated", ""))
+            self.seen[name] = Machine(
+                name, current, has_passed, built, said.get("migrated", ""), self.is_node(name)
+            )
             self._now_s = max(self._now_s, int(said["now"]))
             if "missing" in said:
                 self.missing[name] = said["missing"]

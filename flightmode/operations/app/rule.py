@@ -42,6 +42,8 @@ class Record:
     is_unconfirmed: bool = False
     """Whether only an application's machine has named these releases.  No machine catches up with
     them, until a deploy or a rollback has succeeded."""
+    confirmed: str = ""
+    """While `is_unconfirmed`, the good release by the nodes' word.  A node goes back only to it."""
 
     @property
     def good(self) -> str:
@@ -64,6 +66,7 @@ class Machine:
     built: frozenset[str] = frozenset()
     migrated: str = ""
     """The last attempt whose migration has succeeded here."""
+    is_node: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +141,9 @@ def choose_record(trusted: Sequence[Record], claimed: Sequence[Record]) -> Recor
     newest = max((*trusted, *claimed), key=lambda each: each.serial, default=Record())
     known = max(trusted, key=lambda each: each.serial, default=newest)
     said, seen = ((each.history, each.target, each.is_rollback) for each in (newest, known))
-    return replace(newest, is_unconfirmed=known.is_unconfirmed or said != seen)
+    if known.is_unconfirmed:
+        return replace(newest, is_unconfirmed=True, confirmed=known.confirmed)
+    return replace(newest, is_unconfirmed=said != seen, confirmed=known.good * (said != seen))
 
 
 def begun(record: Record, release: str, *, is_rollback: bool) -> Record:
@@ -265,10 +270,10 @@ def _back(record: Record, machines: Sequence[Machine], given: Given, memory: Mem
 
 def _to_take_back(record: Record, machines: Sequence[Machine]) -> dict[str, str]:
     """Return the release to which each machine must go back.  An empty one stops it."""
-    good = record.good
     return {
         each.name: good if good in each.built else ""
         for each in machines
+        for good in [record.confirmed if record.is_unconfirmed and each.is_node else record.good]
         if record.target != good and each.current not in (good, "")
         if good in each.built or each.current == record.target or each.current not in record.history
     }

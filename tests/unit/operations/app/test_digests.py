@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import BuildFailed, DeployUnfinished, MachineLeftOut
+from flightmode.operations.app import rule
 from flightmode.operations.app.catch_up import catch_up
 from flightmode.operations.app.digests import DIGESTS
 from flightmode.operations.app.machines import reached
@@ -139,3 +140,14 @@ async def test_a_node_s_static_files_win(site: Site) -> None:
     async with reached(site.here, site.connect, site.news.append) as machines:
         await machines.look()
         assert StaticFiles(machines)._list_machines() == ["ams", "web"]
+
+
+@pytest.mark.parametrize("claimed", ["a", "other"])
+def test_a_failed_deploy_takes_a_node_back_only_to_its_own_release(claimed: str) -> None:
+    record = rule.choose_record([rule.Record(1, ("a", "b"))], [rule.Record(2, (claimed,))])
+    record = rule.choose_record([rule.begun(record, "c", is_rollback=False)], [])
+    memory = rule.Memory(failure=rule.Failure(rule.Do.BUILD, "web", "no"), quiet=frozenset({"ams"}))
+    node = rule.Machine("ams", "b", True, frozenset("abc"), is_node=True)
+    assert rule.next_step(record, [node], rule.Given(), memory).do is rule.Do.END
+    step = rule.next_step(record, [replace(node, current="c")], rule.Given(), memory)
+    assert step == rule.Step(rule.Do.SWITCH, ("ams",), "b")
