@@ -40,7 +40,7 @@ def add_app_firewall(_config: Config, host: Wanted, _: Bundle) -> Wanted:
         File(RULES, render_rules(ports).encode(), PUBLIC, (GUARD,), judge="nft -c -f -"),
         *unit_files({GUARD: _render_unit(ports)}),
     )
-    packages = tuple(dict.fromkeys((*host.packages, "nftables")))
+    packages = tuple(dict.fromkeys((*host.packages, "nftables", "iproute2")))
     return replace(host, packages=packages, files=files, units=(*host.units, GUARD))
 
 

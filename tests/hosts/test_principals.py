@@ -22,7 +22,8 @@ from web_site import DOMAIN
 from flightmode.pki import write_private
 from tests.hosts.cache_load import use_cache
 from tests.hosts.machines import MACHINES, Founder, missing
-from tests.hosts.principals import check_sandboxes, read_table, try_cells
+from tests.hosts.principals import check_order_key, check_sandboxes, read_table, try_cells
+from tests.hosts.proxy_files import check_host_files
 from tests.hosts.released import environment_of
 from tests.hosts.secrets_renewal import Stolen, check_old_secrets, renew_secrets
 from tests.hosts.shop_lab import make_wheels_layer
@@ -132,6 +133,7 @@ def check_principals(me: Founder, password: str, *, is_status_public: bool) -> N
     with me.tunnel("ams") as conninfo:
         assert try_cells(me, conninfo, password) == table
     check_sandboxes(me)
+    check_order_key(me)
 
 
 async def renew_under_load(me: Founder) -> None:
@@ -154,6 +156,7 @@ async def test_in_a_new_cluster() -> None:
         check_principals(site.me, password, is_status_public=False)
         await renew_under_load(site.me)
         check_parts(site)
+        check_host_files(site.me, "ams")
 
 
 async def upgrade_under_load(me: Founder) -> None:
