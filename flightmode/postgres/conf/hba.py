@@ -107,13 +107,12 @@ class Access:
         """Write the file, and the map of users to which it refers.
 
         If it admits clients before and after, keep its mtime, so that it doesn't count as waiting
-        for a reload.
+        for a reload.  Otherwise the proxies would drop their connections.
         """
         files.write(self.config, self.path.with_name(settings.IDENT), settings.ident(self.config))
-        before = self.path.stat().st_mtime_ns if self._is_open() else None
-        files.write(self.config, self.path, text)
-        if before is not None and settings.admits(text):
-            os.utime(self.path, ns=(before, before))
+        stays_open = self._is_open() and settings.admits(text)
+        mtime_ns = self.path.stat().st_mtime_ns if stays_open else None
+        files.write(self.config, self.path, text, mtime_ns)
 
     def _is_open(self) -> bool:
         return self.path.exists() and settings.admits(self._text())

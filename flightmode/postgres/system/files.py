@@ -23,35 +23,39 @@ NEXT = ".next"
 """Ends the name of a restored directory that is about to replace the data directory."""
 
 
-def write(config: PostgresConfig, path: Path, text: str) -> None:
+def write(config: PostgresConfig, path: Path, text: str, mtime_ns: int | None = None) -> None:
     """Write a file durably, with mode 0600, owned by PostgreSQL's user.  Skips unchanged text.
 
     In the data directory this works on a full disk too.  A primary that has lost its standby to a
     full disk can only continue alone if it can write its settings.
+
+    With `mtime_ns`, the new file has that time from the first moment in which a reader can see it.
     """
     if path.exists() and path.read_text() == text:
         return
     path.parent.mkdir(parents=True, exist_ok=True)
     spare = config.data_dir / _SPARE
     try:
-        _write(config, path, text)
+        _write(config, path, text, mtime_ns)
     except OSError as failure:
         if failure.errno != errno.ENOSPC or path.parent != spare.parent or not spare.exists():
             raise
         spare.unlink()
-        _write(config, path, text)
+        _write(config, path, text, mtime_ns)
     if path.parent == config.data_dir and not spare.exists():
         with suppress(OSError):
             # The spare file can't be recreated while the disk is full.
             _write(config, spare, secrets.token_hex(_SPARE_BYTES // 2))
 
 
-def _write(config: PostgresConfig, path: Path, text: str) -> None:
+def _write(config: PostgresConfig, path: Path, text: str, mtime_ns: int | None = None) -> None:
     number, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
     try:
         with os.fdopen(number, "w") as file:
             file.write(text)
             file.flush()
+            if mtime_ns is not None:
+                os.utime(file.fileno(), ns=(mtime_ns, mtime_ns))
             os.fsync(file.fileno())
         own(config, Path(name))
         Path(name).replace(path)

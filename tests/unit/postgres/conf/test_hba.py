@@ -4,8 +4,11 @@ import os
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from flightmode.postgres import settings
 from flightmode.postgres.conf.hba import Access
+from flightmode.postgres.system import files
 from tests.unit.postgres.sample_node import CONFIG
 
 
@@ -23,3 +26,17 @@ def test_the_map_of_users_comes_with_the_rules_that_need_it(tmp_path: Path) -> N
     access = Access(replace(CONFIG, data_dir=tmp_path, uid=os.getuid(), gid=os.getgid()))
     access.write(admit=False)
     assert settings.RESTORER in (tmp_path / settings.IDENT).read_text()
+
+
+def test_a_rewrite_admits_clients_at_every_moment(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The agent looks at the file while a slow disk syncs its directory."""
+    access = Access(replace(CONFIG, data_dir=tmp_path, uid=os.getuid(), gid=os.getgid()))
+    access.write(admit=True)
+    os.utime(access.path, (1000, 1000))
+    seen: list[bool] = []
+    monkeypatch.setattr(files, "sync_directory", lambda _: seen.append(access.admits(1001)))
+    access._write_for_judging()
+    access._heed({})
+    assert seen == [True, True]
