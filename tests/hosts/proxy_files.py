@@ -2,7 +2,9 @@
 
 import shlex
 
+from flightmode.config.derive import list_database_nodes
 from flightmode.model.node_users import PROXY_USER
+from flightmode.operations.local.cluster_dir import place
 from flightmode.provision.desired import PROXY
 from flightmode.provision.service_check import PYTHON
 from tests.hosts.machines import Founder
@@ -27,9 +29,10 @@ def check_host_files(me: Founder, node: str) -> None:
     It changes flightmode.toml, so call it at the end of a story.
     """
     line = shlex.quote(f'"app" "{me.password()}"')
+    nodes = list_database_nodes(place(me.toml).config)
     for name in me.hosts.machines:
-        owner = "$(getent passwd postgres >/dev/null && echo postgres || echo flightmode)"
-        write = f"umask 077; echo {line} > {_USERS}; chown {owner} {_USERS} || true"
+        owner = "postgres" if name in nodes else "flightmode"
+        write = f"umask 077; echo {line} > {_USERS}; chown {owner} {_USERS}"
         me.hosts.ssh(name, f"mkdir -p /etc/pgbouncer; {write}")
     keys = f'users_file = "{_USERS}"\nsocket_dir = "{_SOCKETS}"\nstats_users = ["marker"]\n'
     me.edits("\n[proxy]\n", f"\n[proxy]\n{keys}")

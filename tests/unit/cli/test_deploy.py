@@ -31,17 +31,17 @@ def test_the_verbs_wait_for_the_landing_and_print_json(
     monkeypatch.setattr(deploy, "nobody_is_known_to_fly", nobody_flies)
     monkeypatch.setattr(deploy, "Deploys", partial(Deploys, connect=site.connect))
     monkeypatch.setattr(
-        deploy, "pack", lambda _, rev, __: Packed(rev, rev, "", b"", "Not deployed")
+        deploy, "pack", lambda _, rev, __: Packed(rev.lower(), rev, "", b"", "Not deployed")
     )
     monkeypatch.setattr(deploy, "place", lambda _: site.here)
     anyway = ("-c", path, "--during-flight")
     assert "jo is flying" in flightmode(capsys, "rollback", "-c", path).err
     first = flightmode(capsys, "deploy", *anyway)
-    assert "HEAD runs on ams and fra" in first.out
+    assert "head runs on ams and fra" in first.out
     assert "Not deployed" in first.err
     second = flightmode(capsys, "deploy", "--commit", "b", "--json", *anyway).json
-    assert (second["release"], second["previous"], second["migrated"]) == ("b", "HEAD", True)
-    assert flightmode(capsys, "rollback", "--json", *anyway).json["release"] == "HEAD"
+    assert (second["release"], second["previous"], second["migrated"]) == ("b", "head", True)
+    assert flightmode(capsys, "rollback", "--json", *anyway).json["release"] == "head"
     failed = flightmode(capsys, "deploy", *anyway, "--", "sh", "-c", "exit 1", "{host}")
     assert failed.status == 75
     assert failed.err.endswith("-- sh -c 'exit 1' '{host}'\n")
