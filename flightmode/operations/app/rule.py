@@ -41,7 +41,7 @@ class Record:
     drains: tuple[OwnDrain, ...] = ()
     is_unconfirmed: bool = False
     """Whether only an application's machine has named these releases.  No machine catches up with
-    them, until a deploy or a rollback has succeeded."""
+    them, and no rollback goes to one.  The next successful deploy forgets them."""
     confirmed: str = ""
     """While `is_unconfirmed`, the good release by the nodes' word.  A node goes back only to it."""
 
@@ -163,13 +163,19 @@ def ended(record: Record, machines: Sequence[Machine], memory: Memory) -> Record
     elif record.is_rollback:
         history = history[: history.index(target) + 1]
     else:
-        history = (*(each for each in history if each != target), target)[-KEPT:]
+        earlier = filter(None, [record.confirmed]) if record.is_unconfirmed else history
+        history = (*(each for each in earlier if each != target), target)[-KEPT:]
     record = replace(record, is_unconfirmed=record.is_unconfirmed and memory.failure is not None)
     return replace(record, history=history, target="", is_rollback=False, attempt="")
 
 
 def release_before(record: Record) -> str:
     """Return the release to which `rollback` goes.  Raises NoEarlierRelease."""
+    if record.is_unconfirmed:
+        raise NoEarlierRelease(
+            "an application's machine names other releases than the nodes, so the earlier release "
+            "is unknown.\nNothing was changed. You can deploy any commit with --commit."
+        )
     if record.is_rollback:
         return record.target
     is_interrupted = record.target not in ("", record.good)

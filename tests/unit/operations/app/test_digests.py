@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.errors import BuildFailed, DeployUnfinished, MachineLeftOut
+from flightmode.errors import BuildFailed, DeployUnfinished, MachineLeftOut, NoEarlierRelease
 from flightmode.operations.app import rule
 from flightmode.operations.app.catch_up import catch_up
 from flightmode.operations.app.digests import DIGESTS
@@ -112,6 +112,15 @@ async def test_a_forged_record_does_not_choose_a_node_s_release(
     await site.deploy("c")
     replace_node(site)
     assert await provision(site) == ["ams"]
+
+
+async def test_a_forged_record_does_not_choose_where_a_rollback_goes(site: Site) -> None:
+    forge_record(site, ("b", "a"), "")
+    with pytest.raises(NoEarlierRelease, match="names other releases than the nodes"):
+        await site.deploys().rollback()
+    await site.deploy("c")
+    await site.deploys().rollback()
+    assert site.releases == ["b", "b"]
 
 
 async def test_a_deploy_from_another_computer_is_not_taken_back(site: Site, tmp_path: Path) -> None:
