@@ -45,14 +45,18 @@ def add_app_firewall(_config: Config, host: Wanted, _: Bundle) -> Wanted:
 
 
 def render_rules(ports: list[int]) -> str:
-    """Render the rules.  Some providers' DNS servers are link-local too, so they stay open."""
+    """Render the rules.  Some providers' DNS servers are link-local too, so they stay open.
+
+    They drop all that the application sends from our ports, not only its handshakes.  The kernel
+    answers for a full queue with a SYN cookie, and that packet has no user.
+    """
     return f"""# Made by `flightmode provision`.
 table {_TABLE}
 delete table {_TABLE}
 table {_TABLE} {{
 {REFUSE_CHAIN}
   chain application {{
-    tcp sport {{ {", ".join(map(str, ports))} }} tcp flags & (syn | ack) == syn | ack drop
+    tcp sport {{ {", ".join(map(str, ports))} }} drop
     meta l4proto {{ tcp, udp }} th dport 53 accept
     ip daddr 169.254.0.0/16 goto refuse
     ip6 daddr {{ fe80::/10, fd00:ec2::254 }} goto refuse

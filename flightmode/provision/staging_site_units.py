@@ -88,7 +88,8 @@ def render_rules(config: Config) -> str:
     """Render the rules for the site's user.  Of the cluster's machines, it reaches only the copy.
 
     Production's ports are closed at every address, because a machine may have more addresses than
-    flightmode.toml names.  Only the entry gets answers, so the password can't be bypassed.
+    flightmode.toml names.  Only the entry gets answers, so the password can't be bypassed.  A SYN
+    cookie has no user, so from production's ports the rules drop more than the handshake.
     """
     table, entry = config.app.staging, config.entry
     own = f"{{ {table.port}{'' if config.cache.memory_mb is None else f', {table.cache_port}'} }}"
@@ -107,6 +108,7 @@ table {_TABLE} {{
     oifname "lo" tcp sport {own} {_FLAGS} != syn accept
     tcp sport {own} drop
     {_FLAGS} == syn | ack drop
+    tcp sport {{ {", ".join(map(str, sorted(list_production_ports(config))))} }} drop
     ip daddr 127.0.0.1 tcp dport {own} accept
     meta l4proto {{ tcp, udp }} th dport 53 accept
     jump copy

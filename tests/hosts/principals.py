@@ -158,14 +158,16 @@ def _check_link_local(me: Founder, node: str) -> None:
 
 
 def _check_ports(me: Founder, node: str) -> None:
-    """The application takes the port of a stopped Sentinel.  It gets no client, and loses it."""
+    """The application takes the port of a stopped Sentinel.  It answers nobody, and loses it."""
     port, state = place(me.toml).config.cache.sentinel_port, "systemctl is-active squatter || true"
     serve = f"/usr/bin/python3 -m http.server --directory /var/empty {port}"
     start = f"systemd-run --collect --unit=squatter --slice={app.PRODUCTION.slice} --uid={app.USER}"
     me.hosts.ssh(node, f"systemctl stop {cache.SENTINEL} && {start} {serve}")
 
+    ask = f"exec 3<>/dev/tcp/127.0.0.1/{port} && printf 'GET / HTTP/1.0\\r\\n\\r\\n' >&3 && cat <&3"
+
     def is_over() -> bool:
-        assert not _can_connect(me, node, "root", "127.0.0.1", port)
+        assert not me.hosts.ssh(node, f"timeout 2 bash -c {shlex.quote(ask)} 2>/dev/null || true")
         return me.hosts.ssh(node, state).strip() != "active"
 
     until_blocking(is_over, "the application has lost the port")
