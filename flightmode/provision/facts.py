@@ -221,6 +221,17 @@ print("serves", version.decode() if version.replace(b".", b"").isdigit() else "?
 """
 
 
+def _render_file_probe(wanted: Wanted) -> str:
+    """Render the lines that print each file's mode, owner, digest and time."""
+    return f"""for path in {_listed(_paths(wanted))}; do
+    [ -e "$path" ] || continue
+    digest=-
+    [ ! -f "$path" ] || digest=$(read_file "$path" 2>/dev/null | sha256sum | cut -d' ' -f1)
+    echo "held $(stat -c '%a %U:%G' "$path") $digest $path"
+    [ ! -f "$path" ] || echo "written $(stat -c %.Y "$path") $path"
+done"""
+
+
 def script(wanted: Wanted) -> str:
     """A shell script that prints a line for each fact, and changes nothing.
 
@@ -246,13 +257,7 @@ for name in {_listed((*wanted.packages, *CLOCKS))}; do
 done
 dpkg-query -W -f 'backrest ${{Version}}\\n' pgbackrest 2>/dev/null
 cut -d: -f1 /etc/passwd | sed 's/^/user /'
-for path in {_listed(_paths(wanted))}; do
-    [ -e "$path" ] || continue
-    digest=-
-    [ ! -f "$path" ] || digest=$(read_file "$path" 2>/dev/null | sha256sum | cut -d' ' -f1)
-    echo "held $(stat -c '%a %U:%G' "$path") $digest $path"
-    [ ! -f "$path" ] || echo "written $(stat -c %.Y "$path") $path"
-done
+{_render_file_probe(wanted)}
 [ ! -L {CURRENT} ] || echo "written $(stat -c %.Y {CURRENT}) {CURRENT}"
 {_states([*wanted.units, *wanted.masked, nat.UNIT])}
 for port in {_listed(str(port) for port in wanted.ports)}; do

@@ -18,7 +18,7 @@ from flightmode.operations.app.static_catalog import StaticInventory
 
 MOST_MB: Final = 256
 MOST_NAMES: Final = 100_000
-"""Of files and folders."""
+"""The limit counts files and folders."""
 _PLAIN_URL: Final = re.compile(r"(/[^./\0][^/\0]{0,254}){1,64}")
 
 
