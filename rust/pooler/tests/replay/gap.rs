@@ -91,7 +91,7 @@ fn a_write_holds_a_key_unless_the_server_draws_it_or_it_stays() {
     };
     for (sql, holdings) in [
         ("SET LOCAL a.b = 1", Holdings::Nothing),
-        ("SELECT name FROM named", Holdings::Tables),
+        ("SELECT name FROM named", Holdings::Reads),
         ("INSERT INTO keyless VALUES (1)", Holdings::Tables),
         ("INSERT INTO t DEFAULT VALUES", Holdings::Tables),
         (
