@@ -12,6 +12,7 @@ from base64 import b64encode
 from collections.abc import Collection, Iterable
 
 from flightmode.model.node_users import CLOSED
+from flightmode.signals import reset_signals
 
 
 def read_files(paths: Iterable[str], closed: Collection[str] = CLOSED) -> dict[str, str]:
@@ -39,4 +40,5 @@ def _read_file(path: str, closed: Collection[str]) -> bytes:
 
 
 if __name__ == "__main__":
+    reset_signals()
     json.dump(read_files(sys.argv[1:]), sys.stdout)

@@ -45,7 +45,8 @@ async def test_the_steward_records_while_its_duties_run_and_stops_before_its_sto
     config = plain(parse(TOML + PLACES, base=tmp_path))
     await steward._serve(config, "wit")
     assert happened == ["records", "duties end", "has stopped", "store closed"]
-    assert recorder.call_args.args[:3] == (config, "wit", store)
+    assert recorder.call_args.args[:2] == (config, "wit")
+    assert recorder.call_args.args[2]._store is store
 
 
 async def test_the_entry_makes_and_ends_the_fault_of_its_latest_orders(
