@@ -257,7 +257,10 @@ class BackUp:
         now = replace(now, pinned=passed if is_pinned else None)
 
         async def announce(left: Contents) -> None:
-            await context.reports.publish(_with_contents(now, left, live.history))
+            # A removal that fails may have happened, so these backups stay out of the report.
+            nonlocal now
+            now = _with_contents(now, left, live.history)
+            await context.reports.publish(now)
 
         try:
             after = await self._expiry.run(contents, live, passed, context.wall_s, announce)
