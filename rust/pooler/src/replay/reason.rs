@@ -71,7 +71,7 @@ impl Reason {
             ),
             Self::Strict => (
                 "strict",
-                "proxy.replay is \"strict\": a block that has written does not run again",
+                "proxy.replay is \"strict\": a block that has used a table may not run again",
             ),
             Self::Cancelled => ("cancelled", "its statement was cancelled"),
             Self::Timeout => ("timeout", "it did not get done within hold_for"),

@@ -1,8 +1,9 @@
 //! Holds the last message of a unit back while the proxy does something on its server.
 //!
-//! - It *confirms* a commit whose warning may be hidden (see `pooler::notices`). It commits a record
-//!   of its own. A standby that has this record has the client's commit too.
-//! - It looks for a new way to hide that warning, after a commit whose wait may have been cancelled.
+//! - It *confirms* a commit whose warning may be hidden (see `pooler::notices`), or whose wait may
+//!   have been cancelled. It commits a record of its own. A standby that has this record has the
+//!   client's commit too.
+//! - Now and then, it looks for a new way to hide that warning.
 //! - It sets the mark for a table lock, if the unit has left no room for it (see `table_locks`).
 //!
 //! A driver reports a success only after `ReadyForQuery`. So an error can still go before that.
@@ -71,8 +72,9 @@ impl AfterCommit {
 enum Stage {
     #[default]
     None,
-    /// `ReadyForQuery` is held back. `looks`: the task compares the catalog's stamp.
-    Due { looks: bool },
+    /// `ReadyForQuery` is held back. `looks`: the task compares the catalog's stamp. `confirms`: it
+    /// confirms the commit, whatever the catalog says.
+    Due { looks: bool, confirms: bool },
     /// A task has the server. It sets the flag once the client may be told of a success.
     Running(Rc<Cell<bool>>),
 }
@@ -121,10 +123,12 @@ impl Relay {
 
     /// Whether the pool's knowledge of the catalog is not enough for the running request.
     pub(super) fn needs_look(&self) -> bool {
-        let now_s = self.hub.now_s();
-        self.at.is_cancelled.get()
-            || self.at.pace.for_s(now_s) >= LATE_S
-            || self.pool.routines.is_look_due(now_s)
+        self.may_be_cancelled() || self.pool.routines.is_look_due(self.hub.now_s())
+    }
+
+    /// Whether the running request was cancelled here, or is slow enough that somebody else may have.
+    fn may_be_cancelled(&self) -> bool {
+        self.at.is_cancelled.get() || self.at.pace.for_s(self.hub.now_s()) >= LATE_S
     }
 
     fn is_commit_in_doubt(&self) -> bool {
@@ -149,8 +153,7 @@ impl Relay {
                 && flow.is_running()
                 && !flow.takes_rows()
                 && !flow.is_in_group()
-                && self.source.messages().next().is_some_and(begins_request)
-                && (self.may_doubt_commit() || self.needs_look()))
+                && self.source.messages().next().is_some_and(begins_request))
     }
 
     /// Notes an error for the client. If it answers the last request, no success is reported.
@@ -169,14 +172,15 @@ impl Relay {
         }
         let has_commit = std::mem::take(&mut self.epilogue.has_commit);
         if flow.is_free() || is_empty {
-            let looks = has_commit && self.needs_look();
+            let confirms = has_commit && self.may_be_cancelled();
+            let looks = has_commit && !confirms && self.needs_look();
             let marks = flow.is_free() && replay::owes_mark(&self.phase);
-            if looks || marks || self.may_doubt_commit() {
-                self.epilogue.stage = Stage::Due { looks };
+            if looks || confirms || marks || self.may_doubt_commit() {
+                self.epilogue.stage = Stage::Due { looks, confirms };
                 return true;
             }
-        } else if self.is_commit_in_doubt()
-            && (after_commit == AfterCommit::Work || self.at.is_cancelled.get())
+        } else if (self.is_commit_in_doubt() && after_commit == AfterCommit::Work)
+            || ((has_commit || self.is_commit_in_doubt()) && self.at.is_cancelled.get())
         {
             // The next block has work in it, so the proxy can't commit anything of its own.
             self.answer(&write_unconfirmed());
@@ -187,13 +191,13 @@ impl Relay {
 
     /// Lends the server to a task, if an epilogue is due.
     pub(super) fn begin_epilogue(&mut self) {
-        let Stage::Due { looks } = self.epilogue.stage else {
+        let Stage::Due { looks, confirms } = self.epilogue.stage else {
             return;
         };
         let is_in_block = !self.session.flow().is_free();
         let marks = !is_in_block && replay::owes_mark(&self.phase);
-        let is_in_doubt = self.is_commit_in_doubt();
-        let is_unknown = self.may_doubt_commit();
+        let is_in_doubt = confirms || self.is_commit_in_doubt();
+        let is_unknown = confirms || self.may_doubt_commit();
         self.epilogue.has_unheard_commit = false;
         let called: Vec<_> = self.session.called().cloned().collect();
         let is_safe = Rc::new(Cell::new(!is_unknown && !looks));

@@ -150,10 +150,34 @@ def test_a_trigger_from_another_connection_hides_nothing(
         assert words(wire.until_ready())[-2] == "08007"
 
 
-def test_a_slow_write_is_a_success_without_another_commit(rig: Rig) -> None:
+@pytest.mark.parametrize(
+    ("mode", "behind"),
+    [
+        ("full", []),
+        pytest.param("full", ["SELECT 2"], marks=slow),
+        pytest.param("off", [], marks=slow),
+        pytest.param("off", ["SELECT 2"], marks=slow),
+    ],
+)
+def test_a_computed_name_hides_nothing(rig: Rig, mode: str, behind: list[str]) -> None:
+    """No reading of the catalog could find this."""
+    level = "set_config(reverse('segassem_nim_tneilc'), 'error', true)"
+    rig.start(replay=mode)
+    with rig.wire() as wire:
+        say(wire, "BEGIN", ORDER, "COMMIT")
+        rig.create(f"ALTER TABLE orders ADD note text DEFAULT {level}")
+        await_standbys(rig, "nobody")
+        wire.send(*map(query, [ORDER, *behind]))
+        is_late = "clock_timestamp() > query_start + '300 ms'"
+        until_blocking(lambda: rig.rows(f"{WAITS} AND {is_late}"), "the commit waits")
+        until_blocking(lambda: rig.rows(f"{WAITS} AND query ~ 'emit_message'"), "it waits")
+        assert words(wire.until_ready())[-2] == "08007"
+
+
+def test_a_slow_write_is_a_success(rig: Rig) -> None:
     with rig.wire() as wire:
         assert say(wire, f"{ORDER} RETURNING pg_sleep(0.3)")[-2:] == ["INSERT 0 1", "I"]
-    assert not rig.rows("SELECT FROM pg_stat_activity WHERE query ~ 'emit_[m]essage'")
+    assert rig.orders() == 1
 
 
 @slow
