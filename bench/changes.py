@@ -20,9 +20,9 @@ from postgres_servers import BIN, HOST, Server, give, room, server_user
 from flightmode.model.archive import Segment
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History
-from flightmode.postgres.changes.ranking import Question, Ranking
-from flightmode.postgres.changes.scan import Scan, copy_segment
-from flightmode.postgres.changes.today import read_catalogs
+from flightmode.parts.undo.changes.ranking import Question, Ranking
+from flightmode.parts.undo.changes.scan import Scan, copy_segment
+from flightmode.parts.undo.changes.today import read_catalogs
 from flightmode.postgres.settings import PostgresConfig
 
 SEGMENT = 16 << 20

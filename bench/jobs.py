@@ -24,12 +24,12 @@ import tomlkit
 import typer
 
 from flightmode.config.derive import jobs_of
+from flightmode.config.schedule import next_due
 from flightmode.demo.cluster.cluster import DemoCluster
 from flightmode.demo.cluster.names import APP, DATABASES, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
-from flightmode.jobs.schedule import next_due
 from flightmode.model.jobs import DATABASE, RunnerSettings
-from flightmode.provision.app_units import RUN_SCRIPT
+from flightmode.parts.app.provision.units import RUN_SCRIPT
 from flightmode.store import codec
 
 POSTGRES = Path("/usr/lib/postgresql/15/bin")

@@ -20,12 +20,12 @@ from schema_verdict import Grade, Trial, Verdict
 from flightmode.config.databases import secret_of
 from flightmode.errors import FlightmodeError, NotFollowing, UpgradeBlocked, UpgradeFailed
 from flightmode.operations import databases
-from flightmode.operations.export import export
-from flightmode.operations.imports.actions import perform
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.local.progress import Caution, News, ignore
+from flightmode.parts.imports.operations.actions import perform
+from flightmode.parts.imports.operations.export import export
+from flightmode.parts.imports.postgres.facts import Request
 from flightmode.pki import write_private
-from flightmode.postgres.imports.facts import Request
 from tests.integration import major_steps
 from tests.integration.import_bed import over_ssh
 

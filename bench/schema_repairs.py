@@ -19,8 +19,8 @@ from flightmode.model.lsn import Lsn
 from flightmode.model.transaction import TransactionId
 from flightmode.model.undo import chosen_states
 from flightmode.operations.backups.restore import Restoring, Wanted
-from flightmode.operations.backups.undo import Undo, Undoing
 from flightmode.operations.local.progress import ignore
+from flightmode.parts.undo.operations.undo import Undo, Undoing
 from flightmode.postgres.system.run import run
 
 _REPAIRED = Leeway(gaps=True)

@@ -21,12 +21,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from flightmode.entry.nginx_config import render_nginx_config
-from flightmode.haproxy.judge import PROGRAM
-from flightmode.haproxy.master import SOCKET
 from flightmode.model import nginx
 from flightmode.model.entry import EntryMachine, Site
 from flightmode.model.entry_settings import CERTIFICATE, PAGE, SETTINGS, EntrySettings
+from flightmode.parts.entry.haproxy.judge import PROGRAM
+from flightmode.parts.entry.haproxy.master import SOCKET
+from flightmode.parts.entry.rules.nginx_config import render_nginx_config
 from flightmode.pki.authority import Authority
 from flightmode.pki.entries import issue_entry
 from flightmode.pki.files import make_directory, write_private

@@ -7,9 +7,9 @@ from pathlib import Path
 
 from playwright.async_api import Page
 
-from flightmode.operations.dashboard.serve import serve
-from flightmode.operations.dashboard.session import Session
 from flightmode.operations.local.cluster_dir import place
+from flightmode.parts.dashboard.operations.serve import serve
+from flightmode.parts.dashboard.operations.session import Session
 
 _GREENS = """() => [...document.querySelectorAll("body *")].filter(each => {
   const style = getComputedStyle(each);

@@ -8,7 +8,7 @@ from typing import Final
 
 from flightmode.model.customers import Verdict
 from flightmode.model.record import Count, Event, Kind, Offset, Sample, Span
-from flightmode.recorder.writer import Batch, Writer
+from flightmode.parts.history.recorder.writer import Batch, Writer
 
 DAY_S: Final = 86400
 OUTAGES: Final = ((19.4 * DAY_S, 7.8), (6.2 * DAY_S, 190.0), (1500.0, 3.4))

@@ -12,12 +12,12 @@ from flightmode.model.cluster import is_planned
 from flightmode.model.customers import Verdict
 from flightmode.model.status import Status, StatusFinding
 from flightmode.model.worker_lease import TAKE_OVER_S
-from flightmode.preflight import entry_shortfalls as entry_lacks
+from flightmode.parts.app.rules.worker_findings import WORK_STOPS, FilesOnOneMachine, WorkerNowhere
+from flightmode.parts.cache.rules.findings import CacheDown, CacheFull
+from flightmode.parts.entry.rules import shortfalls as entry_lacks
+from flightmode.parts.entry.rules.facts import PLANNED_S
 from flightmode.preflight import shortfalls as lacks
-from flightmode.preflight.cache import CacheDown, CacheFull
-from flightmode.preflight.entry_facts import PLANNED_S
 from flightmode.preflight.proofs import ServiceOutOfReach, ServiceUnproved
-from flightmode.preflight.workers import WORK_STOPS, FilesOnOneMachine, WorkerNowhere
 
 BLIND: Final = AgentsSilent.code
 """The code of the signal that no node answers."""

@@ -17,15 +17,9 @@ from starlette.requests import Request as HttpRequest
 from starlette.responses import HTMLResponse, JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route as HttpRoute
 
-from flightmode.api.dashboard.means import Means, Outside
-from flightmode.api.dashboard.routes import DashboardRoutes
-from flightmode.api.dashboard_endpoints import DASHBOARD_ENDPOINTS
-from flightmode.api.drill_endpoints import DRILL_ENDPOINTS
 from flightmode.api.endpoint import Endpoint
 from flightmode.api.endpoints import ENDPOINTS
-from flightmode.api.entry_endpoints import ENTRY_ENDPOINTS
 from flightmode.api.openapi import description, page
-from flightmode.api.record_endpoints import RECORD_ENDPOINTS
 from flightmode.api.routes import alerts as of_alerts
 from flightmode.api.routes import audit_log as deeds
 from flightmode.api.routes import bodies
@@ -38,10 +32,7 @@ from flightmode.api.routes.backups import (
     backups_of,
 )
 from flightmode.api.routes.consumers import consumers_of
-from flightmode.api.routes.drills import DrillRoutes, DrillSettings
-from flightmode.api.routes.entry import EntryRoutes
 from flightmode.api.routes.first_aid import Aid
-from flightmode.api.routes.jobs import JobRoutes
 from flightmode.api.routes.limits import limits_of
 from flightmode.api.routes.major_upgrade import MajorUpgradeRoutes
 from flightmode.api.routes.metrics import Metrics
@@ -53,8 +44,6 @@ from flightmode.api.routes.processes import Processes
 from flightmode.api.routes.proxy_reads import ForProxies
 from flightmode.api.routes.proxy_reports import PATH as CLIENTS
 from flightmode.api.routes.proxy_reports import Clients
-from flightmode.api.routes.record import RecordRoutes
-from flightmode.api.routes.record_news import NewsRoutes
 from flightmode.api.routes.requests import PATIENCE_S, histories, standing_of, write_down
 from flightmode.api.routes.status import status_of, without_names
 from flightmode.api.routes.traffic import Reports
@@ -85,9 +74,20 @@ from flightmode.model.record import DEPLOYS_PATH
 from flightmode.model.record_news import NEWS_PATH
 from flightmode.model.traffic import PATH as TRAFFIC_PATH
 from flightmode.model.view import View
+from flightmode.parts.dashboard.api.endpoints import DASHBOARD_ENDPOINTS
+from flightmode.parts.dashboard.api.means import Means, Outside
+from flightmode.parts.dashboard.api.routes import DashboardRoutes
+from flightmode.parts.drills.api.endpoints import DRILL_ENDPOINTS
+from flightmode.parts.drills.api.routes import DrillRoutes, DrillSettings
+from flightmode.parts.drills.store.records import DrillRecords
+from flightmode.parts.entry.api.endpoints import ENTRY_ENDPOINTS
+from flightmode.parts.entry.api.routes import EntryRoutes
+from flightmode.parts.history.api.endpoints import RECORD_ENDPOINTS
+from flightmode.parts.history.api.news_routes import NewsRoutes
+from flightmode.parts.history.api.routes import RecordRoutes
+from flightmode.parts.jobs.api.routes import JobRoutes
 from flightmode.store import codec
 from flightmode.store.deeds import AuditLog, read_log
-from flightmode.store.drill_records import DrillRecords
 from flightmode.store.port import Store
 from flightmode.store.proxy_reads import Records
 

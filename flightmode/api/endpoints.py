@@ -4,16 +4,11 @@ from typing import Final
 
 from pydantic import BaseModel
 
-from flightmode.api.dashboard_endpoints import DASHBOARD_ENDPOINTS
-from flightmode.api.drill_endpoints import DRILL_ENDPOINTS
 from flightmode.api.endpoint import Endpoint
-from flightmode.api.entry_endpoints import ENTRY_ENDPOINTS
-from flightmode.api.record_endpoints import RECORD_ENDPOINTS
 from flightmode.api.report_endpoints import REPORT_ENDPOINTS
 from flightmode.api.routes import alerts, bodies, passwords, processes
 from flightmode.api.routes.backups import BackupAccepted, Backups, BackupWish, RehearsalBody
 from flightmode.api.routes.consumers import ConsumersAnswer
-from flightmode.api.routes.jobs import JobsAnswer, RunsAnswer
 from flightmode.api.routes.limits import LimitsAnswer
 from flightmode.api.routes.major_upgrade import MajorUpgradeWish
 from flightmode.api.routes.status import ClusterStatus, MajorStatus
@@ -27,6 +22,11 @@ from flightmode.api.server.auth import (
     Kind,
 )
 from flightmode.model import major_upgrade
+from flightmode.parts.dashboard.api.endpoints import DASHBOARD_ENDPOINTS
+from flightmode.parts.drills.api.endpoints import DRILL_ENDPOINTS
+from flightmode.parts.entry.api.endpoints import ENTRY_ENDPOINTS
+from flightmode.parts.history.api.endpoints import RECORD_ENDPOINTS
+from flightmode.parts.jobs.api.routes import JobsAnswer, RunsAnswer
 
 _NOT: Final = {400: "The request names an unknown node, or is incomplete."}
 _ASKED: Final = {

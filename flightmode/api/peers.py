@@ -13,11 +13,11 @@ import aiohttp
 import structlog
 from pydantic import BaseModel
 
-from flightmode.api.routes.entry import EntryAnswer
 from flightmode.api.routes.traffic import TrafficAnswer
 from flightmode.api.state.evidence import Inbox
 from flightmode.model.entry_overview import PATH as ENTRY_PATH
 from flightmode.model.traffic import EVERY_S, PATH
+from flightmode.parts.entry.api.routes import EntryAnswer
 
 _log = structlog.get_logger("api.peers")
 

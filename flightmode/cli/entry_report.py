@@ -8,15 +8,20 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from flightmode.entry.drain import app_in, drain_of, until_ready
-from flightmode.entry.floating_progress import holder_of
-from flightmode.entry.health import health_of
-from flightmode.entry.overview import changes_in, entries_of, is_published, knows_records
-from flightmode.entry.wishes import app_is_up
 from flightmode.model.duration import duration
 from flightmode.model.entry_overview import EntryOverview
 from flightmode.model.printable import printable
 from flightmode.operations.local.formatting import when
+from flightmode.parts.entry.rules.drain import app_in, drain_of, until_ready
+from flightmode.parts.entry.rules.floating_progress import holder_of
+from flightmode.parts.entry.rules.health import health_of
+from flightmode.parts.entry.rules.overview import (
+    changes_in,
+    entries_of,
+    is_published,
+    knows_records,
+)
+from flightmode.parts.entry.rules.wishes import app_is_up
 from flightmode.store import codec
 
 _CHANGES: Final = 5

@@ -12,11 +12,11 @@ from flightmode.backup.times import told
 from flightmode.cli.incident_report import story_data
 from flightmode.cli.show import as_json, out
 from flightmode.errors import typed
-from flightmode.incident.report import report
-from flightmode.incident.story import Story
 from flightmode.model.plural import counted
-from flightmode.operations.bundle.pack import pack
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.parts.history.bundle.pack import pack
+from flightmode.parts.history.rules.report import report
+from flightmode.parts.history.rules.story import Story
 
 _MARGIN_S: Final = 3600.0
 

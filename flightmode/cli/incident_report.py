@@ -10,13 +10,13 @@ from rich.table import Table
 from rich.text import Text
 
 from flightmode.cli.terminal import Hanging
-from flightmode.incident.availability import Availability
-from flightmode.incident.durations import format_duration
-from flightmode.incident.impact import Impact
-from flightmode.incident.incidents import Incident
-from flightmode.incident.story import Story
 from flightmode.model.duration import duration
 from flightmode.model.printable import printable
+from flightmode.parts.history.rules.availability import Availability
+from flightmode.parts.history.rules.durations import format_duration
+from flightmode.parts.history.rules.impact import Impact
+from flightmode.parts.history.rules.incidents import Incident
+from flightmode.parts.history.rules.story import Story
 
 _OUTCOMES: Final = {"met": "green", "missed": "red", "unknown": "yellow"}
 

@@ -12,13 +12,13 @@ from rich.text import Text
 from flightmode.backup.times import told
 from flightmode.cli.incident_report import format_title
 from flightmode.cli.terminal import Hanging
-from flightmode.incident.durations import format_duration
-from flightmode.incident.incidents import Incident
-from flightmode.incident.sentences import Tone
-from flightmode.incident.story import Story, clock_times
 from flightmode.model.plural import counted
 from flightmode.model.printable import printable
 from flightmode.model.record import Kind
+from flightmode.parts.history.rules.durations import format_duration
+from flightmode.parts.history.rules.incidents import Incident
+from flightmode.parts.history.rules.sentences import Tone
+from flightmode.parts.history.rules.story import Story, clock_times
 
 _STYLES: Final = {Tone.BAD: "red", Tone.GOOD: "green", Tone.UNKNOWN: "yellow", Tone.PLAIN: ""}
 _TURNS: Final = ("customers", Kind.TERM, Kind.NODE, Kind.MODE, Kind.DRILL, Kind.DRILL_ENDED)

@@ -5,10 +5,10 @@ from shlex import quote
 
 from flightmode.cli.show import as_json, out
 from flightmode.config.site import DNS_SECRET, site_of
-from flightmode.operations.app.describe import SECRETS_FILE
 from flightmode.operations.init import Made
 from flightmode.operations.local.config_file import list_nearby_configs
-from flightmode.project.describe.description import Description
+from flightmode.parts.app.operations.describe import SECRETS_FILE
+from flightmode.parts.app.project.describe.description import Description
 
 
 def show_made(made: Made, *, is_renewal: bool, json: bool) -> None:

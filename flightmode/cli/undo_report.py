@@ -14,7 +14,7 @@ from flightmode.model.plural import counted
 from flightmode.model.printable import printable
 from flightmode.model.undo import Example, TableRepair, Values, find_gaps
 from flightmode.operations.backups.parse_time import my_zone
-from flightmode.operations.backups.undo import Undo
+from flightmode.parts.undo.operations.undo import Undo
 
 _COLUMNS: Final = 5
 _CHARACTERS: Final = 40

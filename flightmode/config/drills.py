@@ -64,7 +64,7 @@ def drill_problems(config: "Config") -> Iterator[Problem]:
 def _is_frequent(schedule: str) -> bool:
     """Whether it looks like "* 4 * * *", which would pause the writes again and again."""
     # Imported here, because an agent must start quickly.
-    from flightmode.jobs.schedule import next_due
+    from flightmode.config.schedule import next_due
     from flightmode.model.jobs import Job
 
     job, times = Job("drills", schedule, ""), [946_684_800]

@@ -75,7 +75,7 @@ def _of_job(path: str, job: JobSettings) -> Iterator[Problem]:
 def timetable_problems(path: str, schedule: str, time_zone: str) -> Iterator[Problem]:
     """Check the keys `schedule` and `time_zone` of the table at `path`."""
     # Imported here, because an agent must start quickly, and most clusters have no schedule.
-    from flightmode.jobs.schedule import wrong_in
+    from flightmode.config.schedule import wrong_in
 
     if wrong := wrong_in(schedule):
         like = '"MINUTE HOUR DAY MONTH WEEKDAY", like "30 4 * * *" for every day at 04:30'

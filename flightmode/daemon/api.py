@@ -20,18 +20,13 @@ import structlog
 
 from flightmode.api.app import make_app
 from flightmode.api.peers import ask_peers
-from flightmode.api.routes.drills import DrillSettings
 from flightmode.api.routes.processes import Processes
-from flightmode.api.routes.record import RecordRoutes
 from flightmode.api.server.admission import Door
 from flightmode.api.server.auth import Access
 from flightmode.api.server.https import ApiServer
-from flightmode.api.state.cache_report import follow_cache
-from flightmode.api.state.entries import Entries
 from flightmode.api.state.evidence import Inbox
 from flightmode.api.state.origins_report import follow_origins
 from flightmode.api.state.proofs import follow_proofs
-from flightmode.api.state.record_news import Changes
 from flightmode.api.state.snapshot import Mirror, frame, next_frame
 from flightmode.api.state.steward_files import Beside
 from flightmode.config import Config, locations_of
@@ -50,15 +45,20 @@ from flightmode.model.deputy import name_of_deputy
 from flightmode.model.entry import is_covered, name_of_entry
 from flightmode.model.member import OPERATOR
 from flightmode.model.record import FILE as RECORD_FILE
+from flightmode.parts.cache.api.report import follow_cache
+from flightmode.parts.drills.api.routes import DrillSettings
+from flightmode.parts.entry.api.reports import Entries
+from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.history.api.news import Changes
+from flightmode.parts.history.api.routes import RecordRoutes
+from flightmode.parts.history.recorder.reader import Reader
 from flightmode.pki import read_secret, server_context
 from flightmode.pki.admissions import Admission, read_admissions
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.preflight.evidence import Expected
 from flightmode.process.guarded_path import GuardedPath
-from flightmode.recorder.reader import Reader
 from flightmode.signals import reset_signals
-from flightmode.store.entry_records import EntryRecords
 from flightmode.store.signed import SignedStore
 
 _log = structlog.get_logger("api")

@@ -16,13 +16,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from flightmode.cache import rules
-from flightmode.cache.client import Client, Connection
-from flightmode.cache.eviction import keep_evicting
-from flightmode.cache.flush_guard import guard_queues
-from flightmode.cache.reload import digest_fixed_settings, load_secrets
 from flightmode.model import cache as names
 from flightmode.model.cache import GROUP, NODE, STEERER, WATCHER, CacheSeen, CacheSettings
+from flightmode.parts.cache.client import Client, Connection
+from flightmode.parts.cache.eviction import keep_evicting
+from flightmode.parts.cache.flush_guard import guard_queues
+from flightmode.parts.cache.reload import digest_fixed_settings, load_secrets
+from flightmode.parts.cache.rules import sentinels as rules
 from flightmode.pki.files import write_private
 from flightmode.signals import reset_signals
 from flightmode.store import codec

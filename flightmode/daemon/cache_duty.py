@@ -3,15 +3,15 @@
 from functools import partial
 from typing import TYPE_CHECKING
 
-from flightmode.cache.client import Client
 from flightmode.config import locations_of
 from flightmode.config.derive import cache_of
 from flightmode.model.cache import DUTY, WATCHER_SECRET, CacheSeen
+from flightmode.parts.cache.client import Client
+from flightmode.parts.cache.steward.monitor import EVERY_S, watch_cache
 from flightmode.pki.files import APPS
 from flightmode.pki.passwords import read_secret
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.steward.duty import Duty, Where
-from flightmode.steward.monitors.cache import EVERY_S, watch_cache
 
 if TYPE_CHECKING:
     from flightmode.config import Config

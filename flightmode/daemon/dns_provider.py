@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 
 from flightmode import process
 from flightmode.config.site import DNS_SECRET, domain_of
-from flightmode.dns.checked import Checked
-from flightmode.dns.cloudflare import Cloudflare
-from flightmode.dns.credentials import token_of, tsig_key_of
-from flightmode.dns.lexicon import Lexicon
-from flightmode.dns.linode import Linode
-from flightmode.dns.port import DEADLINE_S, NameServers, Provider
 from flightmode.errors import ConfigError, DnsError, DnsSettingsInvalid
 from flightmode.model.entry import RecordSet
+from flightmode.parts.entry.dns.checked import Checked
+from flightmode.parts.entry.dns.cloudflare import Cloudflare
+from flightmode.parts.entry.dns.credentials import token_of, tsig_key_of
+from flightmode.parts.entry.dns.lexicon import Lexicon
+from flightmode.parts.entry.dns.linode import Linode
+from flightmode.parts.entry.dns.port import DEADLINE_S, NameServers, Provider
 from flightmode.pki.files import private_text
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ async def try_provider(config: "Config", secrets_dir: Path, name: str) -> None:
 def name_servers_of(config: "Config") -> NameServers:
     """Return the reader of the zones' authoritative servers."""
     # Imported here, because only a trial needs dnspython's resolver.
-    from flightmode.dns.authoritative import Authoritative
+    from flightmode.parts.entry.dns.authoritative import Authoritative
 
     return Authoritative(config.entry.dns.name_servers, config.entry.dns.port)
 
@@ -80,7 +80,7 @@ class Configured:
         zones = tuple(map(domain_of, self.settings.zones))
         if name == "rfc2136":
             # Only the node that writes the records needs dnspython.
-            from flightmode.dns.rfc2136 import Rfc2136
+            from flightmode.parts.entry.dns.rfc2136 import Rfc2136
 
             server = Rfc2136(self.settings.server, self.settings.port, tsig_key_of(text))
             return Checked(server, zones, self.deadline_s)

@@ -7,17 +7,17 @@ from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
 from flightmode.config.derive import api_url
 from flightmode.daemon.drill_schedule import schedule_of
-from flightmode.fault.client import own_faults
 from flightmode.model.member import NodeKind
+from flightmode.parts.drills.fault.client import own_faults
+from flightmode.parts.drills.steward.copy import DrillCopy
+from flightmode.parts.drills.steward.duty import Conductor
+from flightmode.parts.drills.store.records import DrillRecords
 from flightmode.pki.order_keys import refuses_unsigned
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.process.guarded_path import GuardedPath
 from flightmode.steward.alerts.status_client import ApiStatusClient
-from flightmode.steward.drill_copy import DrillCopy
-from flightmode.steward.drills import Conductor
 from flightmode.steward.duty import Duty
 from flightmode.steward.loop import Clocks
-from flightmode.store.drill_records import DrillRecords
 from flightmode.store.port import Store
 
 if TYPE_CHECKING:
@@ -40,6 +40,6 @@ def drill_duty(config: "Config", node: str, store: Store) -> Duty:
     schedule = schedule_of(config)
     if schedule is None:
         return conductor().duty()
-    from flightmode.drill.schedule import due
+    from flightmode.parts.drills.rules.schedule import due
 
     return conductor(partial(due, schedule)).duty()

@@ -6,7 +6,7 @@ from flightmode.model.drill import Kind
 
 if TYPE_CHECKING:
     from flightmode.config import Config
-    from flightmode.drill.schedule import Schedule
+    from flightmode.parts.drills.rules.schedule import Schedule
 
 
 def schedule_of(config: "Config") -> "Schedule | None":
@@ -15,7 +15,7 @@ def schedule_of(config: "Config") -> "Schedule | None":
     if drills.schedule is None:
         return None
     # Imported here, because a cluster without a schedule does not need the cron library.
-    from flightmode.drill.schedule import Schedule
+    from flightmode.parts.drills.rules.schedule import Schedule
 
     kinds = tuple(map(Kind, drills.kinds))
     return Schedule(drills.schedule, drills.time_zone, kinds, drills.quiet_s)

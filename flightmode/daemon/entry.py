@@ -14,19 +14,24 @@ from typing import Final
 
 from flightmode.agent.clock import SystemClock
 from flightmode.daemon.log import log_as_json, log_unforeseen
-from flightmode.entry.haproxy_config import stamp_of
-from flightmode.entry_control.controller import Controller
-from flightmode.entry_control.drill_fault import DrillFault
-from flightmode.entry_control.planner import SITE, Planner
-from flightmode.entry_control.shipped import name_of, read_certificate, read_settings, read_shipped
-from flightmode.entry_control.state_dir import StateDir
 from flightmode.errors import EntryError, EntryFilesUnusable, HaproxyRefuses, HaproxySilent
-from flightmode.fault.client import own_faults
-from flightmode.floating.announcer import Announcer, anycast_hook
-from flightmode.haproxy.judge import PROGRAM
-from flightmode.haproxy.master import Master
 from flightmode.model.entry import Site
 from flightmode.model.entry_settings import DIRECTORY, EntrySettings
+from flightmode.parts.drills.fault.client import own_faults
+from flightmode.parts.entry.controller.controller import Controller
+from flightmode.parts.entry.controller.drill_fault import DrillFault
+from flightmode.parts.entry.controller.planner import SITE, Planner
+from flightmode.parts.entry.controller.shipped import (
+    name_of,
+    read_certificate,
+    read_settings,
+    read_shipped,
+)
+from flightmode.parts.entry.controller.state_dir import StateDir
+from flightmode.parts.entry.floating.announcer import Announcer, anycast_hook
+from flightmode.parts.entry.haproxy.judge import PROGRAM
+from flightmode.parts.entry.haproxy.master import Master
+from flightmode.parts.entry.rules.haproxy_config import stamp_of
 from flightmode.signals import reset_signals
 
 CHECK_S: Final = 30.0

@@ -8,33 +8,33 @@ from typing import TYPE_CHECKING
 
 import structlog
 
-from flightmode.acme.child import ChildAuthority
 from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
 from flightmode.config.derive import list_database_nodes
 from flightmode.config.site import CA_SECRET, domain_of, zone_of
 from flightmode.daemon.dns_provider import name_servers_of, provider_of, try_provider
-from flightmode.entry.overview import IDLE_READ_S
-from flightmode.entry.renewal import needs_dns, subject_of
 from flightmode.errors import FileMissing, FileUnsafe
-from flightmode.floating.hook import Program
 from flightmode.model.entry import Site
 from flightmode.model.floating import OWN_HOOK, SECRET
+from flightmode.parts.entry.acme.child import ChildAuthority
+from flightmode.parts.entry.floating.hook import Program
+from flightmode.parts.entry.rules.overview import IDLE_READ_S
+from flightmode.parts.entry.rules.renewal import needs_dns, subject_of
+from flightmode.parts.entry.steward.certificate import KeepCertificate, Obstacle
+from flightmode.parts.entry.steward.challenge import Challenge
+from flightmode.parts.entry.steward.dns_challenge import DnsChallenge
+from flightmode.parts.entry.steward.floating import Mover
+from flightmode.parts.entry.steward.https_probe import HttpsProbe
+from flightmode.parts.entry.steward.probes import Prober
+from flightmode.parts.entry.steward.records import DnsWriter
+from flightmode.parts.entry.steward.shared_state import SharedState
+from flightmode.parts.entry.steward.trial import DnsTrial
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki.files import private_text
 from flightmode.pki.order_keys import refuses_unsigned
 from flightmode.steward.duty import Duty
-from flightmode.steward.entry.certificate import KeepCertificate, Obstacle
-from flightmode.steward.entry.challenge import Challenge
-from flightmode.steward.entry.dns_challenge import DnsChallenge
-from flightmode.steward.entry.floating import Mover
-from flightmode.steward.entry.https_probe import HttpsProbe
-from flightmode.steward.entry.probes import Prober
-from flightmode.steward.entry.records import DnsWriter
-from flightmode.steward.entry.shared_state import SharedState
-from flightmode.steward.entry.trial import DnsTrial
 from flightmode.steward.loop import Clocks
 from flightmode.steward.proofs import Need
-from flightmode.store.entry_records import EntryRecords
 from flightmode.store.port import Store
 
 if TYPE_CHECKING:

@@ -2,7 +2,7 @@
 
 The caller connects to a socket, and systemd starts this process with the connection as its input.
 The process lives as long as the fault.  When it ends, in whatever way, its unit undoes the fault.
-See `provision/fault_units.py`.
+See `parts/drills/provision/fault_units.py`.
 """
 
 import argparse
@@ -14,10 +14,10 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from flightmode.fault.ledger import Ledger
-from flightmode.fault.runner import LONGEST_LINE, serve
-from flightmode.fault.systemd import Scope, SystemdTarget
 from flightmode.model.fault import MOST_IN_A_DAY, Fault
+from flightmode.parts.drills.fault.ledger import Ledger
+from flightmode.parts.drills.fault.runner import LONGEST_LINE, serve
+from flightmode.parts.drills.fault.systemd import Scope, SystemdTarget
 from flightmode.signals import reset_signals
 
 

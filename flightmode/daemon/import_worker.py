@@ -17,10 +17,10 @@ from pathlib import Path
 from flightmode.daemon.factories import postgres_config
 from flightmode.daemon.libpq_variables import drop_libpq_variables
 from flightmode.errors import FlightmodeError, ImportFailed
-from flightmode.operations.imports.actions import perform
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.local.progress import Caution, News
-from flightmode.postgres.imports.facts import Request
+from flightmode.parts.imports.operations.actions import perform
+from flightmode.parts.imports.postgres.facts import Request
 from flightmode.postgres.settings import PostgresConfig
 from flightmode.signals import reset_signals
 

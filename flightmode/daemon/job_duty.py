@@ -7,14 +7,14 @@ from flightmode.config import locations_of
 from flightmode.config.derive import api_url, jobs_of
 from flightmode.daemon.factories import postgres_config
 from flightmode.model.jobs import JOBS_DUTY
+from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.jobs.postgres.claims import JobsDatabase
+from flightmode.parts.jobs.steward.outcomes import EVERY_S, WatchJobs
 from flightmode.pki.tls_contexts import hasty_context
-from flightmode.postgres.jobs import JobsDatabase
 from flightmode.postgres.settings import APPLICATION
 from flightmode.process.guarded_path import GuardedPath
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.duty import Duty, Where
-from flightmode.steward.jobs import EVERY_S, WatchJobs
-from flightmode.store.entry_records import EntryRecords
 from flightmode.store.port import Store
 
 if TYPE_CHECKING:

@@ -21,12 +21,12 @@ from typing import Final
 from flightmode.agent.clock import SystemClock
 from flightmode.daemon.log import log_as_json
 from flightmode.errors import FlightmodeError
-from flightmode.job_runner.command import execute
-from flightmode.job_runner.runner import Runner
-from flightmode.job_runner.supervisor import Supervisor
 from flightmode.model.database_url import remove_driver
 from flightmode.model.jobs import Job, RunnerSettings
-from flightmode.postgres.jobs import Claims
+from flightmode.parts.jobs.postgres.claims import Claims
+from flightmode.parts.jobs.runner.command import execute
+from flightmode.parts.jobs.runner.runner import Runner
+from flightmode.parts.jobs.runner.supervisor import Supervisor
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 

@@ -30,15 +30,15 @@ from flightmode.daemon.proxy_takeover import (
 )
 from flightmode.daemon.proxy_workers import LocalWorkers
 from flightmode.errors import FlightmodeError, PortTaken, ProxySettingsWrong
-from flightmode.machine.application import AppWatcher
 from flightmode.model.planned_stop import Confirmation
+from flightmode.parts.app.workers.units import AppWatcher
+from flightmode.parts.drills.proxy.orders import AnyNode, FollowOrders
+from flightmode.parts.drills.proxy.writer import Writer
 from flightmode.pki import client_context, ends_wall_s, read_secret
 from flightmode.pki.files import check_private, make_directory, write_private
 from flightmode.pki.passwords import accepted
 from flightmode.proxy.cluster_watch import Watcher
 from flightmode.proxy.confirm_stop import Confirmer
-from flightmode.proxy.drill_orders import AnyNode, FollowOrders
-from flightmode.proxy.drill_writer import Writer
 from flightmode.proxy.idle_probe import Prober, configured, knock, through
 from flightmode.proxy.log_limit import Telling
 from flightmode.proxy.metrics import registry

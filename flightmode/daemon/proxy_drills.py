@@ -10,9 +10,9 @@ from flightmode.config.proxy import Proxy
 from flightmode.config.site import site_of
 from flightmode.errors import ProxySettingsWrong
 from flightmode.model.drill_rows import DATABASE
+from flightmode.parts.drills.proxy.visits import Visitor
+from flightmode.parts.drills.proxy.writer import Writer
 from flightmode.pki import read_secret
-from flightmode.proxy.drill_visits import Visitor
-from flightmode.proxy.drill_writer import Writer
 from flightmode.proxy.idle_probe import ANYWHERE
 from flightmode.proxy.settings import Places
 
@@ -40,8 +40,8 @@ async def writer_of(
     password = read_secret(places.secrets_dir, APP)
     login = {**address_of(listening, config), "user": APP, "password": password}
     # Only a drill needs psycopg here.  A thread loads it, so that the proxy keeps hearing news.
-    await asyncio.to_thread(importlib.import_module, "flightmode.postgres.drill_rows")
-    from flightmode.postgres.drill_rows import DrillRows
+    await asyncio.to_thread(importlib.import_module, "flightmode.parts.drills.postgres.rows")
+    from flightmode.parts.drills.postgres.rows import DrillRows
 
     site = site_of(config)
     return Writer(DrillRows(login, name), None if site is None else Visitor(site).visit, now_s)

@@ -17,15 +17,15 @@ import structlog
 from flightmode.config import Config
 from flightmode.config.databases import owner_of, secret_of
 from flightmode.errors import FlightmodeError
-from flightmode.machine.application import AppWatcher
-from flightmode.machine.lease_file import LeaseFile
 from flightmode.model.database_url import database_url
 from flightmode.model.jobs import DATABASE
 from flightmode.model.worker_lease import ROUND_S
 from flightmode.model.workers import LEASES, AppReport, WorkerState
+from flightmode.parts.app.workers.lease_file import LeaseFile
+from flightmode.parts.app.workers.lease_keeper import LeaseKeeper
+from flightmode.parts.app.workers.units import AppWatcher
 from flightmode.pki import read_secret
 from flightmode.proxy.idle_probe import ANYWHERE
-from flightmode.proxy.lease_keeper import LeaseKeeper
 from flightmode.proxy.settings import Places
 
 _log = structlog.get_logger("proxy.workers")
@@ -115,8 +115,8 @@ class LocalWorkers:
 
     async def _run_rounds(self, name: str) -> None:
         # Only a lease needs psycopg here.  A thread loads it, so that the proxy keeps hearing news.
-        await asyncio.to_thread(importlib.import_module, "flightmode.postgres.worker_leases")
-        from flightmode.postgres.worker_leases import WorkerLeases
+        await asyncio.to_thread(importlib.import_module, "flightmode.parts.app.workers.lease_table")
+        from flightmode.parts.app.workers.lease_table import WorkerLeases
 
         table, file, told = WorkerLeases(self._read_login), LeaseFile(Path(LEASES, name)), ""
         now_s, machine = self._watcher.read_uptime_s, socket.gethostname()[:64]

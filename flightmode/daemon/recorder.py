@@ -15,15 +15,15 @@ from flightmode.daemon.factories import postgres_config
 from flightmode.model.member import NodeKind
 from flightmode.model.record import FILE, Event, Kind
 from flightmode.model.record_news import OWN_KEY
+from flightmode.parts.history.recorder.writer import Writer
+from flightmode.parts.history.steward.collector import Collector, Database, Sources
+from flightmode.parts.history.steward.nodes import HttpsNodes
+from flightmode.parts.history.steward.store_events import StoreEvents
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.postgres.health.commit_count import commits_and_clients
 from flightmode.postgres.health.log_errors import LogErrors
 from flightmode.process.guarded_path import GuardedPath
-from flightmode.recorder.writer import Writer
 from flightmode.steward.loop import Clocks
-from flightmode.steward.record.collector import Collector, Database, Sources
-from flightmode.steward.record.nodes import HttpsNodes
-from flightmode.steward.record.store_events import StoreEvents
 from flightmode.store import codec
 from flightmode.store.port import Store
 

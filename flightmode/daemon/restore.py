@@ -12,7 +12,6 @@ from flightmode.daemon.factories import archive_config, postgres_config
 from flightmode.errors import RequestWrong
 from flightmode.model.archive import Lineage
 from flightmode.model.staging import SETTINGS
-from flightmode.operations.backups import staging as copies
 from flightmode.operations.backups.choose_cluster import Choosing
 from flightmode.operations.backups.end_marker import have_marked, is_storage_taken, reported_lineage
 from flightmode.operations.backups.restore import Restoring
@@ -21,20 +20,21 @@ from flightmode.operations.backups.restore_as_database import (
     as_database,
     known_cluster,
 )
-from flightmode.operations.backups.staging import Copying
 from flightmode.operations.clients.requests import context_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
+from flightmode.parts.staging.operations import copy as copies
+from flightmode.parts.staging.operations.copy import Copying
+from flightmode.parts.staging.postgres.copy import Ready, Staging
+from flightmode.parts.staging.proxy.settings import USERS, pool_users, settings_beside, users_text
+from flightmode.parts.staging.steward.copy import Book
 from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.staging.copy import Ready, Staging
 from flightmode.postgres.system.os_user import system_user
 from flightmode.postgres.wal.retention import Archiving
 from flightmode.process.file_rights import limit_command
 from flightmode.provision.units import PROGRAM
-from flightmode.proxy.staging_settings import USERS, pool_users, settings_beside, users_text
 from flightmode.repository.pgbackrest import PgBackRest
 from flightmode.repository.stanzas import Stanzas
-from flightmode.steward.staging import Book
 from flightmode.store.etcd import EtcdStore
 
 

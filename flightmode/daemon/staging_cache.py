@@ -7,8 +7,8 @@ import asyncio
 import sys
 from contextlib import closing
 
-from flightmode.cache.client import Connection
-from flightmode.cache.eviction import keep_evicting
+from flightmode.parts.cache.client import Connection
+from flightmode.parts.cache.eviction import keep_evicting
 from flightmode.signals import reset_signals
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from flightmode.errors import PostgresCommandFailed
 from flightmode.model.staging import EMPTY, HOME, RUN
-from flightmode.postgres.staging import copy, directory
+from flightmode.parts.staging.postgres import copy, directory
 
 _Link = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 

@@ -10,7 +10,7 @@ import time
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
-from flightmode.jobs.schedule import next_due
+from flightmode.config.schedule import next_due
 from flightmode.model.jobs import GRACE_S, Job
 from flightmode.signals import reset_signals
 from flightmode.store import codec

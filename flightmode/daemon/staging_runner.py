@@ -18,7 +18,7 @@ from typing import Final
 
 from flightmode import _native
 from flightmode.model.staging import EMPTY, RUN, SETTINGS
-from flightmode.postgres.staging import directory
+from flightmode.parts.staging.postgres import directory
 from flightmode.postgres.system.bin_dir import bin_dir_of
 from flightmode.proxy.staging_main import report_refusals, started
 from flightmode.signals import reset_signals

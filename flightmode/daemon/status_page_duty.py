@@ -7,13 +7,13 @@ from flightmode.agent.clock import SystemClock
 from flightmode.config import locations_of
 from flightmode.config.derive import api_url
 from flightmode.model.proofs import Doubt
+from flightmode.parts.history.steward.status_page import PushPage
 from flightmode.pki.passwords import read_secret
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.repository.status_bucket import StatusBucket
 from flightmode.steward.alerts.status_client import ApiStatusClient
 from flightmode.steward.duty import Duty
 from flightmode.steward.loop import Clocks
-from flightmode.steward.status_page import PushPage
 
 if TYPE_CHECKING:
     from flightmode.config import Config

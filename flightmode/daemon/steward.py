@@ -34,24 +34,25 @@ from flightmode.model.member import NodeKind
 from flightmode.model.origins import ORIGINS_DUTY
 from flightmode.model.pages import PAGES_DUTY
 from flightmode.model.staging import SOCKET
+from flightmode.parts.drills.steward.table import KeepDrillTable
+from flightmode.parts.staging.steward import copy as staging
+from flightmode.parts.staging.steward.copy import Book, KeepStaging
 from flightmode.pki.tls_contexts import hasty_context
 from flightmode.postgres.health.page_checksums import PageChecksums
 from flightmode.postgres.settings import APPLICATION
 from flightmode.postgres.wal.logical_slots import LogicalSlots
 from flightmode.postgres.wal.user_archive import UserArchive
 from flightmode.repository.pgbackrest import PgBackRest
-from flightmode.steward import logical_slots, staging
+from flightmode.steward import logical_slots
 from flightmode.steward.backups import (
     user_archive,
 )
-from flightmode.steward.drill_table import KeepDrillTable
 from flightmode.steward.duty import Duty, Where
 from flightmode.steward.loop import Clocks, Steward
 from flightmode.steward.monitors import machine as measuring
 from flightmode.steward.monitors import pages
 from flightmode.steward.monitors.machine import Measuring
 from flightmode.steward.new_major import major_in, until_upgraded
-from flightmode.steward.staging import Book, KeepStaging
 from flightmode.store.port import Store
 from flightmode.store.signed import SignedStore
 
@@ -159,7 +160,7 @@ def _of_drill_table(config: "Config", node: str) -> tuple[Duty, ...]:
 
     async def create() -> None:
         # Imported here, because only a drill needs this module.
-        from flightmode.postgres import drill_rows
+        from flightmode.parts.drills.postgres import rows as drill_rows
 
         server = postgres_config(config, node)
         await drill_rows.create(server, APPLICATION, for_replay=uses_origins(config))

@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 from flightmode.errors import FlightmodeError
-from flightmode.floating.announcer import anycast_hook
 from flightmode.model.entry_settings import SETTINGS, EntrySettings
+from flightmode.parts.entry.floating.announcer import anycast_hook
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 

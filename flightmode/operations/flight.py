@@ -13,7 +13,6 @@ from flightmode.alert.from_status import STOPPED, STOPS_CUSTOMERS
 from flightmode.alert.stretches import HOLDS_S, Got, Stretch, combined, seconds
 from flightmode.config.derive import list_database_nodes
 from flightmode.config.proxy_sharing import describe_sharing
-from flightmode.entry.overview import Change
 from flightmode.errors import FlightmodeError
 from flightmode.model.first_aid import Act
 from flightmode.model.status import Status
@@ -22,24 +21,25 @@ from flightmode.notify.tokens import tokens_of
 from flightmode.operations.clients.api import Cluster
 from flightmode.operations.clients.best_answer import alerts_of, best_status
 from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.drills import refuse_during
-from flightmode.operations.entry.nodes import changes_of
-from flightmode.operations.entry.trial import entry_facts
 from flightmode.operations.first_aid import acts_since
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.node_addresses import Glance
 from flightmode.operations.local.progress import Report, ignore
 from flightmode.operations.people import addresses_of, broken_buttons
 from flightmode.operations.status import status_of
+from flightmode.parts.drills.operations.requests import refuse_during
+from flightmode.parts.drills.rules.preflight import DrillFacts
+from flightmode.parts.drills.store.facts import DRILL_PATHS, drills_in
+from flightmode.parts.entry.operations.nodes import changes_of
+from flightmode.parts.entry.operations.trial import entry_facts
+from flightmode.parts.entry.rules.overview import Change
 from flightmode.pki.passwords import API_TOKEN
 from flightmode.pki.validity import ends_wall_s
 from flightmode.preflight.flight import Check, checks
 from flightmode.preflight.flight_api import advise_on_api
-from flightmode.preflight.flight_drills import DrillFacts
 from flightmode.preflight.flight_facts import ASKED, Answers, Expected, facts_from
 from flightmode.preflight.flight_users import advise_on_users
 from flightmode.store import codec
-from flightmode.store.drill_facts import DRILL_PATHS, drills_in
 from flightmode.store.limit_reports import reports_in
 
 _SILENT: Final = re.compile(r"for ([0-9.]+) s")

@@ -19,24 +19,24 @@ from flightmode.model.contact import SSH_PORT, SSH_USER
 from flightmode.model.extensions import in_use
 from flightmode.model.member import OPERATOR, NodeKind
 from flightmode.model.order_keys import ORDER_KEY
-from flightmode.operations.app.describe import (
+from flightmode.operations.local.cluster_dir import place
+from flightmode.operations.local.gitignore import ignore_secrets
+from flightmode.operations.local.progress import Caution, Report
+from flightmode.parts.app.operations.describe import (
     SiteOptions,
     build_app_tables,
     build_entry_table,
     describe_app,
     write_secrets,
 )
-from flightmode.operations.local.cluster_dir import place
-from flightmode.operations.local.gitignore import ignore_secrets
-from flightmode.operations.local.progress import Caution, Report
+from flightmode.parts.app.project.describe.description import Description
+from flightmode.parts.cache.provision.bundle import issue_cache
+from flightmode.parts.entry.provision.bundle import issue_entries
 from flightmode.pki import Authority, applications, make_secrets
 from flightmode.pki.files import APPS, CLIENTS, write_private, write_public
 from flightmode.postgres.adopt.obstacles import Adoptable, inspect
 from flightmode.postgres.system.environment import ENVIRONMENT, environment_text
-from flightmode.project.describe.description import Description
 from flightmode.provision.adopt_inspect import look_from_afar
-from flightmode.provision.cache_bundle import issue_cache
-from flightmode.provision.entry_bundle import issue_entries
 from flightmode.provision.node_secrets import share_secrets
 from flightmode.remote.ssh import Login
 

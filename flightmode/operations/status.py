@@ -35,7 +35,7 @@ async def status_of(here: Glance, cluster: Cluster) -> dict[str, Any]:
         seen |= await updates_due(cluster, seen)
     if here.jobs and "findings" in seen:
         # Imported here, because `status` must start quickly, and most clusters have no jobs.
-        from flightmode.operations.checks.jobs import job_findings
+        from flightmode.parts.jobs.operations.checks import job_findings
 
         seen["findings"] += await job_findings(cluster, seen, here.jobs)
     if here.makes_backups:

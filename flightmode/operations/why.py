@@ -11,11 +11,11 @@ from flightmode.agent.replay import Replayed, records, replay
 from flightmode.api.state.agent import Told, told
 from flightmode.api.state.snapshot import TALES
 from flightmode.decide.describe import PUBLISHED, in_words
-from flightmode.entry.overview import Change
 from flightmode.errors import FileMissing, FlightmodeError
 from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.entry.nodes import changes_of
 from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.parts.entry.operations.nodes import changes_of
+from flightmode.parts.entry.rules.overview import Change
 from flightmode.process.guarded_path import OwnerPath
 
 

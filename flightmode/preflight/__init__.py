@@ -7,26 +7,26 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from flightmode.model.customers import Verdict
+from flightmode.parts.app.rules import worker_findings as workers
+from flightmode.parts.cache.rules import findings as cache
+from flightmode.parts.entry.rules import certificate_findings as entry_certificates
+from flightmode.parts.entry.rules import dns_findings as entry_dns
+from flightmode.parts.entry.rules import findings as entries
+from flightmode.parts.entry.rules import floating_findings as entry_floating
+from flightmode.parts.entry.rules.bypass_findings import as_customers_feel
+from flightmode.parts.entry.rules.shortfalls import EXPIRIES
+from flightmode.parts.history.rules import findings as record
 from flightmode.preflight import (
-    cache,
     cluster,
     collations,
     customers,
     distance,
-    entries,
-    entry_certificates,
-    entry_dns,
-    entry_floating,
     nodes,
     origins,
     proofs,
-    record,
     standby,
-    workers,
 )
 from flightmode.preflight.customers import verdict
-from flightmode.preflight.entry_bypass import as_customers_feel
-from flightmode.preflight.entry_shortfalls import EXPIRIES
 from flightmode.preflight.facts import Facts
 from flightmode.preflight.finding import Finding, Level
 from flightmode.preflight.major_upgrade import is_planned_wait, sentence

@@ -8,7 +8,7 @@ from flightmode.model.customers import Causes, Sites
 from flightmode.model.origins import OriginsReport
 from flightmode.model.proofs import NodeProofs
 from flightmode.model.traffic import Traffic
-from flightmode.preflight.entry_facts import SiteFacts
+from flightmode.parts.entry.rules.facts import SiteFacts
 
 SILENT_S: Final = 20.0
 """A proxy that has missed three reports is silent.  A restart takes less."""

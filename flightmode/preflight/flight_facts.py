@@ -8,11 +8,11 @@ from flightmode.errors import ReachTested
 from flightmode.model.cluster import is_planned
 from flightmode.model.limits import LimitsReport
 from flightmode.model.status import Status
+from flightmode.parts.drills.rules.effects import is_drilled_failover
+from flightmode.parts.drills.rules.preflight import DrillFacts, drill_checks
+from flightmode.parts.entry.rules.preflight import EntryFacts, entry_checks
 from flightmode.preflight import shortfalls as lacks
-from flightmode.preflight.drill_effects import is_drilled_failover
 from flightmode.preflight.flight import CALM_S, Backups, Dependency, FlightFacts, Token
-from flightmode.preflight.flight_drills import DrillFacts, drill_checks
-from flightmode.preflight.flight_entry import EntryFacts, entry_checks
 from flightmode.preflight.flight_limits import limit_checks
 from flightmode.preflight.flight_theft import check_theft
 from flightmode.preflight.machine_load import Hour, Readings

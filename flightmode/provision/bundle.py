@@ -15,6 +15,15 @@ from flightmode.model.order_keys import ORDER_KEY
 from flightmode.model.plural import counted
 from flightmode.model.text_file import decoded
 from flightmode.notify.addresses import HEARTBEAT_SECRET, people_secret
+from flightmode.parts.app.provision.environment import environment_of
+from flightmode.parts.cache.provision.bundle import (
+    cache_machines,
+    cache_secrets,
+    cache_tls,
+    files_of_cache,
+)
+from flightmode.parts.entry.provision.bundle import files_of_entry, secrets_of_nodes, tls_of
+from flightmode.parts.staging.provision.password import describe_staging_site
 from flightmode.pki import (
     SECRETS,
     Standing,
@@ -29,19 +38,10 @@ from flightmode.pki.node_parts import read_part_certificates
 from flightmode.pki.order_keys import provide_order_keys
 from flightmode.pki.passwords import API_TOKEN, read_secret
 from flightmode.pki.renewal_hint import renewable
-from flightmode.provision.app_environment import environment_of
-from flightmode.provision.cache_bundle import (
-    cache_machines,
-    cache_secrets,
-    cache_tls,
-    files_of_cache,
-)
 from flightmode.provision.desired import Bundle
-from flightmode.provision.entry_bundle import files_of_entry, secrets_of_nodes, tls_of
 from flightmode.provision.logins import files_of_logins
 from flightmode.provision.named_files import read_named_files
 from flightmode.provision.node_secrets import OF_THE_ENTRY
-from flightmode.provision.staging_password import describe_staging_site
 from flightmode.repository.settings import PASSPHRASE, RENEWALS, all_secrets
 from flightmode.repository.status_bucket import key_in
 

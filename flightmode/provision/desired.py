@@ -21,17 +21,11 @@ from flightmode.model.named_file import NamedFile
 from flightmode.model.node_users import PROXY_USER
 from flightmode.model.order_keys import ORDER_KEY
 from flightmode.model.staging_site import StagingSite
-from flightmode.pki.files import APPS, CLIENTS
-from flightmode.pki.password_changes import CHANGES
-from flightmode.pki.passwords import API_TOKEN, BOTH
-from flightmode.postgres.system.password_files import OWN
-from flightmode.provision import entry_judge, entry_units
-from flightmode.provision.entry_units import CONTROLLER, HAPROXY
-from flightmode.provision.firewall import firewall
-from flightmode.provision.floating_address import hook_packages
-from flightmode.provision.logrotate import rotation
-from flightmode.provision.node_secrets import OF_THE_ENTRY, withheld_from
-from flightmode.provision.staging_units import (
+from flightmode.parts.entry.provision import units as entry_units
+from flightmode.parts.entry.provision import validation as entry_judge
+from flightmode.parts.entry.provision.floating_address import hook_packages
+from flightmode.parts.entry.provision.units import CONTROLLER, HAPROXY
+from flightmode.parts.staging.provision.units import (
     RULES,
     STAGING,
     STAGING_SOCKET,
@@ -39,6 +33,13 @@ from flightmode.provision.staging_units import (
     staging_socket,
     staging_unit,
 )
+from flightmode.pki.files import APPS, CLIENTS
+from flightmode.pki.password_changes import CHANGES
+from flightmode.pki.passwords import API_TOKEN, BOTH
+from flightmode.postgres.system.password_files import OWN
+from flightmode.provision.firewall import firewall
+from flightmode.provision.logrotate import rotation
+from flightmode.provision.node_secrets import OF_THE_ENTRY, withheld_from
 from flightmode.provision.units import (
     RETIRED,
     agent_unit,

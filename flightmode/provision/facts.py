@@ -12,20 +12,16 @@ from flightmode.model.processes import AGAIN as AGAIN
 from flightmode.model.processes import CURRENT as CURRENT
 from flightmode.model.processes import RELEASES as RELEASES
 from flightmode.model.processes import release_of
+from flightmode.parts.app.provision import facts as app_facts
+from flightmode.parts.app.provision.facts import AppFacts
+from flightmode.parts.cache.provision import facts as cache_facts
+from flightmode.parts.cache.provision.facts import CacheFacts
+from flightmode.parts.entry.provision import facts as entry_facts
+from flightmode.parts.entry.provision.facts import EntryFacts
+from flightmode.parts.jobs.provision.units import SETTINGS as JOBS
 from flightmode.process.landlock import CREATE_RULESET, LEAST_VERSION
-from flightmode.provision import (
-    app_facts,
-    cache_facts,
-    entry_facts,
-    host_firewall,
-    memory,
-    named_files_plan,
-    nat,
-    processes,
-)
-from flightmode.provision.app_facts import AppFacts
+from flightmode.provision import host_firewall, memory, named_files_plan, nat, processes
 from flightmode.provision.automatic_updates import REBOOT_SCRIPT, REBOOTS
-from flightmode.provision.cache_facts import CacheFacts
 from flightmode.provision.desired import (
     AGENT_S,
     AUTHORITY,
@@ -36,9 +32,7 @@ from flightmode.provision.desired import (
     Wanted,
     outdated,
 )
-from flightmode.provision.entry_facts import EntryFacts
 from flightmode.provision.host_firewall import Front
-from flightmode.provision.job_units import SETTINGS as JOBS
 from flightmode.provision.outdated_copy import LAST_CHANGE
 from flightmode.provision.postgres_packages import Trial
 from flightmode.provision.processes import Running

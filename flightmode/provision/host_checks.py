@@ -7,12 +7,13 @@ from ipaddress import ip_address
 from flightmode.config import Config
 from flightmode.config.proxy_sharing import describe_sharing
 from flightmode.model import nginx
-from flightmode.provision import host_firewall, nginx_part
+from flightmode.parts.entry.provision import nginx_part
+from flightmode.parts.entry.provision.units import list_own_proxies
+from flightmode.provision import host_firewall
 from flightmode.provision.adopt_obstacles import away, taken_over
 from flightmode.provision.automatic_updates import MAIN_APT
 from flightmode.provision.clock_check import CLOCK_OFF_S
 from flightmode.provision.desired import PROXY, PROXY_SOCKET, Role, Wanted
-from flightmode.provision.entry_units import list_own_proxies
 from flightmode.provision.facts import Above, DebianCluster, Facts
 from flightmode.provision.forbidden_edits import impossible
 from flightmode.provision.systems import NAMED, system_of

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from ipaddress import ip_network
 from typing import Final
 
+from flightmode.parts.entry.provision.units import HAPROXY
+from flightmode.parts.entry.provision.units import RULES as ENTRY_RULES
 from flightmode.provision.desired import Role, Wanted
-from flightmode.provision.entry_units import HAPROXY
-from flightmode.provision.entry_units import RULES as ENTRY_RULES
 from flightmode.provision.firewall import admitted
 from flightmode.provision.step import Step
 

@@ -8,7 +8,8 @@ from typing import Final
 
 from flightmode.model import workers
 from flightmode.model.node_users import CLOSED
-from flightmode.provision import proxy_files_units, proxy_socket_dir, worker_part
+from flightmode.parts.app.provision import worker_part
+from flightmode.provision import proxy_files_units, proxy_socket_dir
 from flightmode.provision.desired import PROXY, UNITS, Role, Wanted
 from flightmode.provision.facts import Facts
 from flightmode.provision.node_users import OF_POSTGRES

@@ -6,20 +6,20 @@ from typing import Final
 
 from flightmode.config import Config
 from flightmode.model.extensions import packages_of
-from flightmode.provision.app_firewall import add_app_firewall
-from flightmode.provision.app_host import with_app
+from flightmode.parts.app.provision.firewall import add_app_firewall
+from flightmode.parts.app.provision.host import with_app
+from flightmode.parts.app.provision.staging_site_part import with_staging_site
+from flightmode.parts.app.provision.worker_part import add_worker_watch
+from flightmode.parts.cache.provision.host_part import with_cache
+from flightmode.parts.drills.provision.fault_units import with_faults
+from flightmode.parts.entry.provision.nginx_part import with_nginx
+from flightmode.parts.jobs.provision.units import with_jobs
 from flightmode.provision.automatic_updates import with_automatic_updates
-from flightmode.provision.cache_part import with_cache
 from flightmode.provision.desired import Bundle, Role, Wanted, without_parts
-from flightmode.provision.fault_units import with_faults
-from flightmode.provision.job_units import with_jobs
 from flightmode.provision.named_files_plan import with_named_files
-from flightmode.provision.nginx_part import with_nginx
 from flightmode.provision.node_users import separate_users
 from flightmode.provision.proxy_files_units import add_proxy_files
 from flightmode.provision.proxy_socket_dir import with_socket_dir
-from flightmode.provision.staging_site_part import with_staging_site
-from flightmode.provision.worker_part import add_worker_watch
 
 Part = Callable[[Config, Wanted, Bundle], Wanted]
 """Adds a part's packages, files and units.  It returns a host without that part unchanged."""

@@ -12,21 +12,16 @@ from flightmode.model.app import STAGING
 from flightmode.model.app import USER as APP_USER
 from flightmode.model.entry_settings import USER as ENTRY_USER
 from flightmode.model.node_users import PROXY_USER
+from flightmode.parts.app.provision import staging_site_plan
+from flightmode.parts.app.provision.plan import app_steps, app_work, with_idle_files
+from flightmode.parts.cache.provision import plan as cache_plan
+from flightmode.parts.entry.provision import nginx_part
+from flightmode.parts.entry.provision.units import CONTROLLER, DEBIAN_HAPROXY
+from flightmode.parts.jobs.provision import units as job_units
 from flightmode.pki.passwords import HEARTBEAT_KEY
-from flightmode.provision import (
-    cache_plan,
-    host_firewall,
-    job_units,
-    memory,
-    nat,
-    nginx_part,
-    node_users,
-    safe_paths,
-    staging_site_plan,
-)
+from flightmode.provision import host_firewall, memory, nat, node_users, safe_paths
 from flightmode.provision.adopt_cutover import changing_over, guarding
 from flightmode.provision.adopt_obstacles import taken_over
-from flightmode.provision.app_plan import app_steps, app_work, with_idle_files
 from flightmode.provision.apt_install import install_command
 from flightmode.provision.desired import (
     AGENT,
@@ -46,7 +41,6 @@ from flightmode.provision.desired import (
     Role,
     Wanted,
 )
-from flightmode.provision.entry_units import CONTROLLER, DEBIAN_HAPROXY
 from flightmode.provision.facts import CLOCKS, CURRENT, Above, Facts
 from flightmode.provision.host_checks import POSTGRESQL, has_own_home, reasons_against, unmasked
 from flightmode.provision.locales import USUAL_LOCALE

@@ -3,9 +3,9 @@
 import os.path
 
 from flightmode.model.entry_settings import DIRECTORY
+from flightmode.parts.entry.provision.units import CONTROLLER
 from flightmode.pki.passwords import API_TOKEN
 from flightmode.provision.desired import AGENT, ETC, STEWARD, Role, Wanted, outdated
-from flightmode.provision.entry_units import CONTROLLER
 from flightmode.provision.facts import Facts
 
 _SECRETS = f"{ETC}/secrets"

@@ -8,9 +8,9 @@ import shlex
 from flightmode.config import Config
 from flightmode.model import cache
 from flightmode.model.entry_settings import USER
-from flightmode.provision import cache_units
+from flightmode.parts.cache.provision import units as cache_units
+from flightmode.parts.entry.provision.units import CONTROL, TABLE
 from flightmode.provision.desired import ETC, Wanted
-from flightmode.provision.entry_units import CONTROL, TABLE
 from flightmode.provision.facts import RELEASES
 from flightmode.provision.logins import proxy_host
 

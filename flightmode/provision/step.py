@@ -69,7 +69,7 @@ class Plan:
     """Whether it has a web entry that flightmode.toml no longer names.  That is removed after all
     other steps of all hosts, because the nodes must first take its address out of DNS."""
     app: AppWork = AppWork.NOTHING
-    """`operations/rollout/application.py` does this.  An upgrade leaves it undone."""
+    """`parts/app/operations/rollout_steps.py` does this.  An upgrade leaves it undone."""
     firewall: str = ""
     """Words about a firewall there that is not ours, for an error.  Empty if it has none."""
     role: Role | None = field(default=None, compare=False)

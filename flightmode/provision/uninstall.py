@@ -12,21 +12,20 @@ from flightmode.model import app, cache, entry_settings, nginx
 from flightmode.model.fault import ENTRY_RUNNER, NODE_RUNNER
 from flightmode.model.node_users import PROXY_USER
 from flightmode.model.staging import STAGING_USER
-from flightmode.provision import (
-    app_firewall,
-    entry_units,
-    fault_units,
-    host_firewall,
-    job_units,
-    nat,
-    nginx_part,
-    worker_part,
-)
+from flightmode.parts.app.provision import firewall as app_firewall
+from flightmode.parts.app.provision import worker_part
+from flightmode.parts.app.provision.commands import STOP_ALL
+from flightmode.parts.app.provision.staging_site_plan import REMOVE_SITE
+from flightmode.parts.app.provision.units import SLICE
+from flightmode.parts.cache.provision.plan import RULES_GONE
+from flightmode.parts.drills.provision import fault_units
+from flightmode.parts.entry.provision import nginx_part
+from flightmode.parts.entry.provision import units as entry_units
+from flightmode.parts.jobs.provision import units as job_units
+from flightmode.parts.staging.provision.units import STAGING, TABLE
+from flightmode.provision import host_firewall, nat
 from flightmode.provision.adopt_cutover import OF_OLD
-from flightmode.provision.app_commands import STOP_ALL
-from flightmode.provision.app_units import SLICE
 from flightmode.provision.automatic_updates import APT, NEEDRESTART
-from flightmode.provision.cache_plan import RULES_GONE
 from flightmode.provision.desired import (
     AGENT,
     AGENT_S,
@@ -49,8 +48,6 @@ from flightmode.provision.plan import Plan, Step
 from flightmode.provision.proxy_files_units import FILES_SERVICE
 from flightmode.provision.proxy_socket_dir import AT_BOOT
 from flightmode.provision.safe_paths import render_beside_data, render_probe_functions
-from flightmode.provision.staging_site_plan import REMOVE_SITE
-from flightmode.provision.staging_units import STAGING, TABLE
 from flightmode.provision.units import FIREWALL_OFF, PROXY_HOME, PROXY_RUN_DIR
 
 KEPT = "what is kept"

@@ -2,7 +2,7 @@
 
 from flightmode.config import Config
 from flightmode.config.api import list_access_settings
-from flightmode.provision.app_plan import list_newer_settings
+from flightmode.parts.app.provision.plan import list_newer_settings
 from flightmode.provision.facts import Facts
 
 

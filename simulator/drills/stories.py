@@ -4,8 +4,8 @@ import random
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from flightmode.drill.steps import ON_A_NODE
 from flightmode.model.drill import Verdict
+from flightmode.parts.drills.rules.steps import ON_A_NODE
 from simulator.drills.world import NAMES, World
 
 _LONGEST_S: Final = 4000.0

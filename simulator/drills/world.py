@@ -5,9 +5,6 @@ from collections.abc import Coroutine
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeVar
 
-from flightmode.drill.holds import apply_hold
-from flightmode.drill.look import BackupLook, Look, NodeLook
-from flightmode.drill.steps import Step, accepted, orders_for
 from flightmode.errors import FaultRefused, FaultUnknown, StoreError, StoreUnknown
 from flightmode.model.cluster import ClusterState, Mode
 from flightmode.model.drill import (
@@ -23,13 +20,16 @@ from flightmode.model.drill import (
 from flightmode.model.fault import FaultOrder, Obstacles
 from flightmode.model.member import Node, NodeKind
 from flightmode.model.policy import Policy
-from flightmode.operations.drills import may_make_a_fault
-from flightmode.preflight.drill_effects import is_drilled_failover
+from flightmode.parts.drills.operations.requests import may_make_a_fault
+from flightmode.parts.drills.rules.effects import is_drilled_failover
+from flightmode.parts.drills.rules.holds import apply_hold
+from flightmode.parts.drills.rules.look import BackupLook, Look, NodeLook
+from flightmode.parts.drills.rules.steps import Step, accepted, orders_for
+from flightmode.parts.drills.steward.duty import Conductor
+from flightmode.parts.drills.store.records import DrillRecords
 from flightmode.preflight.shortfalls import Warned
-from flightmode.steward.drills import Conductor
 from flightmode.steward.loop import Clocks
 from flightmode.store import codec
-from flightmode.store.drill_records import DrillRecords
 from flightmode.store.port import Compare, Op, Snapshot, Txn
 from simulator.memory.store import MemoryCluster, MemoryStore
 

@@ -5,13 +5,13 @@ from typing import Final
 
 from flightmode.model.cluster import ClusterState, Mode
 from flightmode.model.entry import Drain, Trial, Wishes
-from flightmode.steward.entry.floating import Mover
-from flightmode.steward.entry.probes import Prober
-from flightmode.steward.entry.records import DnsWriter
-from flightmode.steward.entry.shared_state import SharedState
+from flightmode.parts.entry.steward.floating import Mover
+from flightmode.parts.entry.steward.probes import Prober
+from flightmode.parts.entry.steward.records import DnsWriter
+from flightmode.parts.entry.steward.shared_state import SharedState
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.steward.loop import Clocks, Steward
 from flightmode.store import codec, keys
-from flightmode.store.entry_records import EntryRecords
 from flightmode.store.port import Put
 from simulator.entry.plan import NODES, Kind, Plan
 from simulator.entry.world import CLUSTER, Provider, Reach, World

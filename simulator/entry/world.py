@@ -5,11 +5,11 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
-from flightmode.dns.port import DEADLINE_S
-from flightmode.entry.streaks import EVERY_S, Result
 from flightmode.errors import DnsChanged, DnsError, HookFailed, StoreUnknown
 from flightmode.model.entry import DnsLedger, EntryMachine, RecordSet, Site
 from flightmode.model.floating import Floating, FloatingRecord
+from flightmode.parts.entry.dns.port import DEADLINE_S
+from flightmode.parts.entry.rules.streaks import EVERY_S, Result
 from flightmode.store import codec, keys
 from flightmode.store.port import Compare, Op, Snapshot, Txn
 from simulator.entry.plan import NODES, Fault, Kind, Plan

@@ -85,7 +85,7 @@ class Cluster:
 
 
 class Link:
-    """One machine's way to the table.  It follows the statements of `postgres/jobs.py`."""
+    """One machine's way to the table.  It follows the SQL of `parts/jobs/postgres/claims.py`."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster

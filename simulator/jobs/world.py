@@ -10,10 +10,10 @@ from random import Random
 from typing import Final
 
 from flightmode.errors import PostgresError
-from flightmode.job_runner.runner import Runner
-from flightmode.job_runner.supervisor import Supervisor
 from flightmode.model.jobs import Job, Run, RunnerSettings, Start
-from flightmode.steward.jobs import upkeep
+from flightmode.parts.jobs.runner.runner import Runner
+from flightmode.parts.jobs.runner.supervisor import Supervisor
+from flightmode.parts.jobs.steward.outcomes import upkeep
 from simulator.jobs.database import Cluster, Link
 from simulator.loop import VirtualLoop
 

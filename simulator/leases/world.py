@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from flightmode.errors import PostgresError, ServerUnwilling
 from flightmode.model.worker_lease import GONE_S, ROUND_S, LeaseMemory, LeaseRow
-from flightmode.proxy.lease_keeper import LeaseKeeper
+from flightmode.parts.app.workers.lease_keeper import LeaseKeeper
 
 T = TypeVar("T")
 _TICK_S = 2.0
@@ -18,7 +18,7 @@ _TICK_S = 2.0
 
 
 class LeaseDatabase:
-    """The row, with all its earlier values.  It follows `postgres/worker_leases.py`."""
+    """The row, with all its earlier values.  It follows `parts/app/workers/lease_table.py`."""
 
     def __init__(self) -> None:
         self.rows = [LeaseRow("0")]

@@ -23,15 +23,15 @@ import trustme
 from bench.ports import free_port
 from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
-from flightmode.acme.child import ChildAuthority
-from flightmode.acme.client import answer
 from flightmode.config import parse
 from flightmode.config.site import site_of
 from flightmode.daemon.entry_duties import entry_duties
 from flightmode.errors import AcmeError, OrderFailed
 from flightmode.model.entry import DnsLedger, EntryMachine, OpenOrder, RecordSet, Site, Subject
+from flightmode.parts.entry.acme.child import ChildAuthority
+from flightmode.parts.entry.acme.client import answer
+from flightmode.parts.entry.steward.challenge import Challenge
 from flightmode.steward.duty import Where
-from flightmode.steward.entry.challenge import Challenge
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.config.test_entry_rules import with_entry
 from tests.wait import NEVER_S, WAIT_S

@@ -30,11 +30,11 @@ from flightmode.model.memory import Memory
 from flightmode.model.record import FILE, Event, Kind, Record
 from flightmode.model.record_news import NEWS_PATH, News
 from flightmode.model.traffic import PoolTraffic, Queue, Traffic
+from flightmode.parts.entry.store.records import EntryRecords
+from flightmode.parts.history.recorder.writer import Batch, Writer
 from flightmode.pki import Authority, client_context
 from flightmode.pki.entries import issue_entry
-from flightmode.recorder.writer import Batch, Writer
 from flightmode.store import codec, keys
-from flightmode.store.entry_records import EntryRecords
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.contract.test_api_over_https import ask

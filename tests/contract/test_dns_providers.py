@@ -1,4 +1,4 @@
-"""The contract of `dns/port.py`, for every provider, and what is special about each."""
+"""The contract of `parts/entry/dns/port.py`, for every provider, and what is special about each."""
 
 import asyncio
 from collections.abc import Iterator
@@ -14,13 +14,13 @@ import pytest
 from chaos.knot import ZONE
 from flightmode.config.entry import Dns
 from flightmode.daemon.dns_provider import Configured
-from flightmode.dns.checked import Checked
-from flightmode.dns.credentials import TESTED, options_of
-from flightmode.dns.lexicon_apis import LexiconApi
-from flightmode.dns.lexicon_child import APIS
-from flightmode.dns.port import Provider
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
 from flightmode.model.entry import RecordSet
+from flightmode.parts.entry.dns.checked import Checked
+from flightmode.parts.entry.dns.credentials import TESTED, options_of
+from flightmode.parts.entry.dns.lexicon_apis import LexiconApi
+from flightmode.parts.entry.dns.lexicon_child import APIS
+from flightmode.parts.entry.dns.port import Provider
 from flightmode.pki import write_private
 from tests.contract.dns_services import TOKEN, WRONG, Row, running, silent
 from tests.wait import NEVER_S, WAIT_S, until
@@ -228,7 +228,7 @@ def children() -> list[psutil.Process]:
     found = []
     for each in psutil.Process().children():
         with suppress(psutil.Error):
-            found += [each] if "flightmode.dns.lexicon_child" in each.cmdline() else []
+            found += [each] if "flightmode.parts.entry.dns.lexicon_child" in each.cmdline() else []
     return found
 
 

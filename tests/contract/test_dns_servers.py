@@ -18,14 +18,14 @@ from chaos.knot import ZONE, Knot, real_knot
 from flightmode.config import parse
 from flightmode.config.plain import plain
 from flightmode.daemon.dns_provider import try_provider
-from flightmode.dns.authoritative import Authoritative
-from flightmode.dns.checked import Checked
-from flightmode.dns.credentials import TsigKey, tsig_key_of
-from flightmode.dns.port import NameServer
-from flightmode.dns.records import Place, Record
-from flightmode.dns.rfc2136 import Rfc2136
 from flightmode.errors import DnsChanged, DnsError, DnsRefused
 from flightmode.model.entry import RecordSet
+from flightmode.parts.entry.dns.authoritative import Authoritative
+from flightmode.parts.entry.dns.checked import Checked
+from flightmode.parts.entry.dns.credentials import TsigKey, tsig_key_of
+from flightmode.parts.entry.dns.port import NameServer
+from flightmode.parts.entry.dns.records import Place, Record
+from flightmode.parts.entry.dns.rfc2136 import Rfc2136
 from flightmode.pki import write_private
 from tests.contract.dns_services import silent
 from tests.unit.operations.test_people import TOML

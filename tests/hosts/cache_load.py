@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from flightmode.model import cache
-from flightmode.provision.cache_bundle import password
+from flightmode.parts.cache.provision.bundle import password
 from tests.hosts.machines import Founder
 
 _UNIT = "cache-load"

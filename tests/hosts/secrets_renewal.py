@@ -29,8 +29,8 @@ from flightmode.model.staging_site import build_authorization
 from flightmode.operations.clients.ssh import etcd_through
 from flightmode.operations.databases import default_database
 from flightmode.operations.local.cluster_dir import place
+from flightmode.parts.cache.provision.bundle import derive_password
 from flightmode.postgres.system.password_files import OWN
-from flightmode.provision.cache_bundle import derive_password
 from flightmode.provision.secret_list import RENEWAL_RECORD
 from flightmode.provision.service_check import PYTHON
 from tests.hosts.machines import Founder

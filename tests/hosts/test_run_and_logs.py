@@ -21,11 +21,11 @@ import pytest
 from flightmode.model import app
 from flightmode.model.app import PRODUCTION
 from flightmode.model.processes import CURRENT, RELEASES
-from flightmode.operations.app import scripts
-from flightmode.operations.app.one_off_scripts import LEASE_S
-from flightmode.operations.app.rule import Record
 from flightmode.operations.local.cluster_dir import place
-from flightmode.provision.app_units import RUN_SCRIPT, app_units
+from flightmode.parts.app.operations import scripts
+from flightmode.parts.app.operations.one_off_scripts import LEASE_S
+from flightmode.parts.app.operations.rule import Record
+from flightmode.parts.app.provision.units import RUN_SCRIPT, app_units
 from flightmode.store import codec
 from hosts.image import SUITE, image_with_packages
 from hosts.installation import installation

@@ -13,8 +13,8 @@ import web_site
 
 from flightmode.model.app import PRODUCTION, STAGING
 from flightmode.model.staging_site import SECRET, build_authorization
+from flightmode.parts.app.provision.staging_site_units import FIREWALL_UNIT
 from flightmode.pki.files import write_private
-from flightmode.provision.staging_site_units import FIREWALL_UNIT
 from hosts.installation import CHECKOUT
 from tests.hosts import staging_project
 from tests.hosts.machines import NODES, missing

@@ -17,8 +17,8 @@ import pytest
 from web_customers import Customers, Orders, failures, summary
 from web_site import DOMAIN
 
-from flightmode.entry.health import health_of
 from flightmode.model.entry_overview import EntryOverview
+from flightmode.parts.entry.rules.health import health_of
 from tests.hosts.machines import NODES, missing
 from tests.hosts.web_lab import (
     ENTRIES,

@@ -7,9 +7,9 @@ import pytest
 
 from flightmode.config import parse
 from flightmode.model import app, workers
+from flightmode.parts.app.provision.worker_part import REMOVAL
+from flightmode.parts.app.rules.crashes import parse_exits
 from flightmode.provision.parts import wanted
-from flightmode.provision.worker_part import REMOVAL
-from flightmode.workers.crashes import parse_exits
 from hosts.image import image_with_packages
 from hosts.lab import Hosts
 from hosts.machine import Disk

@@ -23,8 +23,8 @@ from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
 from flightmode.model.entry_overview import EntryOverview
 from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.entry.nodes import overview
 from flightmode.operations.local.node_addresses import Glance
+from flightmode.parts.entry.operations.nodes import overview
 from flightmode.pki import Authority
 from flightmode.pki.files import write_private
 from hosts.image import CACHE, image_with_packages, made_once

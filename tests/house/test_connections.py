@@ -38,7 +38,7 @@ def test_only_the_login_module_opens_connections() -> None:
 def test_only_the_users_logins_go_without_pinned_settings() -> None:
     assert list_files(r"\bconnect_as_client\b") == {
         "postgres/sql/login.py",
-        "postgres/imports/connections.py",
+        "parts/imports/postgres/connections.py",
         "demo/dropped_table.py",
         "demo/load/connection.py",
     }

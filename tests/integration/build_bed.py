@@ -18,12 +18,12 @@ from uv import find_uv_bin
 
 from flightmode.config import parse
 from flightmode.errors import BuildFailed
-from flightmode.operations.app import rule
-from flightmode.operations.app.commit import pack
-from flightmode.operations.app.install_scripts import get_locked_uv
-from flightmode.operations.app.machines import Machines
-from flightmode.operations.app.rollout import Rollout
-from flightmode.provision.app_units import RUN_SCRIPT
+from flightmode.parts.app.operations import rule
+from flightmode.parts.app.operations.commit import pack
+from flightmode.parts.app.operations.install_scripts import get_locked_uv
+from flightmode.parts.app.operations.machines import Machines
+from flightmode.parts.app.operations.rollout import Rollout
+from flightmode.parts.app.provision.units import RUN_SCRIPT
 from flightmode.provision.release.binaries import Kind
 from flightmode.provision.release.lock import read_own_lock
 from hosts.commands import run

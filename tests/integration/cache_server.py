@@ -14,8 +14,8 @@ from redis.retry import Retry
 from flightmode.config import parse
 from flightmode.daemon.cache import Local
 from flightmode.model import cache as names
+from flightmode.parts.cache.provision.bundle import files_of_cache, password
 from flightmode.pki import Authority
-from flightmode.provision.cache_bundle import files_of_cache, password
 from flightmode.provision.desired import Bundle
 from flightmode.provision.parts import wanted
 from tests.wait import WAIT_S, until_blocking

@@ -16,9 +16,9 @@ from aiohttp import web
 
 from chaos.entries import DOMAIN, HAPROXY, Entries, Entry, loopback_site, real_entries
 from flightmode.daemon.entry import prepare
-from flightmode.entry_control.controller import Controller
-from flightmode.entry_control.state_dir import StateDir
 from flightmode.model.entry import REPORT_PATH, EntryReport, Orders, Wishes, is_covered
+from flightmode.parts.entry.controller.controller import Controller
+from flightmode.parts.entry.controller.state_dir import StateDir
 from flightmode.pki import Authority, server_context
 from flightmode.store import codec
 from tests.wait import until

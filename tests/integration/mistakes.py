@@ -12,11 +12,11 @@ from flightmode.config.storage import Kind
 from flightmode.model.archive import BackupKind, expected
 from flightmode.model.transaction import TransactionId
 from flightmode.model.undo import chosen_states
-from flightmode.operations.backups.changes import Answer, Wal
 from flightmode.operations.backups.restore import Restoring
-from flightmode.operations.backups.undo import Undo, Undoing
 from flightmode.operations.local.progress import ignore
-from flightmode.postgres.changes.ranking import Question
+from flightmode.parts.undo.changes.ranking import Question
+from flightmode.parts.undo.operations.changes import Answer, Wal
+from flightmode.parts.undo.operations.undo import Undo, Undoing
 from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.sql.raw_names import entering
 from flightmode.postgres.system.run import run

@@ -25,7 +25,6 @@ from flightmode import process
 from flightmode.demo.lab.commands import run
 from flightmode.demo.lab.namespaces import NamespaceLab
 from flightmode.errors import RehearsalFailed
-from flightmode.floating import hook
 from flightmode.model.entry import (
     REPORT_PATH,
     Drain,
@@ -36,6 +35,7 @@ from flightmode.model.entry import (
     Wishes,
 )
 from flightmode.model.floating import Floating
+from flightmode.parts.entry.floating import hook
 from flightmode.pki import Authority
 from flightmode.store import codec
 from tests.wait import until

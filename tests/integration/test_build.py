@@ -10,9 +10,9 @@ import pytest
 from flightmode.config.app import Application
 from flightmode.errors import BuildFailed, LockStale
 from flightmode.model.app import PRODUCTION
-from flightmode.operations.app import scripts
-from flightmode.operations.app.commit import check_project
-from flightmode.operations.app.install_scripts import get_locked_uv
+from flightmode.parts.app.operations import scripts
+from flightmode.parts.app.operations.commit import check_project
+from flightmode.parts.app.operations.install_scripts import get_locked_uv
 from hosts.python_mirror import serve_pythons
 from tests.integration.build_bed import (
     AS_USER,
@@ -23,7 +23,7 @@ from tests.integration.build_bed import (
     write_wheel,
 )
 from tests.unit.operations.app.projects import commit, git
-from tests.unit.project.samples import SAMPLES, STANDARD
+from tests.unit.parts.app.project.samples import SAMPLES, STANDARD
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
 

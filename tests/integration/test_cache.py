@@ -15,16 +15,16 @@ import redis.asyncio as redis
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
-from flightmode.cache.client import Client
 from flightmode.config import parse
 from flightmode.daemon.cache import Local
 from flightmode.demo.lab.namespaces import NamespaceLab
 from flightmode.model import cache as names
 from flightmode.model.cache import CacheSeen
 from flightmode.operations.credentials.new_authority import forget_old_authorities
+from flightmode.parts.cache.client import Client
+from flightmode.parts.cache.provision.bundle import cache_url, files_of_cache, issue_cache, password
+from flightmode.parts.cache.provision.units import RULES
 from flightmode.pki import BEFORE, Authority, write_private, write_public
-from flightmode.provision.cache_bundle import cache_url, files_of_cache, issue_cache, password
-from flightmode.provision.cache_units import RULES
 from flightmode.provision.desired import Bundle
 from flightmode.provision.parts import wanted
 from tests.wait import until

@@ -16,8 +16,8 @@ from flightmode.demo.lab.port import Lab
 from flightmode.demo.lab.run_record import MARK, record_in
 from flightmode.demo.run import newest_postgres
 from flightmode.errors import FaultRefused
-from flightmode.fault.client import RunnerClient
 from flightmode.model.fault import LONGEST_S, Fault, FaultOrder
+from flightmode.parts.drills.fault.client import RunnerClient
 from tests.integration.live_cluster import needs_servers
 from tests.wait import until
 

@@ -18,12 +18,12 @@ from uv import find_uv_bin
 from flightmode.config import parse
 from flightmode.errors import BuildFailed, DeployBusy, MigrationFailed, ReleaseUnhealthy
 from flightmode.model.app import WEB_UNIT
-from flightmode.operations.app.catch_up import catch_up
-from flightmode.operations.app.commit import pack
-from flightmode.operations.app.deploy import Deployed, Deploys
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
-from flightmode.provision.app_units import RUN_SCRIPT
+from flightmode.parts.app.operations.catch_up import catch_up
+from flightmode.parts.app.operations.commit import pack
+from flightmode.parts.app.operations.deploy import Deployed, Deploys
+from flightmode.parts.app.provision.units import RUN_SCRIPT
 from flightmode.remote.port import Remote
 from tests.integration.build_bed import (
     AS_USER,

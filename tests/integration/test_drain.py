@@ -8,14 +8,14 @@ import pytest
 
 from chaos.entries import DOMAIN
 from flightmode.api.app import make_app
-from flightmode.api.state.entries import Entries
 from flightmode.api.state.evidence import Inbox
 from flightmode.errors import DrainRefused, EntryUnfinished
 from flightmode.model.contact import Contact
 from flightmode.model.entry_overview import HeardEntry
 from flightmode.operations.clients.api import Answer, Cluster
-from flightmode.operations.entry.drain import drain, maintenance, undrain
-from flightmode.store.entry_records import EntryRecords
+from flightmode.parts.entry.api.reports import Entries
+from flightmode.parts.entry.operations.drain import drain, maintenance, undrain
+from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.entry_bed import Bed, bed_of
 from tests.unit.api.routes.test_entry import ACCESS

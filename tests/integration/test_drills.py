@@ -23,8 +23,8 @@ from flightmode.errors import FlightmodeError
 from flightmode.model.drill import ALL, WITH_FAULT, Drill, Kind, Phase, Plan, Result
 from flightmode.model.drill_rows import DATABASE
 from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.drills import Drilling
 from flightmode.operations.local.cluster_dir import place
+from flightmode.parts.drills.operations.requests import Drilling
 from tests.integration.live_cluster import BIN, TIMING, Live, needs_servers
 from tests.integration.server_dirs import with_logs
 from tests.wait import until

@@ -16,14 +16,14 @@ from bench.ports import free_port
 from chaos.entries import DOMAIN
 from chaos.knot import Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
-from flightmode.acme.child import ChildAuthority
-from flightmode.api.state.entries import Entries
-from flightmode.entry.renewal import subject_of
 from flightmode.model.entry import Certificate, DnsChange, DnsLedger, RecordSet
-from flightmode.steward.entry.certificate import KeepCertificate
-from flightmode.steward.entry.challenge import Challenge
+from flightmode.parts.entry.acme.child import ChildAuthority
+from flightmode.parts.entry.api.reports import Entries
+from flightmode.parts.entry.rules.renewal import subject_of
+from flightmode.parts.entry.steward.certificate import KeepCertificate
+from flightmode.parts.entry.steward.challenge import Challenge
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.steward.loop import Clocks
-from flightmode.store.entry_records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.entry_bed import Bed, bed_of
 from tests.wait import WAIT_S, until

@@ -6,11 +6,11 @@ from unittest.mock import AsyncMock
 import pytest
 
 from chaos.entries import DOMAIN
-from flightmode.entry.haproxy_orders import LOWER_AFTER_S
 from flightmode.errors import HaproxyRefuses
-from flightmode.haproxy.master import Master
 from flightmode.model.entry import Drain, Maintenance, Orders, Wishes
 from flightmode.model.floating import OWN_HOOK, Floating
+from flightmode.parts.entry.haproxy.master import Master
+from flightmode.parts.entry.rules.haproxy_orders import LOWER_AFTER_S
 from flightmode.pki import Authority
 from tests.integration.entry_bed import Node, bed_of, controller_of
 from tests.wait import WAIT_S, until
@@ -39,7 +39,7 @@ async def test_a_failed_reload_waits_and_a_certificate_may_lack_a_new_domain(
 ) -> None:
     now_s = 0.0
     # The clock jumps, so two slow answers of nginx would count as a long silence.
-    monkeypatch.setattr("flightmode.entry_control.nginx_watch.SILENT_S", 3600)
+    monkeypatch.setattr("flightmode.parts.entry.controller.nginx_watch.SILENT_S", 3600)
     async with bed_of(tmp_path, 1, has_own_certificate=False) as bed:
         controller = controller_of(bed.entries["web1"], lambda: now_s)
         bed.ship("web1", domains=(DOMAIN, f"new.{DOMAIN}"))

@@ -14,10 +14,10 @@ import pytest
 from yarl import URL
 
 from chaos.entries import DOMAIN
-from flightmode.entry import haproxy_state
-from flightmode.entry_control.nginx_watch import SILENT_S
 from flightmode.model.entry import Drain, Wishes
 from flightmode.model.nginx import SERVED, STATIC
+from flightmode.parts.entry.controller.nginx_watch import SILENT_S
+from flightmode.parts.entry.rules import haproxy_state
 from tests.integration.entry_bed import Bed, bed_of, controller_of
 from tests.wait import until
 

@@ -11,11 +11,11 @@ import pytest
 from aiohttp import web
 
 from chaos.entries import DOMAIN
-from flightmode.entry import haproxy_state
 from flightmode.model.entry import Drain, Maintenance, Wishes
 from flightmode.model.nginx import SERVED, STATIC
 from flightmode.model.staging_site import StagingSite, build_authorization, digest_password
-from flightmode.operations.app.staging_visit import Visit, find_problem
+from flightmode.parts.app.operations.staging_visit import Visit, find_problem
+from flightmode.parts.entry.rules import haproxy_state
 from tests.integration.entry_bed import Answer, Bed, bed_of
 from tests.wait import until
 

@@ -11,14 +11,14 @@ import pytest
 from bench.ports import free_port
 from chaos.knot import ZONE, Knot, real_knot
 from chaos.pebble import Pebble, real_pebble
-from flightmode.api.state.entries import Entries
 from flightmode.config import Config, parse
 from flightmode.config.site import CA_SECRET, DNS_SECRET
 from flightmode.daemon import entry_duties as wiring
 from flightmode.errors import DutyLost
 from flightmode.model.entry import Wishes
+from flightmode.parts.entry.api.reports import Entries
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki import write_private
-from flightmode.store.entry_records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.integration.entry_bed import Bed, bed_of
 from tests.unit.config.test_entry_rules import with_entry

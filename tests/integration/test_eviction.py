@@ -6,12 +6,12 @@ from collections.abc import Iterator
 import pytest
 import redis
 
-from flightmode.cache.client import server_seen
-from flightmode.cache.eviction import evict_keys
-from flightmode.cache.flush_guard import guard_queues
 from flightmode.daemon.cache import keep_room
 from flightmode.model.cache import APP, NODE, QUEUE, QUEUE_DATABASE
-from flightmode.provision.cache_bundle import password
+from flightmode.parts.cache.client import server_seen
+from flightmode.parts.cache.eviction import evict_keys
+from flightmode.parts.cache.flush_guard import guard_queues
+from flightmode.parts.cache.provision.bundle import password
 from tests.integration.cache_server import CacheServer, run_cache_server
 from tests.integration.server_dirs import room
 from tests.wait import until

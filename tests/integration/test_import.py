@@ -25,12 +25,12 @@ from flightmode.errors import (
 )
 from flightmode.model.server import Role
 from flightmode.operations import databases
-from flightmode.operations.export import export
-from flightmode.operations.imports.actions import perform
-from flightmode.operations.imports.client import ask_primary
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.local.progress import News
-from flightmode.postgres.imports.facts import Request
+from flightmode.parts.imports.operations.actions import perform
+from flightmode.parts.imports.operations.client import ask_primary
+from flightmode.parts.imports.operations.export import export
+from flightmode.parts.imports.postgres.facts import Request
 from tests.integration.import_bed import PASSWORD, Managed, managed, over_ssh
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import until

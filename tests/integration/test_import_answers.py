@@ -11,9 +11,9 @@ from postgres_servers import Server, room
 
 from flightmode.errors import CopyDiffers, ImportRefused, NotFollowing
 from flightmode.operations import databases
-from flightmode.operations.export import export
 from flightmode.operations.local.cluster_dir import place
-from flightmode.postgres.imports.target import Target
+from flightmode.parts.imports.operations.export import export
+from flightmode.parts.imports.postgres.target import Target
 from tests.integration.import_bed import Managed, over_ssh
 from tests.integration.postgres_server import FLAVOURS, Machine, installed
 from tests.integration.test_import import _TOML, Bed, source  # noqa: F401

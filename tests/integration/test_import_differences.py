@@ -14,12 +14,12 @@ import pytest
 from flightmode.cli.import_report import choose_exit_status
 from flightmode.errors import ImportRefused
 from flightmode.operations import databases
-from flightmode.operations.export import export
-from flightmode.operations.imports.client import ask_primary
 from flightmode.operations.local.cluster_dir import ClusterDir, place
-from flightmode.postgres.imports import locales, survey
-from flightmode.postgres.imports.facts import Request, TextSample
-from flightmode.postgres.imports.target import Target
+from flightmode.parts.imports.operations.client import ask_primary
+from flightmode.parts.imports.operations.export import export
+from flightmode.parts.imports.postgres import locales, survey
+from flightmode.parts.imports.postgres.facts import Request, TextSample
+from flightmode.parts.imports.postgres.target import Target
 from flightmode.postgres.system.environment import ENVIRONMENT
 from flightmode.provision import locales as of_nodes
 from tests.integration.import_bed import Managed, managed, over_ssh
@@ -140,7 +140,7 @@ async def test_the_plan_names_what_refers_to_a_schema_that_is_left_out(bed: Bed)
     bed.source.sql(SUPABASE, superuser=True)
     bed.source.sql("ALTER TABLE auth.users OWNER TO customer", superuser=True)
     bed.source.sql(PROFILES)
-    with patch("flightmode.postgres.imports.facts._SHOWN", 20):
+    with patch("flightmode.parts.imports.postgres.facts._SHOWN", 20):
         needs, names = (await bed.ask("plan"))["obstacles"]
     for each in (
         *("t_id_fkey on table bound.t needs auth.users", "view bound.v needs auth.users"),

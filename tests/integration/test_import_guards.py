@@ -9,16 +9,16 @@ import psycopg
 import pytest
 
 from flightmode.errors import CopyDiffers, ImportFailed, ImportOpen, ImportRefused, NotFollowing
-from flightmode.operations.imports import follow
-from flightmode.operations.imports.actions import perform
 from flightmode.operations.local.progress import News
-from flightmode.postgres.imports.archive import Archive
-from flightmode.postgres.imports.connections import reader
-from flightmode.postgres.imports.facts import Request
-from flightmode.postgres.imports.source import Source
-from flightmode.postgres.imports.subscription import Subscription
-from flightmode.postgres.imports.survey import survey
-from flightmode.postgres.imports.target import Target
+from flightmode.parts.imports.operations import follow
+from flightmode.parts.imports.operations.actions import perform
+from flightmode.parts.imports.postgres.archive import Archive
+from flightmode.parts.imports.postgres.connections import reader
+from flightmode.parts.imports.postgres.facts import Request
+from flightmode.parts.imports.postgres.source import Source
+from flightmode.parts.imports.postgres.subscription import Subscription
+from flightmode.parts.imports.postgres.survey import survey
+from flightmode.parts.imports.postgres.target import Target
 from tests.integration.import_bed import Managed
 from tests.integration.postgres_server import Machine
 from tests.integration.test_import import OURS, Bed, source  # noqa: F401

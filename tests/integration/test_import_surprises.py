@@ -7,8 +7,8 @@ import pytest
 
 from flightmode.errors import ImportFailed
 from flightmode.model.limits import Kind
-from flightmode.operations.imports import follow
-from flightmode.postgres.imports.archive import Archive
+from flightmode.parts.imports.operations import follow
+from flightmode.parts.imports.postgres.archive import Archive
 from flightmode.postgres.limits import server
 from tests.integration.test_import import Bed, bed, source  # noqa: F401
 from tests.wait import until

@@ -14,12 +14,12 @@ import pytest
 from flightmode.errors import ServerUnwilling
 from flightmode.model.drill_rows import DATABASE as DRILLS
 from flightmode.model.jobs import DATABASE, KEPT_RUNS, Job, RunnerSettings, Start, State
-from flightmode.postgres import drill_rows
-from flightmode.postgres.jobs import Claims, JobsDatabase
+from flightmode.parts.app.provision.units import RUN_SCRIPT
+from flightmode.parts.app.workers.lease_table import WorkerLeases
+from flightmode.parts.drills.postgres import rows as drill_rows
+from flightmode.parts.jobs.postgres.claims import Claims, JobsDatabase
+from flightmode.parts.jobs.steward.outcomes import upkeep
 from flightmode.postgres.sql.login import connect
-from flightmode.postgres.worker_leases import WorkerLeases
-from flightmode.provision.app_units import RUN_SCRIPT
-from flightmode.steward.jobs import upkeep
 from flightmode.store import codec
 from tests.integration.postgres_server import Machine, Node
 from tests.wait import until

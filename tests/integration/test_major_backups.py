@@ -19,15 +19,15 @@ from flightmode.model.archive import BackupReport, RehearsalReport, WalReport
 from flightmode.model.lsn import NOWHERE, Lsn
 from flightmode.model.server import Role, Run
 from flightmode.model.transaction import TransactionId
-from flightmode.operations.backups.changes import Wal
 from flightmode.operations.backups.choose_cluster import Choosing
 from flightmode.operations.backups.restore import Restoring, Wanted
 from flightmode.operations.backups.restore_as_database import as_database
 from flightmode.operations.local.progress import ignore
+from flightmode.parts.staging.postgres.copy import Staging, Wishes
+from flightmode.parts.undo.operations.changes import Wal
 from flightmode.postgres.major.old_wal import OldWal
 from flightmode.postgres.restore.queries import ask
 from flightmode.postgres.restore.server import Scratch
-from flightmode.postgres.staging.copy import Staging, Wishes
 from flightmode.postgres.wal.retention import Archiving
 from flightmode.postgres.wal.waldump import SegmentReader
 from flightmode.repository import ancestry_file, program

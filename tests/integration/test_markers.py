@@ -10,16 +10,19 @@ import pytest
 
 from flightmode.errors import PostgresCommandFailed, ServerUnwilling, UpgradeFailed
 from flightmode.model.server import Role
-from flightmode.postgres.changes.today import read_catalogs
+from flightmode.parts.imports.exports.facts import FACTS
+from flightmode.parts.imports.postgres.target import Target
+from flightmode.parts.staging.postgres import scrub
+from flightmode.parts.staging.postgres.credentials import in_database, remove_from
+from flightmode.parts.undo.changes.today import read_catalogs
+from flightmode.parts.undo.repair.connect import Database
 from flightmode.postgres.datadir.create import remote
-from flightmode.postgres.exports.facts import FACTS
 from flightmode.postgres.health import freeze, index_fixes
 from flightmode.postgres.health.activity import Sessions
 from flightmode.postgres.health.commit_count import commits_and_clients
 from flightmode.postgres.health.page_checksums import PageChecksums
 from flightmode.postgres.health.readiness import Readying
 from flightmode.postgres.health.statements import slowest_statements
-from flightmode.postgres.imports.target import Target
 from flightmode.postgres.limits import server as server_limits
 from flightmode.postgres.limits.database import Database as DatabaseLimits
 from flightmode.postgres.limits.session import ask, session
@@ -31,10 +34,7 @@ from flightmode.postgres.restore.tables import Tables
 from flightmode.postgres.settings import MONITOR, REWIND, STAND_IN, Peer, PostgresConfig
 from flightmode.postgres.sql.raw_names import entering
 from flightmode.postgres.sql.temporary_role import log_in_for
-from flightmode.postgres.staging import scrub
-from flightmode.postgres.staging.credentials import in_database, remove_from
 from flightmode.postgres.system.run import run
-from flightmode.postgres.undo.connect import Database
 from flightmode.provision import database_sql
 from tests.integration import major_steps
 from tests.integration.markers import LOADED, OBJECTS, MarkerLog, plant

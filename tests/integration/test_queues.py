@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import web_site
 
-from flightmode.provision.cache_bundle import cache_url, queue_url
+from flightmode.parts.cache.provision.bundle import cache_url, queue_url
 from tests.integration.test_cache import NODES, Machines
 from tests.integration.test_cache import machines as machines
 from tests.wait import until

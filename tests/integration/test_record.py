@@ -13,8 +13,8 @@ from flightmode.demo.cluster.names import APP, NODES
 from flightmode.demo.lab.loopback import LoopbackLab
 from flightmode.model.customers import Verdict
 from flightmode.model.record import FILE, Kind, Record, Samples, Span, added
-from flightmode.operations.app.record import recorded
 from flightmode.operations.local.cluster_dir import place
+from flightmode.parts.app.operations.record import recorded
 from flightmode.store import codec
 from tests.integration.live_cluster import Live, live, needs_servers
 from tests.wait import until

@@ -15,9 +15,9 @@ from flightmode.model.archive import BackupKind, Segment, expected
 from flightmode.operations.backups.end_marker import have_marked
 from flightmode.operations.backups.restore import Restoring, Wanted
 from flightmode.operations.local.progress import ignore
+from flightmode.parts.staging.postgres.copy import Staging, Wishes
 from flightmode.postgres.restore.server import Scratch
 from flightmode.postgres.sql.raw_names import entering
-from flightmode.postgres.staging.copy import Staging, Wishes
 from flightmode.postgres.system.run import run
 from flightmode.postgres.wal.retention import Archiving
 from flightmode.repository.pgbackrest import PgBackRest

@@ -7,12 +7,12 @@ import psycopg
 import pytest
 
 from flightmode.errors import PostgresError, UndoRefused
+from flightmode.parts.undo.repair.connect import Database
 from flightmode.postgres.restore.restorer import open_restorer
 from flightmode.postgres.restore.rights import Rights
 from flightmode.postgres.restore.type_owners import INCOMPLETE
 from flightmode.postgres.restore.user_code import RightsRefused
 from flightmode.postgres.sql.temporary_role import log_in_for
-from flightmode.postgres.undo.connect import Database
 from tests.integration.postgres_server import Machine
 from tests.integration.test_undo_rows import Case
 from tests.wait import until

@@ -5,9 +5,9 @@ from itertools import combinations
 import psycopg
 import pytest
 
-from flightmode.postgres.imports.contents import copy_table
-from flightmode.postgres.imports.facts import Table
-from flightmode.postgres.undo.connect import Database
+from flightmode.parts.imports.postgres.contents import copy_table
+from flightmode.parts.imports.postgres.facts import Table
+from flightmode.parts.undo.repair.connect import Database
 from tests.integration.postgres_server import Machine, Node
 
 pytestmark = pytest.mark.integration

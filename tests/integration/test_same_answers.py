@@ -10,14 +10,14 @@ import pytest
 
 from flightmode.errors import RequestWrong, UndoRefused
 from flightmode.model.undo import chosen_states, find_gaps
+from flightmode.parts.undo.repair.connect import Database
+from flightmode.parts.undo.repair.database import DroppedDatabase
+from flightmode.parts.undo.repair.difference import look_after, look_before
+from flightmode.parts.undo.repair.repair import Repair
 from flightmode.postgres.restore.outcome import Outcome
 from flightmode.postgres.sql.raw_names import entering
 from flightmode.postgres.system import files
 from flightmode.postgres.system.run import run
-from flightmode.postgres.undo.connect import Database
-from flightmode.postgres.undo.database import DroppedDatabase
-from flightmode.postgres.undo.difference import look_after, look_before
-from flightmode.postgres.undo.repair import Repair
 from tests.integration.postgres_server import Node
 from tests.integration.test_table_objects import Pair, pair
 

@@ -30,13 +30,13 @@ from flightmode.model.archive import BackupKind
 from flightmode.model.server import Role
 from flightmode.model.staging import HOME, SETTINGS
 from flightmode.operations.backups.restore import Restoring
-from flightmode.operations.backups.staging import Copying, Order
 from flightmode.operations.local.progress import ignore
-from flightmode.postgres.staging.copy import Ready, Staging, Wishes
-from flightmode.postgres.staging.credentials import in_database
+from flightmode.parts.staging.operations.copy import Copying, Order
+from flightmode.parts.staging.postgres.copy import Ready, Staging, Wishes
+from flightmode.parts.staging.postgres.credentials import in_database
+from flightmode.parts.staging.proxy.settings import USERS, settings_beside, users_text
+from flightmode.parts.staging.steward.copy import Book, KeepStaging
 from flightmode.postgres.system import postmaster
-from flightmode.proxy.staging_settings import USERS, settings_beside, users_text
-from flightmode.steward.staging import Book, KeepStaging
 from tests.integration.postgres_server import HOST, SMALL, Machine, Node
 from tests.integration.restore_bench import bench_of
 from tests.integration.test_staging_scrub import TWO_OWNERS
@@ -218,7 +218,7 @@ async def test_nothing_of_production_is_left_in_a_scrubbed_copy(
         if os.geteuid() == 0:
             check_user(node, copying.copy)
         # As on a host, the steward can't delete the files itself, and orders the runner to.
-        monkeypatch.setattr("flightmode.postgres.staging.copy.is_ours", lambda home: False)
+        monkeypatch.setattr("flightmode.parts.staging.postgres.copy.is_ours", lambda home: False)
         record = copying.book.read()
         assert record is not None
         copying.book.write(replace(record, until_wall_s=time.time()))

@@ -3,10 +3,10 @@
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.postgres.staging.credentials import in_database
-from flightmode.postgres.staging.foreign_code import check_suspects, list_suspects
-from flightmode.postgres.staging.role_changes import check_roles, take_snapshot
-from flightmode.postgres.staging.scrub import drop_if_it_has_data, erase_traces, run_file
+from flightmode.parts.staging.postgres.credentials import in_database
+from flightmode.parts.staging.postgres.foreign_code import check_suspects, list_suspects
+from flightmode.parts.staging.postgres.role_changes import check_roles, take_snapshot
+from flightmode.parts.staging.postgres.scrub import drop_if_it_has_data, erase_traces, run_file
 from tests.integration.postgres_server import SMALL, Machine
 
 pytestmark = pytest.mark.integration

@@ -10,9 +10,9 @@ from playwright.async_api import expect
 
 from flightmode.config.status_page import StatusPage
 from flightmode.errors import StatusPageNotPushed
-from flightmode.incident.status_page import page
 from flightmode.model.customers import Verdict
 from flightmode.model.status_page import KEY, KEY_ID
+from flightmode.parts.history.rules.status_page import page
 from flightmode.pki.files import write_private
 from flightmode.pki.passwords import read_secret
 from flightmode.repository.bucket import Answer, Bucket, ask

@@ -13,11 +13,11 @@ import pytest
 
 from flightmode.errors import UndoBlocked, UndoRefused
 from flightmode.model.undo import TableRepair, chosen_states
+from flightmode.parts.undo.repair.connect import Database
+from flightmode.parts.undo.repair.difference import Difference, look_after, look_before
+from flightmode.parts.undo.repair.repair import Repair
 from flightmode.postgres.sql.session import Session
 from flightmode.postgres.system import files
-from flightmode.postgres.undo.connect import Database
-from flightmode.postgres.undo.difference import Difference, look_after, look_before
-from flightmode.postgres.undo.repair import Repair
 from tests.integration.postgres_server import Machine
 
 pytestmark = pytest.mark.integration

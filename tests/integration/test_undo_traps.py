@@ -2,7 +2,7 @@
 
 import pytest
 
-from flightmode.postgres.undo.connect import Database
+from flightmode.parts.undo.repair.connect import Database
 from tests.integration.postgres_server import Machine
 from tests.integration.test_undo_rows import Case
 

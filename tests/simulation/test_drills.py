@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.drill import guard, plan, steps, verdict
 from flightmode.model.drill import Drill, Kind, Phase, Verdict
 from flightmode.model.fault import Fault
-from flightmode.preflight.drill_effects import is_drilled_failover
-from flightmode.steward import drills as duty
+from flightmode.parts.drills.rules import guard, plan, steps, verdict
+from flightmode.parts.drills.rules.effects import is_drilled_failover
+from flightmode.parts.drills.steward import duty
 from simulator.drills.stories import finish, run
 from simulator.drills.world import World
 

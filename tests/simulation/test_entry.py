@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.entry import health, ledger, records
-from flightmode.steward.entry import records as writer
+from flightmode.parts.entry.rules import health, ledger, records
+from flightmode.parts.entry.steward import records as writer
 from simulator.entry.checkers import RETURNS_S, violations
 from simulator.entry.plan import Fault, Kind, Plan, many_faults, single_fault
 from simulator.entry.run import run

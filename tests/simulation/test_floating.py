@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.entry import floating as rule
-from flightmode.entry import health
 from flightmode.errors import HookFailed
 from flightmode.model.entry import EntryMachine
-from flightmode.steward.entry import floating as duty
+from flightmode.parts.entry.rules import floating as rule
+from flightmode.parts.entry.rules import health
+from flightmode.parts.entry.steward import floating as duty
 from simulator.entry.floating import TROUBLED_S, violations
 from simulator.entry.plan import Fault, Kind, Plan, many_faults, single_fault
 from simulator.entry.run import run

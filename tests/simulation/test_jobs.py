@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.job_runner import supervisor
 from flightmode.model.jobs import GRACE_S, LEASE_S, Job, State
+from flightmode.parts.jobs.runner import supervisor
 from simulator.jobs.database import Link
 from simulator.jobs.stories import HOURLY, failover, lost_machine
 from simulator.jobs.world import DUE_S, DUE_WALL_S, World, run

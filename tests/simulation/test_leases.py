@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from flightmode.model.worker_lease import LEASE_S, LeaseMemory, LeaseRow
-from flightmode.workers import lease
-from flightmode.workers.lease import note_claim, note_row
+from flightmode.parts.app.rules import lease
+from flightmode.parts.app.rules.lease import note_claim, note_row
 from simulator.leases.stories import (
     STORIES,
     Story,

@@ -39,9 +39,9 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
     ("flightmode/operations/backups/",): (f"{_IN}test_restore.py", f"{_IN}test_staging.py"),
     ("flightmode/postgres/restore/tables/",): (f"{_IN}test_restore_tables.py",),
     (
-        "flightmode/postgres/imports/",
-        "flightmode/postgres/exports/",
-        "flightmode/postgres/undo/",
+        "flightmode/parts/imports/postgres/",
+        "flightmode/parts/imports/exports/",
+        "flightmode/parts/undo/repair/",
         "flightmode/postgres/restore/",
         "flightmode/postgres/major/",
         "bench/schemas.py",
@@ -58,9 +58,11 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
         f"{_IN}proxy/test_tools.py",
     ),
     ("flightmode/provision/",): ("tests/hosts/test_three_servers.py",),
-    ("flightmode/entry/", "flightmode/entry_control/", "flightmode/steward/entry/"): (
-        f"{_IN}test_entry_bench.py",
-    ),
+    (
+        "flightmode/parts/entry/rules/",
+        "flightmode/parts/entry/controller/",
+        "flightmode/parts/entry/steward/",
+    ): (f"{_IN}test_entry_bench.py",),
     ("flightmode/operations/rollout/",): ("tests/hosts/test_upgrade.py",),
     ("flightmode/operations/nodes/",): ("tests/hosts/test_move.py",),
     ("setup.py", "MANIFEST.in", "flightmode/provision/release/"): (
@@ -68,8 +70,10 @@ TESTS_FOR: Mapping[tuple[str, ...], tuple[str, ...]] = {
         "tests/unit/provision/release/test_install.py",
         "tests/unit/provision/release/test_dependencies.py",
     ),
-    ("flightmode/drill/", "flightmode/fault/"): (f"{_IN}test_drills.py",),
-    ("flightmode/recorder/", "flightmode/incident/"): (f"{_IN}test_incident.py",),
+    ("flightmode/parts/drills/rules/", "flightmode/parts/drills/fault/"): (f"{_IN}test_drills.py",),
+    ("flightmode/parts/history/recorder/", "flightmode/parts/history/rules/"): (
+        f"{_IN}test_incident.py",
+    ),
     ("client/",): (f"{_IN}client/test_behind_the_proxy.py", f"{_IN}client/test_wheel.py"),
     ("bench/",): (f"{_IN}proxy/test_bench.py",),
 }

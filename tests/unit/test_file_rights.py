@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import FileMissing
-from flightmode.operations.bundle import machines
 from flightmode.operations.logs import local
 from flightmode.operations.logs.sources import LogPeriod
-from flightmode.postgres.staging import directory
+from flightmode.parts.history.bundle import machines
+from flightmode.parts.staging.postgres import directory
 from flightmode.process.file_rights import limit_command
 from flightmode.process.guarded_path import GuardedPath
 from flightmode.provision.desired import Owned

@@ -15,9 +15,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from flightmode.errors import SiteCertificateInvalid
 from flightmode.model.entry import Site
+from flightmode.parts.entry.steward.https_probe import HttpsProbe
 from flightmode.pki.site_certificate import checked
 from flightmode.pki.site_trust import find_distrust, find_pin, merge_pins
-from flightmode.steward.entry.https_probe import HttpsProbe
 from tests.wait import NEVER_S
 
 STAR, HOST = "*.shop.example", "flightmode-probe.shop.example"

@@ -15,7 +15,7 @@ from flightmode.api.server.auth import caller_of
 from flightmode.api.state.agent import AgentFace
 from flightmode.errors import AgentUnseen, RequestOpen
 from flightmode.model.cluster import Request, RequestKind
-from flightmode.store.drill_records import DrillRecords
+from flightmode.parts.drills.store.records import DrillRecords
 from flightmode.store.port import Store
 
 

@@ -12,7 +12,6 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from flightmode.api.routes.entry_metrics import ENTRY_METRICS, entry_metrics
 from flightmode.api.state.agent import AgentFace
 from flightmode.api.state.findings import STALL_S, at, facts_of
 from flightmode.decide.route import holds_primary, route, unwell
@@ -20,6 +19,7 @@ from flightmode.model.cluster import Mode
 from flightmode.model.member import NodeKind
 from flightmode.model.server import Run
 from flightmode.model.view import View
+from flightmode.parts.entry.api.metrics import ENTRY_METRICS, entry_metrics
 from flightmode.preflight import lacking, verdict
 from flightmode.preflight.evidence import NO_EVIDENCE, Evidence
 

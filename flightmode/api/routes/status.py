@@ -4,8 +4,6 @@ from typing import Any
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from flightmode.api.routes.app_status import AppMachineStatus, build_app_status
-from flightmode.api.routes.entry_status import EntryStatus, entry_status
 from flightmode.api.state.findings import at, facts_of
 from flightmode.decide.route import route
 from flightmode.model.cluster import ClusterState
@@ -13,6 +11,8 @@ from flightmode.model.decision import Decision
 from flightmode.model.member import Member, MemberSeen, Node
 from flightmode.model.server import Run
 from flightmode.model.view import View
+from flightmode.parts.app.api.status import AppMachineStatus, build_app_status
+from flightmode.parts.entry.api.status import EntryStatus, entry_status
 from flightmode.preflight import Finding, headline, lacking, verdict
 from flightmode.preflight.evidence import NO_EVIDENCE, Evidence
 from flightmode.preflight.major_upgrade import has_just_failed, is_planned_wait, sentence

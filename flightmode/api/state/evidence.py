@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from flightmode.api.state.entries import Entries
 from flightmode.api.state.roster import roster_of
 from flightmode.model import planned_stop
 from flightmode.model.cache import CacheReport
@@ -18,7 +17,8 @@ from flightmode.model.planned_stop import Confirmation, Roster
 from flightmode.model.proofs import NodeProofs
 from flightmode.model.record_news import NO_SAMPLES, STALE_S
 from flightmode.model.traffic import Traffic
-from flightmode.preflight.entry_facts import SiteFacts
+from flightmode.parts.entry.api.reports import Entries
+from flightmode.parts.entry.rules.facts import SiteFacts
 from flightmode.preflight.evidence import SILENT_S, Evidence, Expected, Heard
 
 _SITES_S: Final = 45.0

@@ -21,10 +21,10 @@ from flightmode.errors import ChangesIncomplete
 from flightmode.model.printable import printable
 from flightmode.model.transaction import Change, Loss, Transaction
 from flightmode.operations.backups.backup import check_configured
-from flightmode.operations.backups.changes import Answer, Wal
 from flightmode.operations.backups.parse_time import my_zone
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
-from flightmode.postgres.changes.ranking import Question
+from flightmode.parts.undo.changes.ranking import Question
+from flightmode.parts.undo.operations.changes import Answer, Wal
 
 _LINES: Final = 12
 """How many lines one transaction gets.  A dropped schema may have hundreds of tables."""

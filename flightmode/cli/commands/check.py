@@ -60,7 +60,7 @@ def _of_the_entry(here: ClusterDir) -> list[Finding]:
     if not (here.config.entry.domains and (home / "nodes").is_dir()):
         return []
     # Imported here, because a cluster without an entry needs none of this.
-    from flightmode.provision.entry_bundle import list_warnings, problems_of_files
+    from flightmode.parts.entry.provision.bundle import list_warnings, problems_of_files
 
     wrong = problems_of_files(here.config, home)
     found = [Finding("error", each.message, each.hint_text) for each in wrong]
@@ -77,8 +77,8 @@ def _check_secrets(here: ClusterDir, *, of_staging: bool) -> list[Finding]:
     if path is None or not (home / "nodes").is_dir():
         return []
     # Imported here, because a cluster without an application needs none of this.
-    from flightmode.provision.app_environment import secrets_of
-    from flightmode.provision.staging_environment import read_staging_secrets
+    from flightmode.parts.app.provision.environment import secrets_of
+    from flightmode.parts.app.provision.staging_environment import read_staging_secrets
 
     try:
         found = (read_staging_secrets if of_staging else secrets_of)(here.config, home)
@@ -94,7 +94,7 @@ def _check_project(here: ClusterDir) -> list[Finding]:
     if project is None or not (home / "nodes").is_dir():
         return []
     # Imported here, because a cluster without an application needs none of this.
-    from flightmode.operations.app.project_check import check_app
+    from flightmode.parts.app.operations.project_check import check_app
 
     try:
         warnings = [Finding("warning", each) for each in check_app(here.config, home)]

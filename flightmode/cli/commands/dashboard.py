@@ -10,9 +10,9 @@ import typer
 from flightmode.cli.options import ConfigPath, TlsDirectory
 from flightmode.cli.show import err
 from flightmode.cli.signals import run_cancellable
-from flightmode.operations.dashboard.serve import link_file, open_browser, serve
-from flightmode.operations.dashboard.session import TOKEN_S, Session
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.parts.dashboard.operations.serve import link_file, open_browser, serve
+from flightmode.parts.dashboard.operations.session import TOKEN_S, Session
 
 Port = Annotated[
     int,

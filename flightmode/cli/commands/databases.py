@@ -9,10 +9,10 @@ from flightmode.cli.options import AsJson, ConfigPath
 from flightmode.cli.show import as_json, err
 from flightmode.config.databases import owner_of
 from flightmode.errors import RequestWrong
-from flightmode.operations.cache_url import cache_url_for
 from flightmode.operations.checks.outdated_copy import is_known_current
 from flightmode.operations.databases import default_database, shell_on_primary, url_for
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.parts.cache.operations.url import cache_url_for
 from flightmode.postgres.settings import SUPERUSER
 from flightmode.postgres.sql.connection import HOME
 

@@ -15,12 +15,12 @@ from flightmode.cli.signals import run_cancellable
 from flightmode.config.staging_config import derive_staging_config
 from flightmode.errors import RequestWrong
 from flightmode.model.staging_site import LOGIN
-from flightmode.operations.app.commit import pack, refuse_other_checkout
-from flightmode.operations.app.deploy import Deployed, Deploys
-from flightmode.operations.app.staging_deploy import StagingDeploy
 from flightmode.operations.checks.flight_guard import nobody_flies, nobody_is_known_to_fly
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 from flightmode.operations.local.progress import Caution
+from flightmode.parts.app.operations.commit import pack, refuse_other_checkout
+from flightmode.parts.app.operations.deploy import Deployed, Deploys
+from flightmode.parts.app.operations.staging_deploy import StagingDeploy
 
 Without = Annotated[
     list[str] | None,

@@ -19,8 +19,8 @@ from flightmode.errors import DrillUnseen, RequestRefused, RequestWrong
 from flightmode.model.drill import ALL, Drill, Kind, Plan, Result, Start, Verdict
 from flightmode.model.plural import counted
 from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.drills import Drilling, refuse_during
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.parts.drills.operations.requests import Drilling, refuse_during
 from flightmode.store import codec
 
 T = TypeVar("T")

@@ -15,10 +15,10 @@ from flightmode.cli.show import as_json, err, out
 from flightmode.cli.signals import run_cancellable
 from flightmode.errors import RequestWrong, typed
 from flightmode.operations.backups.parse_time import my_zone, my_zone_name
-from flightmode.operations.disaster import copy_dir, machines, port
-from flightmode.operations.disaster.run import Drill, Outcome, Planned, plan
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
 from flightmode.operations.local.formatting import size
+from flightmode.parts.drills.disaster import copy_dir, machines, port
+from flightmode.parts.drills.disaster.run import Drill, Outcome, Planned, plan
 from flightmode.provision.from_backup import FromBackup
 
 On = Annotated[

@@ -17,9 +17,9 @@ from flightmode.errors import EntryUnfinished, NoEntry, typed
 from flightmode.operations.checks.flight_guard import nobody_flies
 from flightmode.operations.clients.api import Cluster
 from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.entry import drain as wishes
-from flightmode.operations.entry.nodes import overview, ready
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.parts.entry.operations import drain as wishes
+from flightmode.parts.entry.operations.nodes import overview, ready
 
 T = TypeVar("T")
 

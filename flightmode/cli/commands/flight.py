@@ -21,7 +21,7 @@ from flightmode.operations import flight
 from flightmode.operations.backups.parse_time import ahead
 from flightmode.operations.flight import Landing, ended_s
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
-from flightmode.preflight.flight_entry import UPLOADS
+from flightmode.parts.entry.rules.preflight import UPLOADS
 
 Until = Annotated[
     str,

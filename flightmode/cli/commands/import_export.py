@@ -18,14 +18,14 @@ from flightmode.cli.signals import run_cancellable
 from flightmode.config import Config
 from flightmode.config.databases import Database, name_problem
 from flightmode.errors import RequestWrong
-from flightmode.operations import export as dumps
 from flightmode.operations.databases import default_database
-from flightmode.operations.imports.client import ask_primary
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
 from flightmode.operations.local.formatting import size
+from flightmode.parts.imports.operations import export as dumps
+from flightmode.parts.imports.operations.client import ask_primary
+from flightmode.parts.imports.postgres.facts import Request
+from flightmode.parts.imports.postgres.source import Source
 from flightmode.pki.files import private_text
-from flightmode.postgres.imports.facts import Request
-from flightmode.postgres.imports.source import Source
 
 _HELP: Final = "flightmode import --help"
 

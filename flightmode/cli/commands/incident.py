@@ -16,20 +16,20 @@ from flightmode.cli.options import AsJson, ConfigPath, NodeName, TlsDirectory
 from flightmode.cli.show import as_json, err, out
 from flightmode.config.derive import policy_of
 from flightmode.errors import FlightmodeError, NoIncident, RequestWrong, typed
-from flightmode.incident.availability import by_month, months_back_s
-from flightmode.incident.impact import impact
-from flightmode.incident.incidents import Incident, find_latest, incidents, nearest
-from flightmode.incident.merge import Merged
-from flightmode.incident.report import file_name, report
-from flightmode.incident.story import Story, story
-from flightmode.incident.timeline import absences, coverage
 from flightmode.model.duration import duration
 from flightmode.model.record import Uptime
 from flightmode.operations.backups.parse_time import my_zone
 from flightmode.operations.clients.api import Cluster
 from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.incident import History, save, uptimes_of
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
+from flightmode.parts.history.operations.incident import History, save, uptimes_of
+from flightmode.parts.history.rules.availability import by_month, months_back_s
+from flightmode.parts.history.rules.impact import impact
+from flightmode.parts.history.rules.incidents import Incident, find_latest, incidents, nearest
+from flightmode.parts.history.rules.merge import Merged
+from flightmode.parts.history.rules.report import file_name, report
+from flightmode.parts.history.rules.story import Story, story
+from flightmode.parts.history.rules.timeline import absences, coverage
 
 _NEAR_S: Final = 3600.0
 _SCREEN_LINES: Final = 24, 40

@@ -8,8 +8,8 @@ import typer
 from flightmode.cli.init_report import show_made
 from flightmode.cli.progress import reporter
 from flightmode.model.contact import SSH_PORT, SSH_USER
-from flightmode.operations.app.describe import SiteOptions
 from flightmode.operations.init import ADVISED_POSTGRES, make_cluster, renew_cluster
+from flightmode.parts.app.operations.describe import SiteOptions
 
 App = Annotated[
     Path | None,

@@ -10,16 +10,16 @@ from rich.text import Text
 
 from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.show import as_json, out
+from flightmode.config.schedule import local_time
 from flightmode.errors import RequestWrong, typed
-from flightmode.jobs.findings import JobFinding, findings_of, outcome_of
-from flightmode.jobs.schedule import local_time
 from flightmode.model.duration import duration
 from flightmode.model.jobs import JobStatus, KeptRun, Run, State
 from flightmode.model.printable import printable
-from flightmode.operations.checks.jobs import report_in, runs_of
 from flightmode.operations.clients.api import Cluster
 from flightmode.operations.clients.requests import by_operator
 from flightmode.operations.local.node_addresses import DEFAULT_CONFIG, Glance
+from flightmode.parts.jobs.operations.checks import report_in, runs_of
+from flightmode.parts.jobs.rules.findings import JobFinding, findings_of, outcome_of
 
 _LAST_LINES = 3
 _STYLES = {State.RUNNING: "", State.SUCCEEDED: "green"}

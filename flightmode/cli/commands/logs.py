@@ -15,12 +15,12 @@ from flightmode.cli.progress import reporter
 from flightmode.cli.show import as_json
 from flightmode.errors import MomentUnclear, RequestWrong
 from flightmode.model.printable import printable
-from flightmode.operations.app.staging_deploy import select_staging_site
 from flightmode.operations.backups.parse_time import my_zone
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
 from flightmode.operations.logs import local
 from flightmode.operations.logs.machines import LogLine, MachineLog, show_logs
 from flightmode.operations.logs.sources import LogPeriod, LogSource, choose_machines, find_source
+from flightmode.parts.app.operations.staging_deploy import select_staging_site
 
 _HELP: Final = "flightmode logs --help"
 _USUAL_LINES: Final = 100

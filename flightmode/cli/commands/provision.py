@@ -15,7 +15,6 @@ from flightmode.cli.show import as_json, err, out
 from flightmode.cli.times import moment_of
 from flightmode.errors import AppSecretsWrong, FileUnsafe, ProjectUnfit, RequestWrong, typed
 from flightmode.model.plural import counted
-from flightmode.operations.app.project_check import check_app
 from flightmode.operations.backups.backup import check_configured
 from flightmode.operations.backups.parse_time import my_zone_name, written
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
@@ -23,6 +22,7 @@ from flightmode.operations.local.pending_changes import nothing_is_unfinished
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.rollout.provision import plans_of
 from flightmode.operations.rollout.provision import provision as bring
+from flightmode.parts.app.operations.project_check import check_app
 from flightmode.provision.from_backup import FromBackup, leaves_traffic_alone, runs_no_jobs
 from flightmode.provision.plan import Plan, summary
 from flightmode.provision.rollout.host_order import listed_in_order

@@ -12,9 +12,9 @@ from flightmode.cli.progress import reporter
 from flightmode.cli.show import err
 from flightmode.cli.signals import run_cancellable
 from flightmode.errors import RequestWrong
-from flightmode.operations.app.one_off import run_command
-from flightmode.operations.app.staging_deploy import select_staging_site
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, is_installed, place
+from flightmode.parts.app.operations.one_off import run_command
+from flightmode.parts.app.operations.staging_deploy import select_staging_site
 
 
 def run(

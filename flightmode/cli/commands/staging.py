@@ -13,12 +13,12 @@ from flightmode.cli.signals import run_cancellable
 from flightmode.cli.times import moment_of
 from flightmode.daemon.restore import copies_on, limit_to_postgres
 from flightmode.errors import FlightmodeError
-from flightmode.operations.backups import staging as copies
 from flightmode.operations.backups.backup import check_configured
 from flightmode.operations.backups.parse_time import ahead
-from flightmode.operations.backups.staging import Order, scrubbing
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, ClusterDir, place
-from flightmode.postgres.staging.copy import Wishes
+from flightmode.parts.staging.operations import copy as copies
+from flightmode.parts.staging.operations.copy import Order, scrubbing
+from flightmode.parts.staging.postgres.copy import Wishes
 
 staging = typer.Typer(
     name="staging", help="A copy of production for trying things out.", no_args_is_help=True

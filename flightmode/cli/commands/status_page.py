@@ -10,7 +10,7 @@ from flightmode.cli.options import AsJson, ConfigPath, TlsDirectory
 from flightmode.cli.show import as_json, out
 from flightmode.operations.clients.requests import by_operator
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
-from flightmode.operations.status_page import bucket_of, rendered, save
+from flightmode.parts.history.operations.status_page import bucket_of, rendered, save
 
 status_page = typer.Typer(
     name="status-page", help="Preview or push the status page for customers.", no_args_is_help=True

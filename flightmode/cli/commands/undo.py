@@ -19,8 +19,8 @@ from flightmode.errors import NotConfirmed
 from flightmode.model.transaction import TransactionId
 from flightmode.model.undo import chosen_states
 from flightmode.operations.backups.backup import check_configured
-from flightmode.operations.backups.undo import Undo, Undoing
 from flightmode.operations.local.cluster_dir import DEFAULT_CONFIG, place
+from flightmode.parts.undo.operations.undo import Undo, Undoing
 
 Merge = Annotated[
     bool,

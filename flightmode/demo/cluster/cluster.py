@@ -23,12 +23,12 @@ from flightmode.demo.lab.commands import run_beside
 from flightmode.demo.lab.cpu_priority import prefer
 from flightmode.demo.lab.port import Lab
 from flightmode.errors import RehearsalFailed, StoreError
-from flightmode.fault.rules import cut_rules
 from flightmode.model.cluster import ClusterState, Mode
 from flightmode.model.fault import SOCKET_VARIABLE
 from flightmode.model.member import Member
 from flightmode.model.policy import Policy
 from flightmode.model.server import Run
+from flightmode.parts.drills.fault.rules import cut_rules
 from flightmode.pki import (
     client_context,
     read_secret,

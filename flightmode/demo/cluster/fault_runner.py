@@ -25,11 +25,11 @@ from flightmode.demo.lab.port import Lab
 from flightmode.demo.lab.run_record import MARK, record_in
 from flightmode.demo.lab.spawn import spawn
 from flightmode.errors import FaultUnknown, RehearsalFailed
-from flightmode.fault import rules
-from flightmode.fault.ledger import Ledger
-from flightmode.fault.runner import LONGEST_LINE, serve
-from flightmode.fault.systemd import kill_postmaster, run_command
 from flightmode.model.fault import Fault, FaultOrder, Obstacles
+from flightmode.parts.drills.fault import rules
+from flightmode.parts.drills.fault.ledger import Ledger
+from flightmode.parts.drills.fault.runner import LONGEST_LINE, serve
+from flightmode.parts.drills.fault.systemd import kill_postmaster, run_command
 from flightmode.signals import reset_signals
 from flightmode.store import codec
 

@@ -7,9 +7,9 @@ from flightmode.errors import ConfigError, FlightmodeError, RequestWrong, StoreU
 from flightmode.model import drill
 from flightmode.operations.clients.api import Answer
 from flightmode.operations.clients.requests import by_operator
-from flightmode.operations.drills import may_make_a_fault, refuse_during
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
+from flightmode.parts.drills.operations.requests import may_make_a_fault, refuse_during
 from flightmode.store import codec
 
 _SILENT: Final = "etcd, which stores the flight, does not answer"

@@ -15,7 +15,7 @@ from flightmode.model.member import NodeKind
 from flightmode.model.printable import printable
 from flightmode.operations.clients.psql import Superuser
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.postgres.imports.locales import find_recipe
+from flightmode.parts.imports.postgres.locales import find_recipe
 from flightmode.provision.desired import FENCE
 from flightmode.provision.locales import build_locale_command
 from flightmode.provision.step import Plan, Step

@@ -25,12 +25,12 @@ from flightmode.operations.nodes.reinstall import apps_that_answer, nodes_that_a
 from flightmode.operations.rollout.apply_config import files_only, reload_all
 from flightmode.operations.rollout.port import NETWORK, Access
 from flightmode.operations.rollout.trust_new_ca import learn_to_trust, tell_what_is_left
+from flightmode.parts.cache.provision.bundle import issue_cache
+from flightmode.parts.entry.provision.bundle import issue_entries
 from flightmode.pki import BEFORE, RENEWAL, Authority, applications
 from flightmode.pki.files import APPS, write_public
 from flightmode.pki.validity import is_over
 from flightmode.provision.apply import plan_all
-from flightmode.provision.cache_bundle import issue_cache
-from flightmode.provision.entry_bundle import issue_entries
 
 _SHOWS_WITHIN_S: Final = 3.0
 

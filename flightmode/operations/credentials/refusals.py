@@ -22,13 +22,13 @@ from flightmode.operations.credentials.renewal_record import RenewalRecord
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.nodes.reinstall import host_of
 from flightmode.operations.rollout.port import Access
+from flightmode.parts.cache.provision.bundle import cache_tls, derive_password
 from flightmode.pki import Authority, applications, read_secret
 from flightmode.pki.passwords import API_TOKEN, HEARTBEAT_KEY
 from flightmode.postgres.sql import scram_verifier
 from flightmode.postgres.system.password_files import OWN
 from flightmode.provision import database_sql, login_probe
 from flightmode.provision.apply import plan_all
-from flightmode.provision.cache_bundle import cache_tls, derive_password
 from flightmode.provision.login_probe import Probe, Protocol, is_admitted
 from flightmode.provision.plan import FENCE_RESTART
 

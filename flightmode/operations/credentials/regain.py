@@ -16,6 +16,7 @@ from flightmode.model.member import NodeKind
 from flightmode.operations.credentials.certificates import issue
 from flightmode.operations.local.cluster_dir import ClusterDir, place
 from flightmode.operations.local.gitignore import ignore_secrets
+from flightmode.parts.app.provision.environment import secrets_in
 from flightmode.pki import (
     SECRETS,
     Authority,
@@ -26,7 +27,6 @@ from flightmode.pki import (
 )
 from flightmode.pki.files import CLIENTS, make_directory, write_public
 from flightmode.pki.validity import APPS, besides
-from flightmode.provision.app_environment import secrets_in
 from flightmode.provision.named_files import read_named_files
 from flightmode.provision.node_secrets import share_secrets
 from flightmode.provision.units import PROXY_HOME

@@ -56,11 +56,11 @@ from flightmode.operations.rollout.order_keys import OrderKeyChange
 from flightmode.operations.rollout.port import Access
 from flightmode.operations.rollout.rolling import Planner
 from flightmode.operations.rollout.trust_new_ca import trusting
+from flightmode.parts.cache.provision.bundle import list_accepted_secrets
+from flightmode.parts.cache.provision.plan import RENEW_PROXY
 from flightmode.pki import Authority, read_secret
 from flightmode.pki.passwords import API_TOKEN, BOTH, HEARTBEAT_KEY, new_secret, old_and_new
 from flightmode.provision.apply import carry_out, plan_all
-from flightmode.provision.cache_bundle import list_accepted_secrets
-from flightmode.provision.cache_plan import RENEW_PROXY
 from flightmode.provision.desired import ETCD, Wanted
 from flightmode.provision.plan import Plan
 from flightmode.provision.release.wheels import NOTHING_NEW

@@ -15,8 +15,8 @@ from flightmode.model import cache, nginx
 from flightmode.model.app import STAGING
 from flightmode.model.member import NodeKind
 from flightmode.operations.logs import postgres_file
+from flightmode.parts.entry.provision.units import CONTROLLER, HAPROXY
 from flightmode.provision.desired import AGENT, ETCD, FENCE, PROXY, STEWARD
-from flightmode.provision.entry_units import CONTROLLER, HAPROXY
 from flightmode.remote.system_python import embed_module
 
 ANCHOR: Final = b"anchor "

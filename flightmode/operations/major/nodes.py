@@ -12,7 +12,6 @@ from flightmode.model.major_directory import LEFT, Obstacle
 from flightmode.model.major_upgrade import PATH, Phase, Upgrade
 from flightmode.model.processes import CURRENT
 from flightmode.operations.backups.backup import back_up, backups_of
-from flightmode.operations.backups.staging import machines
 from flightmode.operations.checks.health import quiet
 from flightmode.operations.clients.api import Cluster
 from flightmode.operations.clients.psql import Superuser
@@ -23,6 +22,7 @@ from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.major.plan import OWN_ARCHIVE
 from flightmode.operations.nodes.reinstall import host_of
 from flightmode.operations.rollout.apply_config import files_only
+from flightmode.parts.staging.operations.copy import machines
 from flightmode.postgres.settings import member_of
 from flightmode.provision.apply import LASTS_WITHIN_S, carry_out
 from flightmode.provision.desired import TOML

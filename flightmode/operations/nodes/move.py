@@ -9,11 +9,11 @@ from flightmode.config.site import entry_machines
 from flightmode.errors import RequestWrong
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
-from flightmode.operations.nodes.entries_leave import without_customers
 from flightmode.operations.nodes.move_check import check_target
 from flightmode.operations.nodes.replace import Replacing
-from flightmode.operations.rollout.drained import bring_back
 from flightmode.operations.rollout.port import Access
+from flightmode.parts.entry.operations.drained import bring_back
+from flightmode.parts.entry.operations.entries_leave import without_customers
 from flightmode.provision.rollout.move_order import next_exchange
 
 

@@ -43,7 +43,6 @@ from flightmode.operations.local.pending_changes import (
     write_down,
 )
 from flightmode.operations.local.progress import Caution, Report
-from flightmode.operations.nodes.entries_leave import without_customers
 from flightmode.operations.nodes.exchanges import about_the_entry, text_after
 from flightmode.operations.nodes.reinstall import (
     apps_that_answer,
@@ -55,15 +54,16 @@ from flightmode.operations.nodes.reinstall import (
     host_of,
     tell_of_lost,
 )
-from flightmode.operations.rollout.drained import bring_back
 from flightmode.operations.rollout.port import NETWORK, Access
 from flightmode.operations.rollout.rolling import SWITCHOVER_WITHIN_S
 from flightmode.operations.rollout.trust_new_ca import trusting
+from flightmode.parts.cache.provision.bundle import cache_tls
+from flightmode.parts.entry.operations.drained import bring_back
+from flightmode.parts.entry.operations.entries_leave import without_customers
+from flightmode.parts.entry.provision.bundle import tls_of
 from flightmode.pki import Authority
 from flightmode.provision.apply import carry_out, plan_all
 from flightmode.provision.bundle import bundle_of, end_soon
-from flightmode.provision.cache_bundle import cache_tls
-from flightmode.provision.entry_bundle import tls_of
 from flightmode.provision.node_secrets import share_secrets
 from flightmode.provision.release.wheels import NOTHING_NEW
 from flightmode.provision.rollout.etcd_members import (

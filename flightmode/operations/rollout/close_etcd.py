@@ -7,11 +7,11 @@ loses track of the leader.
 
 from collections.abc import Awaitable, Callable
 
-from flightmode.operations.checks.releases import SETTLES_S, settled_on
 from flightmode.operations.clients.ssh import remotes_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Report
 from flightmode.operations.rollout.apply_config import files_only
+from flightmode.parts.app.operations.release_check import SETTLES_S, settled_on
 from flightmode.pki import applications
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import OWN_USER, Wanted

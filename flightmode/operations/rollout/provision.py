@@ -29,23 +29,23 @@ from flightmode.operations.checks.node_identity import nobody_has_forgotten, nob
 from flightmode.operations.checks.outdated_copy import is_known_current
 from flightmode.operations.checks.ports import check_ports
 from flightmode.operations.checks.proxies_heard import wait_for_proxies
-from flightmode.operations.checks.releases import verify_release
 from flightmode.operations.clients.requests import Asking, by_operator, carry
 from flightmode.operations.clients.ssh import etcd_through, remotes_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, Provisioned, Report
-from flightmode.operations.rollout.application import AppUpdate
 from flightmode.operations.rollout.close_etcd import close_etcd
 from flightmode.operations.rollout.databases import Databases, plan_databases
 from flightmode.operations.rollout.fresh_machines import Agrees, update_fresh
 from flightmode.operations.rollout.order_keys import OrderKeyChange
-from flightmode.operations.rollout.remove_entries import remove_entries
 from flightmode.operations.rollout.restarts import in_turn, standbys_first
+from flightmode.parts.app.operations.release_check import verify_release
+from flightmode.parts.app.operations.rollout_steps import AppUpdate
+from flightmode.parts.entry.operations.remove_entries import remove_entries
+from flightmode.parts.entry.provision.units import HAPROXY
 from flightmode.provision.apply import Say, carry_out, plan_all
 from flightmode.provision.bundle import bundle_of, end_soon, to_keep
 from flightmode.provision.desired import FENCE as FENCE_UNIT
 from flightmode.provision.desired import File, Owned, Wanted
-from flightmode.provision.entry_units import HAPROXY
 from flightmode.provision.from_backup import FromBackup, from_backup, outcome_in
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import Plan

@@ -34,9 +34,9 @@ from flightmode.operations.clients.ssh import remotes_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.pending_changes import nothing_is_unfinished
 from flightmode.operations.local.progress import Report
-from flightmode.operations.rollout.application import AppUpdate
-from flightmode.operations.rollout.drained import bring_back, drained
-from flightmode.operations.rollout.remove_entries import Removed, remove_entries
+from flightmode.parts.app.operations.rollout_steps import AppUpdate
+from flightmode.parts.entry.operations.drained import bring_back, drained
+from flightmode.parts.entry.operations.remove_entries import Removed, remove_entries
 from flightmode.provision.apply import carry_out, prepare_for_plans
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import Wanted

@@ -8,7 +8,6 @@ from flightmode.errors import typed
 from flightmode.model.processes import AGENT, PROXY
 from flightmode.operations.checks.node_identity import nobody_has_moved
 from flightmode.operations.checks.proxies_heard import wait_for_proxies
-from flightmode.operations.checks.releases import running_on, verify_release
 from flightmode.operations.clients.ssh import remotes_of
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.pending_changes import nothing_is_unfinished
@@ -16,6 +15,7 @@ from flightmode.operations.local.progress import Report
 from flightmode.operations.rollout.close_etcd import close_etcd
 from flightmode.operations.rollout.order_keys import OrderKeyChange
 from flightmode.operations.rollout.rolling import Rolling, primary_of
+from flightmode.parts.app.operations.release_check import running_on, verify_release
 from flightmode.provision import apt_upgrade
 from flightmode.provision.apply import carry_out, plan_all
 from flightmode.provision.desired import Wanted

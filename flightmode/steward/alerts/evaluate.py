@@ -16,7 +16,6 @@ import structlog
 from flightmode.alert.acknowledgements import Counts, without_void_ones
 from flightmode.alert.book import Book, acknowledged, as_of_now, news
 from flightmode.alert.buttons import button_signals
-from flightmode.alert.drills import drill_signals
 from flightmode.alert.first_aid import aid_signals
 from flightmode.alert.from_status import blind, sooner, took_over
 from flightmode.alert.limits import limit_signals
@@ -37,7 +36,6 @@ from flightmode.alert.requests import (
     ReachTest,
 )
 from flightmode.alert.signal import Signal
-from flightmode.alert.status_page import status_page_signals
 from flightmode.alert.stretches import Got
 from flightmode.alert.trial_alarm import with_tests
 from flightmode.alert.unreachable_people import after, reach_signals
@@ -47,8 +45,11 @@ from flightmode.model.drill import DRILL_DUTY, Drills
 from flightmode.model.limits import LimitsReport
 from flightmode.model.status import Status, StatusTerm
 from flightmode.model.status_page import STATUS_PAGE_DUTY, Push
+from flightmode.parts.drills.rules.alerts import drill_signals
+from flightmode.parts.drills.rules.effects import is_drilled_failover, without_drills
+from flightmode.parts.drills.steward.copy import DrillCopy
+from flightmode.parts.history.rules.status_page_alerts import status_page_signals
 from flightmode.pki.files import make_directory
-from flightmode.preflight.drill_effects import is_drilled_failover, without_drills
 from flightmode.preflight.flight import Dependencies
 from flightmode.preflight.limits import of_cluster
 from flightmode.preflight.machine_load import Readings
@@ -58,7 +59,6 @@ from flightmode.preflight.week import Week
 from flightmode.steward.alerts import backup_reports, weekly_report
 from flightmode.steward.alerts.deliver import Delivery
 from flightmode.steward.alerts.limit_reports import reports_of
-from flightmode.steward.drill_copy import DrillCopy
 from flightmode.steward.duty import DutyContext
 from flightmode.steward.state_file import KeptFile
 from flightmode.store import codec
@@ -192,8 +192,8 @@ class Alerting:
 
     async def _of_jobs(self, context: DutyContext) -> tuple[Signal, ...]:
         # Imported here, because a cluster without jobs does not need these modules.
-        from flightmode.alert.jobs import job_signals
         from flightmode.model.jobs import JOBS_DUTY, JobsReport
+        from flightmode.parts.jobs.rules.alerts import job_signals
 
         report = await context.reports.report(JobsReport, JOBS_DUTY)
         return tuple(job_signals(report, self._wall_s()))

@@ -17,7 +17,7 @@ from yarl import URL
 
 from flightmode.model.drill import DRILL_DUTY, Drills
 from flightmode.model.status import Status
-from flightmode.preflight.drill_effects import without_drills
+from flightmode.parts.drills.rules.effects import without_drills
 from flightmode.preflight.major_upgrade import without_upgrade
 from flightmode.preflight.outside_heartbeat import HEARTBEAT_DUTY, HURT, Ping, objection
 from flightmode.steward.duty import Duty, DutyContext, Where

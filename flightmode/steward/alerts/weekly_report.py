@@ -14,13 +14,13 @@ from flightmode.model.drill import Drills
 from flightmode.model.entry_overview import PATH as ENTRY_PATH
 from flightmode.model.entry_overview import EntryOverview
 from flightmode.model.status import Status
+from flightmode.parts.drills.store.facts import DRILL_PATHS, drills_in
+from flightmode.parts.entry.rules.preflight import EntryFacts
 from flightmode.preflight.flight import DAY_S, Token, checks
-from flightmode.preflight.flight_entry import EntryFacts
 from flightmode.preflight.flight_facts import ASKED, Answers, Expected, facts_from
 from flightmode.preflight.week import Week, with_drills, with_look
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
-from flightmode.store.drill_facts import DRILL_PATHS, drills_in
 from flightmode.store.limit_reports import reports_in
 
 NAME: Final = "week"

@@ -12,8 +12,8 @@ from flightmode.cli.commands.undo import _is_confirmed
 from flightmode.errors import ChangesIncomplete
 from flightmode.model.lsn import Lsn
 from flightmode.model.transaction import Change, Loss, Transaction, TransactionId
-from flightmode.operations.backups.changes import Answer, Unread
-from flightmode.postgres.changes.ranking import Question
+from flightmode.parts.undo.changes.ranking import Question
+from flightmode.parts.undo.operations.changes import Answer, Unread
 
 CHANGES = (Change("shop", "public.a", Loss.TRUNCATE), Change("shop", "public.b", None, 0, 1200, 3))
 FOUND = [Transaction(TransactionId(2, Lsn(0xAB8)), 1e9, CHANGES, whole=False)]

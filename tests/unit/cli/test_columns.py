@@ -28,9 +28,9 @@ from flightmode.errors import RequestWrong
 from flightmode.model.lsn import Lsn
 from flightmode.model.progress import Progress
 from flightmode.model.transaction import Change, Transaction, TransactionId
-from flightmode.operations.backups.changes import Answer
 from flightmode.operations.explain import page
-from flightmode.postgres.changes.ranking import Question
+from flightmode.parts.undo.changes.ranking import Question
+from flightmode.parts.undo.operations.changes import Answer
 from flightmode.preflight.flight import Check
 from flightmode.provision.plan import Plan, Step
 from tests.unit.commands import flightmode

@@ -10,10 +10,10 @@ import pytest
 
 from flightmode.cli.commands import deploy
 from flightmode.errors import NodeUnreachable, RequestWrong
-from flightmode.operations.app.commit import Packed
-from flightmode.operations.app.deploy import Deploys
 from flightmode.operations.checks import flight_guard
 from flightmode.operations.clients.api import Answer
+from flightmode.parts.app.operations.commit import Packed
+from flightmode.parts.app.operations.deploy import Deploys
 from tests.unit.commands import flightmode
 from tests.unit.operations.app.two_machines import WITH_ENTRY, Site
 

@@ -10,7 +10,7 @@ from flightmode.cli.commands import restore, undo
 from flightmode.model.transaction import TransactionId
 from flightmode.model.undo import TableRepair
 from flightmode.operations.backups.restore import Wanted
-from flightmode.operations.backups.undo import Undo
+from flightmode.parts.undo.operations.undo import Undo
 from flightmode.postgres.restore.outcome import Missing, Outcome
 
 WHOLE = Outcome("shop", ())

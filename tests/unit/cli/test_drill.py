@@ -29,7 +29,7 @@ from flightmode.model.drill import (
 from flightmode.operations import flight
 from flightmode.operations.checks import flight_guard
 from flightmode.operations.clients.api import Answer
-from flightmode.operations.drills import Drilling
+from flightmode.parts.drills.operations.requests import Drilling
 from flightmode.store import codec
 from tests.unit.drill_values import NOW, plan, result, running
 
@@ -88,7 +88,7 @@ def nodes(monkeypatch: pytest.MonkeyPatch) -> Nodes:
     for module in (command, flight):
         monkeypatch.setattr(module, "by_operator", connected)
     monkeypatch.setattr(command, "place", lambda _: HERE)
-    monkeypatch.setattr("flightmode.operations.drills.POLL_S", 0.0)
+    monkeypatch.setattr("flightmode.parts.drills.operations.requests.POLL_S", 0.0)
     monkeypatch.setattr("typer.prompt", lambda *_, **__: "another")
     return made
 

@@ -27,14 +27,14 @@ from flightmode.errors import (
 from flightmode.model.drill import Kind, Result, Verdict
 from flightmode.model.progress import Progress
 from flightmode.model.stanza import Birth
-from flightmode.operations.disaster import copy_dir, port
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Report
 from flightmode.operations.rollout.provision import Amend
+from flightmode.parts.drills.disaster import copy_dir, port
+from flightmode.parts.drills.disaster.spares import MARK
+from flightmode.parts.drills.disaster.steps import RESTORE
 from flightmode.pki import Authority
 from flightmode.provision.desired import AUTHORITY, FENCE, Wanted
-from flightmode.provision.disaster.spares import MARK
-from flightmode.provision.disaster.steps import RESTORE
 from flightmode.provision.step import Plan, Step
 from flightmode.remote.port import Ran, Remote
 from flightmode.repository import ancestry_file

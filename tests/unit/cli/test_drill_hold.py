@@ -10,10 +10,10 @@ import pytest
 from flightmode.cli.verbs import HOLD_DRILLS, VERBS
 from flightmode.errors import DrillInTheWay, RequestWrong
 from flightmode.model.drill import HOLD_PATH, Drills, DrillsAnswer, Request
-from flightmode.operations.checks import drill_hold
-from flightmode.operations.checks.drill_hold import hold_drills, send_hold
 from flightmode.operations.clients.https import Line
 from flightmode.operations.local.cluster_dir import place
+from flightmode.parts.drills.operations import hold as drill_hold
+from flightmode.parts.drills.operations.hold import hold_drills, send_hold
 from flightmode.store import codec
 from tests.unit.commands import flightmode
 from tests.unit.drill_values import NOW, running

@@ -10,7 +10,6 @@ import pytest
 from starlette.applications import Starlette
 
 from flightmode.api.app import make_app
-from flightmode.api.state.entries import Entries
 from flightmode.api.state.evidence import Inbox
 from flightmode.cli.entry_report import entry_view
 from flightmode.cli.show import out
@@ -18,15 +17,26 @@ from flightmode.errors import NodeUnreachable
 from flightmode.model.entry import AppState, DnsLedger, Drain, FailoverTrial, Trial, Wishes
 from flightmode.model.entry_overview import EntryOverview
 from flightmode.operations.clients.api import Answer, Cluster
-from flightmode.operations.entry import nodes
-from flightmode.store.entry_records import EntryRecords
+from flightmode.parts.entry.api.reports import Entries
+from flightmode.parts.entry.operations import nodes
+from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.routes.test_entry import ACCESS
 from tests.unit.api.test_app import Face
 from tests.unit.asgi import call
 from tests.unit.commands import Ran, flightmode
 from tests.unit.config.test_parsing import GOOD
-from tests.unit.entry.overviews import NODES, ONE, SITE, TWO, WELL, heard, ledger, probes, report
+from tests.unit.parts.entry.rules.overviews import (
+    NODES,
+    ONE,
+    SITE,
+    TWO,
+    WELL,
+    heard,
+    ledger,
+    probes,
+    report,
+)
 from tests.unit.views import WALL_S
 
 ENTRY = f"""

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from flightmode.cli.commands import import_export
-from flightmode.postgres.imports.facts import Request
-from flightmode.postgres.imports.source import Source
+from flightmode.parts.imports.postgres.facts import Request
+from flightmode.parts.imports.postgres.source import Source
 from tests.unit.commands import Ran, flightmode
 
 URL = "postgres://me@db.example.com/old"

@@ -9,12 +9,12 @@ import tomlkit
 from flightmode.cli.commands import provision
 from flightmode.config import parse
 from flightmode.operations.local.cluster_dir import place
+from flightmode.parts.app.provision.environment import environment_of
 from flightmode.pki import write_private
-from flightmode.provision.app_environment import environment_of
 from flightmode.provision.named_files import read_named_files
 from tests.unit.commands import flightmode
 from tests.unit.operations.app.projects import commit
-from tests.unit.project.describe.shapes import DJANGO, FLASK
+from tests.unit.parts.app.project.describe.shapes import DJANGO, FLASK
 
 NODES = ("--database=a=203.0.113.1", "--database=b=203.0.113.2", "--witness=w=203.0.113.3")
 TOML = Path("cluster/flightmode.toml")

@@ -8,8 +8,8 @@ import pytest
 from flightmode.config import Config
 from flightmode.config.drills import DrillSettings, drill_problems
 from flightmode.daemon.drill_schedule import schedule_of
-from flightmode.drill.schedule import Schedule
 from flightmode.model.drill import Kind
+from flightmode.parts.drills.rules.schedule import Schedule
 
 
 def config(**keys: Any) -> Config:

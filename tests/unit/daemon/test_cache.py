@@ -9,9 +9,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from flightmode.cache.client import Client
 from flightmode.daemon import cache
 from flightmode.model.cache import SERVER, CacheSeen, CacheSettings, ServerSeen
+from flightmode.parts.cache.client import Client
 from flightmode.pki import Authority
 from flightmode.store import codec
 from tests.unit.caches import AMS, CACHE, FRA, PRIMARY, REPLICA, WHOLE, seen

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.cache.reload import digest_fixed_settings
 from flightmode.daemon import cache_proxy
+from flightmode.parts.cache.reload import digest_fixed_settings
 
 
 def test_a_proxy_gets_what_is_new_and_no_certificate_after_new_cas(

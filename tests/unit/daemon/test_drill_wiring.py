@@ -9,8 +9,8 @@ from flightmode.config import parse
 from flightmode.config.databases import APP
 from flightmode.daemon import alert_duties, drill_duty, proxy_drills
 from flightmode.model.drill import DRILL_DUTY, Drills, Kind
+from flightmode.parts.drills.steward.copy import DrillCopy
 from flightmode.pki import write_private
-from flightmode.steward.drill_copy import DrillCopy
 from flightmode.steward.duty import Where
 from tests.unit.daemon.test_duty_wiring import ENTRY, duties
 from tests.unit.drill_values import NOW, running
@@ -51,7 +51,7 @@ def test_the_steward_gets_the_schedule(tmp_path: Path, monkeypatch: pytest.Monke
 async def test_the_writer_logs_in_at_its_proxy_and_requests_the_website_if_there_is_one(
     more: str, requests: int | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("flightmode.postgres.drill_rows.DrillRows", rows := Mock())
+    monkeypatch.setattr("flightmode.parts.drills.postgres.rows.DrillRows", rows := Mock())
     write_private(tmp_path / APP, "s3cret\n")
     config = parse(TOML + more, base=tmp_path)
     listening, places = config.proxy.model_copy(update={"port": 7}), Mock(secrets_dir=tmp_path)

@@ -16,11 +16,11 @@ from flightmode.daemon.api import expected_of
 from flightmode.daemon.proof_duty import list_needs
 from flightmode.daemon.steward import duties_of
 from flightmode.notify.addresses import HEARTBEAT_SECRET
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki import Authority, write_private
 from flightmode.steward.duty import Duty, Where
 from flightmode.steward.web_request import Page
 from flightmode.store import codec, keys
-from flightmode.store.entry_records import EntryRecords
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.daemon.test_alert_duties import JO, PLACES

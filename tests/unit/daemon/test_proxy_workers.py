@@ -12,8 +12,8 @@ from flightmode.daemon.proxy_workers import LocalWorkers
 from flightmode.errors import ConfigError
 from flightmode.model import app
 from flightmode.model.worker_lease import STOP_S, WATCHDOG_S
-from flightmode.project.describe.procfile import Description, add_worker
-from flightmode.provision.app_units import app_units
+from flightmode.parts.app.project.describe.procfile import Description, add_worker
+from flightmode.parts.app.provision.units import app_units
 from flightmode.proxy.reporter import Reporter
 from tests.unit.daemon.test_duty_wiring import duties
 from tests.unit.machine.test_application import APP, FakeRoot

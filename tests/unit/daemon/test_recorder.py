@@ -12,8 +12,8 @@ from flightmode.daemon import recorder
 from flightmode.errors import RecordUnavailable
 from flightmode.model.deeds import Deed, Deeds
 from flightmode.model.record import FILE, Event, Kind
+from flightmode.parts.history.recorder.reader import Reader
 from flightmode.pki import Authority
-from flightmode.recorder.reader import Reader
 from flightmode.steward.loop import Clocks
 from flightmode.store import codec, keys
 from flightmode.store.port import Put

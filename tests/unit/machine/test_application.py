@@ -9,12 +9,12 @@ from pathlib import Path
 
 from flightmode.config import parse
 from flightmode.machine import home_scan
-from flightmode.machine.application import AppWatcher
-from flightmode.machine.lease_file import LeaseFile
 from flightmode.model import app, workers
 from flightmode.model.worker_lease import LeaseMemory, LeaseRow
-from flightmode.provision.app_units import app_units
-from flightmode.provision.worker_script import WORKER_SCRIPT
+from flightmode.parts.app.provision.units import app_units
+from flightmode.parts.app.provision.worker_script import WORKER_SCRIPT
+from flightmode.parts.app.workers.lease_file import LeaseFile
+from flightmode.parts.app.workers.units import AppWatcher
 from tests.unit.provision.test_plan import TEXT
 from tests.wait import until
 

@@ -10,10 +10,10 @@ from typing import Any, cast
 import pytest
 
 from flightmode.errors import ExportFailed, HostUnreachable
-from flightmode.operations.export import receive, whole_file
 from flightmode.operations.local.progress import ignore
-from flightmode.postgres.exports.facts import Facts
-from flightmode.postgres.exports.script import ScriptRewriter
+from flightmode.parts.imports.exports.facts import Facts
+from flightmode.parts.imports.exports.script import ScriptRewriter
+from flightmode.parts.imports.operations.export import receive, whole_file
 
 DUMP = gzip.compress(b"SELECT 1;\n")
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.operations.app.commit import pack
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.people import _file_of
+from flightmode.parts.app.operations.commit import pack
 from flightmode.pki import write_private
 from flightmode.provision.bundle import bundle_of
 from tests.unit.commands import flightmode

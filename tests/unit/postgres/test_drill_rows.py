@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.errors import ServerUnwilling
-from flightmode.postgres import drill_rows
+from flightmode.parts.drills.postgres import rows as drill_rows
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ from flightmode.model.entry import (
 from flightmode.model.entry_overview import EntryOverview, HeardEntry
 from flightmode.model.traffic import Traffic
 from flightmode.model.view import StoreView
-from flightmode.preflight.entry_facts import SiteFacts
+from flightmode.parts.entry.rules.facts import SiteFacts
 from flightmode.preflight.evidence import Evidence, Expected, Heard
 from tests.unit.views import NOW_S, WALL_S, store, view
 

@@ -9,14 +9,14 @@ import pytest
 
 from flightmode.alert.from_status import signals_of
 from flightmode.alert.signal import Level
-from flightmode.api.state.cache_report import follow_cache
 from flightmode.api.state.evidence import Inbox
 from flightmode.api.state.findings import findings_at
-from flightmode.cache.client import Client
 from flightmode.config import parse
 from flightmode.daemon.api import expected_of
 from flightmode.model.cache import CacheReport, CacheSeen, ServerSeen
 from flightmode.model.status import Status, StatusFinding
+from flightmode.parts.cache.api.report import follow_cache
+from flightmode.parts.cache.client import Client
 from flightmode.pki import Authority, write_private
 from flightmode.preflight.evidence import Evidence
 from flightmode.store import codec, keys

@@ -6,9 +6,9 @@ import pytest
 
 from flightmode.model.drill import SETTLE_S, Drills, Kind, Phase, Verdict
 from flightmode.model.status import Status, StatusFinding
-from flightmode.preflight import entry_shortfalls as entry_lacks
+from flightmode.parts.drills.rules.effects import REJOINS_S, REPORTED_S, without_drills
+from flightmode.parts.entry.rules import shortfalls as entry_lacks
 from flightmode.preflight import shortfalls as lacks
-from flightmode.preflight.drill_effects import REJOINS_S, REPORTED_S, without_drills
 from flightmode.preflight.outside_heartbeat import HURT, objection
 from tests.unit.drill_values import FAULT_S, LIMIT_S, NOW, PHASE_S, result, running
 

@@ -4,8 +4,8 @@ from dataclasses import replace
 from datetime import UTC
 
 from flightmode.model.drill import Drills, DrillsAnswer, History, Kind, Request, Result, Verdict
+from flightmode.parts.drills.rules.preflight import OLD_S, DrillFacts
 from flightmode.preflight.flight import DAY_S, Check, checks
-from flightmode.preflight.flight_drills import OLD_S, DrillFacts
 from flightmode.preflight.flight_facts import Answers, Expected, facts_from
 from flightmode.preflight.week import told
 from flightmode.steward.alerts.weekly_report import Judging

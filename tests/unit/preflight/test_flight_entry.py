@@ -7,9 +7,18 @@ import pytest
 
 from flightmode.model.entry import Certificate, Drain, FailoverTrial, Maintenance, Trial, Wishes
 from flightmode.model.floating import Floating, FloatingRecord
+from flightmode.parts.entry.rules.preflight import EntryFacts, entry_checks
 from flightmode.preflight.flight import DAY_S, Check
-from flightmode.preflight.flight_entry import EntryFacts, entry_checks
-from tests.unit.entry.overviews import NODES, ONE, SITE, TWO, WELL, heard, ledger, report
+from tests.unit.parts.entry.rules.overviews import (
+    NODES,
+    ONE,
+    SITE,
+    TWO,
+    WELL,
+    heard,
+    ledger,
+    report,
+)
 
 TRIALS = tuple(
     Trial(node, "new", servers=(("ns1", 0.2), ("ns2", 31.0)), ttl_s=60) for node in NODES

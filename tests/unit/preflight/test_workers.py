@@ -6,7 +6,6 @@ import pytest
 
 from flightmode.alert.from_status import signals_of
 from flightmode.alert.signal import Level
-from flightmode.api.dashboard.render import render
 from flightmode.api.routes.status import ClusterStatus, status_of, without_names
 from flightmode.api.routes.traffic import TrafficBody
 from flightmode.cli.show import status_view
@@ -16,6 +15,7 @@ from flightmode.daemon.api import expected_of
 from flightmode.model.status import Status, StatusFinding
 from flightmode.model.traffic import Traffic
 from flightmode.model.workers import AppReport, LocalFiles, WorkerReport
+from flightmode.parts.dashboard.api.render import render
 from flightmode.preflight.evidence import Evidence, Heard
 from flightmode.proxy.traffic_report import body_of
 from tests.unit.config.test_parsing import GOOD

@@ -12,13 +12,13 @@ from flightmode.errors import AppSecretsWrong, FileUnsafe
 from flightmode.model import app
 from flightmode.model.database_url import remove_driver
 from flightmode.operations.local.cluster_dir import place
-from flightmode.pki import read_secret, write_private
-from flightmode.provision.app_environment import (
+from flightmode.parts.app.provision.environment import (
     environment_file,
     environment_of,
     secrets_in,
     secrets_of,
 )
+from flightmode.pki import read_secret, write_private
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import Owned
 from flightmode.provision.parts import wanted

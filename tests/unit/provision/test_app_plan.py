@@ -9,12 +9,14 @@ import pytest
 
 from flightmode.config import parse
 from flightmode.model import app
-from flightmode.provision import app_commands, app_facts, facts
-from flightmode.provision.app_facts import AppFacts
-from flightmode.provision.app_plan import units_of
-from flightmode.provision.app_units import RUN_SCRIPT, sandbox
+from flightmode.parts.app.provision import commands as app_commands
+from flightmode.parts.app.provision import facts as app_facts
+from flightmode.parts.app.provision.facts import AppFacts
+from flightmode.parts.app.provision.plan import units_of
+from flightmode.parts.app.provision.units import RUN_SCRIPT, sandbox
+from flightmode.parts.entry.provision.facts import EntryFacts, Holder
+from flightmode.provision import facts
 from flightmode.provision.desired import PROXY, UNITS, Wanted
-from flightmode.provision.entry_facts import EntryFacts, Holder
 from flightmode.provision.facts import Facts
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import TAKEOVER, Plan, plan

@@ -13,15 +13,17 @@ from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER, 
 from flightmode.operations.credentials.certificates import issue
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.rollout.trust_new_ca import trusting
+from flightmode.parts.app.provision.environment import environment_file, environment_of, secrets_in
+from flightmode.parts.cache.provision import facts as cache_facts
+from flightmode.parts.cache.provision import units as cache_units
+from flightmode.parts.cache.provision.bundle import cache_tls, password
+from flightmode.parts.cache.provision.facts import CacheFacts
+from flightmode.parts.entry.provision.facts import Holder
 from flightmode.pki import write_private
 from flightmode.pki.validity import is_the_cluster_s
-from flightmode.provision import cache_facts, cache_units, service_check
-from flightmode.provision.app_environment import environment_file, environment_of, secrets_in
+from flightmode.provision import service_check
 from flightmode.provision.bundle import bundle_of
-from flightmode.provision.cache_bundle import cache_tls, password
-from flightmode.provision.cache_facts import CacheFacts
 from flightmode.provision.desired import Wanted
-from flightmode.provision.entry_facts import Holder
 from flightmode.provision.facts import Facts, read, script
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import Plan, plan

@@ -12,11 +12,11 @@ from flightmode.operations.credentials.regain import regain
 from flightmode.operations.init import renew_cluster
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.rollout.trust_new_ca import trusting
+from flightmode.parts.entry.provision.bundle import problems_of_files, tls_of
 from flightmode.pki import Authority, check_certificate, write_private
 from flightmode.pki.validity import certificates_in, is_the_cluster_s
 from flightmode.provision.bundle import bundle_of, end_soon
 from flightmode.provision.desired import Bundle
-from flightmode.provision.entry_bundle import problems_of_files, tls_of
 from flightmode.provision.parts import wanted
 from tests.unit.commands import flightmode
 

@@ -9,10 +9,11 @@ import pytest
 
 from flightmode.config import parse
 from flightmode.model.entry_settings import DIRECTORY, EntrySettings
-from flightmode.provision import entry_facts, host_firewall, processes, service_check
+from flightmode.parts.entry.provision import facts as entry_facts
+from flightmode.parts.entry.provision.facts import EntryFacts, Holder
+from flightmode.parts.entry.provision.units import CONTROLLER, HAPROXY, RULES
+from flightmode.provision import host_firewall, processes, service_check
 from flightmode.provision.desired import AGENT, PROXY, PROXY_SOCKET, STEWARD, UNITS, Wanted
-from flightmode.provision.entry_facts import EntryFacts, Holder
-from flightmode.provision.entry_units import CONTROLLER, HAPROXY, RULES
 from flightmode.provision.facts import Facts, Held
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import TAKEOVER, Plan, plan, summary

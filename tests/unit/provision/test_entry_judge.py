@@ -12,7 +12,7 @@ import pytest
 
 from flightmode.model.entry import Site
 from flightmode.model.entry_settings import SETTINGS, EntrySettings
-from flightmode.provision.entry_judge import judge
+from flightmode.parts.entry.provision.validation import judge
 from flightmode.store import codec
 from tests.unit.provision.test_entry_facts import want
 

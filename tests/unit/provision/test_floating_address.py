@@ -7,10 +7,10 @@ import pytest
 from flightmode.config import parse
 from flightmode.errors import ConfigInvalid, EntryFileWrong
 from flightmode.model.floating import Floating
+from flightmode.parts.entry.provision.units import controller_unit, haproxy_unit
 from flightmode.pki import write_private
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import File, Owned
-from flightmode.provision.entry_units import controller_unit, haproxy_unit
 from flightmode.provision.parts import wanted
 from tests.unit.commands import flightmode
 from tests.unit.config.test_parsing import GOOD

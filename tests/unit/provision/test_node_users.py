@@ -19,9 +19,9 @@ from flightmode.errors import BundleMissing
 from flightmode.model.node_users import CLOSED, NODE_GROUP, PROXY_USER, SHIELD
 from flightmode.operations.local.cluster_dir import place
 from flightmode.operations.rollout.trust_new_ca import trusting
+from flightmode.parts.app.provision.firewall import render_guard
+from flightmode.parts.app.provision.units import SLICE
 from flightmode.pki import Authority, write_private
-from flightmode.provision.app_firewall import render_guard
-from flightmode.provision.app_units import SLICE
 from flightmode.provision.bundle import bundle_of
 from flightmode.provision.desired import AGENT, PROXY, STAND_IN, STEWARD, UNITS, Wanted
 from flightmode.provision.facts import Facts, Held

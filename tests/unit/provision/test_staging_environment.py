@@ -6,8 +6,8 @@ import pytest
 
 from flightmode.config import parse
 from flightmode.errors import AppSecretsWrong
+from flightmode.parts.app.provision.staging_environment import build_staging_environment
 from flightmode.pki.files import write_private
-from flightmode.provision.staging_environment import build_staging_environment
 from tests.unit.config.test_staging_site_rules import STAGED
 
 URL = "postgresql://app:copy@10.0.0.2:6433/app"

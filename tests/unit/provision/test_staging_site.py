@@ -8,15 +8,15 @@ from flightmode.config import parse
 from flightmode.config.staging_config import derive_staging_config
 from flightmode.model.app import STAGING
 from flightmode.model.staging_site import SECRET, digest_password
-from flightmode.operations.app.staging_install import render_cache_command
-from flightmode.provision import app_facts
-from flightmode.provision import staging_site_units as site
-from flightmode.provision.app_units import app_units
+from flightmode.parts.app.operations.staging_install import render_cache_command
+from flightmode.parts.app.provision import facts as app_facts
+from flightmode.parts.app.provision import staging_site_units as site
+from flightmode.parts.app.provision.staging_site_plan import REMOVE_SITE
+from flightmode.parts.app.provision.units import app_units
+from flightmode.parts.staging.provision.password import describe_staging_site
 from flightmode.provision.desired import UNITS
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import plan
-from flightmode.provision.staging_password import describe_staging_site
-from flightmode.provision.staging_site_plan import REMOVE_SITE
 from flightmode.provision.uninstall import removal
 from tests.unit.config.test_staging_site_rules import STAGED, TABLE
 from tests.unit.provision.test_plan import BUNDLE, NOW_S, RELEASE, done

@@ -6,7 +6,7 @@ import pytest
 
 from flightmode.config import Config, parse
 from flightmode.errors import ConfigInvalid
-from flightmode.provision.staging_units import staging_rules, staging_socket, staging_unit
+from flightmode.parts.staging.provision.units import staging_rules, staging_socket, staging_unit
 from flightmode.provision.uninstall import removal
 from tests.unit.provision.test_plan import want
 from tests.unit.proxy.test_staging_settings import TOML

@@ -17,9 +17,9 @@ from flightmode.daemon.proxy_drills import address_of
 from flightmode.errors import ProxySettingsWrong, ServerUnwilling
 from flightmode.model.drill import WriterOrders, WriterReport
 from flightmode.model.entry import EntryMachine, Site
-from flightmode.proxy.drill_orders import FollowOrders
-from flightmode.proxy.drill_visits import Visitor
-from flightmode.proxy.drill_writer import Visit, Writer
+from flightmode.parts.drills.proxy.orders import FollowOrders
+from flightmode.parts.drills.proxy.visits import Visitor
+from flightmode.parts.drills.proxy.writer import Visit, Writer
 from flightmode.proxy.traffic_report import sample_of
 from tests.unit.operations.test_people import TOML
 from tests.wait import until
@@ -91,7 +91,7 @@ class World:
 @pytest.fixture
 async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
     for name in ("EVERY_S", "AGAIN_S", "WEB_EVERY_S"):
-        monkeypatch.setattr(f"flightmode.proxy.drill_writer.{name}", 0.001)
+        monkeypatch.setattr(f"flightmode.parts.drills.proxy.writer.{name}", 0.001)
     made = World()
     yield made
     await made.report(WriterOrders())

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from flightmode import _native
 from flightmode.config import parse
-from flightmode.proxy.staging_settings import pool_users, settings_beside, users_text
+from flightmode.parts.staging.proxy.settings import pool_users, settings_beside, users_text
 
 TOML = """
 [cluster]

@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from flightmode.entry.haproxy_config import CUSTOMERS
-from flightmode.entry.haproxy_state import Counts, counted
 from flightmode.model.haproxy import Row, Worker, Workers
 from flightmode.model.totals import ProxyPause, Totals
+from flightmode.parts.entry.rules.haproxy_config import CUSTOMERS
+from flightmode.parts.entry.rules.haproxy_state import Counts, counted
 from flightmode.proxy.totals import Tally
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from flightmode.errors import ServerSilent
 from flightmode.model.drill import Drills, Kind, Phase, Request
-from flightmode.steward.drill_table import KeepDrillTable
+from flightmode.parts.drills.steward.table import KeepDrillTable
 from tests.unit.drill_values import NOW, running
 
 

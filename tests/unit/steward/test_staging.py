@@ -10,9 +10,9 @@ import pytest
 from flightmode.errors import RequestOpen
 from flightmode.model.archive import REHEARSAL_DUTY, RehearsalReport
 from flightmode.model.staging import Staged
+from flightmode.parts.staging.steward.copy import Book, KeepStaging
 from flightmode.steward.duty import Duty, DutyContext, Where
 from flightmode.steward.loop import Clocks, Steward
-from flightmode.steward.staging import Book, KeepStaging
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore

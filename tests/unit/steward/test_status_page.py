@@ -8,20 +8,20 @@ from typing import Any
 
 import pytest
 
-from flightmode.alert.status_page import status_page_signals
 from flightmode.config.plain import plain
 from flightmode.daemon.alert_duties import alert_duties
 from flightmode.errors import ConfigInvalid, FileMissing, StatusPageNotPushed
 from flightmode.model.status import Status
 from flightmode.model.status_page import Push
 from flightmode.operations.local.cluster_dir import place
+from flightmode.parts.history.rules.status_page_alerts import status_page_signals
+from flightmode.parts.history.steward.status_page import PushPage
 from flightmode.pki.files import write_private
 from flightmode.provision.bundle import bundle_of
 from flightmode.steward.loop import Clocks
-from flightmode.steward.status_page import PushPage
 from flightmode.store import codec
 from tests.unit.commands import local
-from tests.unit.incident.test_status_page import NOW_S, bars, history
+from tests.unit.parts.history.rules.test_status_page import NOW_S, bars, history
 
 SECTION = '\n[status_page]\nbucket = "status"\nendpoint = "s3.example"\n'
 

@@ -7,16 +7,16 @@ import pytest
 
 from flightmode.alert.requests import FLIGHT
 from flightmode.api.routes.requests import standing_of, write_down
-from flightmode.drill.steps import Step, accepted
 from flightmode.errors import AgentUnseen, FileUnsafe, StoreUnknown
 from flightmode.model import drill
 from flightmode.model.archive import BACKUP_DUTY, REHEARSAL_DUTY
 from flightmode.model.cluster import Request, RequestKind
 from flightmode.model.entry import Attempts, Certificate, Maintenance, OpenOrder, Wishes
 from flightmode.model.order_keys import OrderKeys
+from flightmode.parts.drills.rules.steps import Step, accepted
+from flightmode.parts.drills.store.records import DrillRecords
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.store import codec, keys
-from flightmode.store.drill_records import DrillRecords
-from flightmode.store.entry_records import EntryRecords
 from flightmode.store.port import Delete, Put
 from flightmode.store.request_guard import RequestGuard
 from flightmode.store.signatures import WITHIN_REVISIONS

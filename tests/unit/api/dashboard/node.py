@@ -7,12 +7,12 @@ from typing import Any
 from flightmode.alert.book import Book
 from flightmode.alert.requests import DUTY
 from flightmode.api.app import Access, make_app
-from flightmode.api.routes.record import RecordRoutes
 from flightmode.api.state.evidence import Inbox
 from flightmode.errors import NodeUnreachable
 from flightmode.model.statements import Statement, Statements
+from flightmode.parts.history.api.routes import RecordRoutes
+from flightmode.parts.history.recorder.reader import Reader
 from flightmode.preflight.flight_facts import Expected
-from flightmode.recorder.reader import Reader
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.operations.dashboard.forwarder import BUTTONS
+from flightmode.parts.dashboard.operations.forwarder import BUTTONS
 from tests.unit.api.dashboard.node import DEPUTY, Node
 from tests.unit.asgi import call
 
@@ -87,4 +87,4 @@ def test_a_wheel_holds_the_templates_and_the_static_files() -> None:
 def test_an_idle_api_has_not_loaded_the_page() -> None:
     code = "import sys, flightmode.daemon.api; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
-    assert not {"jinja2", "flightmode.api.dashboard.handlers", "apprise"} & set(loaded)
+    assert not {"jinja2", "flightmode.parts.dashboard.api.handlers", "apprise"} & set(loaded)

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.api.dashboard.plots import filled
 from flightmode.model.statements import Statements
+from flightmode.parts.dashboard.api.plots import filled
+from flightmode.parts.history.recorder.reader import Reader
 from flightmode.preflight.machine_load import HOUR_S, Hour, Readings
-from flightmode.recorder.reader import Reader
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from tests.record_month import fill_month

@@ -10,7 +10,6 @@ import pytest
 from flightmode.alert.book import Book, noted
 from flightmode.alert.signal import Level, Signal
 from flightmode.alert.stretches import Got, Stretch
-from flightmode.api.dashboard import readiness, recent
 from flightmode.errors import ReachTested, StoreUnknown
 from flightmode.first_aid.rule import remedies
 from flightmode.model import first_aid
@@ -18,6 +17,7 @@ from flightmode.model.cluster import Pause
 from flightmode.model.drill import DRILL_DUTY, Drills, Figures, Kind, Result, Verdict
 from flightmode.model.traffic import Failures, PoolTraffic, Queue, Traffic
 from flightmode.model.view import StoreView
+from flightmode.parts.dashboard.api import readiness, recent
 from flightmode.preflight.evidence import Heard
 from flightmode.preflight.flight import Check
 from flightmode.store import codec

@@ -2,8 +2,8 @@
 
 import pytest
 
-from flightmode.api.dashboard.restorable import restorable_of
 from flightmode.api.routes.backups import Backups, SpanStatus, backups_of
+from flightmode.parts.dashboard.api.restorable import restorable_of
 from flightmode.preflight.flight import RESTORABLE_S
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.views import WALL_S

@@ -9,14 +9,8 @@ from flightmode.alert.book import Book
 from flightmode.alert.requests import FLIGHT, ReachTest
 from flightmode.alert.trial_alarm import with_tests
 from flightmode.api.app import make_app
-from flightmode.api.routes.drill_look import look_of
-from flightmode.api.routes.drills import DrillSettings
 from flightmode.api.server.auth import Access
 from flightmode.api.state.evidence import DEPLOY_S, Inbox
-from flightmode.drill.holds import HOLD_S, explain_holds
-from flightmode.drill.schedule import due
-from flightmode.drill.steps import Step
-from flightmode.fault.client import own_faults
 from flightmode.model.archive import (
     BACKUP_DUTY,
     BackupKind,
@@ -29,19 +23,25 @@ from flightmode.model.drill import Drills, Kind, Result, Verdict
 from flightmode.model.entry import Floating
 from flightmode.model.fault import Fault, FaultOrder
 from flightmode.model.traffic import Traffic
-from flightmode.preflight.entry_facts import SiteFacts
+from flightmode.parts.drills.api.look import look_of
+from flightmode.parts.drills.api.routes import DrillSettings
+from flightmode.parts.drills.fault.client import own_faults
+from flightmode.parts.drills.rules.holds import HOLD_S, explain_holds
+from flightmode.parts.drills.rules.schedule import due
+from flightmode.parts.drills.rules.steps import Step
+from flightmode.parts.drills.steward.duty import Conductor
+from flightmode.parts.drills.store.records import DrillRecords
+from flightmode.parts.entry.rules.facts import SiteFacts
 from flightmode.preflight.evidence import Heard
-from flightmode.steward.drills import Conductor
 from flightmode.steward.loop import Clocks
 from flightmode.store import codec, keys
 from flightmode.store.deeds import read_log
-from flightmode.store.drill_records import DrillRecords
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.routes.test_entry import Node
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Face
 from tests.unit.asgi import Reply, call
-from tests.unit.drill.test_steps import NIGHTLY, in_fault
+from tests.unit.parts.drills.rules.test_steps import NIGHTLY, in_fault
 from tests.unit.preflight.sites import A2, Shop
 from tests.unit.views import NOW_S, POLICY, POSITION, WALL_S, view
 

@@ -7,11 +7,8 @@ from typing import Any
 import pytest
 
 from flightmode.api.app import make_app
-from flightmode.api.routes.entry import EntryAnswer
 from flightmode.api.server.auth import Access
-from flightmode.api.state.entries import Entries
 from flightmode.api.state.evidence import Inbox
-from flightmode.entry.overview import knows_records
 from flightmode.model.entry import (
     AppState,
     Attempts,
@@ -25,9 +22,12 @@ from flightmode.model.entry import (
     Wishes,
 )
 from flightmode.model.entry_overview import EntryOverview
+from flightmode.parts.entry.api.reports import Entries
+from flightmode.parts.entry.api.routes import EntryAnswer
+from flightmode.parts.entry.rules.overview import knows_records
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.store import codec
 from flightmode.store.deeds import read_log
-from flightmode.store.entry_records import EntryRecords
 from flightmode.store.port import Compare, Op, Txn
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.api.test_app import APPS, NAMES, TOKEN, Api, Face

@@ -17,9 +17,9 @@ from flightmode.model.major_upgrade import PATH, Phase, Upgrade
 from flightmode.model.server import Run, Server
 from flightmode.model.status import Status
 from flightmode.model.view import View
+from flightmode.parts.drills.store.records import DrillRecords
 from flightmode.preflight.major_upgrade import without_upgrade
 from flightmode.store import codec, keys
-from flightmode.store.drill_records import DrillRecords
 from flightmode.store.port import Put
 from tests.unit.api.test_app import Api, Face
 from tests.unit.asgi import call

@@ -10,11 +10,11 @@ import pytest
 
 from flightmode.config.app import Application
 from flightmode.errors import ProjectUnfit, RequestWrong
-from flightmode.operations.app.archive import read_plan
-from flightmode.operations.app.commit import pack, read_project, refuse_other_checkout
-from flightmode.provision.app_units import RUN_SCRIPT
+from flightmode.parts.app.operations.archive import read_plan
+from flightmode.parts.app.operations.commit import pack, read_project, refuse_other_checkout
+from flightmode.parts.app.provision.units import RUN_SCRIPT
 from tests.unit.operations.app.projects import commit, git
-from tests.unit.project.samples import read_sample
+from tests.unit.parts.app.project.samples import read_sample
 
 APP = Application()
 

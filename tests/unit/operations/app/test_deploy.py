@@ -8,9 +8,9 @@ import pytest
 from flightmode import errors
 from flightmode.model.app import ENVIRONMENT
 from flightmode.model.entry import Drain, Maintenance, Wishes
-from flightmode.operations.app import deploy
-from flightmode.operations.app.catch_up import catch_up
-from flightmode.operations.app.restart import restart
+from flightmode.parts.app.operations import deploy
+from flightmode.parts.app.operations.catch_up import catch_up
+from flightmode.parts.app.operations.restart import restart
 from tests.unit.operations.app.two_machines import WITHOUT_ENTRY, Killed, Site
 
 BUILT = "build ams, build fra, migrate"

@@ -6,13 +6,13 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import BuildFailed, DeployUnfinished, MachineLeftOut, NoEarlierRelease
-from flightmode.operations.app import rule
-from flightmode.operations.app.catch_up import catch_up
-from flightmode.operations.app.digests import DIGESTS
-from flightmode.operations.app.machines import reached
-from flightmode.operations.app.restart import restart
-from flightmode.operations.app.rule import Record
-from flightmode.operations.app.static_files import StaticFiles
+from flightmode.parts.app.operations import rule
+from flightmode.parts.app.operations.catch_up import catch_up
+from flightmode.parts.app.operations.digests import DIGESTS
+from flightmode.parts.app.operations.machines import reached
+from flightmode.parts.app.operations.restart import restart
+from flightmode.parts.app.operations.rule import Record
+from flightmode.parts.app.operations.static_files import StaticFiles
 from flightmode.store import codec
 from tests.unit.config.test_entry_edit import TEXT
 from tests.unit.operations.app.two_machines import APP, Host, Site

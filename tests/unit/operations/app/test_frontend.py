@@ -8,7 +8,7 @@ import pytest
 
 from flightmode.config.app import Application, Frontend
 from flightmode.errors import FrontendFailed, ProjectUnfit
-from flightmode.operations.app.commit import Packed, pack
+from flightmode.parts.app.operations.commit import Packed, pack
 from tests.unit.operations.app.projects import commit
 
 

@@ -14,11 +14,11 @@ import pytest
 
 from flightmode.config import parse
 from flightmode.model.worker_lease import ROUND_S, TAKE_OVER_S
-from flightmode.operations.app import health_check, scripts
-from flightmode.operations.app.health_check import Check, wait
-from flightmode.operations.app.machines import Machines
+from flightmode.parts.app.operations import health_check, scripts
+from flightmode.parts.app.operations.health_check import Check, wait
+from flightmode.parts.app.operations.machines import Machines
+from flightmode.parts.app.rules.lease import Holder
 from flightmode.remote.port import Ran
-from flightmode.workers.lease import Holder
 from tests.unit.operations.app.two_machines import WITH_ENTRY
 from tests.wait import NEVER_S
 

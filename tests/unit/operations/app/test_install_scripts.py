@@ -12,19 +12,23 @@ import pytest
 
 from flightmode.errors import BuildFailed
 from flightmode.model.app import PRODUCTION
-from flightmode.operations.app import scripts
-from flightmode.operations.app.archive import read_plan
-from flightmode.operations.app.commit import pack
-from flightmode.operations.app.install_scripts import get_locked_uv, install_packages, install_tools
-from flightmode.operations.app.machines import Machines
-from flightmode.operations.app.user_shell import wrap_command
-from flightmode.project.build_plan import plan_build
+from flightmode.parts.app.operations import scripts
+from flightmode.parts.app.operations.archive import read_plan
+from flightmode.parts.app.operations.commit import pack
+from flightmode.parts.app.operations.install_scripts import (
+    get_locked_uv,
+    install_packages,
+    install_tools,
+)
+from flightmode.parts.app.operations.machines import Machines
+from flightmode.parts.app.operations.user_shell import wrap_command
+from flightmode.parts.app.project.build_plan import plan_build
 from flightmode.provision.release.lock import read_own_lock
 from tests.unit.operations.app.projects import commit
 from tests.unit.operations.app.scratch import Scratch
 from tests.unit.operations.app.two_machines import Site
-from tests.unit.project.samples import make_project, read_sample
-from tests.unit.project.test_failures import TOO_OLD
+from tests.unit.parts.app.project.samples import make_project, read_sample
+from tests.unit.parts.app.project.test_failures import TOO_OLD
 
 
 @pytest.mark.parametrize("signals", ["", "trap '' PIPE;"], ids=["default", "as under systemd"])

@@ -18,13 +18,13 @@ from flightmode.errors import (
     NoMachineToRunOn,
 )
 from flightmode.model.app import PRODUCTION, STAGING
-from flightmode.operations.app import one_off, one_off_scripts
-from flightmode.operations.app.one_off import run_command
-from flightmode.operations.app.one_off_rule import Candidate, choose_machine
-from flightmode.operations.app.rule import Machine, OwnDrain, Record
 from flightmode.operations.local.cluster_dir import ClusterDir, place
 from flightmode.operations.local.progress import News
-from flightmode.provision.app_units import RUN_SCRIPT, sandbox
+from flightmode.parts.app.operations import one_off, one_off_scripts
+from flightmode.parts.app.operations.one_off import run_command
+from flightmode.parts.app.operations.one_off_rule import Candidate, choose_machine
+from flightmode.parts.app.operations.rule import Machine, OwnDrain, Record
+from flightmode.parts.app.provision.units import RUN_SCRIPT, sandbox
 from flightmode.remote.local import LocalHost
 from flightmode.remote.port import Dialogue, Ran, Shell
 from flightmode.store import codec

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from flightmode.operations.app import rule
-from flightmode.operations.app.rule import Do, Given, Machine, Memory, OwnDrain, Record, Step
+from flightmode.parts.app.operations import rule
+from flightmode.parts.app.operations.rule import Do, Given, Machine, Memory, OwnDrain, Record, Step
 
 
 @dataclass

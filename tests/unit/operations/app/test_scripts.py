@@ -10,8 +10,8 @@ import pytest
 
 from flightmode.config import parse
 from flightmode.model.app import PRODUCTION
-from flightmode.operations.app import lock_scripts as lock
-from flightmode.operations.app import scripts
+from flightmode.parts.app.operations import lock_scripts as lock
+from flightmode.parts.app.operations import scripts
 from tests.unit.operations.app.scratch import Scratch
 from tests.unit.operations.app.two_machines import WITH_ENTRY
 

@@ -20,10 +20,10 @@ from flightmode.errors import (
 )
 from flightmode.model.app import PRODUCTION, STAGING
 from flightmode.model.staging import STAGING_USER, Staged
-from flightmode.operations.app import staging_install
-from flightmode.operations.app.commit import Packed
-from flightmode.operations.app.deploy import Deployed, Deploys
-from flightmode.operations.app.staging_deploy import StagingDeploy
+from flightmode.parts.app.operations import staging_install
+from flightmode.parts.app.operations.commit import Packed
+from flightmode.parts.app.operations.deploy import Deployed, Deploys
+from flightmode.parts.app.operations.staging_deploy import StagingDeploy
 from flightmode.pki.files import write_private
 from flightmode.remote.port import Ran
 from flightmode.store import codec

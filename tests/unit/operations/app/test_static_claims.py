@@ -6,13 +6,13 @@ import tarfile
 import pytest
 
 from flightmode.errors import DeployUnfinished
-from flightmode.operations.app import static_claims
-from flightmode.operations.app.static_catalog import (
+from flightmode.parts.app.operations import static_claims
+from flightmode.parts.app.operations.static_catalog import (
     CollectedFolders,
     StaticInventory,
     StaticRelease,
 )
-from flightmode.operations.app.static_claims import check_archive, restrict_inventory
+from flightmode.parts.app.operations.static_claims import check_archive, restrict_inventory
 
 NODE = StaticInventory((StaticRelease("old", "", 1, {"/static/app.js": "ours"}),))
 

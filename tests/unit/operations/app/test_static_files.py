@@ -8,19 +8,19 @@ import pytest
 from flightmode.config import parse
 from flightmode.errors import BuildFailed
 from flightmode.model.app import PROJECT_LINK, ROOT
-from flightmode.operations.app import lock_scripts
-from flightmode.operations.app.machines import Machines
-from flightmode.operations.app.rule import Machine, Record
-from flightmode.operations.app.static_catalog import (
+from flightmode.operations.local.progress import News
+from flightmode.parts.app.operations import lock_scripts
+from flightmode.parts.app.operations.machines import Machines
+from flightmode.parts.app.operations.rule import Machine, Record
+from flightmode.parts.app.operations.static_catalog import (
     CollectedFolders,
     StaticInventory,
     StaticRelease,
     merge_catalogs,
 )
-from flightmode.operations.app.static_files import StaticFiles
-from flightmode.operations.app.static_scripts import publish_current
-from flightmode.operations.app.static_store import collect_release
-from flightmode.operations.local.progress import News
+from flightmode.parts.app.operations.static_files import StaticFiles
+from flightmode.parts.app.operations.static_scripts import publish_current
+from flightmode.parts.app.operations.static_store import collect_release
 from tests.unit.operations.app.scratch import Scratch
 from tests.unit.operations.app.two_machines import WITH_ENTRY, Site
 

@@ -15,18 +15,18 @@ import pytest
 
 from flightmode.config import parse
 from flightmode.config.site import site_of
-from flightmode.entry import wishes as rules
 from flightmode.errors import HostUnreachable, NodeUnreachable, StoreUnknown
 from flightmode.model.entry import AppState, Drain, EntryReport, Wishes
 from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, HeardEntry
-from flightmode.operations.app import traffic
-from flightmode.operations.app.commit import Packed
-from flightmode.operations.app.deploy import Deployed, Deploys
-from flightmode.operations.app.health_check import UNHEALTHY
-from flightmode.operations.app.lock_scripts import BUSY
 from flightmode.operations.clients.api import Answer
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
+from flightmode.parts.app.operations import traffic
+from flightmode.parts.app.operations.commit import Packed
+from flightmode.parts.app.operations.deploy import Deployed, Deploys
+from flightmode.parts.app.operations.health_check import UNHEALTHY
+from flightmode.parts.app.operations.lock_scripts import BUSY
+from flightmode.parts.entry.rules import wishes as rules
 from flightmode.remote.port import Ran, Remote
 from flightmode.store import codec
 from tests.unit.config.test_entry_edit import TEXT

@@ -10,7 +10,7 @@ from flightmode.errors import NoSuchTransaction
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History, Switch
 from flightmode.model.transaction import TransactionId
-from flightmode.operations.backups.changes import Wal
+from flightmode.parts.undo.operations.changes import Wal
 from flightmode.postgres.wal.retention import Written
 from tests.unit.postgres.sample_node import CONFIG
 

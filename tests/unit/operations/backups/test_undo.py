@@ -14,16 +14,16 @@ import pytest
 from flightmode.model.lsn import Lsn
 from flightmode.model.transaction import Loss, TransactionId
 from flightmode.model.undo import State, TableRepair
-from flightmode.operations.backups import undo
-from flightmode.operations.backups.changes import Found, Wal
-from flightmode.operations.backups.undo import Undo, Undoing
-from flightmode.postgres.changes.catalogs import Catalogs, Event
-from flightmode.postgres.changes.tally import Committed
+from flightmode.parts.undo.changes.catalogs import Catalogs, Event
+from flightmode.parts.undo.changes.tally import Committed
+from flightmode.parts.undo.operations import undo
+from flightmode.parts.undo.operations.changes import Found, Wal
+from flightmode.parts.undo.operations.undo import Undo, Undoing
+from flightmode.parts.undo.repair.connect import Database
+from flightmode.parts.undo.repair.database import DroppedDatabase
+from flightmode.parts.undo.repair.difference import Difference
+from flightmode.parts.undo.repair.repair import Repair
 from flightmode.postgres.restore.outcome import Outcome, Table
-from flightmode.postgres.undo.connect import Database
-from flightmode.postgres.undo.database import DroppedDatabase
-from flightmode.postgres.undo.difference import Difference
-from flightmode.postgres.undo.repair import Repair
 from tests.unit.postgres.sample_node import CONFIG
 
 COMMITTED = Committed(

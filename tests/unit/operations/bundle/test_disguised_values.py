@@ -5,9 +5,9 @@ from collections import Counter
 
 import pytest
 
-from flightmode.operations.bundle.known_secrets import values_in
-from flightmode.operations.bundle.postgres_log import without_values
-from flightmode.operations.bundle.redact import redacted
+from flightmode.parts.history.bundle.known_secrets import values_in
+from flightmode.parts.history.bundle.postgres_log import without_values
+from flightmode.parts.history.bundle.redact import redacted
 
 PREFIX = "2026-12-21 03:00:00.000 UTC [38001] "
 

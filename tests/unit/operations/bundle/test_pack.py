@@ -16,12 +16,12 @@ import pytest
 import tomlkit
 
 from flightmode.errors import AlreadyThere, BundleUnsafe
-from flightmode.operations.bundle import machines, pack
-from flightmode.operations.bundle.known_secrets import forms_of
-from flightmode.operations.bundle.machines import Found
-from flightmode.operations.bundle.postgres_log import without_values
-from flightmode.operations.bundle.redact import redacted
 from flightmode.operations.local.cluster_dir import place
+from flightmode.parts.history.bundle import machines, pack
+from flightmode.parts.history.bundle.known_secrets import forms_of
+from flightmode.parts.history.bundle.machines import Found
+from flightmode.parts.history.bundle.postgres_log import without_values
+from flightmode.parts.history.bundle.redact import redacted
 from flightmode.remote.port import Ran
 from tests.unit.commands import flightmode
 

@@ -109,7 +109,7 @@ def test_clients_that_we_do_not_run_keep_their_passwords_until_the_operator_says
     toml, world = start("[app]\n")
     monkeypatch.setattr(command, "NETWORK", world)
     monkeypatch.setattr(command, "nobody_flies", do_nothing)
-    monkeypatch.setattr("flightmode.operations.checks.drill_hold.send_hold", lambda *_: None)
+    monkeypatch.setattr("flightmode.parts.drills.operations.hold.send_hold", lambda *_: None)
     old, password = list_own_secrets(toml, world), world.read_secret("web", "app")
     ran = flightmode(capsys, "secrets", "renew", "--config", toml)
     assert (ran.status, "secrets renew --finish" in ran.out) == (3, True)

@@ -13,10 +13,10 @@ from flightmode.api.server.auth import Kind
 from flightmode.errors import NodeTooOld, NodeUnreachable, NotAllowed, PortTaken
 from flightmode.operations.clients.api import Answer
 from flightmode.operations.clients.https import NotSent, Reply
-from flightmode.operations.dashboard.forwarder import BUTTONS, forwarder
-from flightmode.operations.dashboard.nodes import Forwarded, Nodes
-from flightmode.operations.dashboard.serve import check_page, link_file, listening
-from flightmode.operations.dashboard.session import TOKEN_S, Session
+from flightmode.parts.dashboard.operations.forwarder import BUTTONS, forwarder
+from flightmode.parts.dashboard.operations.nodes import Forwarded, Nodes
+from flightmode.parts.dashboard.operations.serve import check_page, link_file, listening
+from flightmode.parts.dashboard.operations.session import TOKEN_S, Session
 from tests.unit.asgi import call
 
 HOST = "127.0.0.1:7000"

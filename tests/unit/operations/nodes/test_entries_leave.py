@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 
 from flightmode.config.site import site_of
-from flightmode.entry import wishes as rules
 from flightmode.errors import RequestRefused
 from flightmode.model.entry import AppState, Drain, EntryReport, Wishes
 from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, HeardEntry
 from flightmode.operations.clients.api import Answer
 from flightmode.operations.local.cluster_dir import place, text_of
 from flightmode.operations.nodes.replace import replace_text
-from flightmode.operations.rollout import drained
+from flightmode.parts.entry.operations import drained
+from flightmode.parts.entry.rules import wishes as rules
 from flightmode.remote.port import Ran
 from flightmode.store import codec
 from tests.unit.operations.fake_cluster import Machine, World

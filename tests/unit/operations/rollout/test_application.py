@@ -12,12 +12,15 @@ import pytest
 from flightmode.config import parse
 from flightmode.errors import AppChangeFailed, BuildFailed, DeployUnfinished, ReleaseUnhealthy
 from flightmode.model.app import WEB_UNIT
-from flightmode.operations.app.restart import Act
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
-from flightmode.operations.rollout import application, provision, rolling
-from flightmode.operations.rollout.application import AppUpdate
-from flightmode.provision import app_commands, app_firewall, worker_part
+from flightmode.operations.rollout import provision, rolling
+from flightmode.parts.app.operations import rollout_steps as application
+from flightmode.parts.app.operations.restart import Act
+from flightmode.parts.app.operations.rollout_steps import AppUpdate
+from flightmode.parts.app.provision import commands as app_commands
+from flightmode.parts.app.provision import firewall as app_firewall
+from flightmode.parts.app.provision import worker_part
 from flightmode.provision.desired import Wanted
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import Plan

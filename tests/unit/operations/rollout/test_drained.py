@@ -10,19 +10,19 @@ import pytest
 
 from flightmode.config import parse
 from flightmode.config.site import site_of
-from flightmode.entry import wishes as rules
 from flightmode.errors import EntryUnfinished, RequestRefused, StepFailed
 from flightmode.model.entry import AppState, Drain, EntryReport, Maintenance, Site, Wishes
 from flightmode.model.entry_overview import DRAIN_PATH, EntryOverview, HeardEntry
 from flightmode.model.entry_settings import DIRECTORY, EntrySettings
 from flightmode.operations.clients.api import Answer
-from flightmode.operations.entry import drain
 from flightmode.operations.local.cluster_dir import ClusterDir
 from flightmode.operations.local.progress import Caution, News
 from flightmode.operations.nodes.destroy import removal_of
-from flightmode.operations.rollout import drained, remove_entries, restarts, rolling
+from flightmode.operations.rollout import restarts, rolling
 from flightmode.operations.rollout.provision import starts_entry, what_is_next
 from flightmode.operations.rollout.rolling import Rolling
+from flightmode.parts.entry.operations import drain, drained, remove_entries
+from flightmode.parts.entry.rules import wishes as rules
 from flightmode.provision.desired import Wanted
 from flightmode.provision.parts import wanted
 from flightmode.provision.plan import Plan, Step, agent_restart, plan, proxy_takeover

@@ -6,9 +6,9 @@ import pytest
 
 from flightmode.cli.commands.provision import show_rolling_plan
 from flightmode.model.processes import Process
-from flightmode.operations.checks.releases import cautions
 from flightmode.operations.rollout.close_etcd import obstacles
 from flightmode.operations.rollout.upgrade import stranded
+from flightmode.parts.app.operations.release_check import cautions
 from flightmode.provision.desired import AGENT, FENCE, PROXY
 from flightmode.provision.plan import Plan, Step, summary
 from flightmode.provision.processes import Running

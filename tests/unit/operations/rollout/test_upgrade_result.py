@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from flightmode.errors import StepFailed
-from flightmode.operations.checks import releases
 from flightmode.operations.local.cluster_dir import ClusterDir, place
 from flightmode.operations.local.progress import ignore
 from flightmode.operations.rollout import upgrade
 from flightmode.operations.rollout.rolling import Rolling
+from flightmode.parts.app.operations import release_check as releases
 from flightmode.pki import applications
 from flightmode.provision.desired import Wanted
 from flightmode.provision.plan import Plan, proxy_takeover

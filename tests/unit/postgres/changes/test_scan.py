@@ -7,9 +7,9 @@ import pytest
 
 from flightmode import process
 from flightmode.model.lsn import Lsn
-from flightmode.postgres.changes import scan
-from flightmode.postgres.changes.catalogs import Catalogs
-from flightmode.postgres.changes.tally import Committed
+from flightmode.parts.undo.changes import scan
+from flightmode.parts.undo.changes.catalogs import Catalogs
+from flightmode.parts.undo.changes.tally import Committed
 from tests.unit.postgres.changes.test_tally import AT, FILE, line
 from tests.unit.postgres.sample_node import CONFIG
 

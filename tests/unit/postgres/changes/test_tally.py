@@ -4,9 +4,9 @@ from typing import NoReturn
 
 from flightmode.model.lsn import Lsn
 from flightmode.model.timeline import History
-from flightmode.postgres.changes.catalogs import Catalogs, Relation
-from flightmode.postgres.changes.ranking import Question, Ranking
-from flightmode.postgres.changes.tally import Tally
+from flightmode.parts.undo.changes.catalogs import Catalogs, Relation
+from flightmode.parts.undo.changes.ranking import Question, Ranking
+from flightmode.parts.undo.changes.tally import Tally
 
 AT = "2026-12-21 14:03:07.000000 UTC"
 FILE = "blkref #0: rel 1663/5/16384 blk 0"

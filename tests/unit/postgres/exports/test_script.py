@@ -3,9 +3,9 @@
 import io
 from typing import Any
 
-from flightmode.postgres.exports.facts import Facts, parse_facts
-from flightmode.postgres.exports.script import ScriptRewriter
-from flightmode.postgres.imports.settings import MEANING
+from flightmode.parts.imports.exports.facts import Facts, parse_facts
+from flightmode.parts.imports.exports.script import ScriptRewriter
+from flightmode.parts.imports.postgres.settings import MEANING
 from tests.unit.postgres.imports.test_dump_text import build_dump, build_entry
 
 ANSWER: dict[str, Any] = {

@@ -7,20 +7,24 @@ from unittest.mock import AsyncMock
 import pytest
 
 from flightmode.errors import CopyDiffers, ImportFailed
-from flightmode.operations.imports.steps import Contents, Steps, check_generated
-from flightmode.postgres.imports.archive import Stages, plan_stages, replace_path
-from flightmode.postgres.imports.checks import list_kept_paths, notes, obstacles
-from flightmode.postgres.imports.definitions import (
+from flightmode.parts.imports.operations.steps import Contents, Steps, check_generated
+from flightmode.parts.imports.postgres.archive import Stages, plan_stages, replace_path
+from flightmode.parts.imports.postgres.checks import list_kept_paths, notes, obstacles
+from flightmode.parts.imports.postgres.definitions import (
     Definition,
     LoadOrder,
     find_helpers,
     find_load_order,
     list_custom_settings,
 )
-from flightmode.postgres.imports.facts import Ours, Policy, Request, Role, Table, Theirs
-from flightmode.postgres.imports.search_path import move_path
-from flightmode.postgres.imports.settings import changes_answers, may_set_unknown, parse_stored
-from flightmode.postgres.imports.target import Record
+from flightmode.parts.imports.postgres.facts import Ours, Policy, Request, Role, Table, Theirs
+from flightmode.parts.imports.postgres.search_path import move_path
+from flightmode.parts.imports.postgres.settings import (
+    changes_answers,
+    may_set_unknown,
+    parse_stored,
+)
+from flightmode.parts.imports.postgres.target import Record
 
 FORCED = Table("public", "notes", has_row_security=True, is_forced=True)
 WEB = Role("web")

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from flightmode.postgres.imports.checks import changed, notes, obstacles
-from flightmode.postgres.imports.definitions import Definition
-from flightmode.postgres.imports.facts import (
+from flightmode.parts.imports.postgres.checks import changed, notes, obstacles
+from flightmode.parts.imports.postgres.definitions import Definition
+from flightmode.parts.imports.postgres.facts import (
     Extension,
     Offer,
     Ours,
@@ -16,10 +16,10 @@ from flightmode.postgres.imports.facts import (
     TextSample,
     Theirs,
 )
-from flightmode.postgres.imports.locales import Locale, choose_locale, find_recipe
-from flightmode.postgres.imports.omissions import find_mentions
-from flightmode.postgres.imports.source import provider_of
-from flightmode.postgres.imports.target import in_order
+from flightmode.parts.imports.postgres.locales import Locale, choose_locale, find_recipe
+from flightmode.parts.imports.postgres.omissions import find_mentions
+from flightmode.parts.imports.postgres.source import provider_of
+from flightmode.parts.imports.postgres.target import in_order
 
 GIB = 2**30
 ORDERS = Table("public", "orders", 2 * GIB)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from flightmode.postgres.imports.checks import changed
-from flightmode.postgres.imports.dump_text import DumpSplitter, Entry, hash_entries
+from flightmode.parts.imports.postgres.checks import changed
+from flightmode.parts.imports.postgres.dump_text import DumpSplitter, Entry, hash_entries
 
 
 def build_entry(kind: str, name: str, statement: str) -> str:

@@ -3,9 +3,9 @@
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.postgres.imports.archive import dump_arguments, wanted
-from flightmode.postgres.imports.facts import Theirs
-from flightmode.postgres.imports.source import Source
+from flightmode.parts.imports.postgres.archive import dump_arguments, wanted
+from flightmode.parts.imports.postgres.facts import Theirs
+from flightmode.parts.imports.postgres.source import Source
 
 URL = "postgres://me:hunter2@db.example.com/shop"
 

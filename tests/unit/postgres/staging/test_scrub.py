@@ -3,7 +3,7 @@
 import pytest
 
 from flightmode.errors import RequestWrong
-from flightmode.postgres.staging.scrub import chosen, fault_of, was_entered
+from flightmode.parts.staging.postgres.scrub import chosen, fault_of, was_entered
 from flightmode.process import Ended
 
 FINE = Ended(0, "1\nEND\n", "psql:<stdin>:1: NOTICE:  truncate cascades to table\n")

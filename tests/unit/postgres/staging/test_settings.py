@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from flightmode.postgres.staging.settings import admitted, is_kept, opened
+from flightmode.parts.staging.postgres.settings import admitted, is_kept, opened
 
 
 def test_everybody_comes_encrypted_and_with_a_password() -> None:

@@ -1,7 +1,7 @@
 """When an undo moves a sequence back to its old position."""
 
+from flightmode.parts.undo.repair.counters import OldCounter
 from flightmode.postgres.restore.tables.sequences import Counter, Position
-from flightmode.postgres.undo.counters import OldCounter
 
 THEN = Counter("ids", Position(33, True, 1, 1, 999), False, ())
 NOW = Position(2, True, 1, 1, 999)

@@ -3,8 +3,8 @@
 import pytest
 
 from flightmode.errors import UndoRefused
-from flightmode.postgres.undo.definitions import Definition, parse
-from flightmode.postgres.undo.difference import only_drops
+from flightmode.parts.undo.repair.definitions import Definition, parse
+from flightmode.parts.undo.repair.difference import only_drops
 
 TABLE = Definition("TABLE", "public", "t", "CREATE TABLE public.t (a int, b int);")
 VIEW = Definition("VIEW", "public", "v", "CREATE VIEW public.v AS SELECT 1;")

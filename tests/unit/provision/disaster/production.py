@@ -1,7 +1,7 @@
 """A production cluster with every part that could act on the world, and a drill's copy of it."""
 
 from flightmode.config import parse
-from flightmode.provision.disaster.copy_config import copy_toml
+from flightmode.parts.drills.disaster.copy_config import copy_toml
 
 TOML = """
 [cluster]

@@ -7,7 +7,7 @@ import pytest
 
 from flightmode.config import Config, locations_of, parse
 from flightmode.errors import RequestWrong
-from flightmode.provision.disaster.copy_config import (
+from flightmode.parts.drills.disaster.copy_config import (
     KEPT,
     LEFT_OUT,
     REPLACED,

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from flightmode.config import parse
-from flightmode.provision.disaster.copy_config import copy_toml
-from flightmode.provision.disaster.spares import Spare, named_wrongly, obstacles, read
+from flightmode.parts.drills.disaster.copy_config import copy_toml
+from flightmode.parts.drills.disaster.spares import Spare, named_wrongly, obstacles, read
 from tests.unit.provision.disaster.production import NAME, PRODUCTION
 
 KNOWN = "10.0.0.1 ssh-ed25519 AMS\n[10.0.0.2]:2222 ssh-ed25519 FRA\n\n10.0.0.8 ssh-ed25519 OLD\n"

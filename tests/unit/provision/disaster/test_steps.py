@@ -10,8 +10,14 @@ from flightmode.config import parse
 from flightmode.config.backup import Backup
 from flightmode.config.storage import Kind
 from flightmode.model.named_file import FileReader, NamedFile
+from flightmode.parts.drills.disaster.steps import (
+    RESTORE,
+    ROOM,
+    removal_with_data,
+    rules,
+    with_drill,
+)
 from flightmode.provision.desired import FENCE, Bundle
-from flightmode.provision.disaster.steps import RESTORE, ROOM, removal_with_data, rules, with_drill
 from flightmode.provision.from_backup import FromBackup
 from flightmode.provision.parts import wanted
 from flightmode.provision.safe_paths import render_beside_data

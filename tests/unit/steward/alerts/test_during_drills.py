@@ -8,13 +8,13 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from flightmode.alert.drills import OVERDUE_S, WARNS_FOR_S, drill_signals
 from flightmode.alert.stretches import Got
 from flightmode.model.drill import DRILL_DUTY, Drills, Kind, Phase, Verdict
 from flightmode.model.status import Status, StatusFinding
+from flightmode.parts.drills.rules.alerts import OVERDUE_S, WARNS_FOR_S, drill_signals
+from flightmode.parts.drills.steward.copy import DrillCopy
 from flightmode.preflight.shortfalls import StatementsFail
 from flightmode.steward.alerts.outside_heartbeat import duty_of
-from flightmode.steward.drill_copy import DrillCopy
 from tests.contract.test_alerting import OUTAGE, Cluster, no_waiting
 from tests.unit.drill_values import NOW, PHASE_S, plan, result, running
 from tests.unit.steward.alerts.test_several_failures import Night

@@ -11,7 +11,7 @@ from flightmode.preflight.week import Week
 from flightmode.steward.alerts.weekly_report import Judging
 from flightmode.steward.duty import DutyContext
 from flightmode.store import codec
-from tests.unit.entry.overviews import WELL
+from tests.unit.parts.entry.rules.overviews import WELL
 from tests.unit.preflight.test_flight_facts import ALERTS, HISTORY, NOW, STATUS
 from tests.unit.views import STATE
 

@@ -7,8 +7,6 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from flightmode.acme.port import Advice
-from flightmode.entry.renewal import DAY_S, HOUR_S, WEEK_S, Issued, subject_of
 from flightmode.errors import AcmeError, DutyLost, OrderFailed, StoreError, StoreUnknown
 from flightmode.model.entry import (
     Certificate,
@@ -18,9 +16,11 @@ from flightmode.model.entry import (
     Subject,
     strip_wildcard,
 )
-from flightmode.steward.entry.certificate import KeepCertificate
+from flightmode.parts.entry.acme.port import Advice
+from flightmode.parts.entry.rules.renewal import DAY_S, HOUR_S, WEEK_S, Issued, subject_of
+from flightmode.parts.entry.steward.certificate import KeepCertificate
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.steward.loop import Clocks
-from flightmode.store.entry_records import EntryRecords
 from flightmode.store.port import Compare, Op, Snapshot, Txn
 from simulator.memory.store import MemoryCluster, MemoryStore
 

@@ -5,13 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from flightmode.entry.renewal import HOUR_S, Issued, subject_of
 from flightmode.errors import DnsError, DnsRefused
 from flightmode.model.entry import ChallengeRecord, DnsLedger, OpenOrder, RecordSet, Site, Subject
-from flightmode.steward.entry.certificate import KeepCertificate
-from flightmode.steward.entry.dns_challenge import DnsChallenge
+from flightmode.parts.entry.rules.renewal import HOUR_S, Issued, subject_of
+from flightmode.parts.entry.steward.certificate import KeepCertificate
+from flightmode.parts.entry.steward.dns_challenge import DnsChallenge
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.steward.loop import Clocks
-from flightmode.store.entry_records import EntryRecords
 from tests.unit.steward.entry import test_certificate as orders
 from tests.unit.steward.entry import test_trial as zones
 

@@ -8,7 +8,7 @@ from flightmode.config import parse
 from flightmode.config.site import site_of
 from flightmode.daemon.entry_duties import entry_duties
 from flightmode.model.entry import Look, Probes
-from flightmode.store.entry_records import EntryRecords
+from flightmode.parts.entry.store.records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.config.test_parsing import changed
 

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field, replace
 import pytest
 import trustme
 
-from flightmode.entry.streaks import Result
 from flightmode.model.entry import Site
-from flightmode.steward.entry.https_probe import PROBES_A_CONNECTION, HttpsProbe
+from flightmode.parts.entry.rules.streaks import Result
+from flightmode.parts.entry.steward.https_probe import PROBES_A_CONNECTION, HttpsProbe
 from tests.wait import NEVER_S
 
 CA = trustme.CA()

@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
-from flightmode.entry.streaks import Result
 from flightmode.model.entry import Certificate, Site
-from flightmode.steward.entry.probes import Prober
-from flightmode.steward.entry.shared_state import SharedState
+from flightmode.parts.entry.rules.streaks import Result
+from flightmode.parts.entry.steward.probes import Prober
+from flightmode.parts.entry.steward.shared_state import SharedState
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.steward.loop import Clocks
-from flightmode.store.entry_records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 
 NAME = "shop.example"

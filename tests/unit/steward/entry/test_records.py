@@ -7,10 +7,10 @@ import pytest
 
 from flightmode.errors import DnsRefused, DutyLost
 from flightmode.model.entry import DnsLedger, EntryMachine, Look, Probes, RecordSet, Site
-from flightmode.steward.entry.records import DnsWriter
-from flightmode.steward.entry.shared_state import SharedState
+from flightmode.parts.entry.steward.records import DnsWriter
+from flightmode.parts.entry.steward.shared_state import SharedState
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.steward.loop import Clocks
-from flightmode.store.entry_records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 
 A, B, NAME, WWW = "192.0.2.1", "192.0.2.2", "shop.example", "www.shop.example"

@@ -13,16 +13,16 @@ from flightmode.config.entry import Dns
 from flightmode.config.site import site_of
 from flightmode.daemon.dns_provider import Configured
 from flightmode.daemon.entry_duties import entry_duties
-from flightmode.dns.authoritative import Authoritative
-from flightmode.dns.port import NameServer
 from flightmode.errors import DnsError, DnsRefused
 from flightmode.model.entry import DnsLedger, RecordSet, Trial, Wishes
+from flightmode.parts.entry.dns.authoritative import Authoritative
+from flightmode.parts.entry.dns.port import NameServer
+from flightmode.parts.entry.steward.shared_state import SharedState
+from flightmode.parts.entry.steward.trial import DnsTrial, trial_name
+from flightmode.parts.entry.store.records import EntryRecords
 from flightmode.pki import write_private
 from flightmode.steward.duty import Where
-from flightmode.steward.entry.shared_state import SharedState
-from flightmode.steward.entry.trial import DnsTrial, trial_name
 from flightmode.steward.loop import Clocks
-from flightmode.store.entry_records import EntryRecords
 from simulator.memory.store import MemoryCluster, MemoryStore
 from tests.unit.config.test_entry_rules import with_entry
 from tests.wait import WAIT_S

@@ -13,10 +13,8 @@ from flightmode.alert.book import Alert, Book, Sent
 from flightmode.alert.requests import DUTY
 from flightmode.alert.signal import Level, Signal
 from flightmode.api.app import Access, make_app
-from flightmode.api.routes.record import RecordRoutes
 from flightmode.api.state.agent import Told
 from flightmode.api.state.evidence import Inbox
-from flightmode.api.state.record_news import Changes
 from flightmode.errors import StoreError
 from flightmode.model import drill
 from flightmode.model.cluster import HistoryEntry, Mode, Stop
@@ -27,14 +25,16 @@ from flightmode.model.record_news import NEWS_PATH, Asked, HeardTotals, News
 from flightmode.model.totals import ProxyPause, Totals
 from flightmode.model.traffic import Traffic
 from flightmode.model.view import StoreView
+from flightmode.parts.history.api.news import Changes
+from flightmode.parts.history.api.routes import RecordRoutes
+from flightmode.parts.history.recorder.reader import Reader
+from flightmode.parts.history.recorder.writer import Writer
+from flightmode.parts.history.steward.collector import Collector, Database, Sources
+from flightmode.parts.history.steward.counts import Counting
+from flightmode.parts.history.steward.floods import BURST
+from flightmode.parts.history.steward.store_events import StoreEvents
 from flightmode.postgres.health.log_errors import LogErrors
-from flightmode.recorder.reader import Reader
-from flightmode.recorder.writer import Writer
 from flightmode.steward.loop import Clocks
-from flightmode.steward.record.collector import Collector, Database, Sources
-from flightmode.steward.record.counts import Counting
-from flightmode.steward.record.floods import BURST
-from flightmode.steward.record.store_events import StoreEvents
 from flightmode.store import codec, keys
 from flightmode.store.port import Put
 from simulator.memory.store import MemoryCluster, MemoryStore
@@ -387,7 +387,7 @@ async def test_a_leaders_old_figures_are_not_copied_and_its_clock_is_followed(no
 async def test_what_waits_for_a_disk_is_bounded(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("flightmode.steward.record.collector._MOST_WAITING", 2)
+    monkeypatch.setattr("flightmode.parts.history.steward.collector._MOST_WAITING", 2)
     with monkeypatch.context() as patch:
         patch.setattr(Writer, "_spare_bytes", lambda _: -1)
         for _ in range(4):

@@ -1,0 +1,1 @@
+"""The user's application: its build, deploys, workers and staging site."""

@@ -1,0 +1,56 @@
+"""The application's part of /status."""
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from flightmode.parts.app.rules.worker_findings import AppMachine, list_app_machines
+from flightmode.preflight.evidence import Evidence
+
+
+class WorkerStatus(BaseModel):
+    """One worker on one machine."""
+
+    model_config = ConfigDict(frozen=True)
+
+    name: str
+    state: str = Field(
+        description="`running`; `starting`; `waiting`: it runs once, and not here; `crashing`; "
+        "`stopped`; `missing`: the machine has no such unit; `unknown`."
+    )
+    runs_once: bool | None = Field(description="null: unknown.")
+
+
+class AppMachineStatus(BaseModel):
+    """One machine of the application."""
+
+    model_config = ConfigDict(frozen=True)
+
+    name: str
+    known: bool = Field(description="Whether the machine has just reported its application.")
+    release: str | None = Field(description="The current release; null: none, or unknown.")
+    workers: tuple[WorkerStatus, ...] = Field(description="Empty before the first deploy.")
+    local_files: int | None = Field(
+        description="How many files in the application's home look like data; null: unknown."
+    )
+
+
+def build_app_status(evidence: Evidence) -> tuple[AppMachineStatus, ...]:
+    """Describe the application on each of its machines."""
+    expected = evidence.expected.workers
+    return tuple(_describe_machine(each, expected) for each in list_app_machines(evidence))
+
+
+def _describe_machine(machine: AppMachine, expected: tuple[str, ...]) -> AppMachineStatus:
+    report, state = machine.report, "unknown" if machine.report is None else "missing"
+    workers = {name: WorkerStatus(name=name, state=state, runs_once=None) for name in expected}
+    for each in report.workers if report else ():
+        workers[each.name] = WorkerStatus(
+            name=each.name, state=each.state, runs_once=each.runs_once
+        )
+    files = report and report.files
+    return AppMachineStatus(
+        name=machine.name,
+        known=report is not None,
+        release=(report and report.release) or None,
+        workers=tuple(workers.values()) if report is None or report.release else (),
+        local_files=None if not files or (files.is_partial and not files.count) else files.count,
+    )

@@ -1,0 +1,58 @@
+"""Gives the current release to machines that lack it: new ones, and those that were down."""
+
+from collections.abc import Collection
+
+from flightmode.config.app import app_machines
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress import Caution, Report
+from flightmode.parts.app.operations.machines import Connect, Machines, by_ssh, reached
+from flightmode.parts.app.operations.rollout import Rollout
+from flightmode.parts.app.operations.rule import Given, Memory
+from flightmode.parts.app.operations.static_files import StaticFiles
+from flightmode.parts.app.operations.traffic import traffic_of
+
+
+async def catch_up(
+    here: ClusterDir, *, report: Report, lost: Collection[str] = (), connect: Connect = by_ssh
+) -> list[str]:
+    """Build and start the release of the others, without migrations, and end leftover drains.
+
+    Returns the machines that needed this.  It skips those that don't answer, or are not provisioned
+    yet.  Raises BuildFailed, ReleaseUnhealthy, DeployBusy, DeployUnfinished.
+    """
+    if not (names := app_machines(here.config)):
+        return []
+    async with reached(here, connect, report, optional=names, lost=lost) as machines:
+        await machines.look()
+        await machines.note_archives()
+        machines.left_out = tuple(machines.missing)
+        if not _behind(machines):
+            if await StaticFiles(machines).are_outdated():
+                async with machines.locked():
+                    await StaticFiles(machines).share(machines.record.good, is_new=False)
+            return []
+        async with machines.locked(), traffic_of(here, machines) as traffic:
+            record, behind = machines.record, _behind(machines)
+            if record.is_unconfirmed:
+                text = f"An application's machine says that {record.good} was deployed, but no node"
+                report(Caution(f"{text} confirms that. To settle it, run `flightmode deploy`."))
+                return []
+            if record.target not in ("", record.good):
+                text = f"The change to release {record.target} was interrupted. To finish it, run"
+                verb = "rollback" if record.is_rollback else "deploy"
+                report(Caution(f"{text} `flightmode {verb}`."))
+                return []
+            # The other machines are neither checked nor restarted.
+            others = {each.name: "" for each in machines.present if each.name not in behind}
+            await Rollout(machines, traffic, memory=Memory(others)).to(record.good, Given())
+            return behind
+
+
+def _behind(machines: Machines) -> list[str]:
+    record = machines.record
+    return [
+        each.name
+        for each in machines.present
+        if record.good
+        if each.current != record.good or not each.has_passed or each.name in record.drained
+    ]

@@ -1,0 +1,262 @@
+"""The shell commands that install uv, a Python and a release's packages.  Pure.
+
+`root` is the directory that holds the releases, uv, the Pythons and the cache.  Root runs neither
+uv nor anything that uv has downloaded.
+"""
+
+from shlex import join, quote
+from typing import Final
+
+from packaging.specifiers import SpecifierSet
+
+from flightmode.model.app import Instance
+from flightmode.parts.app.project import failures
+from flightmode.parts.app.project.build_plan import BuildPlan, Installer
+from flightmode.parts.app.project.locks import LOCK_FILES
+from flightmode.parts.app.project.python_version import PythonRange
+from flightmode.provision.apt_install import install_command
+from flightmode.provision.release.lock import LockedPackage, read_own_lock
+from flightmode.provision.throwaway_user import render_systemd_run
+from flightmode.remote.system_python import SYSTEM_PYTHON
+
+_PYTHON_S: Final = 1800
+_LOCKED: Final = '--only-binary :all: --no-deps --require-hashes -r "$scratch/locked.txt"'
+
+
+def get_locked_uv() -> LockedPackage:
+    """Return the uv that machines get."""
+    return next(each for each in read_own_lock().tools if each.name == "uv")
+
+
+def install_tools(at: Instance, plan: BuildPlan | None, mirror: str | None) -> str:
+    """Install what the build needs.  Set `$python` to the release's interpreter."""
+    lines = [_install_uv(at.root), f"python={SYSTEM_PYTHON}"]
+    if plan and plan.needs_git:
+        quietly = f'said=$({install_command(["git"])} 2>&1) || {{ echo "$said"; exit 1; }}'
+        lines.append(f"command -v git >/dev/null || {quietly}")
+    if plan and plan.python.specifier:
+        lines.append(_install_python(at, plan.python, mirror))
+    return "\n".join(lines)
+
+
+def _install_uv(root: str) -> str:
+    """Replace any other uv by the locked one.  Debian's pip checks its hash, and only unpacks it.
+
+    `uv.installed` has its version and checksum, so that nobody has to run it to know them.
+    """
+    uv, locked = f"{root}/uv", get_locked_uv()
+    described = f'"{locked.version} $(sha256sum 2>/dev/null < {uv})"'
+    return f"""if [ "$(cat {uv}.installed 2>/dev/null)" != {described} ]; then
+    rm -rf {uv}.new
+    nice {SYSTEM_PYTHON} -m venv {uv}.new
+    echo {quote(locked.render_requirement())} > {uv}.new/wanted
+    nice {uv}.new/bin/pip install --quiet --no-cache-dir --disable-pip-version-check \\
+        --only-binary :all: --no-deps --require-hashes --requirement {uv}.new/wanted ||
+        {{ rm -rf {uv}.new; echo {quote(f"{failures.NO_UV} {locked.version}")}; exit 1; }}
+    sync {uv}.new/bin/uv
+    mv {uv}.new/bin/uv {uv}
+    rm -rf {uv}.new
+    echo {described} > {uv}.installed
+fi"""
+
+
+def _install_python(at: Instance, python: PythonRange, mirror: str | None) -> str:
+    """Take Debian's Python if it fits, and else one of uv's.  Only root can write to those.
+
+    uv checks each download against the checksum in its list.  It sees an empty directory in place
+    of the Pythons, so it can't change an earlier one.  When it has ended, root takes the new one
+    over.  Its link `cpython-3.N` is left behind, because it would give the older releases each new
+    patch version.
+    """
+    home, draft = f"{at.root}/pythons", f"{at.root}/pythons.new"
+    request = f"{python.specifier},==3.{python.choose_minor()}.*"
+    option = "--python-downloads-json-url" if (mirror or "").endswith(".json") else "--mirror"
+    source = [option, mirror.rstrip("/")] if mirror else []
+    uv = f"env -C / UV_PYTHON_INSTALL_DIR={home} UV_NO_CACHE=1 UV_NO_PROGRESS=1 PATH=/usr/bin"
+    uv += f" {at.root}/uv python"
+    find = f"{uv} find --system --no-project --no-python-downloads"
+    managed = f"{find} --managed-python {quote(request)}"
+    look = f"{find} --no-managed-python {quote(python.specifier)} 2>/dev/null || {managed}"
+    download = f"""{uv} install --no-bin {join([*source, request])}
+find {home} -maxdepth 1 -type l -delete
+python=$({managed})
+"$python" -I -m compileall -qq -x /tests?/ "${{python%/bin/*}}"/lib/python3.*/ || :"""
+    failed = f"{failures.NO_PYTHON} {python.specifier} ({python.source or 'its packages'})"
+    fail = f"{{ rm -rf {draft}; cat {at.log}; echo {quote(failed)}; exit 1; }}"
+    return f"""find_python() {{
+    {_run_unprivileged(at, look)} && python=$(tail -n 1 {at.log})
+}}
+mkdir -p {home}
+for each in {home}/*; do [ -e "$each/.complete" ] || rm -rf "$each"; done
+if ! find_python; then
+    rm -rf {draft}
+    mkdir -m 700 {draft}
+    mkdir -m 777 {draft}/open
+    {_run_unprivileged(at, download, f"BindPaths={draft}/open:{home}")} || {fail}
+    chown -hR "$(id -u):$(id -g)" {draft}
+    chmod -R u=rwX,go=rX {draft}/open
+    for each in {draft}/open/*; do
+        [ -d "$each" ] && [ ! -L "$each" ] && [ ! -e "{home}/${{each##*/}}" ] || continue
+        rm -rf "$each/.complete"
+        touch "$each/.complete"
+        sync -f "$each"
+        mv -T "$each" "{home}/${{each##*/}}"
+    done
+    rm -rf {draft}
+    find_python || {fail}
+fi"""
+
+
+def _run_unprivileged(at: Instance, script: str, *properties: str) -> str:
+    """Run a script without the application's secrets, and leave its output in `at.log`.
+
+    It is in a file, because systemd would expand each `$` of an argument.
+    """
+    file = f"{at.deploy_dir}/script"
+    limits = ("Type=oneshot", f"TimeoutStartSec={_PYTHON_S}", "Nice=10")
+    return f"""printf '%s\\n' {quote(script)} > {file} &&
+    install -m 600 /dev/null {at.log} &&
+    {render_systemd_run(at.log, *limits, *properties)} /bin/sh -e {file} 2>>{at.log}"""
+
+
+def prune_pythons(root: str, built: str) -> str:
+    """Delete each Python that no file in `built` names, and the packages compiled for it."""
+    return f"""for each in {root}/pythons/*; do
+    [ -e "$each" ] || continue
+    grep -rqF "$each/" {built} || {{
+        rm -f "$each/.complete"
+        rm -rf "$each" "{root}/cache/${{each##*/}}"
+    }}
+done"""
+
+
+def install_packages(root: str, plan: BuildPlan | None) -> str:
+    """Fill `.venv` for the interpreter `$python`, as the application's user.
+
+    uv would link to the files of its cache, and the next build could then change this release.
+    No installer may read settings from the home directory, which the running application can write.
+    Each of uv's Pythons has its own cache, because a compiled package may link to that Python.
+    """
+    uv = f"{root}/uv"
+    steps = _install_without_plan(uv) if plan is None else _install_by_plan(uv, plan)
+    return f"""rm -rf .venv
+(
+cache={root}/cache
+case $python in {root}/pythons/*) cache=$cache/$(basename "${{python%/bin/*}}") ;; esac
+export UV_CACHE_DIR="$cache" UV_LINK_MODE=copy UV_COMPILE_BYTECODE=1 UV_NO_PROGRESS=1
+export UV_PYTHON_DOWNLOADS=never XDG_CONFIG_HOME=/nonexistent GIT_CONFIG_GLOBAL=/dev/null
+export VIRTUAL_ENV="$PWD/.venv" UV_PROJECT_ENVIRONMENT="$PWD/.venv" GIT_TERMINAL_PROMPT=0
+unset PYTHONPATH
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+{steps}
+)"""
+
+
+def _install_without_plan(uv: str) -> str:
+    """Build an archive of an older Flightmode as that did, so that a new machine gets the same."""
+    return f"""if [ -e uv.lock ]; then
+    {uv} sync --python "$python" --no-dev --frozen
+elif [ -e requirements.txt ]; then
+    {uv} venv --quiet --python "$python" .venv
+    {uv} pip install --python .venv/bin/python -r requirements.txt
+else
+    {uv} sync --python "$python" --no-dev
+fi"""
+
+
+def _install_by_plan(own_uv: str, plan: BuildPlan) -> str:
+    uv = _choose_uv(own_uv, plan.uv_version)
+    pip = f'{uv} pip install --python "$VIRTUAL_ENV/bin/python"'
+    lines = [f'{uv} venv --quiet --no-project --python "$python" .venv']
+    if plan.package_list == "uv.lock" or plan.package_list not in LOCK_FILES:
+        lines.append(f"cd {quote(f'./{plan.directory}')}")
+    if plan.installer is Installer.UV_SYNC:
+        lock = ("--locked" if plan.is_dynamic else "--frozen") * (plan.package_list == "uv.lock")
+        lines.append(f'{uv} sync --python "$python" --no-dev {lock}')
+    elif plan.installer is Installer.UV_PIP:
+        if plan.package_list not in LOCK_FILES:
+            lines.append(_offer_setuptools(pip))
+        lines.append(f"{pip} -r {quote(plan.package_list)}")
+    else:
+        lines.append(_run_owner(own_uv, plan))
+    if plan.expected:
+        lines.append(
+            f"{pip} --dry-run --no-config --no-index -- {join(plan.expected)} || "
+            f"{{ echo {failures.LACKS_EXTRA}; exit 1; }}"
+        )
+    if plan.additions:
+        freeze = f'{uv} pip freeze --quiet --python "$VIRTUAL_ENV/bin/python"'
+        lines.append(f"""{freeze} > "$scratch/before"
+printf '%s\\n' {join(plan.locked)} > "$scratch/pins"
+sed -n '/^[A-Za-z0-9._-]*==/p' "$scratch/before" >> "$scratch/pins"
+{pip} --constraints "$scratch/pins" -- {join(plan.additions)}
+{freeze} > "$scratch/after"
+if changed=$(grep -vxFf "$scratch/after" "$scratch/before"); then
+    echo {failures.CHANGES_LOCK} "$changed"
+    exit 1
+fi""")
+    return "\n".join(lines)
+
+
+def _offer_setuptools(pip: str) -> str:
+    """Install `pkg_resources` up to Python 3.12, as Heroku does.  Newer setuptools lack it.
+
+    Many older packages import it, and `pip freeze` never lists it.  A requirements file can still
+    ask for another version, and an index of one's own need not have it.
+    """
+    return f"""if "$python" -I -c 'import sys; sys.exit(sys.version_info >= (3, 13))'; then
+    {_write_requirements("setuptools")}
+    {pip} --quiet {_LOCKED} 2>/dev/null || :
+fi"""
+
+
+def _choose_uv(uv: str, specifier: str) -> str:
+    """Return the command of the locked uv, unless the project requires another version."""
+    if get_locked_uv().version in SpecifierSet(specifier):
+        return uv
+    wanted = quote(f"uv{specifier}")
+    return f"{uv} tool run --quiet --isolated --python {SYSTEM_PYTHON} --from {wanted} uv"
+
+
+def _write_requirements(installer: str) -> str:
+    """Write the file that `_LOCKED` names."""
+    lines = (e.render_requirement(has_marker=True) for e in read_own_lock().installers[installer])
+    return f"printf '%s\\n' {join(lines)} > \"$scratch/locked.txt\""
+
+
+def _install_owner(uv: str, python: str, installer: Installer) -> str:
+    """Put the locked Poetry, PDM or Pipenv into `$cache/installer`, if all hashes are right.
+
+    uv runs in `/`, so that it does not read the project's settings.
+    """
+    uv = f"UV_COMPILE_BYTECODE=0 {uv} --quiet --directory /"
+    return f"""rm -rf "$cache/installer"
+{uv} venv --no-project --python {python} "$cache/installer"
+{_write_requirements(installer)}
+{uv} pip install --python "$cache/installer/bin/python" {_LOCKED}"""
+
+
+def _run_owner(uv: str, plan: BuildPlan) -> str:
+    """Let Poetry, PDM or Pipenv fill the active environment.  The tool stays outside of it."""
+    # Pipenv and PDM run their own code in the environment, so an old Python needs an older tool.
+    is_old = plan.installer is Installer.PDM and plan.python.choose_minor() < 11
+    python = '"$python"' if is_old or plan.installer is Installer.PIPENV else SYSTEM_PYTHON
+    tool = f'"$cache"/installer/bin/{plan.installer}'
+    lines = [
+        _install_owner(uv, python, plan.installer),
+        'export NETRC="${NETRC:-$HOME/.netrc}" HOME="$scratch" XDG_CACHE_HOME="$cache/tools"',
+        'export XDG_CONFIG_HOME="$scratch" NO_COLOR=1',
+    ]
+    if plan.installer is Installer.POETRY:
+        root = "" if plan.is_package else " --no-root"
+        lines += ["export POETRY_KEYRING_ENABLED=false"]
+        lines += [f"{tool} install --no-interaction --only main{root}"]
+    elif plan.installer is Installer.PDM:
+        lines += ['export PDM_CHECK_UPDATE=false PDM_PYTHON="$VIRTUAL_ENV/bin/python"']
+        verb = "sync" if plan.has_old_hash else "install --check --frozen-lockfile"
+        lines += [f"{tool} {verb} --prod"]
+    else:
+        lines += ["export PIPENV_DONT_LOAD_ENV=1 PIPENV_NOSPIN=1 PIPENV_VERBOSITY=-1"]
+        lines += [f"{tool} {'sync' if plan.package_list == 'Pipfile.lock' else 'install'}"]
+    return "\n".join([*lines, 'python -I -m compileall -qq "$VIRTUAL_ENV/lib" || :'])

@@ -1,0 +1,204 @@
+"""Runs one command of the user's in the application's current release: `flightmode run`."""
+
+import asyncio
+import os
+import secrets
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, suppress
+from typing import Final
+
+from flightmode.config.app import app_machines
+from flightmode.errors import (
+    CommandCutOff,
+    CommandNotStarted,
+    FlightmodeError,
+    HostUnreachable,
+    NoMachineToRunOn,
+    RequestWrong,
+)
+from flightmode.model.app import STAGING
+from flightmode.operations.clients.ssh import login_of
+from flightmode.operations.local.cluster_dir import ClusterDir
+from flightmode.operations.local.progress import Caution, Report
+from flightmode.parts.app.operations import one_off_scripts, scripts
+from flightmode.parts.app.operations.machines import Machines, on_each
+from flightmode.parts.app.operations.one_off_rule import (
+    Candidate,
+    choose_machine,
+    find_newest_record,
+)
+from flightmode.parts.app.operations.one_off_scripts import OneOff
+from flightmode.parts.app.operations.rule import Machine
+from flightmode.provision.desired import PROXY
+from flightmode.remote.local import LocalHost
+from flightmode.remote.port import Dialogue, Shell
+from flightmode.remote.ssh import SshHost
+from flightmode.remote.terminal import SshShell, has_terminal
+
+Connect = Callable[[ClusterDir, str], Awaitable[Shell]]
+
+_RENEW_S: Final = one_off_scripts.LEASE_S / 6
+_ANSWER_S: Final = 60.0
+
+
+async def connect_shell(here: ClusterDir, name: str) -> Shell:
+    """Connect to a machine, unless the command was typed on it."""
+    if here.is_installed:
+        return LocalHost(name)
+    return SshShell(await SshHost.connect(name, here.host_of(name), login_of(here)))
+
+
+async def run_command(
+    here: ClusterDir,
+    words: Sequence[str],
+    named: str | None,
+    report: Report,
+    connect: Connect = connect_shell,
+) -> int:
+    """Run the command at most once, and return its exit status.
+
+    Raises CommandCutOff if it may have run.  After any other error it has not.
+    """
+    names = _list_machines(here, named)
+    shells, failures = dict[str, Shell](), dict[str, FlightmodeError]()
+    async with AsyncExitStack() as stack:
+
+        async def inspect(name: str) -> Candidate | None:
+            try:
+                shells[name] = await connect(here, name)
+                stack.push_async_callback(shells[name].close)
+                async with asyncio.timeout(_ANSWER_S):
+                    return await _inspect(here, name, shells[name], report, is_alone=not names[1:])
+            except FlightmodeError as failure:
+                failures[name] = failure
+            except TimeoutError:
+                failures[name] = HostUnreachable(f"{name} gave no answer in {_ANSWER_S:.0f} s")
+            return None
+
+        found = [each for each in (await on_each(names, inspect)).values() if each is not None]
+        if not found and len(names) == 1:
+            raise failures[names[0]]
+        deploy = f"flightmode deploy{' --staging' if here.config.app.instance == STAGING else ''}"
+        machine = _choose(found, failures, report, deploy, is_named=named is not None)
+        if has_terminal():
+            report(f"running on {machine.name}, in release {machine.current}")
+        run = OneOff(here.config.app.instance, machine.current, secrets.token_hex(6))
+        return await _run_on(here, machine.name, shells[machine.name], run, words)
+
+
+def _list_machines(here: ClusterDir, named: str | None) -> Sequence[str]:
+    """Return the machines to choose from.  A machine has no key for the others."""
+    names = app_machines(here.config)
+    if not names:
+        raise RequestWrong(f"{here.path} has no [app]", hint="flightmode deploy --help")
+    if named is not None and named not in names:
+        text = f"{named!r} runs no application; choose from: {', '.join(names)}"
+        raise RequestWrong(text, hint="flightmode run --help")
+    if not here.is_installed:
+        return names if named is None else [named]
+    mine = here.find_own_machine()
+    if (
+        named not in (None, mine)
+        or mine not in (None, *names)
+        or not os.path.exists(here.config.app.instance.run)
+    ):
+        there = named or " or ".join(names)
+        text = f"this machine can't run it: type the command on your own computer, or on {there}"
+        raise RequestWrong(text, hint="flightmode run --help")
+    return [mine or "this machine"]
+
+
+async def _inspect(
+    here: ClusterDir, name: str, shell: Shell, report: Report, *, is_alone: bool
+) -> Candidate:
+    one = Machines(here.config, {name: shell}, report)
+    await one.look()
+    has_proxy = is_healthy = True
+    if not is_alone:
+        units = [here.config.app.instance.web_unit]
+        web = scripts.check(here.config, within_s=0, is_steady=False, units=units)
+        checks = await asyncio.gather(shell.run(f"systemctl is-active {PROXY}"), shell.run(web))
+        has_proxy, is_healthy = (each.status == 0 for each in checks)
+    return Candidate(one.seen[name], one.record, has_proxy, is_healthy)
+
+
+def _choose(
+    found: Sequence[Candidate],
+    failures: Mapping[str, FlightmodeError],
+    report: Report,
+    deploy: str,
+    *,
+    is_named: bool,
+) -> Machine:
+    """Choose the machine, and report what is unusual.  Raises NoMachineToRunOn."""
+    good, chosen = find_newest_record(found).good, choose_machine(found)
+    if chosen is None and is_named and found[0].machine.current:
+        chosen = found[0].machine
+    problems = [each.message for each in failures.values()]
+    if chosen is None:
+        has = (f"{each.machine.name} has {each.machine.current or 'no release'}" for each in found)
+        wanted = f"the release {good}" if good else "a deployed release"
+        text = "\n".join((f"no machine that answers has {wanted}:", *has, *problems))
+        raise NoMachineToRunOn(text, hint=next((e.hint_text for e in failures.values()), deploy))
+    for problem in problems:
+        report(Caution(f"{problem}. The command runs on {chosen.name}."))
+    if chosen.current != good:
+        report(Caution(f"{chosen.name} has {chosen.current}, whose deploy has not succeeded."))
+    return chosen
+
+
+async def _run_on(
+    here: ClusterDir, name: str, shell: Shell, run: OneOff, words: Sequence[str]
+) -> int:
+    async with shell.converse(one_off_scripts.hold_lease(run)) as lease:
+        lease.write(one_off_scripts.encode_command(run, [*map(os.fsencode, words)]))
+        said = await _read_until(lease, one_off_scripts.READY)
+        if said[-1:] != [one_off_scripts.READY]:
+            why = b"".join(said).decode(errors="replace").strip() or "it gave no answer"
+            raise CommandNotStarted(f"{name} did not start the command: {why}")
+        renewal = asyncio.create_task(_renew(lease))
+        try:
+            start = one_off_scripts.start_command(here.config, run, has_terminal=has_terminal())
+            await shell.attach(start, lambda: lease.write(one_off_scripts.INTERRUPT))
+        except HostUnreachable as failure:
+            raise _describe_cut(failure.message) from None
+        finally:
+            renewal.cancel()
+        lease.write(one_off_scripts.REPORT)
+        said = await _read_until(lease, one_off_scripts.OUTCOME.encode())
+    outcome = b"".join(said[-1:]).decode(errors="replace").strip()
+    if outcome == one_off_scripts.OUTCOME:
+        hint = f"sudo journalctl --unit={run.unit}"
+        if not here.is_installed:
+            hint = f"ssh {here.login(here.host_of(name))} journalctl --unit={run.unit}"
+        text = f"systemd on {name} could not start the command in its sandbox"
+        raise CommandNotStarted(text, hint=hint)
+    status = outcome.removeprefix(one_off_scripts.OUTCOME)
+    if not (status.isascii() and status.isdigit()):
+        raise _describe_cut(f"{name} did not report how the command ended")
+    return int(status)
+
+
+async def _read_until(lease: Dialogue, start: bytes) -> list[bytes]:
+    """Return the lines up to one with this start.  It is missing if the lease is lost."""
+    lines = list[bytes]()
+    with suppress(HostUnreachable, TimeoutError):
+        async with asyncio.timeout(_ANSWER_S):
+            while line := await lease.read_line():
+                lines.append(line)
+                if line.startswith(start):
+                    break
+    return lines
+
+
+async def _renew(lease: Dialogue) -> None:
+    while True:
+        await asyncio.sleep(_RENEW_S)
+        lease.write(one_off_scripts.RENEW)
+
+
+def _describe_cut(cause: str) -> CommandCutOff:
+    return CommandCutOff(
+        f"{cause}.\nThe command may have done some or all of its work, and was not repeated. "
+        f"If it still runs, its machine stops it within {one_off_scripts.LEASE_S} s."
+    )

@@ -1,0 +1,80 @@
+"""Finds what would stop a deploy of `app.project`, or make it unsafe, without any server."""
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from flightmode.config import Config
+from flightmode.config.site import domain_of
+from flightmode.errors import AppProgramMissing, DjangoSettingsMissing
+from flightmode.parts.app.operations.commit import check_project, read_project
+from flightmode.parts.app.project.describe.django import SETTINGS_VARIABLE
+from flightmode.parts.app.project.describe.programs import find_missing_programs
+from flightmode.parts.app.project.describe.project import describe_project
+from flightmode.parts.app.project.files import Project
+from flightmode.parts.app.project.locks import LOCK_FILES
+from flightmode.parts.app.project.packages import find_package_list, list_packages
+from flightmode.parts.app.project.requirements import parse_requirements
+from flightmode.parts.app.provision.environment import secrets_of
+
+
+def check_app(config: Config, home: Path) -> list[str]:
+    """Return warnings about the last commit of `app.project`.  `home` holds flightmode.toml.
+
+    Raises ProjectUnfit if its deploy would fail, and AppSecretsWrong.
+    """
+    app = config.app
+    if app.project is None:
+        return []
+    check_project(app.project, app)
+    project = read_project(app.project)
+    refuse_missing_programs(config, project)
+    return list(_find_warnings(config, project, home))
+
+
+def refuse_missing_programs(config: Config, project: Project) -> None:
+    """Raise AppProgramMissing if a command runs a well-known program that nothing installs."""
+    app = config.app
+    added = (each.name.lower() for each in parse_requirements(app.python_packages))
+    of_debian = (each.removeprefix("python3-") for each in app.packages)
+    packages = list_packages(project).union(added, of_debian)
+    is_complete = find_package_list(project) in LOCK_FILES
+    commands = (app.command, *app.workers.values())
+    missing = find_missing_programs(commands, packages, is_complete=is_complete)
+    if names := [each for each in missing if each not in app.build]:
+        listed = ", ".join(f'"{each}"' for each in (*app.python_packages, *names))
+        raise AppProgramMissing(
+            f"[app] runs {' and '.join(names)}, but {find_package_list(project)} does not list "
+            f"that for production.\nAdd it there and commit, or write python_packages = [{listed}] "
+            "in [app]."
+        )
+
+
+def _find_warnings(config: Config, project: Project, home: Path) -> Iterator[str]:
+    """Only a run of the code could prove the warnings.  Raises DjangoSettingsMissing."""
+    given = {**config.app.environment, **secrets_of(config, home)}
+    domains = list(map(domain_of, config.entry.domains))
+    found = describe_project(project, domains, given.get(SETTINGS_VARIABLE, ""))
+    is_named = re.search(rf"--settings|{SETTINGS_VARIABLE}=", config.app.command)
+    if given.get(SETTINGS_VARIABLE) == "" or (
+        found.lacks_settings and SETTINGS_VARIABLE not in given and not is_named
+    ):
+        guess = describe_project(project).environment.get(SETTINGS_VARIABLE, "PACKAGE.MODULE")
+        raise DjangoSettingsMissing(
+            f"{SETTINGS_VARIABLE} is empty or not set, so Django can't start.\n"
+            f'Write {SETTINGS_VARIABLE} = "{guess}" into [app.environment].'
+        )
+    yield from found.dangers
+    is_built = config.app.frontend or re.search(r"\b(p?npm|npx|yarn|bun)\b", config.app.build)
+    if found.lacks_frontend and not is_built:
+        yield found.lacks_frontend
+    for prefix, folder in found.static.items():
+        if found.lacks_settings and not config.app.static:
+            yield f'[app.static] is empty. Write "{prefix}" = "{folder}" there.'
+    where = config.app.secrets_file or "app.secrets_file"
+    for name, path in found.needed.items():
+        if name not in given:
+            yield f"{path} needs the variable {name}. Set it in {where}."
+    for name, otherwise in found.safeguards.items():
+        if name not in given:
+            yield f"{name} is not set, so {otherwise}. Set it in [app.environment] or in {where}."

@@ -1,0 +1,112 @@
+"""The staging site's own files, and the shell commands that install and try them.  Pure."""
+
+from collections.abc import Mapping
+from shlex import join, quote
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.config.derive import jobs_of
+from flightmode.config.staging_config import derive_staging_config
+from flightmode.model.app import STAGING
+from flightmode.model.processes import CURRENT
+from flightmode.parts.app.provision.environment import environment_file
+from flightmode.parts.app.provision.staging_site_part import LIST_UNITS, REMOVE_UNITS
+from flightmode.parts.app.provision.staging_site_units import (
+    CACHE_UNIT,
+    COPY_RULE,
+    FIREWALL_UNIT,
+    MEMORY_PERCENT,
+    RULES,
+    render_copy_rule,
+)
+from flightmode.parts.app.provision.units import app_units, render_run_script, sandbox
+from flightmode.provision.desired import PUBLIC, UNITS, File, Owned
+from flightmode.provision.units import quoted
+from flightmode.store import codec
+
+_PYTHON: Final = f"{CURRENT}/bin/python3"
+"""Flightmode's own, which has psycopg."""
+_LOG_IN: Final = """import os, sys, psycopg
+try:
+    psycopg.connect(os.environ["DATABASE_URL"], connect_timeout=10).close()
+except psycopg.Error as failure:
+    sys.exit(str(failure))"""
+
+IS_PROVISIONED: Final = (
+    f"test -e {RULES} -a -e {UNITS}/{STAGING.slice} -a -e {UNITS}/{FIREWALL_UNIT}"
+)
+LIST_OWN_UNITS: Final = f"{LIST_UNITS} | sed /^{FIREWALL_UNIT}/d"
+
+RESET: Final = f"""rm -f {STAGING.environment}
+units=$({LIST_OWN_UNITS})
+{REMOVE_UNITS}
+rm -f {STAGING.current} {STAGING.record} {STAGING.passed} {STAGING.migrated}"""
+"""Stops the site and forgets its deploys, so that the next one migrates.  The builds stay."""
+
+
+def derive_site(config: Config) -> Config:
+    """Return the site's settings, in which each of its jobs is a worker that waits for its time."""
+    site = derive_staging_config(config)
+    program = (_PYTHON, "-I", "-m", "flightmode.daemon.staging_job")
+    jobs = {
+        f"job.{each.name}": join((*program, codec.dump(each).decode())) for each in jobs_of(site)
+    }
+    app = site.app.model_copy(update={"workers": site.app.workers | jobs})
+    return site.model_copy(update={"app": app})
+
+
+def list_site_files(
+    config: Config, variables: Mapping[str, str], copy_at: tuple[str, int]
+) -> list[File]:
+    """Return the site's files.  The environment is the last, and marks the others as complete."""
+    site = derive_site(config)
+    units = app_units(site)
+    if config.cache.memory_mb is not None:
+        units[CACHE_UNIT] = _render_cache_unit(site, config.app.staging.cache_port)
+    return [
+        File(STAGING.run, render_run_script(MEMORY_PERCENT).encode(), Owned(0o755, "root:root")),
+        File(COPY_RULE, render_copy_rule(*copy_at).encode(), PUBLIC),
+        *(File(f"{UNITS}/{name}", text.encode(), PUBLIC) for name, text in units.items()),
+        File(STAGING.environment, environment_file(variables), Owned(0o600, "root:root")),
+    ]
+
+
+def render_cache_command(site: Config, port: int, python: str = _PYTHON) -> str:
+    """Render the command of a cache that saves nothing.  Its own eviction would drop queues."""
+    evict = f"{python} -I -m flightmode.daemon.staging_cache {port} {site.cache.eviction}"
+    options = f"--bind 127.0.0.1 --port {port} --maxmemory 32mb --maxmemory-policy noeviction"
+    server = f"/usr/bin/{site.cache.server}-server {options} --save ''"
+    return f"while sleep 1 && kill -0 $$; do {evict}; done & exec {server}"
+
+
+def _render_cache_unit(site: Config, port: int) -> str:
+    return f"""[Unit]
+Description=Flightmode: your staging site's cache
+StartLimitIntervalSec=0
+
+[Service]
+ExecStart=/bin/sh -c {quoted(render_cache_command(site, port))}
+Restart=always
+RestartSec=1
+{sandbox(site)}
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+LOAD: Final = f"""systemctl daemon-reload
+systemctl enable --quiet $({LIST_UNITS})
+systemctl restart {FIREWALL_UNIT}"""
+"""Makes the written units and the copy's rule count."""
+
+
+def log_in_to_copy(site: Config) -> str:
+    """Start what a migration needs, and log in to the copy from within the site's sandbox."""
+    cache = "" if site.cache.memory_mb is None else f"systemctl start {CACHE_UNIT}\n"
+    log = f"{STAGING.root}/login.log"
+    lines = [each for each in sandbox(site).splitlines() if each and not each.startswith("#")]
+    lines += ["Type=oneshot", f"StandardError=append:{log}"]
+    words = ["systemd-run", "--quiet", "--collect", *(f"--property={each}" for each in lines)]
+    return f"""systemctl start {FIREWALL_UNIT}
+{cache}install -m 600 /dev/null {log}
+{join(words)} {_PYTHON} -I -c {quote(_LOG_IN)} 2>/dev/null || {{ tail -n 5 {log}; exit 1; }}"""

@@ -1,0 +1,69 @@
+"""The state of a host's application: a read-only script, and the parser of its output.  Pure."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from flightmode.model import app
+from flightmode.model.processes import CURRENT
+from flightmode.parts.app.provision.commands import BEFORE, INSTALLED
+
+SCRIPT: Final = f"""[ ! -e {app.DIRECTORY} ] || echo "app installed"
+[ ! -e {app.CURRENT} ] || echo "app released"
+[ ! -e {BEFORE} ] || echo "app unfinished"
+[ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode/config/app.py \
+>/dev/null 2>&1 || echo "app predates"
+[ ! -e {app.STAGING.directory} ] || echo "app staging"
+[ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode/config/staging_site.py \
+>/dev/null 2>&1 || echo "app unstaged"
+for name in $({INSTALLED}); do
+    echo "app unit $name $(systemctl is-active "$name" 2>/dev/null)"
+    ! systemctl is-enabled --quiet "$name" 2>/dev/null || echo "app enabled $name"
+done"""
+"""Every host is asked, because flightmode.toml may no longer name its application or a worker."""
+
+
+@dataclass(frozen=True, slots=True)
+class AppFacts:
+    """What a host has of the application."""
+
+    is_installed: bool = False
+    has_release: bool = False
+    is_unfinished: bool = False
+    """Whether a change of its settings was interrupted."""
+    flightmode_predates: bool = False
+    """Whether the installed Flightmode knows no [app]."""
+    has_staging_site: bool = False
+    predates_staging_site: bool = False
+    """Whether the installed Flightmode knows no [app.staging], and none of the keys as new."""
+    units: Mapping[str, str] = field(default_factory=dict)
+    """The state of each installed unit, like `active`."""
+    enabled: frozenset[str] = frozenset()
+
+    @property
+    def is_live(self) -> bool:
+        """Whether it may serve customers, now or after a boot."""
+        return self.has_release and app.WEB_UNIT in self.units
+
+
+def read(answer: str) -> AppFacts:
+    """Parse the output of `SCRIPT`.  Other lines are ignored."""
+    words, units, enabled = set[str](), dict[str, str](), set[str]()
+    for line in answer.splitlines():
+        match line.split():
+            case ["app", "unit", name, *state]:
+                units[name] = " ".join(state)
+            case ["app", "enabled", name]:
+                enabled.add(name)
+            case ["app", word]:
+                words.add(word)
+    return AppFacts(
+        is_installed="installed" in words,
+        has_release="released" in words,
+        is_unfinished="unfinished" in words,
+        flightmode_predates="predates" in words,
+        has_staging_site="staging" in words,
+        predates_staging_site="unstaged" in words,
+        units=units,
+        enabled=frozenset(enabled),
+    )

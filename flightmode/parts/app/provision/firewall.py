@@ -1,0 +1,100 @@
+"""Keeps the application from link-local addresses, and off Flightmode's ports.  Pure.
+
+A provider serves a machine's secrets at a link-local address.  And a process on one of our ports
+gets the passwords and requests that are meant for us.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.model import app
+from flightmode.parts.app.provision.port_watch import REFUSE_CHAIN, render_port_watch
+from flightmode.parts.app.provision.units import SLICE
+from flightmode.provision.desired import PUBLIC, UNITS, Bundle, File, Wanted, unit_files
+from flightmode.provision.units import quoted
+
+GUARD: Final = "flightmode-guard.service"
+RULES: Final = f"{app.DIRECTORY}/firewall.nft"
+_TABLE: Final = "inet flightmode_app"
+_LOAD: Final = f"/usr/sbin/nft -f {RULES}"
+
+REMOVAL: Final = f"""[ ! -e {UNITS}/{GUARD} ] || systemctl disable --quiet --now {GUARD}
+rm -f {UNITS}/{GUARD}
+! nft list table {_TABLE} >/dev/null 2>&1 || nft delete table {_TABLE}
+"""
+
+
+def add_app_firewall(_config: Config, host: Wanted, _: Bundle) -> Wanted:
+    """Add the rules and their unit.  All parts that have ports must be there already."""
+    if not host.app_files:
+        return host
+    ports = sorted({*host.ports, *host.entry_ports, *host.cache_ports})
+    denied = "".join(f"SocketBindDeny=tcp:{each}\n" for each in ports).encode()
+    limits = f"{UNITS}/{SLICE}"
+    files = (
+        *(
+            replace(each, content=each.content + denied) if each.path == limits else each
+            for each in host.files
+        ),
+        File(RULES, render_rules(ports).encode(), PUBLIC, (GUARD,), judge="nft -c -f -"),
+        *unit_files({GUARD: _render_unit(ports)}),
+    )
+    packages = tuple(dict.fromkeys((*host.packages, "nftables", "iproute2")))
+    return replace(host, packages=packages, files=files, units=(*host.units, GUARD))
+
+
+def render_rules(ports: list[int]) -> str:
+    """Render the rules.  Some providers' DNS servers are link-local too, so they stay open.
+
+    They drop all that the application sends from our ports, not only its handshakes.  The kernel
+    answers for a full queue with a SYN cookie, and that packet has no user.
+    """
+    return f"""# Made by `flightmode provision`.
+table {_TABLE}
+delete table {_TABLE}
+table {_TABLE} {{
+{REFUSE_CHAIN}
+  chain application {{
+    tcp sport {{ {", ".join(map(str, ports))} }} drop
+    meta l4proto {{ tcp, udp }} th dport 53 accept
+    ip daddr 169.254.0.0/16 goto refuse
+    ip6 daddr {{ fe80::/10, fd00:ec2::254 }} goto refuse
+  }}
+  chain output {{
+    type filter hook output priority filter; policy accept;
+    meta skuid "{app.USER}" jump application
+  }}
+}}
+"""
+
+
+def render_guard(ports: list[int]) -> str:
+    """Render the guard's loop.  It frees our ports, and loads the rules again after a flush."""
+    told = 'echo "the application is killed, because it listens on a port of Flightmode"'
+    kill = f"{told}; systemctl kill --signal=KILL {SLICE} || exit 1"
+    load = f"/usr/sbin/nft list table {_TABLE} >/dev/null 2>&1 || {_LOAD}"
+    return render_port_watch(ports, app.USER, kill, 5, load)
+
+
+def _render_unit(ports: list[int]) -> str:
+    """A guard that fails is not active, because its loop fails again at once after a restart."""
+    return f"""[Unit]
+Description=Flightmode: keeps your application from link-local addresses and Flightmode's ports
+After=nftables.service
+Before=network-online.target
+StartLimitIntervalSec=0
+
+[Service]
+ExecStartPre={_LOAD}
+ExecStart=/bin/sh -c {quoted(render_guard(ports))}
+Restart=always
+RestartSec=5
+CapabilityBoundingSet=CAP_NET_ADMIN
+NoNewPrivileges=yes
+ProtectSystem=strict
+ProtectHome=yes
+
+[Install]
+WantedBy=multi-user.target
+"""

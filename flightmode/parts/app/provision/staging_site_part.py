@@ -1,0 +1,58 @@
+"""Prepares the machine of the staging site, and removes the site again.  Pure.
+
+The site's own units and its environment depend on the copy, so `deploy --staging` installs them.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.config.staging_site import find_staging_machine
+from flightmode.model.app import STAGING
+from flightmode.parts.app.provision import staging_site_units as site
+from flightmode.provision.desired import PUBLIC, UNITS, Bundle, File, Owned, Wanted, unit_files
+
+_OF_ROOT: Final = Owned(0o755, "root:root")
+
+LIST_UNITS: Final = f"ls {UNITS} | sed -n '/^{STAGING.prefix}-.*[.]service$/p'"
+"""Prints the site's units.  Those of the staging copy have no dash after the prefix."""
+
+REMOVE_UNITS: Final = f"""systemctl stop {STAGING.slice}
+[ -z "$units" ] || systemctl disable --quiet --now $units
+systemctl reset-failed '{STAGING.prefix}-*' 2>/dev/null || true
+(cd {UNITS} && rm -f $units)"""
+"""Ends all of the site's processes, and removes the units in `$units`."""
+
+REMOVAL: Final = f"""set -e
+units=$({LIST_UNITS})
+{REMOVE_UNITS}
+rm -f {UNITS}/{STAGING.slice}
+systemctl daemon-reload
+rm -rf --one-file-system {STAGING.root} {STAGING.home} {STAGING.deploy_dir}
+! getent passwd {STAGING.user} >/dev/null || userdel {STAGING.user}
+rm -rf {STAGING.directory}
+"""
+"""Deletes all of the site.  The directory goes last: it tells a repeated run that work is left."""
+
+
+def with_staging_site(config: Config, host: Wanted, _: Bundle) -> Wanted:
+    """Add the site's directories, its firewall and its limits."""
+    if host.name != find_staging_machine(config):
+        return host
+    files = (
+        *unit_files({site.FIREWALL_UNIT: site.render_firewall_unit(config)}),
+        File(site.RULES, site.render_rules(config).encode(), PUBLIC, (site.FIREWALL_UNIT,)),
+        File(f"{UNITS}/{STAGING.slice}", site.SLICE_UNIT.encode(), PUBLIC),
+    )
+    cache = () if config.cache.memory_mb is None else (f"{config.cache.server}-server",)
+    return replace(
+        host,
+        packages=tuple(dict.fromkeys((*host.packages, *cache))),
+        directories={
+            **host.directories,
+            **dict.fromkeys((STAGING.directory, STAGING.root, STAGING.releases), _OF_ROOT),
+            STAGING.home: Owned(0o700, f"{STAGING.user}:{STAGING.user}"),
+        },
+        files=(*host.files, *files),
+        units=(*host.units, site.FIREWALL_UNIT),
+    )

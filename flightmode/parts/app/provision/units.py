@@ -1,0 +1,152 @@
+"""Renders the application's units, their sandbox, and the script that runs a command.  Pure."""
+
+from math import ceil
+from pathlib import Path
+from typing import Final
+
+from flightmode.config import Config, locations_of
+from flightmode.model import app
+from flightmode.model.member import NodeKind
+from flightmode.model.workers import SCRIPT as WORKER_SCRIPT
+from flightmode.parts.app.provision.staging_site_units import render_isolation
+from flightmode.parts.app.provision.worker_script import render_lease_lines
+from flightmode.provision.units import literal, quoted
+
+SLICE: Final = app.PRODUCTION.slice
+"""Holds all of the user's code.  Its name puts it beside our services, so weights compare."""
+MEMORY_PERCENT: Final = 40
+"""The share of a database node's memory that all of the user's code may use."""
+
+
+def render_run_script(memory_percent: int) -> str:
+    """Render the script that runs a command in a release."""
+    return f"""#!/bin/sh
+# Made by `flightmode provision`.  Usage: run RELEASE_DIRECTORY COMMAND
+set -e
+# Behind the link, a running process never imports the modules of a later release.
+cd -P -- "$1"
+export VIRTUAL_ENV="$PWD/.venv" PATH="$PWD/.venv/bin:$PATH"
+[ ! -L {app.PROJECT_LINK} ] || cd -P ./{app.PROJECT_LINK}
+# In this mode, memory that is reserved and never used is lost to PostgreSQL too.
+if grep -qsx 2 /proc/sys/vm/overcommit_memory; then
+    ulimit -d "$(awk '/^MemTotal:/ {{ print int($2 * {memory_percent} / 100) }}' /proc/meminfo)"
+fi
+# Unlike Debian's sh, bash replaces itself with the last command, which then gets the signals.
+exec /bin/bash --norc -c -- "$2"
+"""
+
+
+RUN_SCRIPT: Final = render_run_script(MEMORY_PERCENT)
+
+# A server stops its own children in order, so it gets SIGTERM alone.  Then systemd sends SIGTERM to
+# what is left, such as the programs of a pipeline.
+_STOP: Final = 'kill "$MAINPID" && while kill -0 "$MAINPID"; do sleep 0.05; done'
+STOP_LINE: Final = f"ExecStop=-/bin/sh -c {quoted(f'exec 2>/dev/null; {_STOP}')}"
+
+_NEEDED: Final = (app.RELEASES, app.HOME, app.RUN, "/tmp", "/var/tmp", "/run/systemd", "/var/run")
+"""A directory that holds one of these is never hidden."""
+
+
+def sandbox(config: Config) -> str:
+    """Render the [Service] lines for everything that runs the user's code.
+
+    Each line is also a property for `systemd-run`.  Add `ReadWritePaths=` to open a directory.
+    Source: systemd.exec(5).
+    """
+    hidden = "".join(f"InaccessiblePaths={_path(f'-{path}')}\n" for path in _hidden(config))
+    at = config.app.instance
+    return f"""User={at.user}
+Group={at.user}
+Slice={at.slice}
+Environment=HOME={at.home} LANG=C.UTF-8 PYTHONUNBUFFERED=1
+EnvironmentFile={at.environment}
+OOMScoreAdjust=600
+OOMPolicy=continue
+LimitNOFILE=65536
+NoNewPrivileges=yes
+CapabilityBoundingSet=
+ProtectSystem=strict
+ReadWritePaths={at.home}
+ProtectHome=yes
+PrivateTmp=yes
+PrivateDevices=yes
+ProtectProc=invisible
+ProtectKernelTunables=yes
+ProtectKernelModules=yes
+ProtectKernelLogs=yes
+ProtectControlGroups=yes
+RestrictNamespaces=yes
+RestrictRealtime=yes
+RestrictSUIDSGID=yes
+LockPersonality=yes
+{hidden}{render_isolation(config) if at == app.STAGING else ""}"""
+
+
+def _hidden(config: Config) -> list[Path]:
+    """Return the nodes' directories.  Their modes close the secrets too, but not every log."""
+    paths = {Path("/run/postgresql")}
+    for name, node in config.nodes.items():
+        if node.kind is NodeKind.DATABASE:
+            at = locations_of(config, name)
+            paths |= {at.tls_dir, at.secrets_dir, at.state_dir, at.run_dir, at.socket_dir}
+    needed = [Path(each) for each in (*_NEEDED, config.proxy.socket_dir) if each is not None]
+    return sorted(path for path in paths if not any(each.is_relative_to(path) for each in needed))
+
+
+def _path(path: str) -> str:
+    """Quote a path for a list of paths, in which `$` is not special."""
+    return quoted(path).replace("$$", "$")
+
+
+def slice_unit(*, beside_database: bool) -> str:
+    """Render the limits that all of the user's code shares.  PostgreSQL's weights are 100."""
+    limits = f"CPUWeight=50\nIOWeight=50\nMemoryMax={MEMORY_PERCENT}%\nTasksMax=25%\n"
+    return f"""[Unit]
+Description=Flightmode: your application
+
+[Slice]
+{limits if beside_database else ""}"""
+
+
+def app_units(config: Config) -> dict[str, str]:
+    """Render the units of the web server and of each worker, by name."""
+    at = config.app.instance
+    commands = {at.web_unit: ("web server", config.app.command, "")}
+    for name, command in config.app.workers.items():
+        lease = name if name in config.app.run_once else ""
+        commands[at.name_worker(name)] = (f"worker {name}", command, lease)
+    return {unit: _service(config, unit, *each) for unit, each in commands.items()}
+
+
+def _service(config: Config, unit: str, what: str, command: str, lease: str) -> str:
+    """Render one unit.  `lease` is the name of a worker that runs once, or empty.
+
+    It waits only for the proxy's port.  On a node, the proxy itself waits for etcd's quorum, and
+    the application must start without a database too.
+    """
+    at = config.app.instance
+    start = f"{WORKER_SCRIPT} once {lease}" if lease else f"{at.run} {at.current}"
+    last = render_lease_lines(ceil(config.app.stop_s)) if lease else ""
+    if at == app.STAGING and unit != at.web_unit:
+        # The site's one machine needs no lease, but its release is read-only too.
+        last = f"Environment=CELERY_BEAT_SCHEDULE={at.home}/celerybeat-schedule\n"
+    return f"""[Unit]
+Description=Flightmode: your application's {literal(what)}
+After=network.target network-online.target flightmode-proxy.socket
+Wants=network-online.target
+ConditionPathExists={at.current}
+StartLimitIntervalSec=0
+
+[Service]
+Type=simple
+ExecStart={start} {quoted(command)}
+{STOP_LINE}
+TimeoutStopSec={ceil(config.app.stop_s)}
+TimeoutStopFailureMode=kill
+Restart=always
+RestartSec=1
+SyslogIdentifier={unit.removesuffix(".service")}
+{sandbox(config)}{last}
+[Install]
+WantedBy=multi-user.target
+"""

@@ -1,0 +1,1 @@
+"""A cache and queue server with its own failover."""

@@ -1,0 +1,48 @@
+"""Refuses `FLUSHDB` to the application while the cache's own database holds a queue.
+
+Django's `cache.clear()` sends that command, and would erase the tasks.  Redis has no rights for a
+single database, so the right is taken away and given back.  Rights are not replicated: each server
+looks at its own keys, and a replica is ready before its promotion.
+"""
+
+import asyncio
+import sys
+import time
+from typing import Final
+
+from flightmode.model.cache import APP
+from flightmode.parts.cache.client import Connection
+from flightmode.parts.cache.eviction import IS_OF_QUEUE
+
+_EVERY_S: Final = 0.1
+HOLD_S: Final = 3600.0
+"""How long the refusal outlasts the last key.  Some queues have keys only while tasks wait."""
+
+# ARGV: the cursor.  Returns the next cursor, and 1 for a queue.  The usual keys need no search.
+_SCRIPT: Final = f"""{IS_OF_QUEUE}
+if redis.call('EXISTS', '_kombu.binding.celery', 'rq:queues') > 0 then return {{'0', 1}} end
+local page = redis.call('SCAN', ARGV[1], 'COUNT', 250)
+for _, key in ipairs(page[2]) do
+    -- The same cursor finds that key again.
+    if is_of_queue(key) then return {{ARGV[1], 1}} end
+end
+return {{page[1], 0}}
+"""
+
+
+async def guard_queues(connection: Connection, hold_s: float = HOLD_S) -> None:
+    """Keep the application's right in step with the keys.  Never returns.  Raises OSError."""
+    cursor, until_s = "0", 0.0
+    is_refused: bool | None = None
+    while True:
+        cursor, found = await connection.call("EVAL", _SCRIPT, "0", cursor)
+        if found == "1":
+            until_s = time.monotonic() + hold_s
+            if not is_refused:
+                await connection.call("ACL", "SETUSER", APP, "-flushdb")
+                print("FLUSHDB is refused, because CACHE_URL holds a queue", file=sys.stderr)
+                is_refused = True
+        elif cursor == "0" and is_refused is not False and time.monotonic() >= until_s:
+            await connection.call("ACL", "SETUSER", APP, "+flushdb")
+            is_refused = False
+        await asyncio.sleep(_EVERY_S)

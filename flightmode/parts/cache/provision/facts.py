@@ -1,0 +1,77 @@
+"""The state of a host's cache: a read-only script, and the parser of its output.  Pure."""
+
+from dataclasses import dataclass
+
+from flightmode.model import cache as names
+from flightmode.model.cache import DIRECTORY, STATE_DIR
+from flightmode.model.processes import CURRENT
+from flightmode.parts.cache.provision.units import TABLE
+from flightmode.parts.entry.provision.facts import Holder, holders_script
+from flightmode.provision.desired import UNITS, Wanted
+
+
+@dataclass(frozen=True, slots=True)
+class CacheFacts:
+    """What a host has of the cache, and what is in its way."""
+
+    is_installed: bool = False
+    units: tuple[str, ...] = ()
+    program: str = ""
+    """`redis` or `valkey`, if a node runs one."""
+    peers: tuple[str, ...] = ()
+    """The addresses of the replicas and Sentinels that its Sentinel knows."""
+    lacks_rules: bool = False
+    release_predates: bool = False
+    """Whether the installed release knows no [cache]."""
+    lacks_eviction: bool = False
+    """Whether the installed release would leave a full cache as it is."""
+    memory_mb: int | None = None
+    holders: tuple[Holder, ...] = ()
+
+
+def script(wanted: Wanted) -> str:
+    """Every host is asked whether it has a cache, because flightmode.toml may no longer say so."""
+    of_all = f"""[ ! -e {DIRECTORY} ] || echo "cache installed"
+for unit in {" ".join(names.UNITS)}; do [ ! -e {UNITS}/$unit ] || echo "cache unit $unit"; done
+"""
+    if not wanted.cache_ports:
+        return of_all
+    has = f"[ ! -e {CURRENT} ] || ls {CURRENT}/lib/python3*/site-packages/flightmode"
+    return f"""{of_all}{has}/config/cache.py >/dev/null 2>&1 || echo "cache predates"
+{has}/cache/eviction.py >/dev/null 2>&1 || echo "cache unevicted"
+nft list table {TABLE} >/dev/null 2>&1 || echo "cache open"
+awk '$1 == "MemTotal:" {{ print "cache memory", int($2 / 1024) }}' /proc/meminfo
+sed -n 's|.*/usr/bin/\\([a-z]*\\)-server.*|cache program \\1\\n|p' \
+{DIRECTORY}/{names.SETTINGS} 2>/dev/null
+awk '$2 ~ /^known-/ {{ print "cache peer", $4 }}' {STATE_DIR}/{names.SENTINEL_CONF} 2>/dev/null
+{_render_last_reload(names.SERVER, names.RUN_DIR)}
+{_render_last_reload(names.PROXY, names.PROXY_RUN_DIR)}
+{holders_script("cache", wanted.cache_ports)}"""
+
+
+def _render_last_reload(unit: str, run_dir: str) -> str:
+    """A reload counts as a start.  This line replaces the earlier one of `facts.py`."""
+    path = f"{run_dir}/{names.STARTED}"
+    return f'! at=$(stat -c %.Y {path} 2>/dev/null) || echo "began $at {unit}"'
+
+
+def read(answer: str) -> CacheFacts:
+    """Parse the output of `script`.  Other lines are ignored."""
+    found, holders = dict[str, list[str]](), list[Holder]()
+    for line in answer.splitlines():
+        match line.split():
+            case ["cache", "holder", port, unit, *program]:
+                holders.append(Holder(int(port), unit.removeprefix("-"), " ".join(program)))
+            case ["cache", kind, *values]:
+                found.setdefault(kind, []).extend(values)
+    return CacheFacts(
+        is_installed="installed" in found,
+        units=tuple(found.get("unit", ())),
+        program=next(iter(found.get("program", ())), ""),
+        peers=tuple(found.get("peer", ())),
+        lacks_rules="open" in found,
+        release_predates="predates" in found,
+        lacks_eviction="unevicted" in found,
+        memory_mb=next(map(int, found.get("memory", ())), None),
+        holders=tuple(dict.fromkeys(holders)),
+    )

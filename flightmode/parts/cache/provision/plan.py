@@ -1,0 +1,128 @@
+"""The cache's own steps of `provision`, and its reasons to refuse a host.  Pure."""
+
+from collections.abc import Collection, Iterator
+from dataclasses import replace
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.config.derive import cache_of
+from flightmode.model import cache as names
+from flightmode.model.cache import DIRECTORY, PROXY, RUN_DIR, SENTINEL, SERVER
+from flightmode.parts.cache.provision.conf import NO_EVICTION
+from flightmode.parts.cache.provision.units import (
+    LOAD_RULES,
+    RELOAD_PROXY,
+    RELOAD_SERVER,
+    RULES,
+    TABLE,
+    control,
+)
+from flightmode.provision.desired import UNITS, Wanted
+from flightmode.provision.facts import Facts
+from flightmode.provision.step import Step
+
+RULES_GONE: Final = f"! nft list table {TABLE} >/dev/null 2>&1 || nft delete table {TABLE}"
+RENEW_PROXY: Final = Step(
+    f"reload or restart {PROXY}", f"{RELOAD_PROXY} || systemctl restart {PROXY}", in_turn=True
+)
+_SHARE: Final = 6
+"""A sixth of the memory.  With its fork and its buffers, the server then takes under a half."""
+_KEYS: Final = {PROXY: "port", SERVER: "server_port", SENTINEL: "sentinel_port"}
+
+
+def reasons_against(config: Config, wanted: Wanted, facts: Facts, release: str) -> Iterator[str]:
+    """List why the cache can't run on this host.  Each sentence continues after its name."""
+    table, found = config.cache, facts.cache
+    if found.release_predates and facts.release == release != "":
+        yield "runs a release that knows no [cache]: run `flightmode provision` instead"
+    needs_valkey = "valkey-server" in {*wanted.packages} - facts.packages
+    if SENTINEL in wanted.units and needs_valkey and facts.version == "12":
+        yield 'has no Valkey to install: Debian 12 has only Redis. Set cache.server = "redis"'
+    elif SENTINEL in wanted.units and found.program not in ("", table.server):
+        yield (
+            f"runs the cache with {found.program}, whose data {table.server} may not read. To "
+            "begin with an empty cache, remove [cache], run `flightmode provision`, and add it back"
+        )
+    most_mb = (found.memory_mb or 0) // _SHARE
+    if SERVER in wanted.units and 0 < most_mb < (table.memory_mb or 0):
+        yield (
+            f"has {found.memory_mb} MB of memory, and the cache needs twice its limit while it "
+            f"saves. To leave enough for PostgreSQL, set cache.memory_mb to at most {most_mb}"
+        )
+    for each in found.holders:
+        if each.unit not in names.UNITS:
+            who = f"{each.program} ({each.unit})" if each.unit else each.program
+            yield (
+                f"has another program, {who}, listening on port {each.port}: stop it, or change "
+                f"cache.{_KEYS[wanted.cache_ports[each.port]]} in flightmode.toml"
+            )
+
+
+def keep_server_eviction(config: Config, wanted: Wanted, facts: Facts, release: str) -> Wanted:
+    """Let the server itself evict, on a host that keeps a release without our eviction.
+
+    A refusal would block `node replace`, and a cluster that has lost a node can't upgrade first.
+    """
+    if not (facts.cache.lacks_eviction and facts.release == release != ""):
+        return wanted
+    path, policy = f"{DIRECTORY}/{names.SERVER_CONF}", f"maxmemory-policy {config.cache.eviction}"
+    files = (
+        replace(each, content=each.content.replace(NO_EVICTION.encode(), policy.encode()))
+        if each.path == path
+        else each
+        for each in wanted.files
+    )
+    return replace(wanted, files=tuple(files))
+
+
+def masks(config: Config, wanted: Wanted, facts: Facts) -> list[str]:
+    """Return Debian's units of the packages that we bring.  An installed one is the user's."""
+    ours = {SENTINEL: f"{config.cache.server}-server", PROXY: "haproxy"}
+    new = (name for unit, name in ours.items() if unit in wanted.units)
+    return [f"{name}.service" for name in new if name not in facts.packages]
+
+
+def firewall(wanted: Wanted, facts: Facts, changed: Collection[str]) -> list[Step]:
+    """Load the rules on all nodes at once, before a new node's Sentinel needs them."""
+    is_due = RULES in changed or facts.cache.lacks_rules
+    is_node = SENTINEL in wanted.units
+    return [Step("load the cache's firewall rules", LOAD_RULES)] if is_node and is_due else []
+
+
+def restarts(config: Config, wanted: Wanted, facts: Facts, due: Collection[str]) -> list[Step]:
+    """Restart those of the cache's units that are `due`, on one host at a time.
+
+    Clients would notice a restart of a server or a proxy, so these only reload new secrets.
+    A Sentinel that still counts a node that has left restarts too, and so forgets it.
+    """
+    cache, steps = cache_of(config), []
+    if cache is None:
+        return []
+    knows_strangers = not {*facts.cache.peers} <= {each.host for each in cache.nodes}
+    if SENTINEL in due or (knows_strangers and facts.runs(SENTINEL)):
+        steps.append(Step(f"restart {SENTINEL}", control("restart-sentinel"), in_turn=True))
+    if SERVER in due:
+        # Hosts take turns in the order of the database, whose primary may be the cache's replica.
+        # So a single replica restarts before the turns, and skips its own.
+        if len(cache.servers) == 2:
+            command = f"{RELOAD_SERVER} || {control('restart-replica')}"
+            steps.insert(0, Step(f"reload {SERVER}, or restart it if it is the replica", command))
+        started = f"{RUN_DIR}/{names.STARTED}"
+        files = " ".join(each.path for each in wanted.files if SERVER in each.restarts)
+        is_new = f'[ -e {started} ] && [ -z "$(find {files} -newer {started})" ]'
+        command = f"{is_new} || {RELOAD_SERVER} || {control('restart-server')}"
+        steps.append(Step(f"reload or restart {SERVER}", command, in_turn=True))
+    if PROXY in due:
+        steps.append(RENEW_PROXY)
+    return steps
+
+
+def removal(wanted: Wanted, facts: Facts) -> list[Step]:
+    """Remove the units that flightmode.toml no longer asks for.  The data stays."""
+    gone = [unit for unit in reversed(facts.cache.units) if unit not in wanted.units]
+    commands = [f"systemctl disable --quiet --now {unit}; rm {UNITS}/{unit}" for unit in gone]
+    commands += ["systemctl daemon-reload"] if gone else []
+    is_over = facts.cache.is_installed and not wanted.cache_ports
+    commands += [RULES_GONE, f"rm -rf {DIRECTORY}"] if is_over else []
+    title = "remove the cache, and keep its data" if is_over else f"remove {', '.join(gone)}"
+    return [Step(title, "\n".join(("set -e", *commands)))] if commands else []

@@ -1,0 +1,121 @@
+"""Renders the units and the firewall rules of the cache.  Pure."""
+
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.model.cache import DIRECTORY, PROXY_CONF, PROXY_RUN_DIR, SENTINEL, USER
+from flightmode.model.processes import CURRENT
+from flightmode.parts.cache.provision.conf import replica_buffer_mb
+from flightmode.provision.firewall import admit
+from flightmode.provision.units import hardened, quoted
+
+RULES: Final = f"{DIRECTORY}/rules.nft"
+TABLE: Final = "inet flightmode_cache"
+LOAD_RULES: Final = f"/usr/sbin/nft -f {RULES}"
+_RUN_MODULE: Final = f'"$(readlink {CURRENT})/bin/python3" -I -m flightmode.daemon'
+_AS_USER: Final = f"runuser -u {USER} -- {_RUN_MODULE}"
+RELOAD_SERVER: Final = f"{_AS_USER}.cache reload-server {DIRECTORY}"
+RELOAD_PROXY: Final = f"{_AS_USER}.cache_proxy {DIRECTORY} {PROXY_RUN_DIR}"
+"""Both fail if more than secrets have changed, or if the host's release can't reload."""
+
+
+def control(verb: str) -> str:
+    """Return the shell command for a verb of `daemon/cache.py`."""
+    return f"{_RUN_MODULE}.cache {verb} {DIRECTORY}"
+
+
+def _runs(verb: str) -> str:
+    return f"/bin/sh -c {quoted(f'exec {control(verb)}')}"
+
+
+def _unit(description: str, service: str, after: str = "") -> str:
+    return f"""[Unit]
+Description=Flightmode: {description}
+After=network.target network-online.target nftables.service{after}
+Wants=network-online.target
+StartLimitIntervalSec=0
+
+[Service]
+User={USER}
+{service}
+Restart=always
+RestartSec=1
+LimitNOFILE=16384
+UMask=0077
+CapabilityBoundingSet=
+PrivateDevices=yes
+RestrictNamespaces=yes
+RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
+{hardened()}
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+# Mutual TLS guards the ports too, so the cache must not stay down for want of the rules.
+# Redis 8 and Valkey 8 exit if the host's LANG names a locale that is not installed.
+_OF_A_NODE: Final = f"""Type=exec
+Environment=LC_ALL=C.UTF-8
+ExecStartPre=-+{LOAD_RULES}
+StateDirectory={USER}
+StateDirectoryMode=0700"""
+
+
+def server_unit(memory_mb: int) -> str:
+    """Render the server's unit.  PostgreSQL and etcd come first for memory, CPU and disk.
+
+    The memory cap has room for a fork that copies every page, and for the buffers.
+    """
+    service = f"""{_OF_A_NODE}
+RuntimeDirectory={USER}
+RuntimeDirectoryMode=0700
+ExecStart={_runs("server")}
+ExecStop=-{_runs("hand-over")}
+TimeoutStopSec=30
+MemoryMax={2 * memory_mb + 2 * replica_buffer_mb(memory_mb) + 128}M
+OOMScoreAdjust=500
+CPUWeight=50
+IOWeight=10
+IOSchedulingClass=best-effort
+IOSchedulingPriority=7"""
+    return _unit("the cache's server", service, after=f" {SENTINEL}")
+
+
+def sentinel_unit() -> str:
+    """Render the Sentinel's unit."""
+    service = f"{_OF_A_NODE}\nExecStart={_runs('sentinel')}\nTimeoutStopSec=10\nMemoryMax=128M"
+    return _unit("the cache's Sentinel", service)
+
+
+def proxy_unit() -> str:
+    """Render the proxy's unit.  It has no reload: an old process would stop asking Sentinels."""
+    service = f"""Type=notify
+RuntimeDirectory={USER}-proxy
+RuntimeDirectoryMode=0700
+ExecStart=/usr/sbin/haproxy -Ws -f {DIRECTORY}/{PROXY_CONF}
+KillMode=mixed
+SuccessExitStatus=143
+MemoryMax=512M"""
+    return _unit("the cache's local address", service)
+
+
+def rules(config: Config) -> str:
+    """Render the rules that open the cache's ports only to the machines of flightmode.toml.
+
+    They also end a removed node's connections, so that its Sentinel is not learned again.
+    """
+    ports = (config.cache.server_port, config.cache.sentinel_port)
+    hosts = [each.host for each in (config.nodes | config.provision.apps).values()]
+    admitted = "".join(f"    {rule}\n" for rule in admit(ports, hosts))
+    return f"""# Made by `flightmode provision`.
+table {TABLE}
+delete table {TABLE}
+table {TABLE} {{
+  chain input {{
+    type filter hook input priority filter; policy accept;
+    iif "lo" accept
+    ct direction reply accept
+{admitted}    tcp dport {{ {ports[0]}, {ports[1]} }} reject with tcp reset
+  }}
+}}
+"""

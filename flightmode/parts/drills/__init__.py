@@ -1,0 +1,1 @@
+"""Drills: faults made on purpose, and a rebuild from backups on spare machines."""

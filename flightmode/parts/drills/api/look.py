@@ -1,0 +1,116 @@
+"""Collects what the rules of drills know of the cluster."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final
+
+from flightmode.alert import trial_alarm
+from flightmode.alert.book import Book
+from flightmode.alert.requests import DUTY, FLIGHT, Flight
+from flightmode.api.routes.status import status_of
+from flightmode.backup.gaps import reported_damage
+from flightmode.model.archive import (
+    ARCHIVE_DUTY,
+    BACKUP_DUTY,
+    REHEARSAL_DUTY,
+    BackupReport,
+    RehearsalReport,
+    WalReport,
+)
+from flightmode.model.view import View
+from flightmode.parts.drills.rules.look import BackupLook, EntryLook, Look, NodeLook
+from flightmode.parts.entry.api.status import entry_status
+from flightmode.parts.entry.rules.facts import Machine, SiteFacts
+from flightmode.parts.entry.rules.floating_progress import holder_of
+from flightmode.preflight.evidence import SILENT_S, Evidence
+from flightmode.preflight.finding import Finding, Level
+from flightmode.store import codec, keys
+from flightmode.store.port import Snapshot
+
+_LATE_S: Final = 600.0
+_FRESH_S: Final = 3.0
+"""The age at which the agent's copy of the cluster's state counts as unknown."""
+_CHANGE_S: Final = 12.0
+"""What a slow DNS provider needs for each further record."""
+
+
+def look_of(view: View, now_s: float, wall_s: float, evidence: Evidence) -> Look:
+    """Return what the agent and the API know by themselves."""
+    status, store = status_of(view, None, now_s, evidence), view.store
+    is_fresh = store.reachable and store.read_s >= 0 and now_s - store.read_s <= _FRESH_S
+    reporting = (e for e in evidence.proxies if e.traffic is not None and not e.traffic.leaving)
+    return Look(
+        node=view.me.name,
+        wall_s=wall_s,
+        policy=view.policy,
+        state=store.state if is_fresh else None,
+        writes=status.writes,
+        nodes=tuple(NodeLook(e.name, e.heard, e.silent_s, e.version, e.job) for e in status.nodes),
+        findings=tuple(
+            Finding(Level(each.level), each.code, each.what, each.remedy, each.node, each.hurts)
+            for each in status.findings
+        ),
+        requests=tuple(each.kind for each in status.requests),
+        entries=() if evidence.entry is None else tuple(_entries(evidence.entry)),
+        proxies=tuple(sorted({each.proxy for each in reporting if each.ago_s < SILENT_S})),
+    )
+
+
+def _entries(site: SiteFacts) -> Iterator[EntryLook]:
+    for each, machine in zip(entry_status(site).machines, site.machines, strict=True):
+        report = site.reports.get(each.name)
+        obstacle = "" if report is None else report.fault_obstacle
+        if obstacle is None:
+            obstacle = "its entry runs an older release"
+        holds = site.seen.floating.holder == each.name
+        is_bypassed, after_s = _is_bypassed(site, machine), _leaves_after_s(site, machine)
+        yield EntryLook(each.name, each.state, each.in_dns, obstacle, holds, is_bypassed, after_s)
+
+
+def _leaves_after_s(site: SiteFacts, machine: Machine) -> float:
+    own = site.seen.site
+    if own.floating is not None:
+        return own.floating.after_s
+    return own.after_s + _CHANGE_S * (len(own.domains) * len(machine.addresses) - 1)
+
+
+def _is_bypassed(site: SiteFacts, machine: Machine) -> bool:
+    floating = site.seen.site.floating
+    if floating is None:
+        return machine.in_dns is False
+    if floating.is_anycast:
+        return machine.last is not None and machine.last.report.announces is False
+    return holder_of(site.seen) not in ("", machine.name)
+
+
+def with_reports(look: Look, taken: Snapshot, cluster: str, drill: str, every_s: float) -> Look:
+    """Add what the stewards have stored.  `every_s` is `backup.archive_every_s`."""
+    key = keys.wish(cluster, FLIGHT)
+    flight = codec.load_at(Flight, taken, key)
+    book = codec.load_at(Book, taken, keys.report(cluster, DUTY)) or Book()
+    return replace(
+        look,
+        # A record that can't be read may be a flight.
+        flying=key in taken.entries and (flight is None or flight.landed_wall_s is None),
+        backups=_backups(taken, cluster, look.wall_s, every_s) if look.policy.backups else None,
+        answered=tuple(
+            each.signal.person
+            for each in book.alerts
+            if each.signal.code == trial_alarm.CODE
+            and each.signal.subject.split()[1:2] == [drill]
+            and each.acknowledged_by is not None
+        ),
+    )
+
+
+def _backups(taken: Snapshot, cluster: str, wall_s: float, every_s: float) -> BackupLook:
+    stored = codec.load_at(WalReport, taken, keys.report(cluster, ARCHIVE_DUTY))
+    kept = codec.load_at(BackupReport, taken, keys.report(cluster, BACKUP_DUTY))
+    problems = (stored and stored.problem, kept and kept.problem, reported_damage(stored, wall_s))
+    return BackupLook(
+        late_s=_LATE_S + 3 * every_s,
+        newest_wall_s=None if stored is None else stored.newest_wall_s,
+        problem=next((each for each in problems if isinstance(each, str)), None),
+        running=kept is not None and kept.running is not None,
+        rehearsal=codec.load_at(RehearsalReport, taken, keys.report(cluster, REHEARSAL_DUTY)),
+    )

@@ -1,0 +1,254 @@
+"""`/drills`: announces, starts, shows and aborts drills, and hears the proxies' writers."""
+
+import re
+import uuid
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+from pydantic import RootModel
+from starlette.requests import Request as HttpRequest
+from starlette.responses import JSONResponse, Response
+
+from flightmode.api.routes import bodies
+from flightmode.api.server.auth import caller_of
+from flightmode.api.state.agent import AgentFace
+from flightmode.api.state.evidence import Inbox
+from flightmode.errors import AgentUnseen, DrillRefused, RequestUnknown, RequestWrong, StoreUnknown
+from flightmode.model import drill as model
+from flightmode.model.deeds import Deed
+from flightmode.model.drill import ALL, Drills, Kind, Plan, Reason, Request, Result, WriterOrders
+from flightmode.model.printable import printable
+from flightmode.parts.drills.api.look import look_of, with_reports
+from flightmode.parts.drills.rules.holds import apply_hold
+from flightmode.parts.drills.rules.look import Look
+from flightmode.parts.drills.rules.plan import plan_of
+from flightmode.parts.drills.rules.results import with_recent
+from flightmode.parts.drills.rules.steps import Step, accepted, orders_for
+from flightmode.parts.drills.store.records import DrillRecords
+from flightmode.store import codec, keys
+
+if TYPE_CHECKING:
+    from flightmode.parts.drills.rules.schedule import Schedule
+
+_TRIES: Final = 10
+_ID: Final = re.compile(r"[a-z0-9]{1,32}")
+_COMMAND: Final = re.compile(r"[a-z][a-z -]{0,39}")
+_REQUEST_S: Final = 6 * 3600.0
+"""The time for all drills of one request, of which a large restore takes the most."""
+_TEXT: Final = 300
+_RESULT_BYTES: Final = 4096
+
+
+class DrillsNow(RootModel[model.DrillsAnswer]):
+    """The running drill, its writers, and the last result of each kind."""
+
+
+class DrillPlans(RootModel[model.Plans]):
+    """What each drill would do now, or why it may not."""
+
+
+class DrillHistory(RootModel[model.History]):
+    """The last results of each kind."""
+
+
+class DrillStart(RootModel[model.Start]):
+    """The drills to run, and the cluster's name as the confirmation."""
+
+
+class DrillStarted(RootModel[model.Started]):
+    """The id of the request."""
+
+
+class DrillResult(RootModel[Result]):
+    """The result of a disaster drill."""
+
+
+class HoldBody(RootModel[model.HoldRequest]):
+    """A command that runs, or has ended."""
+
+
+class WriterBody(RootModel[model.WriterReport]):
+    """What a proxy's writer has measured."""
+
+
+class WriterAnswer(RootModel[WriterOrders]):
+    """What a proxy's writer has to do."""
+
+
+@dataclass(frozen=True, slots=True)
+class DrillSettings:
+    """What the routes need of flightmode.toml."""
+
+    archive_every_s: float = 60.0
+    schedule: "Schedule | None" = None
+
+
+@dataclass(frozen=True, slots=True)
+class DrillRoutes:
+    """Handles /drills and the paths below it."""
+
+    face: AgentFace
+    records: DrillRecords
+    inbox: Inbox
+    settings: DrillSettings
+
+    async def drills(self, _: HttpRequest) -> Response:
+        drills, wall_s = (await self.records.read()).value, self.face.wall_s()
+        writers = () if drills.running is None else await self.records.writers(drills.running.id)
+        answer = model.DrillsAnswer(wall_s, drills, writers)
+        if (schedule := self.settings.schedule) is not None:
+            from flightmode.parts.drills.rules.schedule import stopped
+
+            next_s = None if stopped(drills) else schedule.after(wall_s)
+            answer = replace(answer, next_wall_s=next_s, schedule_stopped=stopped(drills))
+        return _json(answer)
+
+    async def drill_history(self, _: HttpRequest) -> Response:
+        return _json(await self.records.history())
+
+    async def drill_look(self, _: HttpRequest) -> Response:
+        return _json(await self._look((await self.records.read()).value))
+
+    async def drill_plans(self, request: HttpRequest) -> Response:
+        asked = request.query_params.get("kinds")
+        kinds = ALL if asked is None else _kinds(asked.split(","))
+        plans = await self._plans(kinds, (await self.records.read()).value)
+        return _json(model.Plans(self.records.cluster, plans))
+
+    async def start_drills(self, request: HttpRequest) -> Response:
+        body, caller = (await bodies.read(request, DrillStart)).root, caller_of(request).name
+        kinds, name = _kinds(list(body.kinds)), body.id or uuid.uuid4().hex[:12]
+        if body.cluster != self.records.cluster:
+            raise RequestWrong(f"this cluster is {self.records.cluster}, not {body.cluster[:80]!r}")
+        if _ID.fullmatch(name) is None:
+            raise RequestWrong("id: must be up to 32 lower-case letters and digits")
+
+        async def start(drills: Drills) -> Step | None:
+            known = {each.request for each in (await self.records.history()).results}
+            if name in known or (drills.request is not None and drills.request.id == name):
+                return None
+            _check(await self._plans(kinds, drills), drills)
+            wall_s = self.face.wall_s()
+            asked = Request(name, kinds, caller, wall_s, wall_s + _REQUEST_S)
+            return Step(accepted(drills, asked, wall_s))
+
+        await self._change(start, caller, f"drill {' '.join(kinds)}")
+        return _json(model.Started(name), 202)
+
+    async def abort_drills(self, request: HttpRequest) -> Response:
+        caller, names = caller_of(request).name, []
+
+        async def abort(drills: Drills) -> Step | None:
+            if drills.request is None:
+                raise RequestUnknown("no drill is running", hint="flightmode drill --help")
+            names.append(drills.request.id)
+            aborted = replace(drills, request=replace(drills.request, aborted_by=caller))
+            return None if drills.request.aborted_by else Step(aborted)
+
+        await self._change(abort, caller, "abort the drill")
+        return _json(model.Started(names[-1]), 202)
+
+    async def store_disaster(self, request: HttpRequest) -> Response:
+        result, caller = (await bodies.read(request, DrillResult)).root, caller_of(request).name
+        if result.kind is not Kind.DISASTER:
+            raise RequestWrong("kind: must be disaster. The cluster runs the other drills itself")
+        result = replace(result, asked_by=caller, reason=result.reason[: 3 * _TEXT])
+        if not result.id or len(codec.dump(result)) > _RESULT_BYTES:
+            raise RequestWrong(f"the result needs an id, and at most {_RESULT_BYTES} bytes")
+
+        async def add(drills: Drills) -> Step | None:
+            past = (await self.records.history()).results
+            if any(each.id == result.id for each in past):
+                return None
+            return Step(with_recent(drills, result), result=result)
+
+        await self._change(add, caller, "drill disaster")
+        return _json(model.Started(result.id), 202)
+
+    async def hold_drills(self, request: HttpRequest) -> Response:
+        asked = (await bodies.read(request, HoldBody)).root
+        if _ID.fullmatch(asked.id) is None or _COMMAND.fullmatch(asked.command) is None:
+            raise RequestWrong("a hold needs an id and a command, both short and in lower case")
+        wall_s = self.face.wall_s()
+        for _ in range(_TRIES):
+            before = await self.records.read()
+            after = apply_hold(before.value, asked, wall_s)
+            if after == before.value or await self.records.take(before, Step(after)):
+                return _json(model.DrillsAnswer(wall_s, after), 202)
+        raise StoreUnknown("others keep changing the drills: nothing was changed")
+
+    async def hear_writer(self, request: HttpRequest) -> Response:
+        """Keep a report only while its proxy has orders, so that no proxy can fill etcd."""
+        report, proxy = (await bodies.read(request, WriterBody)).root, caller_of(request).name
+        counts = (
+            report.writes,
+            report.errors,
+            report.pause_s,
+            report.rows_lost,
+            report.web_pause_s,
+        )
+        if any((each or 0) < 0 for each in (*counts, report.web_requests, report.web_failed)):
+            raise RequestWrong("a writer's figures can't be negative")
+        orders = orders_for((await self.records.read()).value, proxy, self.face.wall_s())
+        if orders.drill and orders.drill == report.drill:
+            problem, process = printable(report.problem)[:_TEXT], report.process[:64]
+            report = replace(report, proxy=proxy, problem=problem, process=process)
+            if not await self.records.hear(report):
+                orders = WriterOrders()
+        return _json(orders)
+
+    async def _change(
+        self, change: Callable[[Drills], Awaitable[Step | None]], who: str, what: str
+    ) -> None:
+        """Change the record and extend the audit log, in one transaction."""
+        for _ in range(_TRIES):
+            before = await self.records.read()
+            step = await change(before.value)
+            deed = Deed(who, what, self.face.wall_s())
+            if step is None or await self.records.take(before, step, deed):
+                return
+        raise StoreUnknown("others keep changing the drills or the audit log: nothing was changed")
+
+    async def _plans(self, kinds: tuple[Kind, ...], drills: Drills) -> tuple[Plan, ...]:
+        look = await self._look(drills)
+        plans = (plan_of(kind, look, drills) for kind in kinds)
+        return tuple(replace(each, refusals=(*_busy(drills), *each.refusals)) for each in plans)
+
+    async def _look(self, drills: Drills) -> Look:
+        drill, cluster = "" if drills.running is None else drills.running.id, self.records.cluster
+        taken = await self.records.store.read(keys.steward(cluster))
+        writers = await self.records.writers(drill) if drill else ()
+        if (view := self.face.view) is None:
+            raise AgentUnseen("the agent has just started and has not observed the cluster yet")
+        look = look_of(view, self.face.now_s(), self.face.wall_s(), self.inbox.evidence())
+        deploys = ("deploy",) if self.inbox.is_deploying() else ()
+        look = replace(look, writers=writers, requests=(*look.requests, *deploys))
+        return with_reports(look, taken, cluster, drill, self.settings.archive_every_s)
+
+
+def _kinds(names: list[str]) -> tuple[Kind, ...]:
+    wrong = [name for name in names if name not in ALL]
+    if wrong or not names:
+        found = f"{str(wrong[0])[:40]!r} is no drill that the cluster runs" if wrong else "no drill"
+        raise RequestWrong(f"kinds: {found}; choose from: {', '.join(ALL)}")
+    return tuple(dict.fromkeys(map(Kind, names)))
+
+
+def _busy(drills: Drills) -> tuple[Reason, ...]:
+    if drills.running is None:
+        return ()
+    return (Reason(f"the drill `{drills.running.plan.kind}` runs", "flightmode drill --abort"),)
+
+
+def _check(plans: tuple[Plan, ...], drills: Drills) -> None:
+    """Raise DrillRefused unless the first drill may begin, now or after a known wait."""
+    reasons = next((each.refusals for each in plans if not each.not_applicable), _busy(drills))
+    lasting = [each for each in reasons if each.wait_s is None]
+    if lasting:
+        text = "; ".join(each.what for each in reasons)
+        raise DrillRefused(f"no drill now: {text}", hint=lasting[0].remedy)
+
+
+def _json(value: object, status: int = 200) -> Response:
+    return JSONResponse(codec.to_data(value), status)

@@ -1,0 +1,140 @@
+"""Adds the runners of drills' faults to a host, and removes them again.  Pure.
+
+A node has one for its steward, and a web entry has one for its controller.  Each unit names all
+that its runner may touch.  See `daemon/fault_runner.py`.
+"""
+
+from dataclasses import dataclass, replace
+from shlex import join
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.model import entry_settings
+from flightmode.model.fault import ENTRY_RUNNER, LONGEST_S, NODE_RUNNER, Fault, socket_of
+from flightmode.model.node_users import NODE_GROUP
+from flightmode.model.processes import CURRENT
+from flightmode.parts.drills.fault.rules import REMOVE, cut_rules
+from flightmode.parts.entry.provision.units import CONTROLLER, HAPROXY
+from flightmode.provision.desired import (
+    AGENT,
+    ETC,
+    ETCD,
+    FENCE,
+    OWN_USER,
+    PUBLIC,
+    STAND_IN,
+    STEWARD,
+    UNITS,
+    Bundle,
+    File,
+    Role,
+    Wanted,
+    unit_files,
+)
+from flightmode.provision.units import hardened, literal, quoted
+
+RULES: Final = f"{ETC}/fault.nft"
+
+_MARKER: Final = "/run/%n.on"
+"""Each connection has a unit of its own name, so one that only looks undoes nothing."""
+_HUNG_AFTER_S: Final = LONGEST_S + 30
+
+
+@dataclass(frozen=True, slots=True)
+class _Runner:
+    name: str
+    caller: str
+    """The unit that gives the orders."""
+    group: str
+    """The group that only the caller has."""
+    faults: tuple[Fault, ...]
+    units: tuple[str, ...]
+    """The units that die, in this order.  The agent must not see the fence die."""
+    cuts: bool = True
+
+
+def with_faults(config: Config, host: Wanted, _: Bundle) -> Wanted:
+    """Add the runners.  Each socket starts before its caller."""
+    for runner in _runners(host):
+        socket, at = f"{runner.name}.socket", host.units.index(runner.caller)
+        files = [
+            *unit_files({socket: _socket_unit(runner)}),
+            File(f"{UNITS}/{runner.name}@.service", _service_unit(runner).encode(), PUBLIC),
+            *([File(RULES, cut_rules(config, host.name).encode(), PUBLIC)] if runner.cuts else []),
+        ]
+        units = (*host.units[:at], socket, *host.units[at:])
+        host = replace(host, files=(*host.files, *files), units=units)
+    return host
+
+
+def leftovers(runner: str) -> tuple[str, ...]:
+    """The paths to delete with a runner's socket unit.  Stopping that ends a running fault."""
+    return f"{UNITS}/{runner}@.service", f"/var/lib/{runner}"
+
+
+def _runners(host: Wanted) -> list[_Runner]:
+    found = []
+    if host.role is Role.DATABASE:
+        faults = (Fault.PRIMARY, Fault.HOST, Fault.LINK, Fault.STANDBY)
+        units = (STEWARD, STAND_IN, AGENT, FENCE, ETCD)
+        found.append(_Runner(NODE_RUNNER, STEWARD, NODE_GROUP, faults, units))
+    elif host.role is Role.WITNESS:
+        dying = (STEWARD, STAND_IN, AGENT, ETCD)
+        found.append(_Runner(NODE_RUNNER, STEWARD, OWN_USER, (Fault.WITNESS,), dying))
+    if host.has_entry:
+        user = entry_settings.USER
+        found.append(_Runner(ENTRY_RUNNER, CONTROLLER, user, (Fault.ENTRY,), (HAPROXY,), False))
+    return found
+
+
+def _socket_unit(runner: _Runner) -> str:
+    return f"""[Unit]
+Description=Flightmode: takes the orders for a drill's fault
+
+[Socket]
+ListenStream={socket_of(runner.name)}
+SocketGroup={literal(runner.group)}
+SocketMode=0660
+Accept=yes
+MaxConnections=8
+RemoveOnStop=yes
+
+[Install]
+WantedBy=sockets.target
+"""
+
+
+def _service_unit(runner: _Runner) -> str:
+    """Render the runner's unit.  The way back is a shell command, and needs nothing of ours.
+
+    systemd runs it however the runner ends, and ends a runner that hangs.  After a reboot the rules
+    are gone, and the units start as always.
+    """
+    words = ["--faults", *runner.faults, "--units", *runner.units, "--marker", _MARKER]
+    words += ["--rules", RULES] if runner.cuts else []
+    starts = [each for each in reversed(runner.units) if each != STAND_IN]
+    back = [join(("/usr/sbin/nft", REMOVE))] if runner.cuts else []
+    back += [join(("systemctl", "start", "--no-block", *starts)), 'rm "$0"']
+    undo = f"""[ ! -e "$0" ] || {{ {"; ".join(back)}; }}"""
+    return f"""[Unit]
+Description=Flightmode: a drill's fault
+BindsTo={runner.name}.socket
+After={runner.name}.socket
+CollectMode=inactive-or-failed
+
+[Service]
+ExecStart={CURRENT}/bin/python3 -I -m flightmode.daemon.fault_runner {" ".join(words)}
+ExecStopPost=/bin/sh -c {quoted(undo)} {_MARKER}
+RuntimeMaxSec={_HUNG_AFTER_S}
+TimeoutStopSec=20
+StandardInput=socket
+StandardOutput=journal
+StandardError=journal
+SyslogIdentifier={runner.name}
+StateDirectory={runner.name}
+StateDirectoryMode=0700
+Slice=system.slice
+CapabilityBoundingSet={"CAP_KILL CAP_NET_ADMIN" if runner.cuts else ""}
+PrivateDevices=yes
+RestrictNamespaces=yes
+{hardened()}"""

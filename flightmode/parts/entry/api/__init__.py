@@ -1,0 +1,1 @@
+"""What the nodes' API serves for the web entry."""

@@ -1,0 +1,42 @@
+"""The metrics of the web entry.  Anybody may read them, so they don't tell how busy the site is."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from flightmode.parts.entry.api.status import entry_status
+from flightmode.parts.entry.rules.facts import SiteFacts
+
+_SERVING: Final = "flightmode_entry_serving"
+_IN_DNS: Final = "flightmode_entry_in_dns"
+_FAILED: Final = "flightmode_entry_failed_ratio"
+_MAINTENANCE: Final = "flightmode_entry_maintenance"
+_ENDS: Final = "flightmode_entry_certificate_ends_timestamp_seconds"
+
+ENTRY_METRICS: Final = (
+    (_SERVING, "machine", "1 while a web entry and its application serve, and are not drained."),
+    (_IN_DNS, "machine", "1 while DNS has an address of a web entry; absent if that is unknown."),
+    (_FAILED, "machine", "The share of the last minute's requests that got a server error."),
+    (_MAINTENANCE, "", "1 while the web entries show the maintenance page on purpose."),
+    (_ENDS, "", "When the site's certificate expires, in Unix time."),
+)
+"""The name, the label and the meaning of each."""
+
+
+def entry_metrics(entry: SiteFacts) -> Iterator[Metric]:
+    """Yield each metric, without the values that are unknown."""
+    status = entry_status(entry)
+    values: dict[str, dict[str, float | None]] = {
+        _SERVING: {each.name: each.state == "serving" for each in status.machines},
+        _IN_DNS: {each.name: each.in_dns for each in status.machines},
+        _FAILED: {name: e.failed / max(e.requests, 1) for name, e in entry.reports.items()},
+        _MAINTENANCE: {"": status.maintenance},
+        _ENDS: {"": status.certificate_ends_wall_s},
+    }
+    for name, label, text in ENTRY_METRICS:
+        family = GaugeMetricFamily(name, text, labels=[label] if label else [])
+        for machine, value in values[name].items():
+            if value is not None:
+                family.add_metric([machine] if label else [], float(value))
+        yield family

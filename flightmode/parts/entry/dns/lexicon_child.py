@@ -1,0 +1,67 @@
+"""Makes one call of `parts/entry/dns/lexicon.py`: it reads JSON from its input, and prints JSON."""
+
+import asyncio
+import json
+import os
+import signal
+import sys
+import time
+from collections.abc import Mapping
+from contextlib import redirect_stdout
+from dataclasses import asdict
+from typing import Any
+
+from flightmode.errors import DnsError
+from flightmode.model.entry import RecordSet
+from flightmode.parts.entry.dns.checked import Checked
+from flightmode.parts.entry.dns.credentials import check_credentials, options_of
+from flightmode.parts.entry.dns.lexicon_apis import DigitalOcean, Hetzner, LexiconApi
+from flightmode.parts.entry.dns.records import place_of
+from flightmode.parts.entry.dns.route53 import Route53
+from flightmode.parts.entry.dns.scaleway import Scaleway
+from flightmode.signals import reset_signals
+
+APIS: Mapping[str, type[LexiconApi]] = {
+    "digitalocean": DigitalOcean,
+    "hetzner": Hetzner,
+    "route53": Route53,
+    "scaleway": Scaleway,
+}
+
+
+def main() -> None:
+    """Answer the call.  An error has the keys `code` and `message`."""
+    call = json.load(sys.stdin)
+    # The signal ends this process at the deadline, even if the steward is frozen or dead.
+    signal.signal(signal.SIGALRM, signal.SIG_DFL)
+    signal.setitimer(signal.ITIMER_REAL, max(call["ends_s"] - time.monotonic(), 1e-6))
+    for name in [each for each in os.environ if each.startswith(("AWS_", "LEXICON_"))]:
+        del os.environ[name]
+    try:
+        with redirect_stdout(sys.stderr):
+            answer = asyncio.run(_answer(call))
+    except DnsError as failure:
+        answer = {"code": failure.code, "message": failure.message}
+    json.dump(answer, sys.stdout)
+
+
+async def _answer(call: Mapping[str, Any]) -> dict[str, Any]:
+    name, zones = call["provider"], tuple(call["zones"])
+    before = RecordSet(call["name"], call["kind"], tuple(call["values"]))
+    zone = place_of(zones, before.name, before.kind).zone
+    check_credentials(name, call["secret"])
+    options = options_of(name, call["secret"])
+    api = APIS.get(name, LexiconApi)(name, options, zone, call["url"], call["ttl_s"])
+    provider = Checked(api, zones, call["deadline_s"])
+    if call["verb"] == "read":
+        return asdict(await provider.read(before.name, before.kind))
+    if call["verb"] == "add":
+        await provider.add(before, call["value"], call["ttl_s"])
+    else:
+        await provider.remove(before, call["value"])
+    return {}
+
+
+if __name__ == "__main__":
+    reset_signals()
+    main()

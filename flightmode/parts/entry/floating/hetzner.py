@@ -1,0 +1,73 @@
+"""The recipe for a Floating IP of Hetzner Cloud.  The machine must have the address itself."""
+
+from collections.abc import Iterable, Sequence
+from ipaddress import ip_address, ip_network
+from typing import Any
+
+from flightmode.parts.entry.floating.cloud import Api, NotYet, Refused, main
+from flightmode.signals import reset_signals
+
+
+def assign(api: Api, address: str, own: Sequence[str]) -> None:
+    """Assign the address to the server that has one of the addresses `own`."""
+    servers = {each["id"] for each in api.listed("servers") if _has(_networks(each), own)}
+    if not servers:
+        raise Refused(f"the token's project has no server with the address {own[0]}")
+    if len(servers) > 1:
+        # Two private networks may use the same addresses.
+        text = "put the public address into [entry.addresses]"
+        raise Refused(f"several servers have the address {' or '.join(own)}: {text}")
+    (server,) = servers
+    found = _find_address(api, address)
+    if found["blocked"]:
+        raise Refused(f"{address} is blocked: ask Hetzner's support")
+    if found["server"] == server:
+        return
+    path = f"/floating_ips/{found['id']}"
+    try:
+        _act(api, f"{path}/actions/assign", {"server": server})
+    except Refused as refusal:
+        if refusal.code != "floating_ip_assigned":
+            raise
+        # Only on demand: between the two actions nobody has the address.
+        if api.ask(path)["floating_ip"]["server"] not in (None, server):
+            _act(api, f"{path}/actions/unassign", {})
+    if api.ask(path)["floating_ip"]["server"] != server:
+        raise NotYet(f"{address} has not arrived at its server")
+
+
+def look(api: Api, address: str, _: Sequence[str]) -> None:
+    """Read the address, and change nothing."""
+    _find_address(api, address)
+
+
+def _find_address(api: Api, address: str) -> Any:
+    found = next((e for e in api.listed("floating_ips") if _has([e["ip"]], [address])), None)
+    if found is None:
+        raise Refused(f"the token's project has no Floating IP {address}")
+    return found
+
+
+def _act(api: Api, path: str, body: object) -> None:
+    """Start an action, and wait for its end."""
+    action = api.ask(path, body)["action"]
+    while action["status"] == "running":
+        api.pause(f"its action {action['id']} is still running")
+        action = api.ask(f"/actions/{action['id']}")["action"]
+    if action["status"] != "success":
+        raise NotYet(f"its action {action['id']} failed: {action['error']['message']}")
+
+
+def _networks(server: Any) -> list[str]:
+    public = (server["public_net"].get(kind) for kind in ("ipv4", "ipv6"))
+    return [each["ip"] for each in (*public, *server.get("private_net", ())) if each]
+
+
+def _has(networks: Iterable[str], addresses: Sequence[str]) -> bool:
+    """For IPv6, Hetzner lists a whole /64."""
+    return any(ip_address(a) in ip_network(n, strict=False) for n in networks for a in addresses)
+
+
+if __name__ == "__main__":
+    reset_signals()
+    main("Hetzner", "https://api.hetzner.cloud/v1", assign, look)

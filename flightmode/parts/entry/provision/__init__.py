@@ -1,0 +1,1 @@
+"""What a host gets for the web entry."""

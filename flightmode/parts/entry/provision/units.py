@@ -1,0 +1,140 @@
+"""Renders the units and the firewall rules of a web entry.  Pure."""
+
+from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_network
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.model.entry import Site
+from flightmode.model.entry_settings import DIRECTORY, USER
+from flightmode.model.fault import ENTRY_RUNNER, SOCKET_VARIABLE, socket_of
+from flightmode.model.floating import Floating
+from flightmode.model.processes import CURRENT
+from flightmode.parts.entry.provision.floating_address import controller_lines, haproxy_lines
+from flightmode.provision.firewall import admit
+from flightmode.provision.units import hardened, quoted
+
+HAPROXY: Final = "flightmode-haproxy.service"
+CONTROLLER: Final = "flightmode-entry.service"
+DEBIAN_HAPROXY: Final = "haproxy.service"
+STATE_DIR: Final = f"/var/lib/{USER}"
+RUN_DIR: Final = f"/run/{USER}"
+RULES: Final = "/etc/flightmode/entry.nft"
+TABLE: Final = "inet flightmode_entry"
+SOFT_STOP_S: Final = 30
+"""How long a stopping HAProxy serves the requests under way.  It refuses new connections."""
+
+CONTROL: Final = f'"$(readlink {CURRENT})/bin/python3" -I -m flightmode.daemon.entry {DIRECTORY}'
+"""The controller's shell command.  It names the release itself: through the link, a running process
+would import the modules of a later release."""
+_WITHDRAW: Final = CONTROL.replace("daemon.entry", "daemon.withdraw")
+
+# Mutual TLS guards the peer port too, so the site must not stay down for want of the rules.
+_LOADS_RULES: Final = f"ExecStartPre=-+/usr/sbin/nft -f {RULES}"
+
+# Both units keep their sockets in one directory, so it must outlive either of them.
+_SHARED: Final = f"""User={USER}
+StateDirectory={USER}
+StateDirectoryMode=0700
+RuntimeDirectory={USER}
+RuntimeDirectoryMode=0700
+RuntimeDirectoryPreserve=yes
+Restart=always
+RestartSec=1
+LimitNOFILE=262144
+PrivateDevices=yes
+RestrictNamespaces=yes
+RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
+{hardened()}"""
+
+
+def haproxy_unit(floating: Floating | None = None) -> str:
+    """Render HAProxy's unit.  It starts without the controller, and without any node.
+
+    If `--prepare` can't run, as after an upgrade of Python, the stored configuration serves.
+    Each request under way takes 60 to 800 kB, so a crowd could fill the memory.  The kernel must
+    then end HAProxy, which is back in a second, and not the database or the application.
+    """
+    return f"""[Unit]
+Description=Flightmode: HAProxy, the entry for web traffic
+After=network.target network-online.target nftables.service
+Wants=network-online.target
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+{_LOADS_RULES}
+ExecStartPre=-/bin/sh -c {quoted(f"exec {CONTROL} --prepare")}
+ExecStart=/usr/sbin/haproxy -Ws -f {STATE_DIR}/haproxy.cfg -S {RUN_DIR}/master.sock,mode,600
+{haproxy_lines(floating, _WITHDRAW)}KillMode=mixed
+KillSignal=SIGUSR1
+TimeoutStopSec={SOFT_STOP_S}
+SuccessExitStatus=143
+OOMScoreAdjust=-500
+MemoryMax=35%
+AmbientCapabilities=CAP_NET_BIND_SERVICE
+CapabilityBoundingSet=CAP_NET_BIND_SERVICE
+{_SHARED}
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def controller_unit(floating: Floating | None = None) -> str:
+    """Render the controller's unit.  Its restart applies changed files, and disturbs no request."""
+    return f"""[Unit]
+Description=Flightmode: the controller of HAProxy
+After=network.target nftables.service {HAPROXY}
+StartLimitIntervalSec=0
+
+[Service]
+Type=simple
+Environment={SOCKET_VARIABLE}={socket_of(ENTRY_RUNNER)}
+{_LOADS_RULES}
+{controller_lines(floating)}ExecStart=/bin/sh -c {quoted(f"exec {CONTROL}")}
+TimeoutStopSec=20
+CapabilityBoundingSet=
+{_SHARED}
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def list_own_proxies(config: Config) -> list[IPv4Network | IPv6Network]:
+    """Return the trusted proxies that may reach the application's port, like a load balancer.
+
+    A public network is a CDN's, through which anybody can connect.
+    """
+    networks = (ip_network(each, strict=False) for each in config.entry.trusted_proxies)
+    own = [each for each in networks if each.num_addresses == 1 or not each.is_global]
+    # nftables refuses a set whose networks overlap.
+    return [
+        *collapse_addresses(each for each in own if isinstance(each, IPv4Network)),
+        *collapse_addresses(each for each in own if isinstance(each, IPv6Network)),
+    ]
+
+
+def entry_rules(config: Config, site: Site) -> str:
+    """Render the rules that open the peer port only to the entries.
+
+    Nothing is dropped.  After a refusal a client tries the next address at once, but after silence
+    it may wait for minutes.
+
+    The port of an application that Flightmode runs is closed too.  A server from a Procfile listens
+    on all addresses, and would believe a stranger's X-Forwarded-For.
+    """
+    peers = [host for each in site.machines for host in (each.host, *each.addresses)]
+    admitted = "".join(f"    {rule}\n" for rule in admit((site.peer_port,), peers))
+    own = admit((site.port,), list(map(str, list_own_proxies(config))))
+    closing = (*own, f"tcp dport {site.port} reject with tcp reset") if config.app.command else ()
+    app = "".join(f"    {rule}\n" for rule in closing)
+    return f"""# Made by `flightmode provision`.
+table {TABLE}
+delete table {TABLE}
+table {TABLE} {{
+  chain input {{
+    type filter hook input priority filter; policy accept;
+    iif "lo" accept
+{admitted}    tcp dport {site.peer_port} reject with tcp reset
+{app}  }}
+}}
+"""

@@ -1,0 +1,96 @@
+"""Proves domains to the authority by TXT records (DNS-01).  A wildcard has no other proof.
+
+`example.org` and `*.example.org` share one name, and other programs may use it too.  So this adds
+and removes single values, and only its own.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from flightmode.errors import DnsError
+from flightmode.model.entry import ChallengeRecord, DnsLedger, Site, strip_wildcard, zone_in
+from flightmode.parts.entry.dns.port import NameServer, NameServers, Provider
+from flightmode.parts.entry.dns.records import place_of
+from flightmode.steward.loop import Clocks
+
+WITHIN_S: Final = 300.0
+_PAUSE_S: Final = 2.0
+_PREFIX: Final = "_acme-challenge."
+
+
+@dataclass(frozen=True, slots=True)
+class DnsChallenge:
+    """Adds and removes the authority's TXT records."""
+
+    site: Site
+    domains: tuple[str, ...]
+    """Those of the order."""
+    zones: tuple[str, ...]
+    provider: Provider
+    name_servers: Callable[[], NameServers]
+    """Called for each order, so that an idle steward does not load dnspython."""
+    clocks: Clocks
+    sleep: Callable[[float], Awaitable[None]] = asyncio.sleep
+
+    async def find_obstacle(self, _thumbprint: str, ledger: DnsLedger, _wall_s: float) -> str:
+        """Return why a validation could fail or do harm, or ""."""
+        for domain in self.domains:
+            # A wildcard no longer answers for a name that has a record below it.
+            if not any(each.name == domain and each.values for each in ledger.records):
+                return (
+                    f"{domain} has no addresses in DNS yet. Flightmode adds them when an entry is "
+                    "healthy: look at `flightmode entry`"
+                )
+        try:
+            for domain in dict.fromkeys(map(strip_wildcard, self.domains)):
+                await self.provider.read(f"{_PREFIX}{domain}", "TXT")
+        except DnsError as failure:
+            return f"the authority's TXT record can't be written: {failure.message}"
+        return ""
+
+    async def publish(self, records: Sequence[ChallengeRecord]) -> None:
+        """Add the records, and wait until the authority would find them.  Raises DnsError."""
+        if not records:
+            return
+        assert self.site.ttl_s is not None
+        for each in records:
+            before = await self.provider.read(each.name, "TXT")
+            if each.value not in before.values:
+                await self.provider.add(before, each.value, self.site.ttl_s)
+        added_s, asked = self.clocks.now_s(), self.name_servers()
+        for each in records:
+            for server in await asked.of(place_of(self.zones, each.name, "TXT").zone):
+                await self._await_record(asked, server, each, added_s + WITHIN_S)
+        # A provider's server is many machines behind one address, and we have asked only one.
+        await self.sleep(max(added_s + self.site.publish_s - self.clocks.now_s(), 0.0))
+
+    async def remove(self, records: Sequence[ChallengeRecord]) -> None:
+        """Remove the records.  Raises DnsError."""
+        for each in records:
+            # Nothing can be done in a zone that flightmode.toml no longer lists.  And the witness
+            # can write this list in etcd, but must not get at other records, such as SPF.
+            if zone_in(self.zones, each.name) is None or not each.name.startswith(_PREFIX):
+                continue
+            before = await self.provider.read(each.name, "TXT")
+            if each.value in before.values:
+                await self.provider.remove(before, each.value)
+
+    async def _await_record(
+        self, asked: NameServers, server: NameServer, record: ChallengeRecord, until_s: float
+    ) -> None:
+        """Wait for the value itself: a wildcard or an earlier order may answer with others."""
+        while True:
+            try:
+                if record.value in (await asked.read(server, record.name, "TXT")).values:
+                    return
+                why = (
+                    f"{server.name} lacks the TXT record {record.name} after {WITHIN_S:g} s. Check "
+                    "that the domain's NS records name the provider of [entry.dns]"
+                )
+            except DnsError as failure:
+                why = failure.message
+            if self.clocks.now_s() >= until_s:
+                raise DnsError(why)
+            await self.sleep(_PAUSE_S)

@@ -1,0 +1,159 @@
+"""Asks an entry for the health path, as a customer would: by TLS, with the domain's name.
+
+TLS handshakes would be most of an idle entry's CPU time.  So a healthy connection serves several
+probes, and a plain TCP connection shows each time that a new customer would get in.
+"""
+
+import asyncio
+import errno
+import socket
+import ssl
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Final
+
+import h11
+
+from flightmode.model.entry import Site
+from flightmode.parts.entry.rules.streaks import EVERY_S, Result
+from flightmode.steward.web_request import reason_of
+
+PROBES_A_CONNECTION: Final = 10
+"""So the certificate is verified every 30 seconds."""
+_BODY_WITHIN_S: Final = 0.1
+_HEADER_BYTES: Final = 1 << 17
+_NO_ROUTE: Final = (errno.ENETUNREACH, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+_FAILURES: Final = (OSError, ValueError, h11.ProtocolError)
+
+
+@dataclass(slots=True)
+class _Connection:
+    """One HTTP/1.1 connection over TLS."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+    is_verified: bool
+    probes: int = 0
+    http: h11.Connection = field(default_factory=lambda: h11.Connection(h11.CLIENT, _HEADER_BYTES))
+
+    async def status(self, request: h11.Request) -> int:
+        self.probes += 1
+        self.writer.write(self.http.send(request) + (self.http.send(h11.EndOfMessage()) or b""))
+        while not isinstance(event := await self._event(), h11.Response):
+            continue
+        return event.status_code
+
+    async def is_reusable(self) -> bool:
+        """Read the rest of the response, unless that takes long."""
+        try:
+            async with asyncio.timeout(_BODY_WITHIN_S):
+                while not isinstance(await self._event(), h11.EndOfMessage):
+                    continue
+            self.http.start_next_cycle()
+        except _FAILURES:
+            return False
+        return self.probes < PROBES_A_CONNECTION
+
+    async def _event(self) -> object:
+        while (event := self.http.next_event()) is h11.NEED_DATA:
+            self.http.receive_data(await self.reader.read(1 << 16))
+        if isinstance(event, h11.ConnectionClosed):
+            raise h11.RemoteProtocolError("closed")
+        return event
+
+
+class HttpsProbe:
+    """Probes the addresses of one site, at most once at a time each."""
+
+    def __init__(
+        self, site: Site, roots: Callable[[], str | None], within_s: float = EVERY_S
+    ) -> None:
+        """`roots` returns certificates in PEM, trusted besides the system's.  They may change."""
+        self._site, self._within_s = site, within_s
+        self._roots, self._build_strict = roots, lru_cache(maxsize=1)(_build_strict)
+        self._lax = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._lax.check_hostname, self._lax.verify_mode = False, ssl.CERT_NONE
+        headers = [("Host", site.host), ("User-Agent", "Flightmode-probe")]
+        self._request = h11.Request(method="GET", target=site.probe_path, headers=headers)
+        self._open: dict[str, _Connection] = {}
+
+    async def __call__(self, address: str, verifies: bool) -> Result | None:
+        """Return the result, or None if this machine has no route to that kind of address."""
+        is_reached = keeps = False
+        try:
+            if not _has_route(address):
+                return None
+            async with asyncio.timeout(self._within_s):
+                status = await self._ask_again(address, verifies)
+                if status is None:
+                    connection = await self._connect(address, verifies)
+                    is_reached = True
+                    status = await connection.status(self._request)
+            if status != self._site.health_status:
+                return Result(False, f"HTTP {status}", True)
+            keeps = await self._open[address].is_reusable()
+            return Result(True)
+        except h11.ProtocolError:
+            return Result(False, "it sent no HTTP answer", True)
+        except _FAILURES as failure:
+            return Result(False, reason_of(failure, self._within_s), is_reached)
+        finally:
+            if not keeps:
+                self._close(address)
+
+    def close(self) -> None:
+        """Close the connections.  A later probe opens a new one."""
+        for address in tuple(self._open):
+            self._close(address)
+
+    async def _ask_again(self, address: str, verifies: bool) -> int | None:
+        """Ask on the open connection.  None: there is none, or the entry has closed it."""
+        connection = self._open.get(address)
+        if connection is None or connection.is_verified != verifies:
+            return None
+        with socket.socket(_family(address)) as plain:
+            plain.setblocking(False)
+            await asyncio.get_running_loop().sock_connect(plain, (address, self._site.https_port))
+        try:
+            return await connection.status(self._request)
+        except _FAILURES:
+            return None
+
+    async def _connect(self, address: str, verifies: bool) -> _Connection:
+        self._close(address)
+        streams = await asyncio.open_connection(
+            address,
+            self._site.https_port,
+            ssl=self._build_strict(self._roots()) if verifies else self._lax,
+            server_hostname=self._site.host,
+        )
+        self._open[address] = _Connection(*streams, verifies)
+        return self._open[address]
+
+    def _close(self, address: str) -> None:
+        if (connection := self._open.pop(address, None)) is not None:
+            connection.writer.transport.abort()
+
+
+def _build_strict(roots: str | None) -> ssl.SSLContext:
+    strict = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # `roots` may hold the site's certificate itself: see `pki/site_trust.py`.
+    strict.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    # The directory is read on demand, so a new root counts at once, and costs no memory before.
+    strict.load_verify_locations(capath="/etc/ssl/certs", cadata=roots)
+    return strict
+
+
+def _family(address: str) -> socket.AddressFamily:
+    return socket.AF_INET6 if ":" in address else socket.AF_INET
+
+
+def _has_route(address: str) -> bool:
+    """Ask the kernel, without a packet.  A router's "unreachable" is a failure of the entry."""
+    try:
+        with socket.socket(_family(address), socket.SOCK_DGRAM) as asking:
+            asking.connect((address, 9))
+    except OSError as failure:
+        return failure.errno not in _NO_ROUTE
+    return True

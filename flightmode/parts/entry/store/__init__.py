@@ -1,0 +1,1 @@
+"""What etcd stores for the web entry."""

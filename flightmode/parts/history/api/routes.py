@@ -1,0 +1,120 @@
+"""`/record`: what this node has recorded about the cluster."""
+
+import asyncio
+import math
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from typing import Final, TypeVar
+
+from pydantic import RootModel
+from starlette.requests import Request
+from starlette.responses import Response
+
+from flightmode.errors import RecordUnavailable, RequestWrong
+from flightmode.model.record import Latest, Record, Samples, Series, Uptime
+from flightmode.parts.history.api.news import Changes
+from flightmode.parts.history.recorder.reader import MOST_POINTS, Reader
+from flightmode.store import codec
+
+T = TypeVar("T")
+
+_MOST_WAITING: Final = 32
+LAST_S: Final = 1e11
+"""Later than any real time, and earlier than a time in milliseconds."""
+_HOUR_S: Final = 3600.0
+
+
+class RecordAnswer(RootModel[Record]):
+    """The answer of GET /record."""
+
+
+class SamplesAnswer(RootModel[Samples]):
+    """The answer of GET /record/samples."""
+
+
+class SeriesAnswer(RootModel[Series]):
+    """The answer of GET /record/series."""
+
+
+class UptimeAnswer(RootModel[Uptime]):
+    """The answer of GET /record/uptime."""
+
+
+class LatestAnswer(RootModel[Latest]):
+    """The answer of GET /record/latest."""
+
+
+class RecordRoutes:
+    """Reads the record in one thread of its own, so that no other request waits for the disk."""
+
+    def __init__(self, reader: Reader | None = None, changes: Changes | None = None) -> None:
+        self._reader, self.changes = reader, changes
+        self._thread = ThreadPoolExecutor(1, "record")
+        self._waiting = 0
+
+    async def read(self, ask: Callable[[Reader], T]) -> T:
+        """Return what `ask` gets from the reader.  Raises RecordUnavailable."""
+        if self._reader is None:
+            raise RecordUnavailable("this node keeps no record")
+        if self._waiting >= _MOST_WAITING:
+            raise RecordUnavailable(f"too many requests wait for the record of {self._reader.node}")
+        self._waiting += 1
+        try:
+            return await asyncio.wrap_future(self._thread.submit(ask, self._reader))
+        finally:
+            self._waiting -= 1
+
+    async def record(self, request: Request) -> Response:
+        period, after = self._period(request), request.query_params.get("after", "")
+        every = request.query_params.get("counts") == "all"
+        return await self._answer(lambda reader: reader.record(*period, after, all_counts=every))
+
+    async def record_samples(self, request: Request) -> Response:
+        period, after = self._period(request), request.query_params.get("after", "")
+        return await self._answer(lambda reader: reader.samples(*period, after))
+
+    async def record_uptime(self, request: Request) -> Response:
+        period, after = self._period(request), request.query_params.get("after", "")
+        return await self._answer(lambda reader: reader.uptime(*period, after))
+
+    async def record_series(self, request: Request) -> Response:
+        period, points = self._period(request), number_in(request, "points", 700, 2, MOST_POINTS)
+        return await self._answer(lambda reader: reader.series(*period, int(points)))
+
+    async def record_latest(self, _: Request) -> Response:
+        problem = "" if self.changes is None else self.changes.problem()
+
+        def latest(reader: Reader) -> Latest:
+            try:
+                found = reader.latest()
+            except RecordUnavailable as failure:
+                return Latest(reader.node, reader.wall_s(), None, problem or failure.message)
+            return replace(found, problem=problem or found.problem)
+
+        return await self._answer(latest)
+
+    async def _answer(self, ask: Callable[[Reader], object]) -> Response:
+        body = await self.read(lambda reader: codec.dump(ask(reader)))
+        return Response(body, media_type="application/json")
+
+    def _period(self, request: Request) -> tuple[float, float]:
+        wall_s = 0.0 if self._reader is None else self._reader.wall_s()
+        to_s = number_in(request, "to", wall_s, 0, LAST_S)
+        from_s = number_in(request, "from", max(to_s - _HOUR_S, 0.0), 0, LAST_S)
+        if from_s > to_s:
+            raise RequestWrong("from must not be later than to")
+        return from_s, to_s
+
+
+def number_in(request: Request, name: str, default: float, least: float, most: float) -> float:
+    """Return a number of the query.  Raises RequestWrong."""
+    text = request.query_params.get(name)
+    try:
+        number = default if text is None else float(text)
+    except ValueError:
+        number = math.nan
+    if not least <= number <= most:
+        found = (text or "")[:40]
+        raise RequestWrong(f"{name} must be a number from {least} to {most:.0f}, found {found!r}")
+    return number

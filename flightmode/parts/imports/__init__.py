@@ -1,0 +1,1 @@
+"""Moves a database into the cluster, or out of it."""

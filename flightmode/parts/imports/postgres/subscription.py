@@ -1,0 +1,181 @@
+"""The logical replication of an import: a publication and a slot there, a subscription here.
+
+The subscription exists before the slot does.  It holds the source's password, so whichever node is
+the primary can always drop the slot.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+import psycopg
+from psycopg import sql
+from psycopg.sql import Identifier
+
+from flightmode.parts.imports.postgres.connections import (
+    begin_snapshot,
+    connect,
+    reader,
+    rows,
+    value,
+)
+from flightmode.parts.imports.postgres.facts import Table
+from flightmode.parts.imports.postgres.source import Source
+from flightmode.parts.imports.postgres.target import Record, Target
+from flightmode.postgres.sql.connection import Connection
+
+_POLL_S: Final = 0.2
+_RELEASE_TRIES: Final = 150
+_RUNS_AS_OWNER_SINCE: Final = 16
+
+_FIND: Final = """
+SELECT datname, subconninfo FROM pg_subscription JOIN pg_database AS d ON d.oid = subdbid
+WHERE subname = {}
+"""
+_WORKER: Final = """
+SELECT EXISTS (SELECT FROM pg_stat_subscription WHERE subname = {0} AND pid IS NOT NULL),
+  (SELECT apply_error_count FROM pg_stat_subscription_stats WHERE subname = {0})
+"""
+_SLOT: Final = """
+SELECT active, restart_lsn IS NULL OR to_jsonb(s) ->> 'wal_status' IS NOT DISTINCT FROM 'lost',
+  (coalesce(confirmed_flush_lsn, restart_lsn) - '0/0')::bigint,
+  (pg_current_wal_lsn() - '0/0')::bigint, (pg_current_wal_lsn() - restart_lsn)::bigint
+FROM pg_replication_slots AS s WHERE slot_name = {}
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Slot:
+    """The import's slot on the source.  Positions are in bytes of the source's WAL."""
+
+    is_active: bool
+    confirmed: int
+    written: int
+    retained_bytes: int
+
+
+async def slot_of(link: Connection, name: str) -> Slot | None:
+    """Look at the slot.  None if it is gone, or the source has deleted WAL that it needs."""
+    for is_active, is_lost, *positions in await rows(link, _SLOT, name):
+        if not is_lost:
+            return Slot(is_active, *positions)
+    return None
+
+
+async def publish(source: Source, name: str, tables: Sequence[Table]) -> None:
+    """Publish the tables that can be followed.
+
+    It names each table, and no parent.  The source refuses UPDATE and DELETE on a published table
+    without a replica identity, and that must not hit a table or partition that is created later.
+    """
+    chosen = [Identifier(each.schema, each.name) for each in tables if each.is_followed]
+    listed = sql.SQL(", ").join(sql.SQL("ONLY {}").format(each) for each in chosen)
+    which = sql.SQL("FOR TABLE {}").format(listed) if chosen else sql.SQL("")
+    async with reader(source) as link:
+        await link.execute("SET default_transaction_read_only = off")
+        await rows(link, "CREATE PUBLICATION {} {}", Identifier(name), which)
+
+
+async def create_slot(source: Source, name: str, link: Connection) -> str:
+    """Create the slot, and begin a transaction on `link` that sees all that comes before it.
+
+    Returns the snapshot.  The source first waits for its open transactions to end.
+    """
+    async with await connect(source.secret, replication="database") as sender:
+        create = "CREATE_REPLICATION_SLOT {} LOGICAL pgoutput EXPORT_SNAPSHOT"
+        ((_, _, snapshot, _),) = await rows(sender, create, Identifier(name))
+        return await begin_snapshot(link, snapshot)
+
+
+async def clean_source(source: Source, name: str) -> None:
+    """Drop the slot and the publication.  May be repeated.  Raises SourceUnreachable."""
+    drop = (
+        "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = {}"
+    )
+    end = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = {}"
+    async with reader(source) as link:
+        await link.execute("SET default_transaction_read_only = off")
+        for left in reversed(range(_RELEASE_TRIES)):
+            try:
+                await rows(link, drop, name)
+                break
+            except psycopg.errors.ObjectInUse:
+                if not left:
+                    raise
+                # The sender may still serve a primary that has lost its power.
+                await rows(link, end, name)
+                await asyncio.sleep(_POLL_S)
+        await rows(link, "DROP PUBLICATION IF EXISTS {}", Identifier(name))
+
+
+def by_hand(name: str) -> str:
+    """Return the statements that do what `clean_source` does."""
+    return f"SELECT pg_drop_replication_slot('{name}'); DROP PUBLICATION {name};"
+
+
+class Subscription:
+    """The import's subscription on the primary.  Its methods raise like those of `Target`."""
+
+    def __init__(self, target: Target, record: Record) -> None:
+        self._target, self._record, self._name = target, record, Identifier(record.name)
+
+    async def source(self) -> Source | None:
+        """Return the source with its password, or None if there is no subscription."""
+        found = await self._find()
+        return None if found is None else Source.parse(found[1])
+
+    async def prepare(self, source: Source) -> None:
+        """Create a subscription that only stores the source's address."""
+        create = "CREATE SUBSCRIPTION {0} CONNECTION {1} PUBLICATION {0} WITH ({2})"
+        async with self._target.superuser(self._record.name) as link:
+            how = sql.SQL("connect = false, slot_name = NONE")
+            await rows(link, create, self._name, source.secret, how)
+
+    async def start(self, source: Source) -> None:
+        """Replace the prepared subscription with one that applies the slot's changes.
+
+        Each of its commits waits for our standby, and only then may the source forget it.  The
+        commit also carries the position, so after a failover the new primary continues there.
+        """
+        how = sql.SQL("create_slot = false, copy_data = false, synchronous_commit = 'on'")
+        if self._target.config.pg_major >= _RUNS_AS_OWNER_SINCE:
+            how += sql.SQL(", run_as_owner = true, password_required = false")  # type: ignore[assignment]
+        create = "CREATE SUBSCRIPTION {0} CONNECTION {1} PUBLICATION {0} WITH ({2})"
+        async with self._target.superuser(self._record.name) as link, link.transaction():
+            await rows(link, "DROP SUBSCRIPTION {}", self._name)
+            await rows(link, create, self._name, source.secret, how)
+            # PostgreSQL 15 gives a subscription only to a superuser.  No other session sees this.
+            await rows(link, "ALTER ROLE {} SUPERUSER", self._name)
+            await rows(link, "ALTER SUBSCRIPTION {0} OWNER TO {0}", self._name)
+            await rows(link, "ALTER ROLE {} NOSUPERUSER", self._name)
+
+    async def switch(self, *, on: bool) -> None:
+        """Enable or disable the subscription, if there is one."""
+        if found := await self._find():
+            async with self._target.superuser(found[0]) as link:
+                state = sql.SQL("ENABLE" if on else "DISABLE")
+                await rows(link, "ALTER SUBSCRIPTION {} {}", self._name, state)
+
+    async def worker(self) -> tuple[bool, int]:
+        """Return whether its worker runs, and how often that has failed to apply a change."""
+        async with self._target.superuser() as link:
+            ((runs, errors),) = await rows(link, _WORKER, self._record.name)
+        return runs, errors or 0
+
+    async def drop(self) -> None:
+        """Drop a disabled subscription without contacting the source.  May be repeated."""
+        if found := await self._find():
+            async with self._target.superuser(found[0]) as link:
+                await rows(link, "ALTER SUBSCRIPTION {} SET (slot_name = NONE)", self._name)
+                await rows(link, "DROP SUBSCRIPTION {}", self._name)
+
+    async def _find(self) -> tuple[str, str] | None:
+        async with self._target.superuser() as link:
+            found = await rows(link, _FIND, self._record.name)
+        return (found[0][0], found[0][1]) if found else None
+
+
+async def commits_seen(link: Connection) -> str:
+    """Return a text that changes whenever a transaction that has written ends on that server."""
+    return str(await value(link, "SELECT txid_current_snapshot()::text"))

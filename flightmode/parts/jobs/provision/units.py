@@ -1,0 +1,107 @@
+"""Adds the runner of [jobs] to the application's machines, and removes it again.  Pure."""
+
+from dataclasses import replace
+from typing import Final
+
+from flightmode.config import Config
+from flightmode.config.app import app_machines
+from flightmode.config.derive import jobs_of
+from flightmode.model import app
+from flightmode.model.jobs import GRACE_S, RunnerSettings
+from flightmode.model.processes import CURRENT
+from flightmode.parts.app.provision.units import sandbox
+from flightmode.provision.desired import PROXY, UNITS, Bundle, File, Owned, Wanted, unit_files
+from flightmode.provision.units import quoted
+from flightmode.store import codec
+
+RUNNER: Final = "flightmode-jobs.service"
+SOCKET_UNIT: Final = "flightmode-job.socket"
+SUPERVISOR: Final = "flightmode-job@.service"
+SOCKET: Final = "/run/flightmode-job.sock"
+SETTINGS: Final = f"{app.DIRECTORY}/jobs.json"
+
+_PROGRAM: Final = f'exec "$(readlink {CURRENT})/bin/python3" -I -m flightmode.daemon.jobs'
+"""It names the release itself: through the link, a process could import from a later release."""
+
+_SOCKET_UNIT: Final = f"""[Unit]
+Description=Flightmode: starts a unit for each run of a job
+
+[Socket]
+ListenStream={SOCKET}
+SocketUser={app.USER}
+SocketMode=0600
+Accept=yes
+MaxConnections=256
+RemoveOnStop=yes
+
+[Install]
+WantedBy=sockets.target
+"""
+
+
+def _runner_unit(config: Config) -> str:
+    return f"""[Unit]
+Description=Flightmode: starts your jobs when they are due
+After=network.target {SOCKET_UNIT}
+Wants={SOCKET_UNIT}
+StartLimitIntervalSec=0
+
+[Service]
+Type=simple
+ExecStart=/bin/sh -c {quoted(f"{_PROGRAM} {SETTINGS}")}
+Restart=always
+RestartSec=1
+SyslogIdentifier=flightmode-jobs
+{sandbox(config)}
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def _supervisor_unit(config: Config) -> str:
+    """Render the unit of one run.  It is bound to no other unit, so no restart ends it.
+
+    When the supervisor dies, systemd kills the command, which nobody would stop otherwise.
+    """
+    return f"""[Unit]
+Description=Flightmode: one run of a job
+After=network.target {PROXY}
+CollectMode=inactive-or-failed
+
+[Service]
+ExecStart=/bin/sh -c {quoted(f"{_PROGRAM} {SETTINGS} --supervise")}
+StandardInput=socket
+StandardOutput=journal
+StandardError=journal
+KillMode=mixed
+TimeoutStopSec={GRACE_S + 15:.0f}
+SyslogIdentifier=flightmode-jobs
+{sandbox(config)}"""
+
+
+def with_jobs(config: Config, host: Wanted, _: Bundle) -> Wanted:
+    """Add the runner, and the units that it starts."""
+    if not config.jobs or host.name not in app_machines(config):
+        return host
+    settings = RunnerSettings(
+        host.name, jobs_of(config), app.CURRENT, app.RUN, SOCKET, (app.ENVIRONMENT, CURRENT)
+    )
+    units = {SOCKET_UNIT: _SOCKET_UNIT, RUNNER: _runner_unit(config)}
+    files = (
+        File(SETTINGS, codec.dump(settings), Owned(0o640, f"root:{app.USER}"), (RUNNER,)),
+        *unit_files({**units, SUPERVISOR: _supervisor_unit(config)}),
+    )
+    return replace(host, files=(*host.files, *files), units=(*host.units, *units))
+
+
+def removal_command(*, ends_runs: bool) -> str:
+    """Return a command that removes the runner.  The settings go last, and mark the work."""
+    runs = f"systemctl stop '{SUPERVISOR.replace('@', '@*')}'\n" if ends_runs else ""
+    return f"""set -e
+for unit in {RUNNER} {SOCKET_UNIT}; do
+    [ ! -e "{UNITS}/$unit" ] || systemctl disable --quiet --now "$unit"
+done
+{runs}rm -f {UNITS}/{RUNNER} {UNITS}/{SOCKET_UNIT} {UNITS}/{SUPERVISOR}
+systemctl daemon-reload
+rm -f {SETTINGS}
+"""

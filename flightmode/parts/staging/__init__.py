@@ -1,0 +1,1 @@
+"""A scrubbed copy of the database, for trying things out."""

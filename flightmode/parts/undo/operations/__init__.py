@@ -1,0 +1,1 @@
+"""What commands do for `changes` and `undo`."""

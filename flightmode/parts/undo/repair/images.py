@@ -1,0 +1,141 @@
+"""Exports the rows that one transaction removed and wrote, as files.
+
+The copies from before and after its commit differ by exactly that transaction.  Both come from the
+same WAL, so a row version has the same place (`ctid`) in both.  The old rows are those whose place
+is empty afterwards.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from flightmode.parts.undo.repair.shape import Key, Relation
+from flightmode.postgres.restore.outcome import written
+from flightmode.postgres.sql.session import literal
+
+REPAIRED: Final = "repaired"
+"""The file with the keys of the rows that the undo has put back."""
+
+
+@dataclass(frozen=True, slots=True)
+class Images:
+    """The changed rows of one table with its partitions.
+
+    The files `old` and `new` have the columns c0, c1 and so on, and before them `copy` and `hash`.
+    In a table without a key, those identify a row: its number among equal rows, and its content.
+    """
+
+    table: Relation
+    leaves: tuple[Relation, ...]
+    """The tables with storage that the transaction wrote to."""
+    replaced: frozenset[int]
+    """The leaves that may have got a new file, so that places mean nothing."""
+    columns: tuple[str, ...]
+    room: Path
+    key: Key | None = None
+    generated: tuple[str, ...] = ()
+    """The generated columns.  The file `generated` has `digests` of each old row."""
+    xids: tuple[int, ...] = ()
+    """The transaction and its subtransactions."""
+
+    def path(self, name: str) -> Path:
+        return self.room / f"{self.table.oid}.{name}"
+
+    def file(self, name: str) -> str:
+        return literal(self.path(name))
+
+    def digests(self) -> list[str]:
+        """Return hashes of the ordinary columns of `t`, and of its generated ones."""
+        lists = (", ".join(f"t.{written(n)}" for n in e) for e in (self.columns, self.generated))
+        return [f"sha256(textsend(ROW({each})::text))" for each in lists]
+
+    @property
+    def numbered(self) -> list[str]:
+        return [f"c{at}" for at in range(len(self.columns))]
+
+    def renamed(self) -> str:
+        """Return the select list that gives the columns of `t` their numbers."""
+        return ", ".join(f"t.{written(name)} AS c{at}" for at, name in enumerate(self.columns))
+
+    def image(self, row: str) -> str:
+        """Return an expression for a whole row as text.  Not every type has an equality."""
+        return f"ROW({', '.join(f'{row}.{each}' for each in self.numbered)})::text"
+
+    def hash(self, row: str) -> str:
+        return f"sha256(textsend({self.image(row)}))"
+
+    def rows(self, leaf: Relation, *more: str) -> str:
+        columns = ", ".join((self.renamed(), *more))
+        return f"SELECT t.tableoid AS leaf, t.ctid AS place, {columns} FROM {leaf.source} t"
+
+    @property
+    def is_written(self) -> str:
+        """The condition that the transaction has written this version of the row `t`."""
+        return f"t.xmin::text::bigint = ANY ('{{{','.join(map(str, self.xids))}}}'::bigint[])"
+
+
+def from_after(images: Images) -> list[str]:
+    """Return the statements for the later copy: export the new rows, and all places."""
+    ours = f" WHERE {images.is_written}"
+    new = [
+        images.rows(each) + ("" if each.oid in images.replaced else ours) for each in images.leaves
+    ]
+    places = [
+        f"SELECT tableoid, ctid FROM {each.source} WHERE {each.oid not in images.replaced}"
+        for each in images.leaves
+    ]
+    return [
+        f"COPY ({_union(new)}) TO {images.file('written')}",
+        f"COPY ({_union(places)}) TO {images.file('places')}",
+    ]
+
+
+def from_before(images: Images) -> list[str]:
+    """Return the statements for the earlier copy: export the files `old` and `new`."""
+    every = _union([images.rows(each) for each in images.leaves])
+    found = [
+        "CREATE TEMP TABLE places (leaf oid, place tid)",
+        f"COPY places FROM {images.file('places')}",
+        f"CREATE TEMP TABLE new AS {every} WITH NO DATA",
+        f"COPY new FROM {images.file('written')}",
+        "ANALYZE places, new",
+        f"CREATE TEMP TABLE old AS SELECT * FROM ({every}) t WHERE NOT EXISTS "
+        "(SELECT FROM places p WHERE (p.leaf, p.place) = (t.leaf, t.place))",
+    ]
+    # A frozen row keeps its xmin, and four billion transactions later that number comes again.
+    found += [
+        f"DELETE FROM new n USING {each.source} t WHERE n.leaf = {each.oid} AND n.place = t.ctid"
+        for each in images.leaves
+        if each.oid not in images.replaced
+    ]
+    if images.generated:
+        pairs = [f"SELECT {', '.join(images.digests())} FROM {e}" for e in old_rows(images)]
+        found.append(f"COPY ({_union(pairs)}) TO {images.file('generated')}")
+    columns, hashed = ", ".join(images.numbered), images.hash("t")
+    query = f"SELECT 0, ''::bytea, {columns} FROM {{}}"
+    if images.key is None:
+        found.append(
+            f"CREATE TEMP TABLE untouched AS SELECT {hashed} AS hash, count(*) AS copies "
+            f"FROM ({every}) t JOIN places USING (leaf, place) GROUP BY 1"
+        )
+        query = (
+            "SELECT coalesce(copies, 0) + row_number() OVER (PARTITION BY hash), hash, "
+            f"{columns} FROM (SELECT {hashed} AS hash, * FROM {{}} t) t "
+            "LEFT JOIN untouched USING (hash)"
+        )
+    return found + [
+        f"COPY ({query.format(each)}) TO {images.file(each)}" for each in ("old", "new")
+    ]
+
+
+def old_rows(images: Images) -> list[str]:
+    """Return what follows `FROM` for the old rows of each leaf.  `from_before` must have run."""
+    return [
+        f"{each.source} t WHERE t.ctid IN (SELECT o.place FROM old o WHERE o.leaf = {each.oid})"
+        for each in images.leaves
+    ]
+
+
+def _union(queries: Sequence[str]) -> str:
+    return " UNION ALL ".join(queries)

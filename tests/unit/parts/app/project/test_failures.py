@@ -1,0 +1,87 @@
+"""Tests the causes that are read from the output of builds and migrations."""
+
+import pytest
+
+from flightmode.parts.app.project.failures import (
+    explain_build,
+    explain_migration,
+    require_newer_python,
+)
+from flightmode.parts.app.project.python_version import PythonRange
+
+TOO_OLD = """error: No solution found when resolving dependencies
+  cause: Because the current Python version (3.11.2) does not satisfy
+         Python>=3.12 and django==6.1 depends on Python>=3.12, we can conclude that"""
+TRACEBACK = 'Traceback (most recent call last):\n  File "{}", line 1, in run\n    go()\n'
+ERROR = 'django.db.utils.ProgrammingError: column "a" does not exist'
+PATHS = ["a/migrations/0002_x.py", "shop/migrations/0002_x.py", "db/versions/9c0a_add_hats.py"]
+
+
+def test_packages_raise_the_python_only_within_what_the_project_allows() -> None:
+    newer = require_newer_python(PythonRange(), TOO_OLD)
+    assert newer is not None
+    assert newer.choose_minor() == 12
+    assert require_newer_python(newer, TOO_OLD) is None
+    assert require_newer_python(PythonRange("==3.11.*"), TOO_OLD) is None
+    assert require_newer_python(PythonRange(), "error: no network") is None
+
+
+@pytest.mark.parametrize(
+    ("output", "cause", "remedy"),
+    [
+        (TOO_OLD, "needs Python 3.12", ".python-version"),
+        ("Exception: you need a C compiler to build uWSGI", "compiler gcc", "build-essential"),
+        ("error: command 'x86_64-linux-gnu-gcc' failed: No such file", "gcc", "build-essential"),
+        ("a.h:3:10: fatal error: libpq-fe.h: No such file", "header libpq-fe.h", "libpq-dev"),
+        ("bash: line 1: npm: command not found", "program npm", "[app.frontend]"),
+        ("Because there is no version of hats==9 and you", "has no hats==9", "Correct"),
+    ],
+)
+def test_a_failed_build_gets_its_cause_and_a_remedy(output: str, cause: str, remedy: str) -> None:
+    why = explain_build(f"Resolved 3 packages\n{output}\nhint: more words", "requirements.txt")
+    assert cause in why.cause
+    assert remedy in why.remedy
+    assert "deploy" not in why.hint
+
+
+def test_the_migration_that_has_failed_is_named() -> None:
+    django = "  Applying shop.0001_a... OK\n  Applying shop.0002_x..."
+    why = explain_migration(f"{django}{TRACEBACK.format('base.py')}{ERROR}\nLINE 1: a", PATHS)
+    assert (why.cause, why.hint) == (f"shop.0002_x: {ERROR}", f"sensible-editor {PATHS[1]}")
+    alembic = "INFO  [alembic.runtime.migration] Running upgrade e241 -> 9c0a, Add hats\n"
+    trace = TRACEBACK.format("alembic/runtime/migration.py")
+    why = explain_migration(alembic + trace + ERROR, PATHS)
+    assert (why.cause, why.hint) == (f"9c0a, Add hats: {ERROR}", f"sensible-editor {PATHS[2]}")
+    for done in (f"{django} OK\n", f"{django}3 rows\n OK\n", alembic):
+        assert explain_migration(done + TRACEBACK.format("fill.py") + ERROR, PATHS).cause == ERROR
+
+
+def test_an_index_that_was_not_reached_is_not_said_to_lack_the_package() -> None:
+    output = (
+        "WARNING: Retrying (Retry(total=0, connect=None)) after connection broken by "
+        "'NewConnectionError('refused')': /simple/flask/\n"
+        "ERROR: No matching distribution found for flask\n"
+    )
+    cause = explain_build(output, "requirements.txt").cause
+    assert cause == "the package index was not read for flask: NewConnectionError"
+
+
+@pytest.mark.parametrize(
+    ("later", "is_the_cause"),
+    [
+        ("", True),
+        ("Command 'pkg-config --exists a' returned non-zero exit status 127.\n" + ERROR, True),
+        ("OSError: pkg-config is needed", True),
+        (ERROR, False),
+        ("ERROR: No matching distribution found for flask", False),
+        ("compiling a\ncompiling b\nlinking\ncopying\nKilled", False),
+    ],
+)
+def test_a_missing_program_is_the_cause_only_if_the_step_has_failed_for_it(
+    later: str, is_the_cause: bool
+) -> None:
+    output = "sh: 1: lsb_release: not found\nERROR: trying another way\n"
+    output += f"sh: 1: pkg-config: not found\n{later}"
+    for why in (explain_build(output, "requirements.txt"), explain_migration(output, PATHS)):
+        assert ("lacks the program pkg-config" in why.cause) is is_the_cause
+        assert "lsb_release" not in why.cause

@@ -1,0 +1,151 @@
+"""The next change to a name's records."""
+
+from dataclasses import replace
+
+from flightmode.model.entry import (
+    DnsLedger,
+    Drain,
+    Ejection,
+    EntryMachine,
+    Look,
+    Probes,
+    RecordSet,
+    Removal,
+    Site,
+    Wishes,
+)
+from flightmode.parts.entry.rules.health import health_of
+from flightmode.parts.entry.rules.records import Situation, next_step, ttl_step
+
+A, B, OLD, NAME = "192.0.2.1", "192.0.2.2", "198.51.100.9", "shop.example"
+SITE = Site((NAME,), (EntryMachine("ams", "ams", (A,)), EntryMachine("fra", "fra", (B,))), ttl_s=60)
+UP, DOWN = 100.0, -100.0
+DRAINED = Wishes((Drain("ams"),))
+EMPTY, NONE = DnsLedger(), Wishes()
+
+
+def situation(
+    *nodes: tuple[float, float], ledger: DnsLedger = EMPTY, wishes: Wishes = NONE
+) -> Situation:
+    """Each node is its streaks at A and B, in seconds.  A negative one is a failure."""
+    probes = [
+        Probes(
+            f"n{number}",
+            0.0,
+            tuple(Look(a, s > 0, abs(s)) for a, s in zip((A, B), seen, strict=True)),
+        )
+        for number, seen in enumerate(nodes)
+    ]
+    return Situation(SITE, health_of(SITE, probes), ledger, wishes)
+
+
+def step(now: Situation, *values: str) -> str | None:
+    found = next_step(now, RecordSet(NAME, "A", values, 60))
+    return None if found is None else f"{'+' if found.adds else '-'}{found.address}"
+
+
+def test_two_nodes_must_agree_for_the_whole_time() -> None:
+    assert step(situation((-15, UP), (-15, UP), (UP, UP)), A, B) == f"-{A}"
+    assert step(situation((-15, UP), (-14, UP)), A, B) is None
+    assert step(situation((DOWN, UP), (UP, UP), (UP, UP)), A, B) is None
+
+
+def test_two_blind_nodes_remove_nothing() -> None:
+    assert step(situation((DOWN, DOWN), (DOWN, DOWN), (UP, UP)), A, B) is None
+
+
+def test_a_node_that_cannot_reach_its_own_address_does_not_block_the_removal() -> None:
+    assert step(situation((DOWN, DOWN), (DOWN, UP)), A, B) == f"-{A}"
+
+
+def test_the_replacement_comes_before_the_last_address_leaves() -> None:
+    ledger = DnsLedger(ejections=(Ejection(B, (0.0,)),))
+    now = situation((DOWN, 3), (DOWN, 3), ledger=ledger)
+    assert (step(now, A), step(now, A, B)) == (f"+{B}", f"-{A}")
+    assert step(situation((UP, 3), (UP, 3), ledger=ledger), A) is None
+
+
+def test_an_address_that_a_removal_may_still_hit_is_no_replacement() -> None:
+    for name, expected in ((NAME, None), ("other.example", f"-{A}")):
+        ledger = DnsLedger(removals=(Removal("1", name, B),))
+        assert step(situation((DOWN, UP), (DOWN, UP), ledger=ledger), A, B) == expected
+
+
+def test_a_drained_address_leaves_unless_it_is_the_only_one_that_works() -> None:
+    assert step(situation((UP, UP), (UP, UP), wishes=DRAINED), A, B) == f"-{A}"
+    assert step(situation((UP, UP), (UP, UP), wishes=DRAINED), B) is None
+    assert step(situation((UP, -1), (UP, -1), wishes=DRAINED), A, B) is None
+    assert step(situation((UP, DOWN), (UP, DOWN), wishes=DRAINED), B) == f"+{A}"
+
+
+def test_two_drains_leave_an_address() -> None:
+    both = Wishes((Drain("ams"), Drain("fra")))
+    assert step(situation((UP, UP), (UP, UP), wishes=both), A, B) is None
+
+
+def test_a_drain_of_the_application_alone_changes_nothing() -> None:
+    wishes = Wishes((Drain("ams", app_only=True),))
+    assert step(situation((UP, UP), (UP, UP), wishes=wishes), A, B) is None
+
+
+def test_only_an_address_that_was_an_entry_s_is_removed() -> None:
+    assert step(situation((UP, UP), (UP, UP)), A, B, OLD) is None
+    ledger = DnsLedger(owned=(OLD,))
+    assert step(situation((UP, UP), (UP, UP), ledger=ledger), A, B, OLD) == f"-{OLD}"
+
+
+def test_a_failing_entry_is_not_published_beside_the_old_server() -> None:
+    def own(*nodes: tuple[float, float]) -> Situation:
+        return replace(situation(*nodes), site=replace(SITE, has_own_certificate=True))
+
+    assert step(own((DOWN, DOWN), (DOWN, DOWN)), OLD) is None
+    assert step(own((UP, DOWN), (DOWN, DOWN)), OLD) is None
+    assert step(own((UP, DOWN), (UP, DOWN)), OLD) == f"+{A}"
+
+
+def test_a_name_of_other_servers_is_left_alone_until_it_has_an_entry_s_address() -> None:
+    """They may be production's, and the entries here have no certificate."""
+    healthy = (UP, UP), (UP, UP)
+    assert step(situation(*healthy), OLD) is None
+    assert step(situation(*healthy), OLD, A) == f"+{B}"
+    assert step(situation(*healthy, ledger=DnsLedger(owned=(OLD,))), OLD) == f"+{A}"
+    for name, expected in ((NAME, None), ("other.example", f"+{A}")):
+        ledger = DnsLedger(records=(RecordSet(name, "AAAA", ("2001:db8::9",)),))
+        assert step(situation(*healthy, ledger=ledger)) == expected
+
+
+def test_an_ipv4_address_never_goes_into_the_ipv6_records() -> None:
+    assert next_step(situation((UP, UP), (UP, UP)), RecordSet(NAME, "AAAA")) is None
+
+
+def test_a_long_ttl_is_shortened_through_a_healthy_address() -> None:
+    now = situation((-1, UP), (-1, UP))
+    found = ttl_step(now, RecordSet(NAME, "A", (A, B), 3600))
+    assert found is not None
+    assert (found.address, found.adds) == (B, True)
+    assert ttl_step(now, RecordSet(NAME, "A", (A, B), 60)) is None
+
+
+def test_the_last_ipv6_address_may_leave_while_an_ipv4_address_works() -> None:
+    six = "2001:db8::1"
+    site = replace(SITE, machines=(EntryMachine("ams", "ams", (A, six)), SITE.machines[1]))
+    ledger = DnsLedger(records=(RecordSet(NAME, "A", (B,)),), owned=(six,))
+
+    def of_six(now: Situation, *values: str, site: Site = site) -> bool | None:
+        nodes = (Probes(n, 0.0, (a, b)) for (n, a), (_, b) in zip(*looks(now), strict=True))
+        now = replace(now, site=site, health=health_of(site, tuple(nodes)))
+        found = next_step(now, RecordSet(NAME, "AAAA", values, 60))
+        return None if found is None else found.adds
+
+    def looks(now: Situation) -> list[tuple[tuple[str, Look], ...]]:
+        return [each.looks for each in now.health.values()]
+
+    dead, well = ((DOWN, UP),) * 2, ((UP, UP),) * 2
+    assert of_six(situation(*dead, ledger=ledger), six) is False
+    assert of_six(situation(*well, ledger=ledger), six, site=SITE) is False
+    drained = situation(*well, ledger=ledger, wishes=DRAINED)
+    assert (of_six(drained, six), of_six(drained)) == (False, None)
+    assert of_six(situation(*dead), six) is None
+    assert of_six(situation((DOWN, DOWN), (DOWN, DOWN), ledger=ledger), six) is None
+    doubted = replace(ledger, removals=(Removal("1", NAME, B),))
+    assert of_six(situation(*dead, ledger=doubted), six) is None

@@ -1,0 +1,75 @@
+"""The status page shows each day as it was measured, and nothing of the cluster."""
+
+import re
+
+import pytest
+
+from flightmode.model.customers import Verdict
+from flightmode.model.record import Event, Span, Uptime
+from flightmode.model.status import Status
+from flightmode.parts.history.rules.status_page import first_day_s, page, verdict_of
+
+DAY_S = 86400
+TODAY_S = 20605.0 * DAY_S
+NOW_S = TODAY_S + 7200
+
+
+def history() -> Uptime:
+    """Six days: measured, an hour's outage, not measured, half measured, 2 minutes, 3 seconds."""
+    first_s = TODAY_S - 5 * DAY_S
+    spans = (
+        (0, DAY_S + 100, Verdict.SERVED),
+        (DAY_S + 100, DAY_S + 3700, Verdict.STOPPED),
+        (DAY_S + 3700, 2 * DAY_S, Verdict.SERVED),
+        (3.5 * DAY_S, 4 * DAY_S + 100, Verdict.SERVED),
+        (4 * DAY_S + 100, 4 * DAY_S + 220, Verdict.HURT),
+        (4 * DAY_S + 220, 5 * DAY_S + 100, Verdict.SERVED),
+        (5 * DAY_S + 100, 5 * DAY_S + 103, Verdict.STOPPED),
+        (5 * DAY_S + 103, 5 * DAY_S + 7200, Verdict.SERVED),
+    )
+    term = Event(first_s, "term", "internal reason", "internal_node", term=1)
+    moved = tuple(Span(first_s + a, first_s + b, verdict) for a, b, verdict in spans)
+    return Uptime("internal_node", NOW_S, spans=moved, events=(term,))
+
+
+def bars(text: str) -> list[str]:
+    return re.findall(r'<li class="(\w+)" title', text)
+
+
+def test_each_of_90_days_is_shown_as_it_was_measured() -> None:
+    text = page("Shop", Verdict.SERVED, [history()], NOW_S, 120)
+    assert bars(text) == ["unknown"] * 84 + ["up", "major", "unknown", "partly", "minor", "up"]
+    assert first_day_s(NOW_S) == TODAY_S - 89 * DAY_S
+    assert re.findall(r"<b>(\d+ \w+)</b>", text) == ["31 May", "28 May"]
+    assert "<b>98.79 %</b> available while measured" in text
+    assert "internal" not in text
+
+
+def test_without_a_record_no_day_is_green() -> None:
+    text = page("Shop", Verdict.SERVED, [], NOW_S, 120)
+    assert bars(text) == ["unknown"] * 90
+    assert "Not measured yet" in text
+
+
+def test_the_page_is_not_green_by_itself_and_knows_when_it_is_old() -> None:
+    text = page("<script>x</script>", Verdict.SERVED, [], NOW_S, 120)
+    (banner,) = re.findall(r'<section id="now"[^>]*>', text)
+    assert "class=" not in banner
+    assert f'data-updated="{NOW_S:.0f}"' in banner
+    assert 'data-lasts="480"' in banner
+    assert text.count("<script>") == 1
+    assert "://" not in text
+
+
+@pytest.mark.parametrize(
+    ("status", "verdict"),
+    [
+        (Status(age_s=1, customers="served"), Verdict.SERVED),
+        (Status(age_s=1, customers="hurt"), Verdict.HURT),
+        (Status(age_s=60, customers="served"), Verdict.UNKNOWN),
+        (Status(age_s=1), Verdict.UNKNOWN),
+        (None, Verdict.UNKNOWN),
+    ],
+)
+def test_only_a_fresh_status_counts(status: Status | None, verdict: Verdict) -> None:
+    assert verdict_of(status) is verdict
