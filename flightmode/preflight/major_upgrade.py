@@ -10,8 +10,8 @@ from typing import Final, assert_never
 from flightmode.model.customers import Verdict
 from flightmode.model.major_upgrade import HOLDING, STANDBY_STARTS_S, Phase, Upgrade
 from flightmode.model.status import Status
-from flightmode.parts.drills.rules.effects import OF_A_PAUSE, REPORTED_S
 from flightmode.preflight import shortfalls as lacks
+from flightmode.preflight.write_pause import OF_A_PAUSE, REPORTED_S
 
 _EXPLAINED: Final = OF_A_PAUSE | {lacks.StandbyAstray.code, lacks.StandbyBusy.code}
 _FAILURE_IS_TOLD_S: Final = 900.0

@@ -5,9 +5,9 @@ from dataclasses import dataclass, field
 
 from flightmode.model.customers import Causes
 from flightmode.model.traffic import EVERY_S, ErrorCount, PoolCounts, Queue, Sample, Traffic
-from flightmode.preflight import Finding
 from flightmode.preflight.clients import hurt_clients
 from flightmode.preflight.evidence import Evidence, Expected, Heard
+from flightmode.preflight.finding import Finding
 from flightmode.preflight.traffic_window import Window, advanced, traffic_of
 
 

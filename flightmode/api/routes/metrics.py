@@ -20,8 +20,9 @@ from flightmode.model.member import NodeKind
 from flightmode.model.server import Run
 from flightmode.model.view import View
 from flightmode.parts.entry.api.metrics import ENTRY_METRICS, entry_metrics
-from flightmode.preflight import lacking, verdict
+from flightmode.preflight.customers import verdict
 from flightmode.preflight.evidence import NO_EVIDENCE, Evidence
+from flightmode.preflight.needs import lacking
 
 Sample = tuple[tuple[str, ...], float]
 Values = Callable[[View], Iterable[Sample]]

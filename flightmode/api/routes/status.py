@@ -13,9 +13,11 @@ from flightmode.model.server import Run
 from flightmode.model.view import View
 from flightmode.parts.app.api.status import AppMachineStatus, build_app_status
 from flightmode.parts.entry.api.status import EntryStatus, entry_status
-from flightmode.preflight import Finding, headline, lacking, verdict
+from flightmode.preflight.customers import verdict
 from flightmode.preflight.evidence import NO_EVIDENCE, Evidence
+from flightmode.preflight.finding import Finding
 from flightmode.preflight.major_upgrade import has_just_failed, is_planned_wait, sentence
+from flightmode.preflight.needs import headline, lacking
 from flightmode.store import codec
 
 

@@ -4,8 +4,10 @@ from dataclasses import replace
 
 from flightmode.decide.route import Route, route
 from flightmode.model.view import View
-from flightmode.preflight import Facts, Finding, lacking
 from flightmode.preflight.evidence import NO_EVIDENCE, Evidence
+from flightmode.preflight.facts import Facts
+from flightmode.preflight.finding import Finding
+from flightmode.preflight.needs import lacking
 
 STALL_S = 3.0
 """An older observation is not trusted.  The loop observes at least every half second."""

@@ -19,9 +19,9 @@ from flightmode.model.traffic import (
     Sample,
     Traffic,
 )
-from flightmode.preflight import Finding
 from flightmode.preflight.clients import hurt_clients
 from flightmode.preflight.evidence import Evidence, Expected, Heard
+from flightmode.preflight.finding import Finding
 from flightmode.preflight.traffic_window import Window, advanced, traffic_of
 from simulator.traffic.proxy import Period, Proxy
 

@@ -14,7 +14,8 @@ from flightmode.model.member import NO_FENCE, Member, NodeKind
 from flightmode.model.server import Run
 from flightmode.model.survey import NOT_SURVEYED, Survey, Votes
 from flightmode.model.view import JobKind, StoreView, View
-from flightmode.preflight import Finding, Level, headline
+from flightmode.preflight.finding import Finding, Level
+from flightmode.preflight.needs import headline
 from flightmode.store import codec
 from tests.house.typable import is_a_command
 from tests.unit.views import (

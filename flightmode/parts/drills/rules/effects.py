@@ -15,28 +15,13 @@ from flightmode.parts.app.rules.worker_findings import WorkersUnseen
 from flightmode.parts.cache.rules import findings as cache
 from flightmode.parts.entry.rules import shortfalls as entry_lacks
 from flightmode.preflight import shortfalls as lacks
+from flightmode.preflight.write_pause import NO_PRIMARY, PAUSE_HARM, REPORTED_S
 
 SKEW_S: Final = 5.0
 """The tolerance for differences between the nodes' clocks."""
-REPORTED_S: Final = 10.0
-"""How long the reports of proxies and agents may still show a pause that has ended."""
 REJOINS_S: Final = 30.0
 """How long the target may need after its fault to reach etcd again."""
 
-_NO_PRIMARY: Final = frozenset({lacks.NobodyServes.code, lacks.PrimaryLost.code})
-_OF_THE_PAUSE: Final = frozenset(
-    each.code
-    for each in (
-        lacks.StatementsFail,
-        lacks.ClientsTurnedAway,
-        lacks.WritesFail,
-        lacks.SiteDown,
-        entry_lacks.RequestsFail,
-    )
-)
-"""Harm to customers, which is explained only within the drill's limit."""
-OF_A_PAUSE: Final = _NO_PRIMARY | _OF_THE_PAUSE
-"""All that shows while no node accepts writes."""
 _OF_AN_ENTRY: Final = frozenset(
     each.code
     for each in (
@@ -94,7 +79,7 @@ def without_drills(status: Status, drills: Drills | None, wall_s: float) -> Stat
     )
     if len(left) == len(status.findings):
         return status
-    is_hurt = any(each.hurts or each.code in _NO_PRIMARY for each in left)
+    is_hurt = any(each.hurts or each.code in NO_PRIMARY for each in left)
     was_hurt = Verdict.of(status.customers).hurts
     customers = Verdict.UNKNOWN if was_hurt and not is_hurt else status.customers
     return replace(status, findings=left, customers=customers)
@@ -127,9 +112,9 @@ def _effects(drills: Drills) -> Iterator[_Effect]:
 
 def _explains(effect: _Effect, finding: StatusFinding, wall_s: float) -> bool:
     window, code = effect.window, finding.code
-    if code in _NO_PRIMARY:
+    if code in NO_PRIMARY:
         return window.kind in NEW_LEADER and wall_s <= effect.pause_ends_wall_s
-    if code in _OF_THE_PAUSE:
+    if code in PAUSE_HARM:
         return wall_s <= effect.pause_ends_wall_s
     if code not in (_OF_AN_ENTRY if window.kind is Kind.ENTRY else _OF_A_NODE):
         return False

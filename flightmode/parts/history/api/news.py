@@ -33,8 +33,9 @@ from flightmode.model.record_news import (
 )
 from flightmode.model.server import Run
 from flightmode.model.view import View
-from flightmode.preflight import lacking, verdict
+from flightmode.preflight.customers import verdict
 from flightmode.preflight.evidence import Evidence
+from flightmode.preflight.needs import lacking
 
 _log = structlog.get_logger("api.record")
 
