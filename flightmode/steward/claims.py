@@ -1,6 +1,6 @@
 """Assigns each duty to one node, with one key per duty and compare-and-swap.
 
-As with the leader's term (docs/invariants.md, I1), an unknown outcome gains nothing, and each node
+As with the leader's term (invariant I1), an unknown outcome gains nothing, and each node
 measures on its own clock how long the holder has been silent.
 """
 

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/how-to/back-up-and-restore.md on a real cluster."""
+"""Runs the commands of backups.md and restore.md in docs/how-to/ on a real cluster."""
 
 import re
 import shlex
@@ -21,7 +21,7 @@ pytestmark = [
     needs_servers,
 ]
 
-PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "back-up-and-restore.md"
+HOW_TO = Path(__file__).parents[2] / "docs" / "how-to"
 ELSEWHERE = {
     "flightmode provision --config cluster/flightmode.toml": "test_all_is_lost.py",
     "flightmode provision --from-backup --config cluster/flightmode.toml": "test_all_is_lost.py",
@@ -36,7 +36,7 @@ _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 def commands() -> list[str]:
     """List each command of the page once: first those in code blocks, then those in sentences."""
-    text = PAGE.read_text()
+    text = (HOW_TO / "backups.md").read_text() + (HOW_TO / "restore.md").read_text()
     lines = [line for kind, block in _BLOCK.findall(text) if not kind for line in block.split("\n")]
     named = re.findall(r"`(flightmode [^`]+)`", _BLOCK.sub("", text))
     return [each for each in dict.fromkeys((*lines, *named)) if each.startswith("flightmode")]

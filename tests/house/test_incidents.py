@@ -1,4 +1,4 @@
-"""Checks that each row of docs/incidents.md names existing tests, and lists its own tests."""
+"""Checks that the rows of known-failures.md and the tests of the simulator name each other."""
 
 import re
 from pathlib import Path
@@ -9,7 +9,7 @@ ROOT = Path(__file__).parents[2]
 ROW = re.compile(r"^\| (\d+) \|.*\| ([^|]+) \|$", re.MULTILINE)
 ROWS = {
     int(number): set(re.findall(r"`(test_\w+)`", tests))
-    for number, tests in ROW.findall((ROOT / "docs/incidents.md").read_text())
+    for number, tests in ROW.findall((ROOT / "docs/development/known-failures.md").read_text())
 }
 DEFINED = re.compile(r"^def (test_\w+)", re.MULTILINE)
 WRITTEN = {

@@ -1,4 +1,4 @@
-"""Checks that docs/invariants.md and the code cite the same rules, and that its paths exist."""
+"""Checks that invariants.md and the code cite the same rules, and that its paths exist."""
 
 import re
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "invariants.md").read_text()
+PAGE = (ROOT / "docs" / "development" / "invariants.md").read_text()
 NUMBER = re.compile(r"\b[IS](?:1[0-2]|[1-9])\b")
 NAMED = re.compile(r"`([a-z_]+/[a-z_/0-9]+(?:\.py)?)`")
 

@@ -11,7 +11,7 @@ LINK = re.compile(r"\]\((?!https?:|#|mailto:)([^)#\s]+)")
 DEFINED = re.compile(r"^\s*(?:async def|def|fn) (\w+)", re.MULTILINE)
 
 
-BAD_DAYS = ROOT / "docs" / "bad-days.md"
+BAD_DAYS = ROOT / "docs" / "development" / "bad-days.md"
 WITHOUT = "## Shown without real processes"
 ON_REAL_PROCESSES = ("tests/integration", "tests/contract", "tests/hosts")
 

@@ -1,4 +1,4 @@
-"""Replays known failures of other clusters, by the rows of docs/incidents.md."""
+"""Replays known failures of other clusters, by the rows of docs/development/known-failures.md."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Known mistakes of poolers, numbered as in docs/reference/proxy-pitfalls.md, on a real server."""
+"""Known mistakes of poolers, numbered as in proxy-pitfalls.md, on a real server."""
 
 import os
 import signal

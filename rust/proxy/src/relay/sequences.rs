@@ -5,7 +5,7 @@
 //! another client's id.
 //!
 //! Only the messages that are buffered when the server is granted are checked: see "What is not
-//! done" in docs/reference/proxy-pitfalls.md.
+//! done" in docs/development/proxy-pitfalls.md.
 
 use flightmode_pooler::sequences::names_value;
 use flightmode_wire::client::FromClient;
