@@ -70,6 +70,6 @@ def test_every_link_to_a_heading_finds_it(page: Path) -> None:
         assert anchor in [re.sub(r"[^\w -]", "", each).replace(" ", "-") for each in headings]
 
 
-def test_the_second_link_of_the_readme_is_what_the_product_exists_for() -> None:
+def test_the_first_link_of_the_readme_is_what_the_product_exists_for() -> None:
     links = re.findall(r"\]\(([^)]+)\)", (ROOT / "README.md").read_text())
-    assert links[1] == "docs/how-to/board-a-plane.md"
+    assert links[0] == "docs/how-to/board-a-plane.md"
